@@ -1,7 +1,9 @@
-// Disks are forked and dropped by the million: half of an exploration's time
-// would go into the system's allocator.
+//! The program `afterimage`. Its commands are in the library beside this file.
+
+mod allocator;
+
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 fn main() -> std::process::ExitCode {
     afterimage::main()
