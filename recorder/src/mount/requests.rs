@@ -152,7 +152,9 @@ impl Filesystem for Requests {
             modified,
             len,
         };
-        self.0.change(request, move |trees| {
+        // Owners and times leave no event.
+        let caller = self.0.caller_if(mode.is_some() || len.is_some(), request);
+        self.0.change_with(request, caller, &[], move |trees, _| {
             reply_attributes(reply, trees.change(ino, change));
         });
     }
@@ -393,6 +395,15 @@ impl Filesystem for Requests {
             drop(trees);
             return self.0.done(request);
         }
+        if let Place::Output(dir) = Place::of(ino) {
+            // Only the end of a line leaves an event.
+            let caller = self.0.caller_if(bytes.contains(&b'\n'), request);
+            return self
+                .0
+                .change_with(request, caller, bytes, move |trees, bytes| {
+                    answer(trees.print(dir, bytes));
+                });
+        }
         let is_direct = flags.0 & libc::O_DIRECT != 0;
         let (stack, continues) = self.0.write_call(request, ino, offset, len.into());
         let info = WriteInfo {
@@ -400,9 +411,11 @@ impl Filesystem for Requests {
             continues,
         };
         let without_library = self.0.without_library(request);
+        let caller = self.0.caller(request, stack);
         self.0
-            .change_with(request, stack, bytes, move |trees, bytes| {
-                answer(trees.write(ino, offset, bytes, info));
+            .change_with(request, caller, bytes, move |trees, bytes| {
+                let file = trees.at(ino);
+                answer(file.and_then(|(tree, node)| tree.write(node, offset, bytes, info)));
                 if let Some(name) = without_library {
                     trees.note_without_library(ino, name);
                 }

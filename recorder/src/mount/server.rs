@@ -58,20 +58,18 @@ impl Shared {
         request: &Request,
         action: impl FnOnce(&mut Trees) + Send + 'static,
     ) {
-        let stack = self.stack_of(request);
-        self.change_with(request, stack, &[], |trees, _| action(trees));
+        let caller = self.caller(request, self.stack_of(request));
+        self.change_with(request, caller, &[], |trees, _| action(trees));
     }
 
     /// The same for a request with data, which is copied only if the request must wait.
     pub fn change_with(
         self: &Arc<Self>,
         request: &Request,
-        stack: Option<u32>,
+        caller: Caller,
         data: &[u8],
         action: impl FnOnce(&mut Trees, &[u8]) + Send + 'static,
     ) {
-        let process = self.processes.name(request.pid(), &self.turns);
-        let caller = Caller { stack, process };
         if self.order.must_wait() {
             let (shared, data) = (self.clone(), data.to_vec());
             self.order.defer(Box::new(move || {
@@ -85,6 +83,21 @@ impl Shared {
             action(&mut trees, data);
         }
         self.done(request);
+    }
+
+    /// Who makes the request, as its events will say.
+    pub fn caller(&self, request: &Request, stack: Option<u32>) -> Caller {
+        let process = self.processes.name(request.pid(), &self.turns);
+        Caller { stack, process }
+    }
+
+    /// The same for a request that may leave no event. To find its caller would be wasted time.
+    pub fn caller_if(&self, leaves_event: bool, request: &Request) -> Caller {
+        if leaves_event {
+            self.caller(request, self.stack_of(request))
+        } else {
+            Caller::default()
+        }
     }
 
     /// The stack of the caller, which waits until its request is answered.

@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 
-use super::log::{Caller, WriteInfo};
+use super::log::Caller;
 use super::node::{Dir, Kind, Node};
 use super::tree::{self, Change, New, Result, Tree};
 use crate::recording::{Op, Owner};
@@ -252,22 +252,13 @@ impl Trees {
         }
     }
 
-    pub fn write(
-        &mut self,
-        ino: INodeNo,
-        offset: u64,
-        bytes: &[u8],
-        info: WriteInfo,
-    ) -> Result<()> {
-        if let Place::Output(dir) = Place::of(ino) {
-            self.get(dir)?.log.print(bytes);
-            if let Some(show) = &self.show {
-                show(bytes);
-            }
-            return Ok(());
+    /// Takes what a program writes to the output of a directory.
+    pub fn print(&mut self, dir: u64, text: &[u8]) -> Result<()> {
+        self.get(dir)?.log.print(text);
+        if let Some(show) = &self.show {
+            show(text);
         }
-        let (tree, node) = self.at(ino)?;
-        tree.write(node, offset, bytes, info)
+        Ok(())
     }
 
     pub fn sync(&mut self, ino: INodeNo, data_only: bool) -> Result<()> {
