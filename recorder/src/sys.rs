@@ -37,6 +37,16 @@ pub fn own_descriptors(keep: RawFd) -> io::Result<OwnedFd> {
     Ok(kept)
 }
 
+/// Fills `to` from the memory of another thread's process. Returns whether all of it was read.
+pub fn read_memory(thread: u32, address: u64, to: &mut [u8]) -> bool {
+    let range = |iov_base, iov_len| libc::iovec { iov_base, iov_len };
+    let ours = range(to.as_mut_ptr().cast(), to.len());
+    let theirs = range(address as *mut libc::c_void, to.len());
+    // SAFETY: the kernel writes only to `to`, and checks the other range itself.
+    let len = unsafe { libc::process_vm_readv(thread as libc::pid_t, &ours, 1, &theirs, 1, 0) };
+    usize::try_from(len) == Ok(to.len())
+}
+
 /// Asks for huge pages: getting memory in small pages costs more than filling it.
 pub fn use_huge_pages(memory: &mut [MaybeUninit<u8>]) {
     const HUGE: usize = 2 << 20;

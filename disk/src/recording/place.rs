@@ -70,15 +70,11 @@ pub fn interpreted(name: &str) -> Option<Frame> {
     Some(Frame { place, library })
 }
 
-/// Whether the module is the C library, which makes the system calls for everything else. Its
-/// source lines explain nothing.
-pub fn is_libc(module: &str) -> bool {
-    module.starts_with("ld-") || ["libc", "libpthread"].contains(&without_version(module))
-}
-
 /// Whether the module is the C library, or a runtime of another language.
-fn is_runtime(module: &str) -> bool {
-    const RUNTIMES: [&str; 11] = [
+pub fn is_runtime(module: &str) -> bool {
+    const RUNTIMES: [&str; 13] = [
+        "libc",
+        "libpthread",
         "libm",
         "libstdc++",
         "libc++",
@@ -91,8 +87,9 @@ fn is_runtime(module: &str) -> bool {
         "libruby",
         "perl",
     ];
-    // Modules of Python that are written in C.
-    is_libc(module) || RUNTIMES.contains(&without_version(module)) || module.contains(".cpython-")
+    let is_loader = module.starts_with("ld-");
+    let is_python_extension = module.contains(".cpython-");
+    is_loader || is_python_extension || RUNTIMES.contains(&without_version(module))
 }
 
 /// The name of a module without its version: `python` for `python3.12`, `libc` for `libc.so.6`.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::memory::{Process, Registers};
+use crate::sys;
 
 /// A stack with a return address further up than this is not kept.
 const SPAN_MAX: u64 = 64 << 10;
@@ -43,7 +44,12 @@ impl KnownStacks {
         let ends = stacks.iter().filter_map(|stack| stack.returns.last());
         let end = ends.map(|last| last.at + 8).max().unwrap_or(at.sp);
         self.memory.resize(usize::try_from(end - at.sp).ok()?, 0);
-        let memory = process.read(&process.maps(), at.sp, &mut self.memory);
+        // The direct call takes half the time of a read in `/proc`, but containers may forbid it.
+        let memory = if sys::read_memory(process.pid, at.sp, &mut self.memory) {
+            &self.memory
+        } else {
+            process.read(&process.maps(), at.sp, &mut self.memory)
+        };
         let word = |at_word: u64| {
             let from = usize::try_from(at_word - at.sp).ok()?;
             let word = memory.get(from..from + 8)?;

@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use gimli::{
-    BaseAddresses, CfaRule, CieOrFde, DebugFrame, EhFrame, EndianSlice, LittleEndian, Operation,
-    RegisterRule, UnwindContext, UnwindExpression, UnwindSection, UnwindTableRow, X86_64,
+    BaseAddresses, CfaRule, CieOrFde, DebugFrame, EhFrame, EhFrameHdr, EndianSlice,
+    FrameDescriptionEntry, LittleEndian, Operation, RegisterRule, UnwindContext, UnwindExpression,
+    UnwindSection, UnwindTableRow, X86_64,
 };
 use object::read::ReadCache;
 use object::{Object, ObjectSection, ObjectSegment, SegmentFlags, elf};
@@ -36,11 +37,15 @@ pub(super) struct Module {
     /// Modules are numbered in the order in which they were opened.
     pub number: u32,
     segments: Vec<Segment>,
+    /// The table for exceptions, and the linker's index of it. Either may be empty.
     eh_frame: Vec<u8>,
+    eh_frame_hdr: Vec<u8>,
+    /// The table for debuggers.
     debug_frame: Vec<u8>,
     bases: BaseAddresses,
-    /// Sorted by address.
-    functions: Vec<Function>,
+    /// An index of both tables, sorted by address. It takes milliseconds to build, so that is only
+    /// done for a function that the linker's index does not have.
+    functions: OnceLock<Vec<Function>>,
     rules: Mutex<BTreeMap<u64, Option<Rule>>>,
 }
 
@@ -141,23 +146,20 @@ impl Module {
             data.map_or_else(Vec::new, |data| data.into_owned())
         };
         let address = |name| file.section_by_name(name).map_or(0, |s| s.address());
-        let mut module = Module {
+        Some(Module {
             number,
             segments: segments.collect(),
             eh_frame: section(".eh_frame"),
+            eh_frame_hdr: section(".eh_frame_hdr"),
             debug_frame: section(".debug_frame"),
             bases: BaseAddresses::default()
                 .set_eh_frame(address(".eh_frame"))
+                .set_eh_frame_hdr(address(".eh_frame_hdr"))
                 .set_text(address(".text"))
                 .set_got(address(".got")),
-            functions: Vec::new(),
+            functions: OnceLock::new(),
             rules: Mutex::default(),
-        };
-        let mut functions = module.functions_in(&module.eh_frame(), true);
-        functions.extend(module.functions_in(&module.debug_frame(), false));
-        functions.sort_unstable();
-        module.functions = functions;
-        Some(module)
+        })
     }
 
     /// The address of the byte at this offset in the file.
@@ -187,8 +189,8 @@ impl Module {
     }
 
     fn read_rule(&self, address: u64, code: impl FnOnce(u64, usize) -> Vec<u8>) -> Option<Rule> {
-        let after = self.functions.partition_point(|f| f.start <= address);
-        let function = self.functions[..after].last().filter(|f| address < f.end)?;
+        let function = self.in_linkers_index(address);
+        let function = &function.or_else(|| self.in_own_index(address))?;
         let depth = || {
             let len = (address - function.start).min(FUNCTION_MAX) as usize;
             depth::of(&code(function.start, len), function.start)
@@ -198,6 +200,28 @@ impl Module {
         } else {
             rule_in(&self.debug_frame(), &self.bases, function, address, depth)
         }
+    }
+
+    fn in_linkers_index(&self, address: u64) -> Option<Function> {
+        let index = EhFrameHdr::new(&self.eh_frame_hdr, LittleEndian);
+        let index = index.parse(&self.bases, 8).ok()?;
+        let (index, table) = (index.table()?, self.eh_frame());
+        let entry = index.fde_for_address(&table, &self.bases, address, EhFrame::cie_from_offset);
+        Some(Function::of(&entry.ok()?, true))
+    }
+
+    fn in_own_index(&self, address: u64) -> Option<Function> {
+        let functions = self.functions.get_or_init(|| {
+            let mut functions = self.functions_in(&self.eh_frame(), true);
+            functions.extend(self.functions_in(&self.debug_frame(), false));
+            functions.sort_unstable();
+            functions
+        });
+        let after = functions.partition_point(|f| f.start <= address);
+        functions[..after]
+            .last()
+            .filter(|f| address < f.end)
+            .copied()
     }
 
     fn eh_frame(&self) -> EhFrame<Bytes<'_>> {
@@ -219,20 +243,24 @@ impl Module {
         let mut entries = section.entries(&self.bases);
         // Entries after a damaged one can't be found.
         while let Ok(Some(entry)) = entries.next() {
-            let CieOrFde::Fde(entry) = entry else {
-                continue;
-            };
-            let Ok(entry) = entry.parse(S::cie_from_offset) else {
-                continue;
-            };
-            functions.push(Function {
-                start: entry.initial_address(),
-                end: entry.initial_address().saturating_add(entry.len()),
-                entry: entry.offset(),
-                in_eh_frame,
-            });
+            if let CieOrFde::Fde(entry) = entry
+                && let Ok(entry) = entry.parse(S::cie_from_offset)
+            {
+                functions.push(Function::of(&entry, in_eh_frame));
+            }
         }
         functions
+    }
+}
+
+impl Function {
+    fn of(entry: &FrameDescriptionEntry<Bytes<'_>>, in_eh_frame: bool) -> Function {
+        Function {
+            start: entry.initial_address(),
+            end: entry.initial_address().saturating_add(entry.len()),
+            entry: entry.offset(),
+            in_eh_frame,
+        }
     }
 }
 
@@ -280,7 +308,7 @@ fn saved_bp(row: &UnwindTableRow<usize>) -> Option<i64> {
 /// GCC saves the CFA below the frame pointer in functions that align their stack.
 fn at_bp<'a, S: UnwindSection<Bytes<'a>>>(
     section: &S,
-    entry: &gimli::FrameDescriptionEntry<Bytes<'a>>,
+    entry: &FrameDescriptionEntry<Bytes<'a>>,
     expression: &UnwindExpression<usize>,
 ) -> Option<i64> {
     let expression = expression.get(section).ok()?;

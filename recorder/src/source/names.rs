@@ -69,7 +69,9 @@ fn in_module(path: &Path, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<Found>
         return BTreeMap::new();
     }
     let module = path.file_name().unwrap_or_default().to_string_lossy();
-    let has_lines = !place::is_libc(&module);
+    // Reports fold the frames of a runtime, and its lines can take longer to read than the program
+    // takes to run.
+    let has_lines = !place::is_runtime(&module);
     let names = Names::read(path, addresses, has_lines).unwrap_or_default();
     let dwarf = names
         .lines
