@@ -70,6 +70,16 @@ impl Shell {
         assert_eq!(output.status.code(), Some(status), "{output:?}");
         serde_json::from_slice(&output.stdout).expect("standard output is JSON alone")
     }
+
+    /// The last line on standard error must say what is wrong.
+    #[track_caller]
+    fn refuses(&self, arguments: &str, status: i32, expected: &str) {
+        let output = self.run(&format!("afterimage {arguments}"));
+        let told = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(status), "{arguments}: {told}");
+        let last = told.lines().last().unwrap_or_default();
+        assert!(last.contains(expected), "{arguments}: {told}");
+    }
 }
 
 #[test]
@@ -214,6 +224,81 @@ fn the_shards_of_a_search_find_what_takes_two_crashes() {
     assert_eq!(merged.status.code(), Some(1), "{merged:?}");
 }
 
+/// The first recovery that is recorded asks the tool to stop.
+#[test]
+fn a_search_that_stops_among_the_second_crashes_is_not_complete() {
+    let shell = Shell::new();
+    let check = "#!/bin/sh\ncase $1 in */files/*) mkdir once && kill -INT $PPID; esac\n\
+                 echo opened >> $1/log\n";
+    shell.script("check", check);
+    let report = shell.test("--depth 2 --check ./check", "./save sync sync", 130);
+    assert_eq!(report["complete"], false, "{report}");
+}
+
+/// A terminal sends the signal to all processes of the tool's group. Here the server does that.
+#[test]
+fn ctrl_c_does_not_kill_the_server_and_leaves_a_report() {
+    let shell = Shell::new();
+    let serve = "#!/bin/sh\nwhile read -r _; do\n\
+                 [ $((asked += 1)) -ne 5 ] || kill -INT -$PPID\necho ok\ndone\n";
+    shell.script("serve", serve);
+    let stopped = shell.run("setsid -w afterimage test --jobs 1 --server ./serve -- ./save : :");
+    assert_eq!(stopped.status.code(), Some(130), "{stopped:?}");
+    let told = String::from_utf8_lossy(&stopped.stdout);
+    assert!(told.contains("9 file operations"), "{stopped:?}");
+}
+
+/// The server's child holds a lock as long as it lives.
+#[test]
+fn a_server_that_hangs_in_its_answer_is_killed_with_its_children() {
+    let shell = Shell::new();
+    shell.script("serve", "#!/bin/sh\nprintf o\nflock -s lock sleep 30\n");
+    let line = "test --check-limit 200ms --server ./serve -- ./save : :";
+    shell.refuses(line, 2, "does not answer within 200ms");
+    assert!(shell.run("flock -w 10 lock true").status.success());
+}
+
+#[test]
+fn a_server_that_dies_says_why() {
+    let shell = Shell::new();
+    shell.script("serve", "#!/bin/sh\necho 'no module kv' >&2\nexit 1\n");
+    let line = "test --server ./serve -- ./save : :";
+    shell.refuses(line, 2, "ends with status 1: no module kv");
+}
+
+#[test]
+fn a_recording_that_refers_to_what_it_does_not_have_is_refused() {
+    let shell = Shell::new();
+    shell.run("afterimage record --setup 'echo 1 > old' -o save.rec -- ./save : :");
+    for damage in [
+        r#"2s/"end":2/&99/"#,
+        r#"4s/"end":/&99/"#,
+        r#"4s/"stack":/&99/"#,
+    ] {
+        shell.run(&format!("sed '{damage}' save.rec > damaged.rec"));
+        shell.refuses(
+            "explore damaged.rec --check ./check",
+            2,
+            "cut off or damaged",
+        );
+    }
+}
+
+/// A shell would correct the variable, and so hide that it is wrong.
+#[test]
+fn a_program_finds_its_directory_in_pwd() {
+    let program = r#"awk 'BEGIN { print 1 > (ENVIRON["PWD"] "/a") }'"#;
+    Shell::new().test("", program, 0);
+}
+
+#[test]
+fn a_program_that_is_to_be_killed_gets_the_path_where_it_asks_for_it() {
+    let shell = Shell::new();
+    let killed = shell.run("afterimage kill --at 2 -- touch {}/a {}/b");
+    assert_eq!(killed.status.code(), Some(0), "{killed:?}");
+    assert!(shell.path().join("a").exists() && !shell.path().join("b").exists());
+}
+
 /// What the tutorial prints is what the tool prints.
 #[test]
 fn the_tutorial_is_true() {
@@ -338,13 +423,7 @@ fn what_can_not_be_tested_is_said_in_one_line() {
     );
     fs::write(shell.path().join("other.rec"), "something else").expect("it is written");
     fs::write(shell.path().join("new.rec"), "afterimage recording 99\n").expect("it is written");
-    let check = |line: &str, status: i32, expected: &str| {
-        let output = shell.run(&format!("afterimage {line}"));
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(status), "{line}: {told}");
-        let last = told.lines().last().unwrap_or_default();
-        assert!(last.contains(expected), "{line}: {told}");
-    };
+    let check = |line: &str, status, expected| shell.refuses(line, status, expected);
     check("test -- true", 3, "changed no file");
     check("test true", 3, "changed no file");
     check("replay new.rec", 2, "replay FILE --crash ID --into DIR");
