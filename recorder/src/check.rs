@@ -4,9 +4,9 @@
 //! check on them. Both save work where a check would only repeat what is known: see `verdicts` and
 //! `unchanged`.
 
-mod answer;
-mod ask;
 mod checker;
+mod process;
+mod runner;
 mod server;
 mod unchanged;
 mod verdicts;
@@ -17,8 +17,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub(crate) use ask::{CheckError, CheckRunner};
 pub(crate) use checker::Checker;
+pub(crate) use runner::CheckRunner;
 
 /// What checks the files that a crash left. `ACKS` is a file with the lines that the program had
 /// printed: what they say must still hold.
@@ -34,6 +34,9 @@ pub enum Check {
     /// Gets the directory, and the lines that the program had printed.
     Function(Arc<Function>),
 }
+
+/// The answer of a check: nothing is wrong with the files, or what is.
+type Verdict = Result<(), String>;
 
 /// A check in the same process.
 pub type Function = dyn Fn(&Path, &[String]) -> Result<(), String> + Send + Sync;

@@ -17,7 +17,7 @@ use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{FileNames, Outline};
 use afterimage_disk::shard::Shard;
 
-use crate::check::{CheckError, CheckRunner, Checker, Trouble};
+use crate::check::{CheckRunner, Checker, Trouble};
 use crate::explore::Explore;
 use crate::mount::{Changes, Mount};
 use crate::recording::{Existing, FileId, Node, Op, Recording};
@@ -93,10 +93,8 @@ pub(crate) fn crash_recoveries(
             Ok(file)
         });
         let acks_file = acks_file.map_err(Trouble::Play)?;
-        if let Err(CheckError::Trouble(trouble)) = runner.run(dir.path(), acks_file.path(), printed)
-        {
-            return Err(trouble);
-        }
+        // These files have passed before. Now it only matters what the check does to them.
+        let _verdict = runner.run(dir.path(), acks_file.path(), printed)?;
         let changes = dir.take();
         // The check has changed nothing, so a second crash would leave the same.
         if changes.events.iter().all(|event| event.op.is_print()) {

@@ -1,4 +1,4 @@
-//! System calls that have no safe wrapper elsewhere.
+//! The real clock, and system calls that have no safe wrapper elsewhere.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -6,9 +6,15 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::time::Instant;
 
 use rustix::process::Pid;
 use rustix::thread::UnshareFlags;
+
+#[allow(clippy::disallowed_methods)] // Real processes take real time.
+pub fn now() -> Instant {
+    Instant::now()
+}
 
 /// Starts to write the file's dirty pages back, without waiting for it.
 pub fn begin_write_back(file: &OwnedFd) {

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::unchanged::UnchangedFiles;
 use super::verdicts::Verdicts;
 use super::watch::Watch;
-use super::{Check, CheckError, CheckRunner, Trouble};
+use super::{Check, CheckRunner, Trouble, Verdict};
 use crate::explore::Explore;
 use crate::layout::lay_out_with;
 use crate::recording::{Recording, Rights};
@@ -155,10 +155,10 @@ impl<'a> Checker<'a> {
         disk: &SimFs,
         promised: usize,
         again: bool,
-    ) -> Result<(), CheckError> {
+    ) -> Result<Verdict, Trouble> {
         let entries = disk.entries();
         if !again && let Some(verdict) = lock(&self.verdicts).get(&entries, promised) {
-            return verdict.map_err(CheckError::Failed);
+            return Ok(verdict);
         }
         let (printed, acks) = self.acks(promised);
         // The name is never used again: a server may close its files only when it has the next
@@ -168,60 +168,43 @@ impl<'a> Checker<'a> {
         let mut put = |entry: &Entry, to: &Path| {
             self.rights.owners.is_empty() && slot.unchanged.move_to(entry, to)
         };
-        let laid_out = std::fs::create_dir(&dir)
+        std::fs::create_dir(&dir)
             .and_then(|()| lay_out_with(disk, entries.clone(), &self.rights, &dir, &mut put))
-            .and_then(|()| write(&slot.acks, acks));
-        let answer = match laid_out {
-            Ok(()) => {
-                let mut watch = slot.watch.as_mut();
-                let watch = watch.take_if(|watch| watch.begin(&dir, &entries));
-                let answer = slot.runner.run(&dir, &slot.acks, printed);
-                let has_ended = !matches!(self.explore.check, Check::Server(_));
-                if let Some(touched) = watch.and_then(|watch| watch.touched(has_ended)) {
-                    slot.unchanged.keep(&dir, &entries, &touched.changed);
-                    let verdict = match &answer {
-                        Ok(()) => Some(Ok(())),
-                        Err(CheckError::Failed(message)) => Some(Err(message.clone())),
-                        Err(CheckError::Trouble(_)) => None,
-                    };
-                    if let Some(verdict) = verdict {
-                        lock(&self.verdicts).add(&entries, promised, touched.opened, verdict);
-                    }
-                }
-                answer
-            }
-            Err(source) => {
-                let dir = self.root.path().to_owned();
-                Err(CheckError::Trouble(Trouble::LayOut { dir, source }))
-            }
-        };
+            .and_then(|()| write(&slot.acks, acks))
+            .map_err(|source| Trouble::LayOut {
+                dir: self.root.path().to_owned(),
+                source,
+            })?;
+        let mut watch = slot.watch.as_mut();
+        let watch = watch.take_if(|watch| watch.begin(&dir, &entries));
+        let verdict = slot.runner.run(&dir, &slot.acks, printed)?;
+        let has_ended = !matches!(self.explore.check, Check::Server(_));
+        if let Some(touched) = watch.and_then(|watch| watch.touched(has_ended)) {
+            slot.unchanged.keep(&dir, &entries, &touched.changed);
+            lock(&self.verdicts).add(&entries, promised, touched.opened, verdict.clone());
+        }
         // If something still writes there, a part may remain. It is removed with `root`.
         let _ = std::fs::remove_dir_all(&dir);
-        answer
+        Ok(verdict)
     }
 
-    fn verdict(&self, disk: &SimFs, promised: usize, again: bool) -> Result<(), String> {
+    /// The verdict as it counts for the search. Trouble is no failure: it ends the search.
+    fn verdict(&self, disk: &SimFs, promised: usize, again: bool) -> Verdict {
         let mut slot = self.slot();
-        let mut answer = self.ask(&mut slot, disk, promised, again);
-        if self.explore.integrity {
-            // The files may also match any earlier number of promises.
-            let mut earlier = 0..promised;
-            while let (Err(CheckError::Failed(_)), Some(promised)) = (&answer, earlier.next()) {
-                if self.ask(&mut slot, disk, promised, again).is_ok() {
-                    answer = Ok(());
-                }
-            }
-        }
+        let mut ask = |promised| {
+            self.ask(&mut slot, disk, promised, again)
+                .unwrap_or_else(|trouble| {
+                    lock(&self.trouble).get_or_insert(trouble);
+                    Ok(())
+                })
+        };
+        let failure = ask(promised).err().filter(|message| {
+            let is_earlier_state =
+                self.explore.integrity && (0..promised).any(|earlier| ask(earlier).is_ok());
+            !is_earlier_state && !self.is_excused(message, promised)
+        });
         lock(&self.idle).push(slot);
-        match answer {
-            Ok(()) => Ok(()),
-            Err(CheckError::Failed(message)) if self.is_excused(&message, promised) => Ok(()),
-            Err(CheckError::Failed(message)) => Err(message),
-            Err(CheckError::Trouble(trouble)) => {
-                lock(&self.trouble).get_or_insert(trouble);
-                Ok(())
-            }
-        }
+        failure.map_or(Ok(()), Err)
     }
 
     /// Whether a failure does not count: the user knows it, or it was there before the program.

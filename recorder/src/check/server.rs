@@ -1,100 +1,96 @@
-//! A check that keeps running. For each state, it reads the path of the files, and answers.
+//! A check that keeps running. For each state, it reads the path of the files, and answers with one
+//! line.
 
-use std::io::{self, BufRead, BufReader, Write};
+use std::fs::File;
+use std::io::{self, Read, Write};
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::time::Duration;
+use std::process::{ChildStdin, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{OFlags, fcntl_setfl};
 
-use super::answer::ending;
+use super::Verdict;
+use super::process::{ProcessGroup, ending, is_readable_before, last_line};
+use crate::sys::now;
 
 pub(super) struct Server {
-    child: Child,
+    processes: ProcessGroup,
     questions: ChildStdin,
-    answers: BufReader<ChildStdout>,
+    answers: ChildStdout,
+    /// What it has printed after the last line that was taken.
+    unread: Vec<u8>,
+    /// What it has written to standard error since its last answer.
+    errors: File,
+}
+
+pub(super) enum Answer {
+    Verdict(Verdict),
+    /// The server died or hangs, which counts against the files. It can't be asked again.
+    Broken(String),
+    /// A second line in one answer. It would be taken for the next answer.
+    Surplus(String),
 }
 
 impl Server {
     pub fn start(mut command: Command) -> io::Result<Self> {
+        let errors = tempfile::tempfile()?;
+        fcntl_setfl(&errors, OFlags::APPEND)?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.stderr(Stdio::null()).spawn()?;
-        let (questions, answers) = (child.stdin.take(), child.stdout.take());
-        match (questions, answers) {
-            (Some(questions), Some(answers)) => Ok(Server {
-                child,
-                questions,
-                answers: BufReader::new(answers),
-            }),
-            _ => unreachable!("both were asked for"),
-        }
+        let mut processes = ProcessGroup::start(command.stderr(errors.try_clone()?))?;
+        Ok(Server {
+            questions: processes.leader.stdin.take().expect("it is piped"),
+            answers: processes.leader.stdout.take().expect("it is piped"),
+            processes,
+            unread: Vec::new(),
+            errors,
+        })
     }
 
-    /// Returns the check's verdict on a state, and the server itself if it can be asked again. The
-    /// outer error is a second line in one answer, which would be taken for the next answer.
-    pub fn ask(
-        mut self,
-        dir: &Path,
-        acks: &Path,
-        limit: Duration,
-    ) -> (Result<Result<(), String>, String>, Option<Self>) {
-        // This would be another line of the previous answer.
-        if self.has_answer(Duration::ZERO)
-            && let Some(surplus) = self.line()
-        {
-            return (Err(surplus), None);
+    pub fn ask(&mut self, dir: &Path, acks: &Path, limit: Duration) -> io::Result<Answer> {
+        if let Some(surplus) = self.line(now())? {
+            return Ok(Answer::Surplus(surplus));
         }
+        let deadline = now() + limit;
         let question = format!("{}\t{}\n", dir.display(), acks.display());
-        let asked = self.questions.write_all(question.as_bytes());
-        if asked.is_ok() && !self.has_answer(limit) {
-            let message = format!("it does not answer within {} s", limit.as_secs());
-            return (Ok(Err(message)), None);
-        }
-        let Some(answer) = self.line() else {
-            // The check died of what it read: that is an answer, too.
-            let status = self.child.wait();
-            let message = status.map_or_else(|error| error.to_string(), ending);
-            return (Ok(Err(message)), None);
+        // If the server has died, no answer comes, and that is reported.
+        let _ = self.questions.write_all(question.as_bytes());
+        let Some(answer) = self.line(deadline)? else {
+            let status = self.processes.finish(deadline)?;
+            return Ok(Answer::Broken(
+                match (status, last_line(&mut self.errors)?) {
+                    (None, _) => format!("it does not answer within {limit:?}"),
+                    (Some(status), None) => ending(status),
+                    (Some(status), Some(why)) => format!("{}: {why}", ending(status)),
+                },
+            ));
         };
-        if !self.answers.buffer().is_empty()
-            && let Some(surplus) = self.line()
-        {
-            return (Err(surplus), None);
+        if let Some(surplus) = self.line(now())? {
+            return Ok(Answer::Surplus(surplus));
         }
-        let verdict = match &*answer {
-            "ok" => Ok(()),
-            _ => Err(answer),
-        };
-        (Ok(verdict), Some(self))
+        if self.errors.metadata()?.len() > 0 {
+            self.errors.set_len(0)?;
+        }
+        let verdict = if answer == "ok" { Ok(()) } else { Err(answer) };
+        Ok(Answer::Verdict(verdict))
     }
 
-    /// The next line that the check prints. `None`: it has ended.
-    fn line(&mut self) -> Option<String> {
-        let mut line = String::new();
-        let read = self.answers.read_line(&mut line);
-        read.is_ok_and(|read| read > 0)
-            .then(|| line.trim().to_owned())
-    }
-
-    fn has_answer(&self, limit: Duration) -> bool {
-        let mut fds = [PollFd::new(self.answers.get_ref(), PollFlags::IN)];
-        let limit = Timespec {
-            tv_sec: limit.as_secs() as i64,
-            tv_nsec: limit.subsec_nanos().into(),
-        };
+    /// The next line that the server prints. `None`: it has ended, or the time is up.
+    fn line(&mut self, deadline: Instant) -> io::Result<Option<String>> {
+        let mut bytes = [0; 4096];
+        let mut is_late = false;
         loop {
-            match poll(&mut fds, Some(&limit)) {
-                Err(rustix::io::Errno::INTR) => (),
-                ready => return ready.is_ok_and(|ready| ready > 0),
+            if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.unread.drain(..=end).collect();
+                return Ok(Some(String::from_utf8_lossy(&line).trim().to_owned()));
             }
+            if is_late || !is_readable_before(&self.answers, deadline)? {
+                return Ok(None);
+            }
+            match self.answers.read(&mut bytes)? {
+                0 => return Ok(None),
+                len => self.unread.extend_from_slice(&bytes[..len]),
+            }
+            is_late = now() > deadline;
         }
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // The process has nothing that is worth keeping.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

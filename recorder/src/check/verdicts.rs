@@ -6,8 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use afterimage_disk::disk::{Entry, Kind};
 
-/// The answer of a check: nothing is wrong, or what is.
-pub(super) type Verdict = Result<(), String>;
+use super::Verdict;
 
 #[derive(Default)]
 pub(super) struct Verdicts {

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use afterimage_disk::panics;
 
-use super::answer::run;
-use super::server::Server;
-use super::{Check, Trouble};
+use super::process::run;
+use super::server::{Answer, Server};
+use super::{Check, Trouble, Verdict};
 
 pub(crate) struct CheckRunner<'a> {
     check: &'a Check,
@@ -19,13 +19,6 @@ pub(crate) struct CheckRunner<'a> {
     prepare: &'a (dyn Fn(&mut Command) + Sync),
     /// The running check, if it is one that checks many states.
     server: Option<Server>,
-}
-
-/// Why a check did not pass.
-pub(crate) enum CheckError {
-    /// The files are not sound. This is what the check says.
-    Failed(String),
-    Trouble(Trouble),
 }
 
 impl<'a> CheckRunner<'a> {
@@ -44,10 +37,10 @@ impl<'a> CheckRunner<'a> {
     }
 
     /// `acks`: a file with the lines in `printed`.
-    pub fn run(&mut self, dir: &Path, acks: &Path, printed: &[String]) -> Result<(), CheckError> {
+    pub fn run(&mut self, dir: &Path, acks: &Path, printed: &[String]) -> Result<Verdict, Trouble> {
         let start = |command: &str| {
             let command = command.to_owned();
-            move |source| CheckError::Trouble(Trouble::Start { command, source })
+            move |source| Trouble::Start { command, source }
         };
         let verdict = match self.check {
             Check::Command(check) => {
@@ -57,16 +50,21 @@ impl<'a> CheckRunner<'a> {
                 run(&mut command, self.limit).map_err(start(check))?
             }
             Check::Server(check) => {
-                let server = if let Some(server) = self.server.take() {
+                let mut server = if let Some(server) = self.server.take() {
                     server
                 } else {
                     let mut command = shell(check);
                     (self.prepare)(&mut command);
                     Server::start(command).map_err(start(check))?
                 };
-                let (verdict, server) = server.ask(dir, acks, self.limit);
-                self.server = server;
-                verdict.map_err(|surplus| CheckError::Trouble(Trouble::Surplus(surplus)))?
+                match server.ask(dir, acks, self.limit).map_err(start(check))? {
+                    Answer::Verdict(verdict) => {
+                        self.server = Some(server);
+                        verdict
+                    }
+                    Answer::Broken(how) => Err(how),
+                    Answer::Surplus(line) => return Err(Trouble::Surplus(line)),
+                }
             }
             Check::Restart(program) => {
                 let name = program
@@ -76,14 +74,10 @@ impl<'a> CheckRunner<'a> {
                 (self.prepare)(&mut command);
                 run(&mut command, self.limit).map_err(start(&name))?
             }
-            Check::Function(check) => match panics::caught(|| check(dir, printed)) {
-                Ok(verdict) => verdict,
-                Err(panic) => Err(panic),
-            },
+            Check::Function(check) => panics::caught(|| check(dir, printed)).flatten(),
         };
         // The path of the directory is not part of what is wrong with the files.
-        verdict
-            .map_err(|message| CheckError::Failed(message.replace(&*dir.to_string_lossy(), "DIR")))
+        Ok(verdict.map_err(|message| message.replace(&*dir.to_string_lossy(), "DIR")))
     }
 }
 

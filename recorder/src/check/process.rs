@@ -1,0 +1,120 @@
+//! The process of a check: it has a limited time, says what is wrong in its last line, and leaves
+//! nothing running.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::fd::AsFd;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus};
+use std::time::{Duration, Instant};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{
+    Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, kill_process_group, pidfd_open, waitid,
+};
+
+use super::Verdict;
+use crate::sys::now;
+
+/// Only this many bytes are read of a check's output, those at its end.
+const OUTPUT_MAX: u64 = 1 << 16;
+
+/// A started check, with all processes that it starts. They are killed when this is dropped.
+pub(super) struct ProcessGroup {
+    pub leader: Child,
+    /// How the leader ended, once the group is killed.
+    status: Option<ExitStatus>,
+}
+
+/// Runs a command to its end. An error means that it could not be run.
+pub(super) fn run(command: &mut Command, limit: Duration) -> io::Result<Verdict> {
+    // The output goes to a file, not to a pipe: a check that prints much must not wait for a
+    // reader.
+    let mut output = tempfile::tempfile()?;
+    command.stdout(output.try_clone()?);
+    command.stderr(output.try_clone()?);
+    Ok(match ProcessGroup::start(command)?.finish(now() + limit)? {
+        None => Err(format!("it does not end within {limit:?}")),
+        Some(status) if status.success() => Ok(()),
+        Some(status) => Err(last_line(&mut output)?.unwrap_or_else(|| ending(status))),
+    })
+}
+
+impl ProcessGroup {
+    /// Ctrl-C does not reach the new group. A check that died of it would look like a failed one.
+    pub fn start(command: &mut Command) -> io::Result<Self> {
+        Ok(ProcessGroup {
+            leader: command.process_group(0).spawn()?,
+            status: None,
+        })
+    }
+
+    /// Waits for the leader's status, and kills the rest. `None`: it did not end in time.
+    pub fn finish(&mut self, deadline: Instant) -> io::Result<Option<ExitStatus>> {
+        let in_time = self.ends_before(deadline)?;
+        Ok(in_time.then_some(self.kill()?))
+    }
+
+    fn ends_before(&self, deadline: Instant) -> io::Result<bool> {
+        let leader = Pid::from_child(&self.leader);
+        if let Ok(process) = pidfd_open(leader, PidfdFlags::empty()) {
+            return is_readable_before(process, deadline);
+        }
+        // Kernels before 5.3 can't wait for a process with a time limit.
+        let peek = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+        while waitid(WaitId::Pid(leader), peek)?.is_none() {
+            if now() > deadline {
+                return Ok(false);
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(true)
+    }
+
+    fn kill(&mut self) -> io::Result<ExitStatus> {
+        // Once the leader was waited for, its number may belong to another group.
+        if let Some(status) = self.status {
+            return Ok(status);
+        }
+        // The group may be empty.
+        let _ = kill_process_group(Pid::from_child(&self.leader), Signal::KILL);
+        Ok(*self.status.insert(self.leader.wait()?))
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // Only `finish` can report an error.
+        let _ = self.kill();
+    }
+}
+
+pub(super) fn is_readable_before(file: impl AsFd, deadline: Instant) -> io::Result<bool> {
+    loop {
+        let left = Timespec::try_from(deadline.saturating_duration_since(now())).ok();
+        match poll(&mut [PollFd::new(&file, PollFlags::IN)], left.as_ref()) {
+            Err(rustix::io::Errno::INTR) => (),
+            ready => return Ok(ready? > 0),
+        }
+    }
+}
+
+/// The last line of a check's output that is not empty.
+pub(super) fn last_line(output: &mut File) -> io::Result<Option<String>> {
+    let len = output.seek(SeekFrom::End(0))?;
+    output.seek(SeekFrom::Start(len.saturating_sub(OUTPUT_MAX)))?;
+    let mut text = Vec::new();
+    output.read_to_end(&mut text)?;
+    let text = String::from_utf8_lossy(&text);
+    let last = text.lines().map(str::trim).rfind(|line| !line.is_empty());
+    Ok(last.map(str::to_owned))
+}
+
+/// How a process ended, in words.
+pub(super) fn ending(status: ExitStatus) -> String {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => format!("it ends with status {code}"),
+        (None, Some(signal)) => format!("it dies of signal {signal}"),
+        (None, None) => "it dies".to_owned(),
+    }
+}
