@@ -1,13 +1,16 @@
 //! Searches a recording for crashes after which the user's check fails, and explains them.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use afterimage_disk::explain::{Explained, Options, Progress, explain};
 use afterimage_disk::recording::{finished, prepare};
 
 use crate::check::{Check, Checker, Trouble};
+use crate::lock;
 use crate::recording::Recording;
-use crate::recovery::{Recovery, crash_recoveries};
+use crate::recovery::{SecondCrashes, crash_recoveries};
+use crate::sys::now;
 
 /// At most this many sound states are kept, to cut the power in their recoveries, too.
 const SOUND_MAX: usize = 10_000;
@@ -30,16 +33,34 @@ pub struct Explore {
     pub check_limit: Duration,
     /// A failure is set aside if what the check says contains one of these texts.
     pub known: Vec<String>,
+    /// The search ends after this time. With a depth of 2, its last third is kept for the second
+    /// crashes.
+    pub time: Duration,
+}
+
+impl Explore {
+    /// One crash at a time on ext4, for a minute at most.
+    pub fn new(check: Check) -> Self {
+        Explore {
+            check,
+            options: Options::default(),
+            depth: 1,
+            integrity: false,
+            check_limit: Duration::from_secs(20),
+            known: Vec::new(),
+            time: Duration::from_mins(1),
+        }
+    }
 }
 
 /// The result of a search.
 #[derive(Debug)]
 pub struct Found {
+    /// What came of the first crashes.
     pub explained: Explained,
-    /// The number of recoveries in which the power was cut, too.
-    pub recoveries: u64,
-    /// The first recovery that fails.
-    pub recovery: Option<Recovery>,
+    pub second: SecondCrashes,
+    /// How long the search took.
+    pub wall: Duration,
     /// Failures that did not count: nothing had been promised, and the check says the same about
     /// the files from before the program started.
     pub as_before: u64,
@@ -47,14 +68,11 @@ pub struct Found {
     pub set_aside: u64,
 }
 
-/// Whether a search that may take `limit` goes on after `elapsed`.
-pub fn is_in_time(progress: &Progress, elapsed: Duration, limit: Duration) -> bool {
-    let more = if progress.explaining {
-        GRACE
-    } else {
-        Duration::ZERO
-    };
-    elapsed < limit + more
+impl Found {
+    /// Whether all that was asked for was searched.
+    pub fn is_complete(&self) -> bool {
+        self.explained.complete && self.second.is_complete
+    }
 }
 
 /// Cuts the power everywhere in a recording. `watch` is called with the progress, and returns
@@ -69,7 +87,22 @@ pub fn explore(
         dir: std::env::temp_dir(),
         source,
     };
-    let mut checker = Checker::new(explore, recording, watch).map_err(no_scratch)?;
+    let began = now();
+    let kept_for_second = if explore.depth > 1 {
+        explore.time / 3
+    } else {
+        Duration::ZERO
+    };
+    let limit = Mutex::new(explore.time - kept_for_second);
+    let go_on = |progress: &Progress| {
+        let grace = if progress.explaining {
+            GRACE
+        } else {
+            Duration::ZERO
+        };
+        watch(progress) && began.elapsed().saturating_sub(grace) < *lock(&limit)
+    };
+    let mut checker = Checker::new(explore, recording, &go_on).map_err(no_scratch)?;
     let before = prepare(recording, profile).map_err(Trouble::Play)?;
     let after = finished(recording, profile).map_err(Trouble::Play)?;
     checker.begin(&before, &after)?;
@@ -77,20 +110,20 @@ pub fn explore(
         sound_max: if explore.depth > 1 { SOUND_MAX } else { 0 },
         ..explore.options
     };
-    let mut explained = explain(recording, options, &checker).map_err(Trouble::Play)?;
+    let explained = explain(recording, options, &checker).map_err(Trouble::Play)?;
     checker.trouble()?;
     if let Some(message) = explained.fickle {
         return Err(Trouble::Fickle(message));
     }
-    let sound = std::mem::take(&mut explained.sound);
-    // A sync that is missing in the program would be found again after each kill.
-    let with_kills = explained.findings.is_empty();
-    let (tried, recovery) = crash_recoveries(recording, explore, &checker, &sound, with_kills)?;
+    *lock(&limit) = explore.time;
+    checker.resume();
+    let mut second = crash_recoveries(recording, explore, &checker, &explained)?;
+    second.is_complete &= explained.sound.len() < SOUND_MAX;
     checker.trouble()?;
     Ok(Found {
         explained,
-        recoveries: tried,
-        recovery,
+        second,
+        wall: began.elapsed(),
         as_before: checker.as_before(),
         set_aside: checker.set_aside(),
     })

@@ -14,13 +14,20 @@ pub mod source;
 mod sys;
 mod test;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use afterimage_disk::recording;
 
 pub use check::{Check, Function, Trouble};
-pub use explore::{Explore, Found, explore, is_in_time};
+pub use explore::{Explore, Found, explore};
 pub use layout::lay_out;
 pub use mount::{Changes, Dir, Mount, MountError, TreeError};
-pub use recovery::Recovery;
+pub use recovery::{Recovery, SecondCrashes};
 pub use report::{ProgramReport, set_aside, size, sound_headline};
 pub use run::{Program, RecordError, name_of, record};
 pub use test::{Test, TestError, succeeded};
+
+/// Takes a lock even after a panic in another thread: a mount must still answer, and be removed.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

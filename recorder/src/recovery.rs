@@ -22,6 +22,17 @@ use crate::explore::Explore;
 use crate::mount::{Changes, Mount};
 use crate::recording::{Existing, FileId, Node, Op, Recording};
 
+/// What came of the power cuts in recoveries.
+#[derive(Debug)]
+pub struct SecondCrashes {
+    /// The number of recoveries in which the power was cut.
+    pub recoveries: u64,
+    /// The search ends at the first recovery that fails.
+    pub failed: Option<Recovery>,
+    /// Whether each recovery was searched to its end, up to the one that failed.
+    pub is_complete: bool,
+}
+
 /// A recovery that does not survive a power cut.
 #[derive(Debug)]
 pub struct Recovery {
@@ -46,26 +57,32 @@ impl Recovery {
     }
 }
 
-/// Cuts the power in the recovery from each of these crashes, which come with the number of
-/// promises that must hold. Returns how many recoveries there were, and the first that fails.
-///
-/// `with_kills`: takes a crash that loses nothing for a kill of the process. What the program has
-/// not synced is then still in the cache while the check recovers the files, and may be lost
-/// together with what the check does.
+/// Cuts the power in the recovery from each crash that the `first` search found sound.
 pub(crate) fn crash_recoveries(
     recording: &Recording,
     explore: &Explore,
     checker: &Checker<'_>,
-    crashes: &[(Crash, usize)],
-    with_kills: bool,
-) -> Result<(u64, Option<Recovery>), Trouble> {
+    first: &Explained,
+) -> Result<SecondCrashes, Trouble> {
+    let mut second = SecondCrashes {
+        recoveries: 0,
+        failed: None,
+        is_complete: true,
+    };
     // A crash that only POSIX permits is not followed by a second one.
     let profile = explore.options.profile;
-    let crashes = crashes.iter().filter(|(crash, _)| crash.profile == profile);
+    let crashes = first
+        .sound
+        .iter()
+        .filter(|(crash, _)| crash.profile == profile);
     let mut crashes = crashes.peekable();
     if crashes.peek().is_none() {
-        return Ok((0, None));
+        return Ok(second);
     }
+    // A crash that loses nothing is taken for a kill of the process. What the program has not
+    // synced is then still in the cache during the recovery, and the power cut may take it. But if
+    // the program lacks a sync, that would be found again after each kill.
+    let with_kills = first.findings.is_empty();
     let mount = Mount::new()?;
     let preload = |command: &mut Command| {
         // Without the library less is seen, but nothing is wrong.
@@ -73,11 +90,16 @@ pub(crate) fn crash_recoveries(
     };
     let mut runner = CheckRunner::new(&explore.check, explore.check_limit, &preload);
     let rights = recording.rights();
-    let mut tried = 0;
+    let mut progress = Progress {
+        explaining: false,
+        ..first.progress
+    };
     for (crash, promised) in crashes {
-        if !checker.go_on(&Progress::default()) {
+        if !checker.go_on(&progress) {
+            second.is_complete = false;
             break;
         }
+        progress.events = crash.at;
         let state = CrashState::of(recording, crash).map_err(Trouble::Play)?;
         let names = (with_kills && crash.is_kill()).then(|| FileNames::at(recording, crash.at));
         let (before, data) = files(&state.disk, &rights.modes, names.as_ref());
@@ -100,7 +122,7 @@ pub(crate) fn crash_recoveries(
         if changes.events.iter().all(|event| event.op.is_print()) {
             continue;
         }
-        tried += 1;
+        second.recoveries += 1;
         let mut recovery = match names {
             Some(_) => recording.until(crash.at),
             None => Recording {
@@ -127,6 +149,7 @@ pub(crate) fn crash_recoveries(
         let second_check = SecondCheck {
             checker,
             promised: *promised,
+            before: progress,
         };
         let explained = explain(&recovery, options, &second_check).map_err(Trouble::Play)?;
         checker.trouble()?;
@@ -134,16 +157,18 @@ pub(crate) fn crash_recoveries(
             return Err(Trouble::Fickle(message));
         }
         if !explained.findings.is_empty() {
-            let found = Recovery {
+            second.failed = Some(Recovery {
                 first: crash.clone(),
                 program_events,
                 recording: recovery,
                 explained,
-            };
-            return Ok((tried, Some(found)));
+            });
+            break;
         }
+        progress.checks += explained.progress.checks;
+        second.is_complete &= explained.complete;
     }
-    Ok((tried, None))
+    Ok(second)
 }
 
 /// Adds what the check did, after what was there.
@@ -164,6 +189,8 @@ fn append(recording: &mut Recording, changes: Changes) {
 struct SecondCheck<'a, 'c> {
     checker: &'a Checker<'c>,
     promised: usize,
+    /// What the whole search had done when this recovery began.
+    before: Progress,
 }
 
 impl CrashChecker for SecondCheck<'_, '_> {
@@ -171,8 +198,16 @@ impl CrashChecker for SecondCheck<'_, '_> {
         self.checker.check(disk, self.promised)
     }
 
+    fn check_again(&self, disk: &SimFs, _: usize) -> Result<(), String> {
+        self.checker.check_again(disk, self.promised)
+    }
+
     fn go_on(&self, progress: &Progress) -> bool {
-        self.checker.go_on(progress)
+        self.checker.go_on(&Progress {
+            checks: self.before.checks + progress.checks,
+            explaining: progress.explaining,
+            ..self.before
+        })
     }
 }
 

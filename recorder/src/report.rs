@@ -1,7 +1,6 @@
 //! Writes the report on a program's crashes: what fails, and how much was searched.
 
 use std::fmt::{self, Write};
-use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explain::{Finding, Kind, Proof, Report, States};
@@ -9,7 +8,8 @@ use afterimage_disk::lines::{printable, wrapped};
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_disk::shard::Shard;
 
-use crate::explore::Found;
+use crate::check::Check;
+use crate::explore::{Explore, Found};
 use crate::recording::Recording;
 
 /// The results that a report is made of.
@@ -20,14 +20,24 @@ pub struct ProgramReport<'a> {
     pub profile: Profile,
     /// Whether to report on what only POSIX permits, too.
     pub then_posix: bool,
-    pub wall: Duration,
     /// Whether the only check was that the program starts again.
     pub restarts: bool,
     /// The part of the search that was made.
     pub shard: Shard,
 }
 
-impl ProgramReport<'_> {
+impl<'a> ProgramReport<'a> {
+    pub fn new(recording: &'a Recording, explore: &Explore, found: &'a Found) -> Self {
+        ProgramReport {
+            recording,
+            found,
+            profile: explore.options.profile,
+            then_posix: explore.options.then_posix,
+            restarts: matches!(explore.check, Check::Restart(_)),
+            shard: explore.options.shard,
+        }
+    }
+
     /// The findings on the chosen filesystem, and those that only POSIX permits.
     pub fn findings(&self) -> (Vec<Finding>, Vec<Finding>) {
         let findings = self.found.explained.findings.iter().cloned();
@@ -36,7 +46,7 @@ impl ProgramReport<'_> {
 
     /// Whether nothing fails on the chosen filesystem, except for what is known.
     pub fn is_sound(&self) -> bool {
-        self.findings().0.is_empty() && self.found.recovery.is_none()
+        self.findings().0.is_empty() && self.found.second.failed.is_none()
     }
 }
 
@@ -52,19 +62,14 @@ impl fmt::Display for ProgramReport<'_> {
 impl ProgramReport<'_> {
     fn write(&self, f: &mut String) -> fmt::Result {
         let (found, posix) = self.findings();
-        let recording = self.recording;
+        let report = |findings| Report {
+            recording: self.recording,
+            findings,
+        };
         if !found.is_empty() {
-            let findings = &found;
-            writeln!(
-                f,
-                "{}",
-                Report {
-                    recording,
-                    findings
-                }
-            )?;
+            writeln!(f, "{}", report(&found))?;
         }
-        if let Some(recovery) = &self.found.recovery {
+        if let Some(recovery) = &self.found.second.failed {
             let report = Report {
                 recording: &recovery.recording,
                 findings: &recovery.explained.findings,
@@ -85,7 +90,7 @@ impl ProgramReport<'_> {
                 )?,
             }
         }
-        let sound = self.is_sound() && self.found.explained.complete;
+        let sound = self.is_sound() && self.found.is_complete();
         if sound && self.shard != Shard::ALL {
             writeln!(
                 f,
@@ -100,22 +105,18 @@ impl ProgramReport<'_> {
             if sound {
                 writeln!(f)?;
             }
-            let findings = &posix;
             writeln!(
                 f,
                 "ONLY POSIX PERMITS WHAT FOLLOWS: {} does not do it, another filesystem\nmay.\n\n{}",
                 self.profile,
-                Report {
-                    recording,
-                    findings
-                }
+                report(&posix)
             )?;
         }
         self.coverage(f)?;
         for (note, times) in &self.recording.notes {
             match times {
-                1 => writeln!(f, "Note: {note}")?,
-                times => writeln!(f, "Note: {note} ({} times)", grouped(*times))?,
+                1 => paragraph(f, &format!("Note: {note}"))?,
+                times => paragraph(f, &format!("Note: {note} ({} times)", grouped(*times)))?,
             }
         }
         Ok(())
@@ -126,10 +127,14 @@ impl ProgramReport<'_> {
         if !complete {
             self.left_out(f)?;
         }
+        if !self.found.second.is_complete {
+            writeln!(
+                f,
+                "NOT ALL RECOVERIES WERE SEARCHED for a second power cut."
+            )?;
+        }
         if let Some(proof) = self.proof() {
-            for line in wrapped("", "", &format!("Checked: {proof}")) {
-                writeln!(f, "{line}")?;
-            }
+            paragraph(f, &format!("Checked: {proof}"))?;
         }
         writeln!(f, "{}", self.searched())?;
         if self.restarts {
@@ -138,7 +143,7 @@ impl ProgramReport<'_> {
                 "Without a check, all that was asked is whether the program starts again."
             )?;
         }
-        match self.found.recoveries {
+        match self.found.second.recoveries {
             0 => (),
             1 => writeln!(f, "The power was also cut in one recovery.")?,
             more => writeln!(f, "The power was also cut in {} recoveries.", grouped(more))?,
@@ -163,7 +168,10 @@ impl ProgramReport<'_> {
         let missing = self.recording.never_happened();
         if self.is_sound() && !missing.is_empty() {
             let missing = missing.join(", ");
-            writeln!(f, "Not covered, because it did not happen: {missing}")?;
+            paragraph(
+                f,
+                &format!("Not covered, because it did not happen: {missing}"),
+            )?;
         }
         Ok(())
     }
@@ -196,7 +204,7 @@ impl ProgramReport<'_> {
             size(self.recording),
             plural(progress.checks, "check"),
             grouped(progress.states),
-            seconds(self.wall)
+            seconds(self.found.wall)
         )
     }
 
@@ -243,6 +251,11 @@ impl ProgramReport<'_> {
             grouped(level as u64),
         )
     }
+}
+
+/// Writes a text in lines that fit a terminal.
+fn paragraph(f: &mut String, text: &str) -> fmt::Result {
+    writeln!(f, "{}", wrapped("", "", text).join("\n"))
 }
 
 /// What a complete search has shown that found nothing. `restarts`: the only check was that the

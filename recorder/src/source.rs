@@ -26,10 +26,11 @@ mod unwind;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 pub use afterimage_disk::explain::user_frame;
 
+use crate::lock;
 use crate::recording::Frame;
 use memory::{Blocked, Process, Thread};
 use module::Modules;
@@ -156,9 +157,4 @@ impl Sampler {
     fn forget(&self, process: &Arc<Process>) {
         lock(&self.threads).retain(|_, thread| !Arc::ptr_eq(&thread.process, process));
     }
-}
-
-/// The data is valid even after a panic in another thread: each change is a single insertion.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,14 +4,13 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
-use afterimage_disk::explain::Options;
 use afterimage_disk::explore::Level;
 
 use crate::check::{Check, Trouble};
-use crate::explore::{Explore, explore, is_in_time};
+use crate::explore::{Explore, explore};
 use crate::recording::{End, Recording};
 use crate::report::ProgramReport;
 use crate::run::{Program, RecordError, record};
@@ -35,10 +34,8 @@ use crate::run::{Program, RecordError, record};
 ///     .assert();
 /// ```
 pub struct Test {
-    program: Vec<OsString>,
-    setup: Option<String>,
+    program: Program,
     explore: Explore,
-    time: Duration,
 }
 
 impl Test {
@@ -48,17 +45,8 @@ impl Test {
     pub fn new(command: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         let program: Vec<OsString> = command.into_iter().map(Into::into).collect();
         Test {
-            explore: Explore {
-                check: Check::Restart(program.clone()),
-                options: Options::default(),
-                depth: 1,
-                integrity: false,
-                check_limit: Duration::from_secs(20),
-                known: Vec::new(),
-            },
-            program,
-            setup: None,
-            time: Duration::from_mins(1),
+            program: Program::new(&program),
+            explore: Explore::new(Check::Restart(program)),
         }
     }
 
@@ -74,7 +62,7 @@ impl Test {
 
     /// A shell command that prepares the directory. What it leaves there is durable.
     pub fn setup(mut self, command: impl Into<String>) -> Self {
-        self.setup = Some(command.into());
+        self.program = self.program.setup(command);
         self
     }
 
@@ -105,30 +93,16 @@ impl Test {
 
     /// The search ends after this time. The default is one minute.
     pub fn time(mut self, time: Duration) -> Self {
-        self.time = time;
+        self.explore.time = time;
         self
     }
 
     /// Runs the test. Returns whether the files were sound after every crash, and the report.
     pub fn run(&self) -> Result<(bool, String), TestError> {
-        let mut program = Program::new(&self.program);
-        if let Some(setup) = &self.setup {
-            program = program.setup(setup);
-        }
-        let recording = record(&program, &AtomicBool::new(false))?;
+        let recording = record(&self.program, &AtomicBool::new(false))?;
         succeeded(&recording)?;
-        let started = now();
-        let watch = |done: &_| is_in_time(done, started.elapsed(), self.time);
-        let found = explore(&recording, &self.explore, &watch)?;
-        let report = ProgramReport {
-            recording: &recording,
-            found: &found,
-            profile: self.explore.options.profile,
-            then_posix: self.explore.options.then_posix,
-            wall: started.elapsed(),
-            restarts: matches!(self.explore.check, Check::Restart(_)),
-            shard: self.explore.options.shard,
-        };
+        let found = explore(&recording, &self.explore, &|_| true)?;
+        let report = ProgramReport::new(&recording, &self.explore, &found);
         Ok((report.is_sound(), report.to_string()))
     }
 
@@ -184,9 +158,4 @@ pub fn succeeded(recording: &Recording) -> Result<(), TestError> {
     } else {
         Ok(())
     }
-}
-
-#[allow(clippy::disallowed_methods)] // Real programs take real time.
-fn now() -> Instant {
-    Instant::now()
 }

@@ -5,8 +5,8 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use afterimage_disk::disk::{Entry, SimFs};
 use afterimage_disk::explain::{CrashChecker, Progress, kind_of};
@@ -18,6 +18,7 @@ use super::watch::Watch;
 use super::{Check, CheckRunner, Trouble, Verdict};
 use crate::explore::Explore;
 use crate::layout::lay_out_with;
+use crate::lock;
 use crate::recording::{Recording, Rights};
 
 pub(crate) struct Checker<'a> {
@@ -104,6 +105,11 @@ impl<'a> Checker<'a> {
         }
         self.before = self.check(before, 0).err();
         self.trouble()
+    }
+
+    /// Lets the next search begin, although the last one was stopped.
+    pub fn resume(&self) {
+        self.is_stopped.store(false, Ordering::Relaxed);
     }
 
     /// Returns the trouble that ended the checks, if there was any.
@@ -242,10 +248,6 @@ impl CrashChecker for Checker<'_> {
 
 /// A check on a copy of the files needs no change of its command.
 fn unprepared(_: &mut Command) {}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// A temporary directory. It is in memory, if possible: thousands of states are written there.
 fn scratch() -> std::io::Result<TempDir> {

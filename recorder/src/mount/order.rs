@@ -11,11 +11,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixDatagram;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::handover;
+use crate::lock;
 use crate::sys;
 
 pub type Action = Box<dyn FnOnce() + Send>;
@@ -53,21 +54,17 @@ impl Order {
         let _ = self.arriving.set(socket);
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether no file is mapped, and no request waits for one.
     pub fn is_idle(&self) -> bool {
         !self.is_busy.load(Ordering::Acquire)
     }
 
     pub fn is_waiting(&self) -> bool {
-        !self.state().waiting.is_empty()
+        !lock(&self.state).waiting.is_empty()
     }
 
     pub fn is_mapped(&self, ino: u64) -> bool {
-        self.state().mapped.contains_key(&ino)
+        lock(&self.state).mapped.contains_key(&ino)
     }
 
     /// Whether a request that leaves an event must wait for stores that came before it.
@@ -81,7 +78,7 @@ impl Order {
 
     /// Starts the write-back of all mapped files. When this returns, its requests are in the queue.
     pub fn begin_write_back(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         while state.expected > 0
             && let Some((ino, file)) = self.arriving.get().and_then(handover::receive)
         {
@@ -93,7 +90,7 @@ impl Order {
 
     /// Carries out a request later, after the others that wait.
     pub fn defer(&self, action: Action) {
-        self.state().waiting.push_back(action);
+        lock(&self.state).waiting.push_back(action);
     }
 
     /// To be called after each request. Carries out what waits, if no earlier request can come any
@@ -114,7 +111,7 @@ impl Order {
 
     fn act_next(&self) -> bool {
         // The lock is released first: the action may need it.
-        let next = self.state().waiting.pop_front();
+        let next = lock(&self.state).waiting.pop_front();
         let Some(action) = next else {
             return false;
         };
@@ -134,14 +131,14 @@ impl Order {
 
     /// To be called when a mapped file was sent.
     pub fn expect_mapped(&self) {
-        self.state().expected += 1;
+        lock(&self.state).expected += 1;
         self.is_busy.store(true, Ordering::Release);
     }
 
     /// To be called when the file can't be mapped any more. The thread that answers requests must
     /// not close the returned file: on some kernels, that makes a new request.
     pub fn remove_mapped(&self, ino: u64) -> Option<OwnedFd> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let file = state.mapped.remove(&ino);
         let is_idle = state.mapped.is_empty() && state.expected == 0 && state.waiting.is_empty();
         self.is_busy.store(!is_idle, Ordering::Release);

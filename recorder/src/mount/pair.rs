@@ -5,10 +5,12 @@
 //! while one thread makes all requests, and many of them, both stay on one processor. When that
 //! thread turns to other work, it may run on any processor again.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use rustix::process::Pid;
 use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_getcpu, sched_setaffinity};
+
+use crate::lock;
 
 /// After this many requests in a row, the two threads are put on one processor.
 const MANY: u32 = 32;
@@ -41,7 +43,7 @@ struct Joined {
 impl Pair {
     /// To be called when a request was answered, by the thread that answered it.
     pub fn count_request(&self, caller: u32) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if caller != state.caller {
             state.caller = caller;
             state.in_a_row = 0;
@@ -60,7 +62,7 @@ impl Pair {
 
     /// To be called at regular intervals.
     pub fn tick(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         if state.since_tick < FEW {
             state.in_a_row = 0;
             if let Some(joined) = state.joined.take() {
@@ -68,10 +70,6 @@ impl Pair {
             }
         }
         state.since_tick = 0;
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

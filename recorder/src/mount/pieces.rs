@@ -8,7 +8,9 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
+
+use crate::lock;
 
 const PAGE: u64 = 4096;
 
@@ -56,7 +58,7 @@ enum FinishedWrites {
 impl Pieces {
     /// The stack of the write that the request continues. `None`: the request begins a write.
     pub fn continued(&self, thread: u32, ino: u64, offset: u64, len: u64) -> Option<Option<u32>> {
-        let mut threads = self.threads();
+        let mut threads = lock(&self.threads);
         let before = threads.last.remove(&thread);
         let before = before.filter(|before| before.ino == ino && before.end == offset);
         let may_be_split = may_be_split(offset, len);
@@ -86,13 +88,9 @@ impl Pieces {
 
     /// Sets the stack of the write whose first request came last.
     pub fn called_at(&self, thread: u32, stack: Option<u32>) {
-        if let Some(piece) = self.threads().last.get_mut(&thread) {
+        if let Some(piece) = lock(&self.threads).last.get_mut(&thread) {
             piece.stack = stack;
         }
-    }
-
-    fn threads(&self) -> MutexGuard<'_, Threads> {
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::turns::Turns;
+use crate::lock;
 
 #[derive(Default)]
 pub struct Processes {
@@ -34,14 +35,13 @@ impl Processes {
 
     /// The name of the thread's program.
     pub fn name(&self, thread: u32, turns: &Turns) -> Option<Arc<str>> {
-        if let Some(known) = self.known().get(&thread)
+        if let Some(known) = lock(&self.known).get(&thread)
             && !known.is_stale
         {
             return known.name.clone();
         }
         turns.look(|| self.update(thread));
-        let name = self
-            .known()
+        let name = lock(&self.known)
             .get(&thread)
             .and_then(|known| known.name.clone());
         // A shell may now create a file, and then become the program that writes to it. So the name
@@ -59,7 +59,7 @@ impl Processes {
             has_library,
             is_stale: false,
             ..
-        }) = self.known().get(&thread)
+        }) = lock(&self.known).get(&thread)
         {
             return *has_library;
         }
@@ -70,7 +70,7 @@ impl Processes {
     /// library.
     fn update(&self, thread: u32) -> bool {
         let program = std::fs::read_link(format!("/proc/{thread}/exe")).ok();
-        if let Some(known) = self.known().get_mut(&thread)
+        if let Some(known) = lock(&self.known).get_mut(&thread)
             && known.program == program
         {
             known.is_stale = false;
@@ -83,7 +83,7 @@ impl Processes {
             has_library,
             is_stale: false,
         };
-        self.known().insert(thread, known);
+        lock(&self.known).insert(thread, known);
         has_library
     }
 
@@ -101,7 +101,7 @@ impl Processes {
     /// To be called when the thread has opened a file: a shell does this for a program that then
     /// replaces it.
     pub fn may_change(&self, thread: u32) {
-        if let Some(known) = self.known().get_mut(&thread) {
+        if let Some(known) = lock(&self.known).get_mut(&thread) {
             known.is_stale = true;
         }
     }
@@ -111,15 +111,10 @@ impl Processes {
         if self.library.is_none() || self.has_library(thread, turns) {
             return None;
         }
-        let program = self
-            .known()
+        let program = lock(&self.known)
             .get(&thread)
             .and_then(|known| known.program.clone());
         Some(program.as_deref().map_or_else(|| comm(thread), file_name))
-    }
-
-    fn known(&self) -> MutexGuard<'_, BTreeMap<u32, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,7 @@
 //! [`Shared`] is what the threads of a mount share.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use fuser::{
@@ -49,7 +49,7 @@ impl Shared {
     }
 
     pub fn trees(&self) -> MutexGuard<'_, Trees> {
-        self.trees.lock().unwrap_or_else(PoisonError::into_inner)
+        crate::lock(&self.trees)
     }
 
     /// Carries out a request that leaves an event.

@@ -87,7 +87,7 @@ impl Turns {
 
 impl Turn {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        crate::lock(&self.state)
     }
 
     fn pass_on(&self) {

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use afterimage_disk::explain::Options;
 use afterimage_recorder::recording::{End, Recording};
 use afterimage_recorder::{Check, Explore, Program, ProgramReport, RecordError, Test, record};
 use insta::assert_snapshot;
@@ -306,23 +305,11 @@ fn files_with_known_failures_are_not_called_sound() {
         _ => Err("a is lost".to_owned()),
     };
     let explore = Explore {
-        check: Check::Function(Arc::new(check)),
-        options: Options::default(),
-        depth: 1,
-        integrity: false,
-        check_limit: Duration::from_secs(20),
         known: vec!["is lost".to_owned()],
+        ..Explore::new(Check::Function(Arc::new(check)))
     };
     let found = afterimage_recorder::explore(&recording, &explore, &|_| true).unwrap();
-    let report = ProgramReport {
-        recording: &recording,
-        found: &found,
-        profile: explore.options.profile,
-        then_posix: false,
-        wall: Duration::ZERO,
-        restarts: false,
-        shard: explore.options.shard,
-    };
+    let report = ProgramReport::new(&recording, &explore, &found);
     let told = report.to_string();
     let headline = "ONLY KNOWN FAILURES FOUND, whatever a power cut leaves on ext4-ordered.\n";
     assert!(report.is_sound() && told.starts_with(headline), "{told}");

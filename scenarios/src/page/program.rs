@@ -32,7 +32,7 @@ pub fn of_program(told: &ProgramReport<'_>, commands: &Commands) -> Result<Strin
     findings.extend(posix);
     let mut parts = vec![part(told.recording, &findings, None, &commands.replay)?];
     let mut count = findings.len();
-    if let Some(recovery) = &told.found.recovery {
+    if let Some(recovery) = &told.found.second.failed {
         let about = match recovery.of_kill() {
             Some((last, next)) => format!(
                 "The program was killed right after {last}. The check recovers, from operation \
@@ -55,7 +55,7 @@ pub fn of_program(told: &ProgramReport<'_>, commands: &Commands) -> Result<Strin
         "restarts": told.restarts,
         // How many failed checks did not count because the failure is known.
         "known": told.found.set_aside,
-        "complete": told.found.explained.complete,
+        "complete": told.found.is_complete(),
         "proof": told.proof(),
         "searched": told.searched(),
         "notes": notes.collect::<Vec<_>>(),

@@ -50,18 +50,23 @@ impl Test {
             crash_points: progress.crash_points,
             states: progress.states,
             checks: progress.checks,
-            complete: told.found.explained.complete,
+            complete: told.found.is_complete(),
             profile: told.profile.name.to_owned(),
             causes: Cause::all(told.recording, &found),
             posix_only: Cause::all(told.recording, &posix),
-            recoveries: told.found.recoveries,
-            second_crash: told.found.recovery.as_ref().map_or(Vec::new(), |recovery| {
-                Cause::all(&recovery.recording, &recovery.explained.findings)
-            }),
+            recoveries: told.found.second.recoveries,
+            second_crash: told
+                .found
+                .second
+                .failed
+                .as_ref()
+                .map_or(Vec::new(), |recovery| {
+                    Cause::all(&recovery.recording, &recovery.explained.findings)
+                }),
             set_aside: told.found.set_aside,
             restarts: told.restarts,
             notes: told.recording.notes.keys().cloned().collect(),
-            wall_s: crate::json::seconds(told.wall),
+            wall_s: crate::json::seconds(told.found.wall),
             shard,
         }
     }

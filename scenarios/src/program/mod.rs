@@ -15,13 +15,12 @@ use afterimage_disk::shard::Shard;
 use afterimage_recorder::kill::{Killed, kill_at};
 use afterimage_recorder::recording::{End, ReadError, Recording};
 use afterimage_recorder::{
-    Check, Explore, Program, ProgramReport, TestError, Trouble, explore as search, is_in_time,
-    lay_out, name_of, size, succeeded,
+    Check, Explore, Program, ProgramReport, TestError, Trouble, explore as search, lay_out,
+    name_of, size, succeeded,
 };
 use afterimage_sim::explore::Level;
 
 use crate::cli::{self, CrashCheckArgs, ExploreArgs, KillArgs, RecordArgs, SearchArgs, TestArgs};
-use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
@@ -160,7 +159,9 @@ fn search_and_report(
     file: &dyn Fn() -> Result<PathBuf, Error>,
 ) -> Result<Status, Error> {
     let explore = search_plan(recording, checks, args);
-    let clock = Stopwatch::start();
+    if explore.depth > 2 {
+        crate::out::note("the power of a program is cut at most twice in a row, as with --depth 2");
+    }
     let progress = Mutex::new(Progress::new("checks", None));
     let watch = |done: &afterimage_disk::explain::Progress| {
         let mut progress = progress.lock().unwrap_or_else(|e| e.into_inner());
@@ -177,7 +178,7 @@ fn search_and_report(
                 grouped(events as u64)
             )
         });
-        !interrupt::requested() && is_in_time(done, clock.elapsed(), args.time.unwrap_or(TIME))
+        !interrupt::requested()
     };
     let found = search(recording, &explore, &watch);
     drop(progress);
@@ -189,15 +190,7 @@ fn search_and_report(
         }
         Err(trouble) => return Err(Error::Other(trouble.to_string())),
     };
-    let told = ProgramReport {
-        recording,
-        found: &found,
-        profile: explore.options.profile,
-        then_posix: explore.options.then_posix,
-        wall: clock.elapsed(),
-        restarts: matches!(explore.check, Check::Restart(_)),
-        shard: explore.options.shard,
-    };
+    let told = ProgramReport::new(recording, &explore, &found);
     write!(outputs.out, "{told}")?;
     let (own, posix) = told.findings();
     // Missing syncs are reported first.
@@ -214,7 +207,7 @@ fn search_and_report(
         replay_line(&mut outputs.out, what, &replay, &crash)?;
         commands.replay = Some(replay);
     }
-    if let Some(recovery) = &found.recovery
+    if let Some(recovery) = &found.second.failed
         && let Some(first) = recovery.explained.findings.first()
     {
         let shard = args.shard.map_or(String::new(), Shard::in_file_name);
@@ -275,6 +268,7 @@ fn search_plan(recording: &Recording, checks: &CrashCheckArgs, args: &SearchArgs
         integrity: checks.integrity,
         check_limit: checks.check_limit,
         known: checks.known.clone(),
+        time: args.time.unwrap_or(TIME),
     }
 }
 
