@@ -273,7 +273,7 @@ fn a_recording_that_refers_to_what_it_does_not_have_is_refused() {
     for damage in [
         r#"2s/"end":2/&99/"#,
         r#"4s/"end":/&99/"#,
-        r#"4s/"stack":/&99/"#,
+        r#"4s/,"\(stack\|process\)".*/,"stack":99}/"#,
     ] {
         shell.run(&format!("sed '{damage}' save.rec > damaged.rec"));
         shell.refuses(

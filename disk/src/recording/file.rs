@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::ops::Range;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{End, Event, Existing, Frame, Owner, Recording};
+use super::{End, Event, Existing, Frame, Node, Op, Owner, Recording};
 
 /// A file with a recording begins with these words.
 pub const FORMAT: &str = "afterimage recording";
@@ -94,7 +95,7 @@ impl Recording {
                 "{found} of {bytes} written bytes are there"
             )));
         }
-        Ok(Recording {
+        let recording = Recording {
             command: head.command,
             before: head.before,
             events,
@@ -103,7 +104,26 @@ impl Recording {
             owners: head.owners,
             notes: head.notes,
             end: head.end,
-        })
+        };
+        if !recording.has_all_that_it_refers_to() {
+            let why = "it refers to bytes or stacks that it does not have";
+            return Err(ReadError::Damaged(why.into()));
+        }
+        Ok(recording)
+    }
+
+    fn has_all_that_it_refers_to(&self) -> bool {
+        let has_bytes = |range: &Range<usize>| self.data.get(range.clone()).is_some();
+        let has_files = self.before.iter().all(|existing| match &existing.node {
+            Node::File { extents, .. } => extents.iter().all(|(_, range)| has_bytes(range)),
+            _ => true,
+        });
+        let has_writes = self.events.iter().all(|event| match &event.op {
+            Op::Write { data, .. } => has_bytes(data),
+            _ => true,
+        });
+        let mut stacks = self.events.iter().filter_map(|event| event.stack);
+        has_files && has_writes && stacks.all(|stack| (stack as usize) < self.stacks.len())
     }
 }
 
