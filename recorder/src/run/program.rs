@@ -110,7 +110,8 @@ pub fn command(program: &[OsString], from: &Path, dir: &Path) -> Option<Command>
         }
         command.arg(filled);
     }
-    command.current_dir(runs_in);
+    // A program that trusts the variable would otherwise write to the user's own directory.
+    command.current_dir(runs_in).env("PWD", runs_in);
     Some(command)
 }
 
