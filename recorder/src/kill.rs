@@ -21,13 +21,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::process::Command;
 
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 
 use crate::recording::End;
-use crate::run::print_at_once;
+use crate::run;
 use caller::Watched;
 
 /// How a run ended.
@@ -53,7 +52,7 @@ pub enum KillError {
 }
 
 /// Runs `command` in `dir` and kills it, with all its processes, right before its operation number
-/// `at`. They count from 1. With 0, it runs to its end.
+/// `at`. They count from 1. With 0, it runs to its end. `{}` in the arguments stands for `dir`.
 ///
 /// `print` gets what the program prints, in order, up to the moment at which it is killed. Programs
 /// that use the standard output of C, Python or Perl print each line at once.
@@ -63,12 +62,12 @@ pub fn kill_at(
     at: u32,
     print: &mut dyn FnMut(&[u8]),
 ) -> Result<Killed, KillError> {
-    let (name, args) = command.split_first().ok_or(KillError::NoProgram)?;
+    let dir = &std::path::absolute(dir)?;
+    let mut program = run::command(command, dir, dir).ok_or(KillError::NoProgram)?;
     let (mut output, terminal) = terminal()?;
     let watched = Watched::new(dir, &terminal)?;
-    let mut program = Command::new(name);
-    program.args(args).current_dir(dir).stdout(terminal);
-    print_at_once(&mut program);
+    program.stdout(terminal);
+    run::print_at_once(&mut program);
     std::thread::scope(|scope| {
         // The tracer has a thread of its own: only the thread that started a process may follow it,
         // and it must not wait for other children of this process.
