@@ -77,13 +77,20 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
         let note = "sync_file_range, syncfs and sync are not seen on this machine";
         changes.notes.insert(note.into(), 1);
     }
+    let stacks = sampler.frames();
+    if stacks.is_empty() {
+        let notes = sampler.missed().into_keys();
+        changes
+            .notes
+            .extend(notes.map(|why| (format!("no lines of the source: {why}"), 1)));
+    }
     let text = |word: &OsString| word.to_string_lossy().into_owned();
     Ok(Recording {
         command: program.command.iter().map(text).collect(),
         before,
         events: changes.events,
         data: changes.data,
-        stacks: sampler.frames(),
+        stacks,
         owners: changes.owners,
         notes: changes.notes,
         end,

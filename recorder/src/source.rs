@@ -100,7 +100,7 @@ impl Sampler {
 
     fn stack(&self, tid: u32) -> Result<u32, String> {
         if !cfg!(target_arch = "x86_64") {
-            return Err("source lines are only found on x86-64".into());
+            return Err("they are only found on x86-64".into());
         }
         // A second try is needed if the number belongs to another thread than before, or if the
         // thread runs another program now.
