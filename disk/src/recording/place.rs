@@ -72,7 +72,7 @@ pub fn interpreted(name: &str) -> Option<Frame> {
 
 /// Whether the module is the C library, or a runtime of another language.
 pub fn is_runtime(module: &str) -> bool {
-    const RUNTIMES: [&str; 13] = [
+    const RUNTIMES: &[&str] = &[
         "libc",
         "libpthread",
         "libm",
@@ -80,7 +80,12 @@ pub fn is_runtime(module: &str) -> bool {
         "libc++",
         "libgcc_s",
         "libuv",
+        "node",
         "libnode",
+        "libjava",
+        "libjli",
+        "libjvm",
+        "libnio",
         "python",
         "libpython",
         "ruby",
