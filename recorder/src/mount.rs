@@ -1,29 +1,30 @@
 //! A filesystem in memory, mounted through FUSE. It records what processes do to its files.
 //!
-//! A request of the kernel arrives in `requests`. `server` decides when it is carried out, so that
+//! A request of the kernel arrives in `requests`. `shared` decides when it is carried out, so that
 //! the events are in order. `trees` finds the recorded directory that it is about, `tree` changes
 //! the files, and `log` has the events. What FUSE does not see is reported by a library that the
 //! programs preload: see `codes`.
 //!
-//! `keeper` is a thread that uses the mount like a program, `turns` lets one thread answer at a time,
-//! `pair` keeps the caller and that thread on one processor, and `pieces` joins the requests of one
-//! large write.
+//! `keeper` is a thread that uses the mount like a program. `turns` lets one thread answer at a
+//! time, and `affinity` keeps it on the caller's processor. `pieces` joins the requests of one large
+//! write.
 
+mod affinity;
 mod codes;
 mod content;
 mod error;
 mod handover;
+mod inode;
 mod keeper;
 mod log;
 mod node;
 mod order;
-mod pair;
 mod pieces;
 mod point;
 mod processes;
 mod requests;
-mod server;
 mod session;
+mod shared;
 mod tree;
 mod trees;
 mod turns;
@@ -42,13 +43,14 @@ use fuser::{Config, MountOption, SessionACL};
 
 use crate::recording::{Event, Existing, FileId, Owner};
 use crate::run::Show;
+use inode::Inode;
 use keeper::{Job, Keeper};
 use point::MountPoint;
 use requests::Requests;
-use server::Shared;
 use session::Session;
+use shared::Shared;
 use tree::Tree;
-use trees::{Place, owner};
+use trees::owner;
 
 pub use error::MountError;
 pub use tree::TreeError;
@@ -253,7 +255,7 @@ impl Dir {
     #[allow(clippy::disallowed_methods)] // A file of the mount.
     pub(crate) fn output(&self, show: Option<Show>) -> io::Result<File> {
         self.shared.trees().show = show;
-        let name = Place::name_of_output(self.number);
+        let name = Inode::name_of_output(self.number);
         File::options()
             .write(true)
             .open(self.path.with_file_name(name))

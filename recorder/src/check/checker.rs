@@ -1,5 +1,8 @@
 //! Checks the states of a simulated disk: writes each one to real files, and runs the user's check
 //! on them.
+//!
+//! A *state* is what one crash left on the disk. Each line that the program printed is a promise:
+//! `promised` is the number of lines before the crash, and the check gets them in the file `acks`.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;

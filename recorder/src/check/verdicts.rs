@@ -1,5 +1,8 @@
 //! Remembers the verdicts of a check. If two states differ only in files that the check did not
 //! open, it can't tell them apart, so one run is enough for both.
+//!
+//! A *state* is what a crash left: the `entries` of the disk, and how many lines the program had
+//! printed by then (`promised`).
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -23,17 +26,20 @@ struct Opened {
 
 impl Verdicts {
     pub fn get(&self, entries: &[Entry], promised: usize) -> Option<Verdict> {
-        let mut opened = self.states.get(&outside(entries, promised))?.iter();
+        let mut opened = self.states.get(&hash_of_listing(entries, promised))?.iter();
         opened.find_map(|opened| {
-            let contents = contents(entries, &opened.files);
+            let contents = hash_of_contents(entries, &opened.files);
             opened.verdicts.get(&contents).cloned()
         })
     }
 
     /// `files`: the numbers of the files that the check has opened, in order.
     pub fn add(&mut self, entries: &[Entry], promised: usize, files: Vec<u64>, verdict: Verdict) {
-        let contents = contents(entries, &files);
-        let state = self.states.entry(outside(entries, promised)).or_default();
+        let contents = hash_of_contents(entries, &files);
+        let state = self
+            .states
+            .entry(hash_of_listing(entries, promised))
+            .or_default();
         match state.iter_mut().find(|opened| opened.files == files) {
             Some(opened) => drop(opened.verdicts.insert(contents, verdict)),
             None => state.push(Opened {
@@ -45,7 +51,7 @@ impl Verdicts {
 }
 
 /// A hash of what a process sees without opening a file: names, lengths, links.
-fn outside(entries: &[Entry], promised: usize) -> u64 {
+fn hash_of_listing(entries: &[Entry], promised: usize) -> u64 {
     let mut hasher = DefaultHasher::new();
     promised.hash(&mut hasher);
     for Entry { path, id, kind } in entries {
@@ -61,7 +67,7 @@ fn outside(entries: &[Entry], promised: usize) -> u64 {
     hasher.finish()
 }
 
-fn contents(entries: &[Entry], files: &[u64]) -> u64 {
+fn hash_of_contents(entries: &[Entry], files: &[u64]) -> u64 {
     let mut hasher = DefaultHasher::new();
     for Entry { id, kind, .. } in entries {
         if let Kind::File { hash, .. } = kind

@@ -36,7 +36,7 @@ impl Watch {
 
     /// Starts to watch the files of a state. Returns whether all of them are watched.
     pub fn begin(&mut self, dir: &Path, entries: &[Entry]) -> bool {
-        self.each(|_, _| ());
+        self.drain_events(|_, _| ());
         self.files.clear();
         if entries.len() > FILES_MAX {
             return false;
@@ -58,12 +58,12 @@ impl Watch {
         })
     }
 
-    /// What was done since; `None` if some of it is not known. `has_ended`: all files that the
+    /// What was done since `begin`; `None` if some of it is not known. `has_ended`: all files that the
     /// check has opened are closed.
     pub fn touched(&mut self, has_ended: bool) -> Option<Touched> {
         let mut touched = Touched::default();
         let files = std::mem::take(&mut self.files);
-        let is_complete = self.each(|watch, what| {
+        let is_complete = self.drain_events(|watch, what| {
             let Some(file) = files.get(&watch) else {
                 return;
             };
@@ -83,7 +83,7 @@ impl Watch {
     }
 
     /// Calls `event` for each event so far. Returns `false` if some were lost.
-    fn each(&mut self, mut event: impl FnMut(i32, ReadFlags)) -> bool {
+    fn drain_events(&mut self, mut event: impl FnMut(i32, ReadFlags)) -> bool {
         let mut buffer = [MaybeUninit::uninit(); 4096];
         let mut events = Reader::new(&self.events, &mut buffer);
         let mut complete = true;

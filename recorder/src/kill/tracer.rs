@@ -16,7 +16,11 @@ use super::{KillError, Killed};
 use crate::recording::End;
 
 /// Starts the program and follows it to its end.
-pub(super) fn run(mut command: Command, watched: &Watched, at: u32) -> Result<Killed, KillError> {
+pub(super) fn run(
+    mut command: Command,
+    watched: &Watched,
+    kill_at: u32,
+) -> Result<Killed, KillError> {
     ptrace::stop_at_start(&mut command);
     let child = command.spawn().map_err(|source| KillError::Start {
         program: command.get_program().to_string_lossy().into_owned(),
@@ -28,7 +32,7 @@ pub(super) fn run(mut command: Command, watched: &Watched, at: u32) -> Result<Ki
     let program = Pid::from_child(&child);
     let mut tracer = Tracer {
         watched,
-        at,
+        kill_at,
         program,
         threads: BTreeMap::new(),
         done: 0,
@@ -50,7 +54,7 @@ fn own_threads() -> WaitOptions {
 struct Tracer<'a> {
     watched: &'a Watched,
     /// The number of the operation at which the program is killed.
-    at: u32,
+    kill_at: u32,
     program: Pid,
     /// All threads, and what is to be done when their system call returns.
     threads: BTreeMap<NonZero<i32>, Inside>,
@@ -163,7 +167,7 @@ impl Tracer<'_> {
                     self.held.push_back((thread, call));
                     return Ok(());
                 }
-                if self.done + 1 == self.at {
+                if self.done + 1 == self.kill_at {
                     let [first, ..] = &*operation.steps else {
                         unreachable!("an operation has a step")
                     };
@@ -185,7 +189,7 @@ impl Tracer<'_> {
             Some(Inside::Operation(operation)) if operation.took_effect(result) => {
                 // The chosen operation may be a later step of this call, such as the sync after a
                 // write. On disk, such steps can't be told apart.
-                let next = self.at.wrapping_sub(self.done + 1) as usize;
+                let next = self.kill_at.wrapping_sub(self.done + 1) as usize;
                 if let Some(step) = operation.steps.get(next) {
                     self.outcome = Some(Killed::Before(step.clone()));
                     return Ok(());

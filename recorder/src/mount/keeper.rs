@@ -21,8 +21,8 @@ use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
 use super::codes::BARRIER;
 use super::handover;
-use super::server::Shared;
-use super::trees::Place;
+use super::inode::Inode;
+use super::shared::Shared;
 use crate::sys;
 
 /// After this time without a job, the keeper looks for requests that are stuck.
@@ -126,12 +126,12 @@ impl Mounted {
 
     /// The path of a file of the mount, whatever its names are.
     fn file(&self, ino: u64) -> PathBuf {
-        self.path.join(Place::name_of_node(ino))
+        self.path.join(Inode::name_of_node(ino))
     }
 }
 
 fn run(shared: &Shared, mount: &Mounted, jobs: &Receiver<Job>) {
-    let mut last_look = 0;
+    let mut blocking_call = 0;
     loop {
         match jobs.recv_timeout(PATIENCE) {
             Ok(Job::Map { ino, then }) => {
@@ -160,8 +160,8 @@ fn run(shared: &Shared, mount: &Mounted, jobs: &Receiver<Job>) {
             }
             Ok(Job::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {
-                last_look = shared.turns.relieve(last_look);
-                shared.pair.tick();
+                blocking_call = shared.turns.replace_if_stuck(blocking_call);
+                shared.affinity.tick();
                 if shared.order.is_waiting() {
                     // Requests may wait because the queue never became empty, or because the last
                     // request was not for this process to answer.

@@ -35,6 +35,16 @@ pub enum Kind {
     Socket,
 }
 
+impl Kind {
+    pub fn empty_file(id: FileId, mode: u32) -> Kind {
+        Kind::File(File {
+            id,
+            content: Content::default(),
+            recorded_mode: mode,
+        })
+    }
+}
+
 #[derive(Debug)]
 pub struct File {
     pub id: FileId,

@@ -100,16 +100,16 @@ impl Order {
             return;
         }
         while self.is_waiting() && !self.has_requests() {
-            self.act_next();
+            self.run_next_deferred();
         }
     }
 
     /// Carries out all that waits, because a later request has arrived.
-    pub fn act_all(&self) {
-        while self.act_next() {}
+    pub fn run_all_deferred(&self) {
+        while self.run_next_deferred() {}
     }
 
-    fn act_next(&self) -> bool {
+    fn run_next_deferred(&self) -> bool {
         // The lock is released first: the action may need it.
         let next = lock(&self.state).waiting.pop_front();
         let Some(action) = next else {

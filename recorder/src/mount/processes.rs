@@ -40,13 +40,13 @@ impl Processes {
         {
             return known.name.clone();
         }
-        turns.look(|| self.update(thread));
+        turns.may_block(|| self.update(thread));
         let name = lock(&self.known)
             .get(&thread)
             .and_then(|known| known.name.clone());
         // A shell may now create a file, and then become the program that writes to it. So the name
         // is looked up again next time.
-        self.may_change(thread);
+        self.mark_stale(thread);
         name
     }
 
@@ -63,7 +63,7 @@ impl Processes {
         {
             return *has_library;
         }
-        turns.look(|| self.update(thread))
+        turns.may_block(|| self.update(thread))
     }
 
     /// Brings up to date what is known about the thread's process. Returns whether it has the
@@ -100,7 +100,7 @@ impl Processes {
 
     /// To be called when the thread has opened a file: a shell does this for a program that then
     /// replaces it.
-    pub fn may_change(&self, thread: u32) {
+    pub fn mark_stale(&self, thread: u32) {
         if let Some(known) = lock(&self.known).get_mut(&thread) {
             known.is_stale = true;
         }

@@ -1,5 +1,6 @@
 //! Answers the kernel's requests. Those that leave an event are carried out through
-//! [`Shared::change`], which keeps them in order.
+//! [`Shared::change`], which keeps them in order. All others are answered at once, and end with
+//! [`Shared::done`]. The methods and their parameters are those of `fuser::Filesystem`.
 
 use std::ffi::OsStr;
 use std::io;
@@ -15,11 +16,11 @@ use fuser::{
 };
 
 use super::codes;
+use super::inode::Inode;
 use super::log::{Caller, WriteInfo};
 use super::node::now;
-use super::server::{Shared, TTL};
+use super::shared::{Shared, TTL};
 use super::tree::{Change, New, Result};
-use super::trees::Place;
 use crate::recording::{By, Owner};
 
 pub struct Requests(pub Arc<Shared>);
@@ -115,12 +116,12 @@ impl Filesystem for Requests {
     }
 
     fn forget(&self, request: &Request, ino: INodeNo, lookups: u64) {
-        self.0.trees().forget(Place::of(ino), lookups);
+        self.0.trees().forget(Inode::of(ino), lookups);
         self.0.done(request);
     }
 
     fn getattr(&self, request: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        reply_attributes(reply, self.0.trees().attributes(Place::of(ino)));
+        reply_attributes(reply, self.0.trees().attributes(Inode::of(ino)));
         self.0.done(request);
     }
 
@@ -286,7 +287,7 @@ impl Filesystem for Requests {
         self.0.change(request, move |trees| {
             let nodes = trees.both(ino, new_parent);
             let linked = nodes.and_then(|(tree, node, dir)| tree.link(node, dir, &new_name));
-            reply_entry(reply, linked.and_then(|()| trees.announce(Place::of(ino))));
+            reply_entry(reply, linked.and_then(|()| trees.announce(Inode::of(ino))));
         });
     }
 
@@ -311,7 +312,7 @@ impl Filesystem for Requests {
         let name = name.to_owned();
         self.0.change(request, move |trees| {
             let created = trees.create(parent, &name, New::File, mode, owner_of(owner));
-            answer(created.inspect(|file| trees.opened(Place::of(file.ino))));
+            answer(created.inspect(|file| trees.opened(Inode::of(file.ino))));
         });
     }
 
@@ -329,7 +330,7 @@ impl Filesystem for Requests {
         let answer = self.0.answer_created(request, OpenFlags(flags), reply);
         self.0.change(request, move |trees| {
             let created = trees.create_unnamed(parent, mode, owner_of(owner));
-            answer(created.inspect(|file| trees.opened(Place::of(file.ino))));
+            answer(created.inspect(|file| trees.opened(Inode::of(file.ino))));
         });
     }
 
@@ -395,7 +396,7 @@ impl Filesystem for Requests {
             drop(trees);
             return self.0.done(request);
         }
-        if let Place::Output(dir) = Place::of(ino) {
+        if let Inode::Output(dir) = Inode::of(ino) {
             // Only the end of a line leaves an event.
             let caller = self.0.caller_if(bytes.contains(&b'\n'), request);
             return self
@@ -455,8 +456,9 @@ impl Filesystem for Requests {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let mut add =
-            |place, ino, kind: FileType, name: &str| reply.add(INodeNo(ino), place, kind, name);
+        let mut add = |position, ino, kind: FileType, name: &str| {
+            reply.add(INodeNo(ino), position, kind, name)
+        };
         match self.0.trees().list(ino, offset, &mut add) {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error),
@@ -584,10 +586,10 @@ impl Filesystem for Requests {
             Err(error) => reply.error(error),
         };
         match (code, &*words) {
-            (codes::IS_OUTPUT, []) if matches!(Place::of(ino), Place::Output(_)) => answer(Ok(())),
+            (codes::IS_OUTPUT, []) if matches!(Inode::of(ino), Inode::Output(_)) => answer(Ok(())),
             (codes::MAPPED, []) => self.0.map(ino, move || answer(Ok(()))),
             (codes::BARRIER, []) => {
-                self.0.order.act_all();
+                self.0.order.run_all_deferred();
                 answer(Ok(()));
             }
             (codes::SYNC_ALL, []) => {

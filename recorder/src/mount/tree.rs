@@ -4,12 +4,13 @@
 
 mod data;
 mod existing;
+mod names;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::time::SystemTime;
 
-use fuser::{Errno, FileType, RenameFlags};
+use fuser::{Errno, FileType};
 
 use super::log::Log;
 use super::node::{Dir, File, Kind, Node, now};
@@ -216,94 +217,6 @@ impl Tree {
         Ok(format!("{dir}{separator}{name}"))
     }
 
-    /// A name that can be given to a new node.
-    fn free_name(&mut self, parent: u64, name: &OsStr) -> Result<String> {
-        match self.lookup(parent, name) {
-            Ok(_) => Err(Errno::EEXIST),
-            Err(Errno::ENOENT) => self.new_name(name),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn new_name(&mut self, name: &OsStr) -> Result<String> {
-        if name.len() > NAME_LEN_MAX {
-            return Err(Errno::ENAMETOOLONG);
-        }
-        let text = name.to_str().map(str::to_owned);
-        text.ok_or_else(|| {
-            self.log.note("refused: a name that is not UTF-8");
-            Errno::EILSEQ
-        })
-    }
-
-    fn add(&mut self, node: Node) -> u64 {
-        self.last_node += 1;
-        self.nodes.insert(self.last_node, node);
-        self.last_node
-    }
-
-    fn new_file(&mut self, mode: u32) -> Kind {
-        Kind::File(File {
-            id: self.log.new_file(),
-            content: Default::default(),
-            recorded_mode: mode & 0o7777,
-        })
-    }
-
-    pub fn create(
-        &mut self,
-        parent: u64,
-        name: &OsStr,
-        new: New,
-        mut mode: u32,
-        mut owner: Owner,
-    ) -> Result<u64> {
-        let name = self.free_name(parent, name)?;
-        let path = self.path_in(parent, &name)?;
-        let dir = self.node(parent)?;
-        // In a directory with the set-group-id bit, new files get the group of the directory. New
-        // directories also get the bit.
-        if dir.mode & 0o2000 != 0 {
-            owner.gid = dir.owner.gid;
-            mode |= if matches!(new, New::Dir) { 0o2000 } else { 0 };
-        }
-        mode &= 0o7777;
-        let (kind, op) = match new {
-            New::File => {
-                let kind = self.new_file(mode);
-                let Kind::File(File { id, .. }) = kind else {
-                    unreachable!()
-                };
-                (
-                    kind,
-                    Op::Create {
-                        path,
-                        file: id,
-                        mode,
-                    },
-                )
-            }
-            New::Dir => (Kind::Dir(Dir::default()), Op::CreateDir { path, mode }),
-            New::Symlink(target) => {
-                let op = Op::Symlink {
-                    path,
-                    target: target.clone(),
-                };
-                (Kind::Symlink(target), op)
-            }
-            New::Fifo => (Kind::Fifo, Op::Fifo { path, mode }),
-            New::Socket => (Kind::Socket, Op::Socket { path, mode }),
-        };
-        let ino = self.add(Node::new(kind, mode, owner));
-        self.link_node(ino, parent, &name)?;
-        if owner != self.owner || !self.log.owners.is_empty() {
-            let path = self.path_in(parent, &name)?;
-            self.record_owner(ino, &path)?;
-        }
-        self.log.push(op);
-        Ok(ino)
-    }
-
     /// Records the owner. To be called when a node gets an owner or a path. The path may have had a
     /// file of another owner before.
     fn record_owner(&mut self, ino: u64, path: &str) -> Result<()> {
@@ -326,147 +239,6 @@ impl Tree {
         };
         let mut inside = inside.into_iter();
         inside.try_for_each(|(path, ino)| self.record_owners(ino, &path))
-    }
-
-    /// Creates a file without a name (`O_TMPFILE`).
-    pub fn create_unnamed(&mut self, mode: u32, owner: Owner) -> u64 {
-        let kind = self.new_file(mode);
-        if let Kind::File(File { id: file, .. }) = kind {
-            self.log.push(Op::CreateUnnamed {
-                file,
-                mode: mode & 0o7777,
-            });
-        }
-        self.add(Node::new(kind, mode, owner))
-    }
-
-    pub fn link(&mut self, ino: u64, parent: u64, name: &OsStr) -> Result<()> {
-        let name = self.free_name(parent, name)?;
-        let path = self.path_in(parent, &name)?;
-        let Kind::File(File {
-            id, recorded_mode, ..
-        }) = self.node(ino)?.kind
-        else {
-            self.log
-                .note("refused: a hard link to what is not a regular file");
-            return Err(Errno::EPERM);
-        };
-        self.link_node(ino, parent, &name)?;
-        self.record_owner(ino, &path)?;
-        self.log.push(Op::Link {
-            file: id,
-            path: path.clone(),
-        });
-        let mode = self.node(ino)?.mode;
-        if mode != recorded_mode {
-            self.log.push(Op::Mode { path, mode });
-            self.file_mut(ino)?.recorded_mode = mode;
-        }
-        Ok(())
-    }
-
-    fn link_node(&mut self, ino: u64, parent: u64, name: &str) -> Result<()> {
-        let is_dir = self.node(ino)?.file_type() == FileType::Directory;
-        let dir = self.dir_mut(parent)?;
-        dir.insert(name, ino);
-        dir.subdirs += u32::from(is_dir);
-        let node = self.node_mut(ino)?;
-        node.names.push((parent, name.to_owned()));
-        node.changed = now();
-        Ok(())
-    }
-
-    fn unlink_node(&mut self, ino: u64, parent: u64, name: &str) -> Result<()> {
-        let is_dir = self.node(ino)?.file_type() == FileType::Directory;
-        let dir = self.dir_mut(parent)?;
-        dir.remove(name);
-        dir.subdirs -= u32::from(is_dir);
-        let node = self.node_mut(ino)?;
-        node.names
-            .retain(|(dir, known)| (*dir, &**known) != (parent, name));
-        node.changed = now();
-        Ok(())
-    }
-
-    /// The node that has a name, and the name itself.
-    fn existing(&self, parent: u64, name: &OsStr) -> Result<(u64, String)> {
-        let ino = self.lookup(parent, name)?;
-        Ok((ino, name.to_string_lossy().into_owned()))
-    }
-
-    pub fn unlink(&mut self, parent: u64, name: &OsStr) -> Result<()> {
-        let (ino, name) = self.existing(parent, name)?;
-        if self.node(ino)?.file_type() == FileType::Directory {
-            return Err(Errno::EISDIR);
-        }
-        let path = self.path_in(parent, &name)?;
-        self.unlink_node(ino, parent, &name)?;
-        self.drop_unused(ino);
-        self.log.push(Op::Unlink { path });
-        Ok(())
-    }
-
-    pub fn remove_dir(&mut self, parent: u64, name: &OsStr) -> Result<()> {
-        let (ino, name) = self.existing(parent, name)?;
-        if !self.dir(ino)?.is_empty() {
-            return Err(Errno::ENOTEMPTY);
-        }
-        let path = self.path_in(parent, &name)?;
-        self.unlink_node(ino, parent, &name)?;
-        self.drop_unused(ino);
-        self.log.push(Op::RemoveDir { path });
-        Ok(())
-    }
-
-    pub fn rename(
-        &mut self,
-        (parent, name): (u64, &OsStr),
-        (new_parent, new_name): (u64, &OsStr),
-        flags: RenameFlags,
-    ) -> Result<()> {
-        let (ino, name) = self.existing(parent, name)?;
-        let replaced = match self.lookup(new_parent, new_name) {
-            Ok(_) if flags.contains(RenameFlags::RENAME_NOREPLACE) => return Err(Errno::EEXIST),
-            Ok(replaced) => Some(replaced),
-            Err(Errno::ENOENT) => None,
-            Err(error) => return Err(error),
-        };
-        let new_name = self.new_name(new_name)?;
-        let from = self.path_in(parent, &name)?;
-        let to = self.path_in(new_parent, &new_name)?;
-        if flags.contains(RenameFlags::RENAME_EXCHANGE) {
-            let other = replaced.ok_or(Errno::ENOENT)?;
-            self.unlink_node(ino, parent, &name)?;
-            self.unlink_node(other, new_parent, &new_name)?;
-            self.link_node(other, parent, &name)?;
-            self.link_node(ino, new_parent, &new_name)?;
-            if !self.log.owners.is_empty() {
-                self.record_owners(other, &from)?;
-                self.record_owners(ino, &to)?;
-            }
-            self.log.push(Op::Exchange { a: from, b: to });
-            return Ok(());
-        }
-        if flags.contains(RenameFlags::RENAME_WHITEOUT) {
-            self.log.note("refused: a rename that leaves a whiteout");
-            return Err(Errno::EINVAL);
-        }
-        if let Some(replaced) = replaced {
-            if let Kind::Dir(dir) = &self.node(replaced)?.kind
-                && !dir.is_empty()
-            {
-                return Err(Errno::ENOTEMPTY);
-            }
-            self.unlink_node(replaced, new_parent, &new_name)?;
-            self.drop_unused(replaced);
-        }
-        self.unlink_node(ino, parent, &name)?;
-        self.link_node(ino, new_parent, &new_name)?;
-        if !self.log.owners.is_empty() {
-            self.record_owners(ino, &to)?;
-        }
-        self.log.push(Op::Rename { from, to });
-        Ok(())
     }
 
     pub fn change(&mut self, ino: u64, change: Change) -> Result<()> {

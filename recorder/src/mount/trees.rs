@@ -7,18 +7,12 @@ use std::ffi::OsStr;
 
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 
+use super::inode::{Inode, root_of};
 use super::log::Caller;
 use super::node::{Dir, Kind, Node};
-use super::tree::{self, Change, New, Result, Tree};
+use super::tree::{Change, New, Result, Tree};
 use crate::recording::{Op, Owner};
 use crate::run::Show;
-
-/// The kernel knows a node by one number. The number of the recorded directory is in the upper
-/// bits, and the number of the node in that directory is in the lower ones.
-const NODE_BITS: u32 = 40;
-
-/// The program's output has the highest number of a directory's nodes, which is also their mask.
-const OUTPUT: u64 = (1 << NODE_BITS) - 1;
 
 pub struct Trees {
     /// The directories by number.
@@ -27,67 +21,6 @@ pub struct Trees {
     /// The thread that made the current request.
     pub caller: Caller,
     pub show: Option<Show>,
-}
-
-/// What a file of the mount is. The kernel knows it by one number, its `ino`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
-    /// The root of the mount.
-    Root,
-    Output(u64),
-    /// A directory's number, and a node's in it.
-    Node(u64, u64),
-}
-
-const OUTPUT_NAME: &str = ".output-";
-const NODE_NAME: &str = ".node-";
-
-impl Place {
-    /// What a name in the root of the mount stands for. Only the directories are listed.
-    pub fn named(name: &OsStr) -> Result<Place> {
-        let name = name.to_str().ok_or(Errno::ENOENT)?;
-        let number = |text: &str| text.parse().map_err(|_| Errno::ENOENT);
-        if let Some(dir) = name.strip_prefix(OUTPUT_NAME) {
-            return Ok(Place::Output(number(dir)?));
-        }
-        match name.strip_prefix(NODE_NAME) {
-            Some(ino) => Ok(Place::of(INodeNo(number(ino)?))),
-            None => Ok(root_of(number(name)?)),
-        }
-    }
-
-    pub fn name_of_output(dir: u64) -> String {
-        format!("{OUTPUT_NAME}{dir}")
-    }
-
-    /// A second name for any file, even if it was deleted.
-    pub fn name_of_node(ino: u64) -> String {
-        format!("{NODE_NAME}{ino}")
-    }
-
-    /// Another node of the same directory.
-    pub fn sibling(self, node: u64) -> Place {
-        match self {
-            Place::Node(dir, _) => Place::Node(dir, node),
-            other => other,
-        }
-    }
-
-    pub fn of(ino: INodeNo) -> Place {
-        match (ino.0 >> NODE_BITS, ino.0 & OUTPUT) {
-            (0, _) => Place::Root,
-            (dir, OUTPUT) => Place::Output(dir),
-            (dir, node) => Place::Node(dir, node),
-        }
-    }
-
-    pub fn ino(self) -> u64 {
-        match self {
-            Place::Root => INodeNo::ROOT.0,
-            Place::Output(dir) => dir << NODE_BITS | OUTPUT,
-            Place::Node(dir, node) => dir << NODE_BITS | node,
-        }
-    }
 }
 
 impl Trees {
@@ -119,9 +52,9 @@ impl Trees {
 
     /// The directory that a node is in, and its number there.
     pub fn at(&mut self, ino: INodeNo) -> Result<(&mut Tree, u64)> {
-        match Place::of(ino) {
-            Place::Node(dir, node) => Ok((self.get(dir)?, node)),
-            Place::Root => {
+        match Inode::of(ino) {
+            Inode::Node(dir, node) => Ok((self.get(dir)?, node)),
+            Inode::Root => {
                 // If there are several directories, it is not known which one the request came
                 // from.
                 if let (1, Some(tree)) = (self.trees.len(), self.trees.values_mut().next()) {
@@ -130,35 +63,35 @@ impl Trees {
                 }
                 Err(Errno::EACCES)
             }
-            Place::Output(_) => Err(Errno::EINVAL),
+            Inode::Output(_) => Err(Errno::EINVAL),
         }
     }
 
     /// Two nodes of one directory.
     pub fn both(&mut self, a: INodeNo, b: INodeNo) -> Result<(&mut Tree, u64, u64)> {
-        match (Place::of(a), Place::of(b)) {
-            (Place::Node(dir, a), Place::Node(other, b)) if dir == other => {
+        match (Inode::of(a), Inode::of(b)) {
+            (Inode::Node(dir, a), Inode::Node(other, b)) if dir == other => {
                 Ok((self.get(dir)?, a, b))
             }
             _ => Err(Errno::EXDEV),
         }
     }
 
-    pub fn attributes(&self, place: Place) -> Result<FileAttr> {
-        let Place::Node(dir, node) = place else {
-            return Ok(outside(place));
+    pub fn attributes(&self, inode: Inode) -> Result<FileAttr> {
+        let Inode::Node(dir, node) = inode else {
+            return Ok(outside(inode));
         };
         let tree = self.trees.get(&dir).ok_or(Errno::ENOENT)?;
-        Ok(tree.node(node)?.attributes(place.ino()))
+        Ok(tree.node(node)?.attributes(inode.ino()))
     }
 
     /// Returns the attributes for an answer after which the kernel remembers the node, until it
     /// calls [`Trees::forget`].
-    pub fn announce(&mut self, place: Place) -> Result<FileAttr> {
-        if let Place::Node(dir, node) = place {
+    pub fn announce(&mut self, inode: Inode) -> Result<FileAttr> {
+        if let Inode::Node(dir, node) = inode {
             self.get(dir)?.count_lookup(node)?;
         }
-        self.attributes(place)
+        self.attributes(inode)
     }
 
     /// Counts something that was refused below a node.
@@ -177,30 +110,30 @@ impl Trees {
 
     /// `None`: the name does not exist, and can't appear without the kernel's knowledge.
     pub fn lookup(&mut self, parent: INodeNo, name: &OsStr) -> Result<Option<FileAttr>> {
-        let place = match Place::of(parent) {
-            Place::Root => Place::named(name)?,
-            place => {
+        let inode = match Inode::of(parent) {
+            Inode::Root => Inode::named(name)?,
+            inode => {
                 let (tree, dir) = self.at(parent)?;
                 match tree.lookup(dir, name) {
-                    Ok(node) => place.sibling(node),
+                    Ok(node) => inode.sibling(node),
                     Err(Errno::ENOENT) => return Ok(None),
                     Err(error) => return Err(error),
                 }
             }
         };
-        self.announce(place).map(Some)
+        self.announce(inode).map(Some)
     }
 
-    pub fn forget(&mut self, place: Place, lookups: u64) {
-        if let Place::Node(dir, node) = place
+    pub fn forget(&mut self, inode: Inode, lookups: u64) {
+        if let Inode::Node(dir, node) = inode
             && let Ok(tree) = self.get(dir)
         {
             tree.forget(node, lookups);
         }
     }
 
-    pub fn opened(&mut self, place: Place) {
-        if let Place::Node(dir, node) = place
+    pub fn opened(&mut self, inode: Inode) {
+        if let Inode::Node(dir, node) = inode
             && let Ok(tree) = self.get(dir)
         {
             tree.opened(node);
@@ -208,9 +141,9 @@ impl Trees {
     }
 
     /// Returns whether the file is no longer open.
-    pub fn closed(&mut self, place: Place) -> bool {
-        match place {
-            Place::Node(dir, node) => self.get(dir).is_ok_and(|tree| tree.closed(node)),
+    pub fn closed(&mut self, inode: Inode) -> bool {
+        match inode {
+            Inode::Node(dir, node) => self.get(dir).is_ok_and(|tree| tree.closed(node)),
             _ => false,
         }
     }
@@ -225,27 +158,27 @@ impl Trees {
     ) -> Result<FileAttr> {
         let (tree, dir) = self.at(parent)?;
         let node = tree.create(dir, name, new, mode, owner)?;
-        self.announce(Place::of(parent).sibling(node))
+        self.announce(Inode::of(parent).sibling(node))
     }
 
     pub fn create_unnamed(&mut self, dir: INodeNo, mode: u32, owner: Owner) -> Result<FileAttr> {
         let (tree, _) = self.at(dir)?;
         let node = tree.create_unnamed(mode, owner);
-        self.announce(Place::of(dir).sibling(node))
+        self.announce(Inode::of(dir).sibling(node))
     }
 
     pub fn change(&mut self, ino: INodeNo, change: Change) -> Result<FileAttr> {
         // `> /dev/stdout` truncates the output, which does nothing.
-        if !matches!(Place::of(ino), Place::Output(_)) {
+        if !matches!(Inode::of(ino), Inode::Output(_)) {
             let (tree, node) = self.at(ino)?;
             tree.change(node, change)?;
         }
-        self.attributes(Place::of(ino))
+        self.attributes(Inode::of(ino))
     }
 
     pub fn read(&mut self, ino: INodeNo, offset: u64, len: u64) -> Result<Vec<u8>> {
-        match Place::of(ino) {
-            Place::Output(_) => Ok(Vec::new()),
+        match Inode::of(ino) {
+            Inode::Output(_) => Ok(Vec::new()),
             _ => self
                 .at(ino)
                 .and_then(|(tree, node)| tree.read(node, offset, len)),
@@ -262,8 +195,8 @@ impl Trees {
     }
 
     pub fn sync(&mut self, ino: INodeNo, data_only: bool) -> Result<()> {
-        match Place::of(ino) {
-            Place::Output(_) => Ok(()),
+        match Inode::of(ino) {
+            Inode::Output(_) => Ok(()),
             _ => self
                 .at(ino)
                 .and_then(|(tree, node)| tree.sync(node, data_only)),
@@ -272,9 +205,9 @@ impl Trees {
 
     /// `syncfs` of a file in a directory, or `sync`, which is for all of them.
     pub fn sync_all(&mut self, ino: INodeNo) {
-        let place = Place::of(ino);
+        let inode = Inode::of(ino);
         for (dir, tree) in &mut self.trees {
-            if matches!(place, Place::Root) || matches!(place, Place::Node(of, _) if of == *dir) {
+            if matches!(inode, Inode::Root) || matches!(inode, Inode::Node(of, _) if of == *dir) {
                 tree.log.caller = self.caller.clone();
                 tree.log.push(Op::SyncAll);
             }
@@ -288,8 +221,8 @@ impl Trees {
         after: u64,
         add: &mut dyn FnMut(u64, u64, FileType, &str) -> bool,
     ) -> Result<()> {
-        let place = Place::of(ino);
-        let Place::Node(_, node) = place else {
+        let inode = Inode::of(ino);
+        let Inode::Node(_, node) = inode else {
             let mut dirs = self.trees.keys().copied().filter(|dir| *dir > after);
             dirs.find(|&dir| {
                 add(
@@ -303,7 +236,7 @@ impl Trees {
         };
         let (tree, _) = self.at(ino)?;
         tree.list(node, after, &mut |at, node, kind, name| {
-            add(at, place.sibling(node).ino(), kind, name)
+            add(at, inode.sibling(node).ino(), kind, name)
         })
     }
 }
@@ -317,15 +250,15 @@ pub fn owner() -> Owner {
 }
 
 /// The attributes of a node that is in no recorded directory.
-fn outside(place: Place) -> FileAttr {
-    let is_output = matches!(place, Place::Output(_));
+fn outside(inode: Inode) -> FileAttr {
+    let is_output = matches!(inode, Inode::Output(_));
     let kind = if is_output {
         Kind::Fifo
     } else {
         Kind::Dir(Dir::default())
     };
     let node = Node::new(kind, if is_output { 0o666 } else { 0o755 }, owner());
-    let attributes = node.attributes(place.ino());
+    let attributes = node.attributes(inode.ino());
     if is_output {
         FileAttr {
             kind: FileType::RegularFile,
@@ -335,9 +268,4 @@ fn outside(place: Place) -> FileAttr {
     } else {
         attributes
     }
-}
-
-/// The recorded directory itself.
-pub fn root_of(dir: u64) -> Place {
-    Place::Node(dir, tree::ROOT)
 }

@@ -16,9 +16,9 @@ pub const THREADS: usize = 4;
 #[derive(Default)]
 pub struct Turns {
     turn: Arc<Turn>,
-    /// The number of the answering thread's current look at a process; 0 if there is none.
-    look: AtomicU64,
-    last_look: AtomicU64,
+    /// The number of the call of [`Turns::may_block`] that is in progress; 0 if there is none.
+    current_call: AtomicU64,
+    last_call: AtomicU64,
 }
 
 #[derive(Default)]
@@ -57,25 +57,24 @@ impl Turns {
     }
 
     /// Runs something that may block until another request is answered.
-    pub fn look<T>(&self, at_process: impl FnOnce() -> T) -> T {
-        let number = self.last_look.fetch_add(1, Ordering::Relaxed) + 1;
-        self.look.store(number, Ordering::Release);
-        let seen = at_process();
+    pub fn may_block<T>(&self, read_process: impl FnOnce() -> T) -> T {
+        let number = self.last_call.fetch_add(1, Ordering::Relaxed) + 1;
+        let current = &self.current_call;
+        current.store(number, Ordering::Release);
+        let seen = read_process();
         // If another thread has taken over, its number stays.
-        let _ = self
-            .look
-            .compare_exchange(number, 0, Ordering::Release, Ordering::Relaxed);
+        let _ = current.compare_exchange(number, 0, Ordering::Release, Ordering::Relaxed);
         seen
     }
 
-    /// Lets another thread answer if the look from the previous call is still in progress. To be
-    /// called at regular intervals, with the result of the previous call.
-    pub fn relieve(&self, before: u64) -> u64 {
-        let look = self.look.load(Ordering::Acquire);
-        if look != 0 && look == before {
+    /// Lets another thread answer if the same [`Turns::may_block`] is still in progress as the last
+    /// time. To be called at regular intervals, with the previous result.
+    pub fn replace_if_stuck(&self, previous: u64) -> u64 {
+        let current = self.current_call.load(Ordering::Acquire);
+        if current != 0 && current == previous {
             self.turn.pass_on();
         }
-        look
+        current
     }
 
     /// Ends the waiting: all threads see that the connection ends.
@@ -148,7 +147,7 @@ mod tests {
         let (release, stuck) = channel();
         member(&turns, move |turns| {
             first.send(1).unwrap();
-            turns.look(|| stuck.recv().unwrap());
+            turns.may_block(|| stuck.recv().unwrap());
         });
         assert_eq!(said.recv(), Ok(1));
         let (others, said) = channel();
@@ -156,13 +155,13 @@ mod tests {
             let others = others.clone();
             member(&turns, move |_| others.send(2).unwrap());
         }
-        // The look must be seen twice. It begins some time after the message above.
-        let mut look = 0;
-        while look == 0 {
-            look = turns.relieve(0);
+        // The call must be seen twice. It begins some time after the message above.
+        let mut call = 0;
+        while call == 0 {
+            call = turns.replace_if_stuck(0);
         }
         assert!(said.try_recv().is_err(), "two threads answer at once");
-        turns.relieve(look);
+        turns.replace_if_stuck(call);
         assert_eq!(said.recv(), Ok(2));
         // That one has ended, and the last one follows.
         assert_eq!(said.recv(), Ok(2));

@@ -13,13 +13,13 @@ use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_getcpu, sched_seta
 use crate::lock;
 
 /// After this many requests in a row, the two threads are put on one processor.
-const MANY: u32 = 32;
+const PIN_AFTER: u32 = 32;
 
 /// With fewer requests than this between two ticks, they are separated again.
-const FEW: u32 = 32;
+const UNPIN_BELOW: u32 = 32;
 
 #[derive(Default)]
-pub struct Pair {
+pub struct Affinity {
     state: Mutex<State>,
 }
 
@@ -40,7 +40,7 @@ struct Joined {
     answering: (Pid, CpuSet),
 }
 
-impl Pair {
+impl Affinity {
     /// To be called when a request was answered, by the thread that answered it.
     pub fn count_request(&self, caller: u32) {
         let mut state = lock(&self.state);
@@ -55,7 +55,7 @@ impl Pair {
         }
         state.in_a_row += 1;
         state.since_tick += 1;
-        if state.in_a_row == MANY {
+        if state.in_a_row == PIN_AFTER {
             state.joined = Joined::new(caller);
         }
     }
@@ -63,7 +63,7 @@ impl Pair {
     /// To be called at regular intervals.
     pub fn tick(&self) {
         let mut state = lock(&self.state);
-        if state.since_tick < FEW {
+        if state.since_tick < UNPIN_BELOW {
             state.in_a_row = 0;
             if let Some(joined) = state.joined.take() {
                 joined.separate();

@@ -10,14 +10,15 @@ use fuser::{
     ReplyOpen, Request,
 };
 
+use super::affinity::Affinity;
+use super::inode::Inode;
 use super::keeper::{Answer, Job, Keeper};
 use super::log::Caller;
 use super::order::Order;
-use super::pair::Pair;
 use super::pieces::Pieces;
 use super::processes::Processes;
 use super::tree::Result;
-use super::trees::{Place, Trees};
+use super::trees::Trees;
 use super::turns::Turns;
 
 /// Takes the stack of a thread that waits for the answer to its request. Returns its number.
@@ -25,11 +26,15 @@ pub type TakeStack = Box<dyn Fn(u32) -> Option<u32> + Send + Sync>;
 
 pub struct Shared {
     pub trees: Mutex<Trees>,
+    /// Holds requests back until earlier stores to memory maps are recorded.
     pub order: Order,
+    /// Which thread answers.
     pub turns: Turns,
-    pub pair: Pair,
+    pub affinity: Affinity,
+    /// Which requests belong to one write.
     pub pieces: Pieces,
     pub processes: Processes,
+    /// The thread that may use the mount itself, which an answering thread must not.
     pub keeper: Keeper,
     pub take_stack: OnceLock<TakeStack>,
 }
@@ -40,7 +45,7 @@ impl Shared {
             trees: Mutex::new(Trees::new()),
             order: Order::default(),
             turns: Turns::default(),
-            pair: Pair::default(),
+            affinity: Affinity::default(),
             pieces: Pieces::default(),
             processes: Processes::new(library),
             keeper: Keeper::default(),
@@ -103,14 +108,14 @@ impl Shared {
     /// The stack of the caller, which waits until its request is answered.
     fn stack_of(&self, request: &Request) -> Option<u32> {
         let take = self.take_stack.get()?;
-        self.turns.look(|| take(request.pid()))
+        self.turns.may_block(|| take(request.pid()))
     }
 
-    /// To be called after each request.
+    /// To be called after each request. Returns when it is this thread's turn to take the next.
     pub fn done(&self, request: &Request) {
         // The kernel's own requests come from no thread.
         if request.pid() != 0 && !self.keeper.is(request.pid()) {
-            self.pair.count_request(request.pid());
+            self.affinity.count_request(request.pid());
         }
         self.order.settle();
         self.turns.wait();
@@ -127,9 +132,9 @@ impl Shared {
         if self.keeper.is(request.pid()) {
             return reply.opened(OWN, open_flags(ino));
         }
-        self.trees().opened(Place::of(ino));
+        self.trees().opened(Inode::of(ino));
         let answer = move || reply.opened(OTHER, open_flags(ino));
-        if matches!(Place::of(ino), Place::Node(..)) && self.may_map(request, flags) {
+        if matches!(Inode::of(ino), Inode::Node(..)) && self.may_map(request, flags) {
             self.map(ino, answer);
         } else {
             answer();
@@ -165,7 +170,7 @@ impl Shared {
         let may_map = flags.acc_mode() == OpenAccMode::O_RDWR
             && !self.processes.has_library(request.pid(), &self.turns);
         if flags.acc_mode() != OpenAccMode::O_RDONLY {
-            self.processes.may_change(request.pid());
+            self.processes.mark_stale(request.pid());
         }
         may_map
     }
@@ -209,7 +214,7 @@ impl Shared {
     ) -> (Option<u32>, bool) {
         let thread = request.pid();
         let continued = || self.pieces.continued(thread, ino.0, offset, len);
-        if let Some(stack) = self.turns.look(continued) {
+        if let Some(stack) = self.turns.may_block(continued) {
             return (stack, true);
         }
         let stack = self.stack_of(request);
@@ -225,7 +230,7 @@ impl Shared {
 
     pub fn release(&self, ino: INodeNo, handle: FileHandle) {
         if handle != OWN
-            && self.trees().closed(Place::of(ino))
+            && self.trees().closed(Inode::of(ino))
             && let Some(file) = self.order.remove_mapped(ino.0)
         {
             // This thread must not close the file: see `remove_mapped`. If no other thread can be
@@ -244,8 +249,8 @@ pub const TTL: Duration = Duration::from_hours(8760);
 
 /// The kernel's cache stays valid, and closing needs no request.
 fn open_flags(ino: INodeNo) -> FopenFlags {
-    match Place::of(ino) {
-        Place::Output(_) => FopenFlags::FOPEN_DIRECT_IO,
+    match Inode::of(ino) {
+        Inode::Output(_) => FopenFlags::FOPEN_DIRECT_IO,
         _ => FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH,
     }
 }

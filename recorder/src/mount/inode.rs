@@ -1,0 +1,82 @@
+//! What the number of a file means in a request of the kernel. One mount has many recorded
+//! directories, and each numbers its own nodes: its files, links and directories.
+
+use std::ffi::OsStr;
+
+use fuser::{Errno, INodeNo};
+
+use super::tree::{self, Result};
+
+/// The kernel knows a node by one number. The number of the recorded directory is in the upper
+/// bits, and the number of the node in that directory is in the lower ones.
+const NODE_BITS: u32 = 40;
+
+/// The program's output has the highest number of a directory's nodes, which is also their mask.
+const OUTPUT: u64 = (1 << NODE_BITS) - 1;
+
+/// What a file of the mount is. The kernel knows it by one number, its `ino`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Inode {
+    /// The root of the mount.
+    Root,
+    /// The standard output of the programs that run in the directory with this number.
+    Output(u64),
+    /// A directory's number, and a node's in it.
+    Node(u64, u64),
+}
+
+const OUTPUT_NAME: &str = ".output-";
+const NODE_NAME: &str = ".node-";
+
+impl Inode {
+    /// What a name in the root of the mount stands for. Only the directories are listed.
+    pub fn named(name: &OsStr) -> Result<Inode> {
+        let name = name.to_str().ok_or(Errno::ENOENT)?;
+        let number = |text: &str| text.parse().map_err(|_| Errno::ENOENT);
+        if let Some(dir) = name.strip_prefix(OUTPUT_NAME) {
+            return Ok(Inode::Output(number(dir)?));
+        }
+        match name.strip_prefix(NODE_NAME) {
+            Some(ino) => Ok(Inode::of(INodeNo(number(ino)?))),
+            None => Ok(root_of(number(name)?)),
+        }
+    }
+
+    pub fn name_of_output(dir: u64) -> String {
+        format!("{OUTPUT_NAME}{dir}")
+    }
+
+    /// A second name for any file, even if it was deleted.
+    pub fn name_of_node(ino: u64) -> String {
+        format!("{NODE_NAME}{ino}")
+    }
+
+    /// Another node of the same directory.
+    pub fn sibling(self, node: u64) -> Inode {
+        match self {
+            Inode::Node(dir, _) => Inode::Node(dir, node),
+            other => other,
+        }
+    }
+
+    pub fn of(ino: INodeNo) -> Inode {
+        match (ino.0 >> NODE_BITS, ino.0 & OUTPUT) {
+            (0, _) => Inode::Root,
+            (dir, OUTPUT) => Inode::Output(dir),
+            (dir, node) => Inode::Node(dir, node),
+        }
+    }
+
+    pub fn ino(self) -> u64 {
+        match self {
+            Inode::Root => INodeNo::ROOT.0,
+            Inode::Output(dir) => dir << NODE_BITS | OUTPUT,
+            Inode::Node(dir, node) => dir << NODE_BITS | node,
+        }
+    }
+}
+
+/// The recorded directory itself.
+pub fn root_of(dir: u64) -> Inode {
+    Inode::Node(dir, tree::ROOT)
+}
