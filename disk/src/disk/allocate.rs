@@ -144,6 +144,7 @@ impl Inode {
         }
         let before = self.pending.len();
         let was_reserved = self.reserved.overlaps(&sectors_of(&freed));
+        self.reserved.remove(sectors_of(&freed));
         self.erase(op, range, dropped);
         if was_reserved || self.pending.len() > before {
             self.record_len(op, self.cache_len, self.cache_len, freed);

@@ -227,6 +227,8 @@ impl Inode {
     pub fn set_len(&mut self, op: OpId, len: u64, dropped: impl FnMut(u32, Arc<SectorData>)) {
         if len < self.cache_len {
             self.erase(op, len..u64::MAX, dropped);
+            let past_end = len.div_ceil(SECTOR as u64) as u32..u32::MAX;
+            self.reserved.remove(past_end);
             let freed = len.div_ceil(BLOCK) as u32..u32::MAX;
             self.record_len(op, len, len, freed);
         } else if len > self.cache_len {
@@ -253,10 +255,6 @@ impl Inode {
             let data = (to - from < SECTOR).then(|| old.without(from..to));
             self.replace(op, sector - first, sector, from..to, data);
             dropped(sector, old);
-        }
-        let whole = range.start.div_ceil(size) as u32..end;
-        if !self.reserved.is_empty() && !whole.is_empty() {
-            self.reserved.remove(whole);
         }
     }
 

@@ -167,3 +167,12 @@ fn a_reserved_block_shows_old_bytes_only_after_it_was_freed() {
         false,
     );
 }
+
+/// The hole covers the reserved sectors, but only a part of their block. So the block is not freed.
+#[test]
+fn a_block_at_the_edge_of_a_hole_stays_reserved() {
+    let mut rig = Rig::on(SimFs::with_profile(1, Profile::EXT4_WRITEBACK));
+    rig.run("create old; write old O4096; create f; set_len f 8192; keep_len f @2048 2048; sync");
+    rig.run("unlink old; sync_dir; punch f @1024 7168; sync f; write f @0 A4096");
+    assert!(!rig.disk.can_leave(&parse_files("f=O4096 .4096"), &[]));
+}
