@@ -355,9 +355,10 @@ impl Pending {
 
     fn partial_lengths(&self, chosen: &mut Choices) {
         for &(middle_length, groups) in &self.middle_lengths {
-            // The last two groups are the data and the length of the operation.
-            let without_length = prefix(groups) & !(1 << (groups - 1));
-            let without_data = without_length & !(1 << groups.saturating_sub(2));
+            // The last two groups are the data and the length of the operation. If they were merged
+            // into a later group, there may be none.
+            let without_length = prefix(groups.saturating_sub(1));
+            let without_data = prefix(groups.saturating_sub(2));
             for others in [without_length, without_data] {
                 self.add_both(self.subset(others).with(middle_length), chosen);
             }
@@ -483,5 +484,15 @@ mod tests {
         let units: Vec<Unit> = (1..=300).map(|n| unit(n, Part::Name)).collect();
         let choices = choices(&units, Level::Prefixes);
         assert_eq!(choices.len(), GROUPS_MAX + 1);
+    }
+
+    #[test]
+    fn a_long_write_may_be_among_the_merged_groups() {
+        let write = [Part::Sector(0), Part::PartialSize(0), Part::Size];
+        let mut units = write.map(|part| unit(1, part)).to_vec();
+        units.extend((2..=5).map(|n| unit(n, Part::Name)));
+        let choices = choices_of(&units, Level::Torn, 3, usize::MAX);
+        let keeps_middle_length = |kept: &Vec<bool>| kept[1];
+        assert!(choices.iter().any(keeps_middle_length));
     }
 }
