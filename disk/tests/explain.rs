@@ -346,16 +346,35 @@ fn a_file_that_is_written_again_from_its_start_keeps_its_old_length() {
         tape.print("2".to_owned());
         Ok(())
     }
-    fn check(fs: &dyn Fs, promised: usize) -> Result<(), String> {
-        let len = fs.read(Path::new("state")).map_or(0, |found| found.len());
-        if len >= promised * 100 {
-            Ok(())
-        } else {
-            Err("it is too short".to_owned())
-        }
-    }
-    let told = told(program, check, Profile::EXT4_ORDERED);
+    let told = told(program, state_is_long_enough, Profile::EXT4_ORDERED);
     assert!(told.contains("state lacks its new end"), "{told}");
+}
+
+/// Neither the write to the old file nor the rename of the new one is synced.
+#[test]
+fn a_replaced_file_is_described_by_its_own_length() {
+    fn program(tape: &Tape) -> io::Result<()> {
+        let (old, new) = (create(tape, "state")?, create(tape, "new")?);
+        new.write_all_at(&[1; 100], 0)?;
+        new.sync(SyncMode::All)?;
+        tape.sync_dir(Path::new("."))?;
+        old.write_all_at(&[1; 100], 0)?;
+        tape.rename(Path::new("new"), Path::new("state"))?;
+        tape.print("1".to_owned());
+        Ok(())
+    }
+    let told = told(program, state_is_long_enough, Profile::POSIX_WORST);
+    assert!(told.contains("<- is empty"), "{told}");
+}
+
+/// Each promise is for 100 bytes.
+fn state_is_long_enough(fs: &dyn Fs, promised: usize) -> Result<(), String> {
+    let len = fs.read(Path::new("state")).map_or(0, |found| found.len());
+    if len >= promised * 100 {
+        Ok(())
+    } else {
+        Err("it is too short".to_owned())
+    }
 }
 
 #[test]

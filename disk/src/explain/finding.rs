@@ -140,7 +140,7 @@ impl Finding {
                 Some(file) => names.last(file),
                 None => search.outline.steps[event].path.clone(),
             };
-            let state = state(search, event, &parts, lens.get(&*path).copied());
+            let state = state(search, event, &parts, lens.get(&event).copied());
             Loss { event, path, state }
         });
         // A sync that was added for another cause may also meet a need of this one.
@@ -259,9 +259,9 @@ fn too_late(timelines: &Timelines<'_>, cause: &Cause, fatal: usize) -> io::Resul
     Ok(late.filter(|late| *late > fatal))
 }
 
-/// The length of each file after a crash, by the file's path right before the crash. Files without a
-/// name are left out.
-fn lens_after(recording: &Recording, crash: &Crash) -> io::Result<BTreeMap<String, u64>> {
+/// For each event that lost something, the length of its file after the crash. Files that have no
+/// name then are left out.
+fn lens_after(recording: &Recording, crash: &Crash) -> io::Result<BTreeMap<usize, u64>> {
     let timeline = Timeline::new(recording, crash.profile)?;
     let snapshots = timeline.snapshots(&Syncs::new(), &[crash.at])?;
     let mut lens = BTreeMap::new();
@@ -272,8 +272,9 @@ fn lens_after(recording: &Recording, crash: &Crash) -> io::Result<BTreeMap<Strin
             _ => None,
         });
         let after: BTreeMap<u64, u64> = after.collect();
-        let before = snapshot.disk.entries().into_iter();
-        lens.extend(before.filter_map(|entry| Some((entry.path, *after.get(&entry.id)?))));
+        let len = |event| after.get(&snapshot.file_of(event)?).copied();
+        let lost = crash.lost.iter();
+        lens.extend(lost.filter_map(|(event, _)| Some((*event, len(*event)?))));
     }
     Ok(lens)
 }

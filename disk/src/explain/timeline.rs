@@ -29,8 +29,16 @@ pub(super) struct Moment<'m> {
     /// The number of lines that had been printed.
     pub promised: usize,
     pub disk: &'m SimFs,
-    /// The event behind each operation that has changed the disk or synced it, in order.
-    origins: &'m Vec<usize>,
+    /// One for each operation that has changed the disk or synced it, in order.
+    origins: &'m Vec<Origin>,
+}
+
+/// Where an operation of the disk came from.
+#[derive(Clone, Copy)]
+struct Origin {
+    event: usize,
+    /// The number that its file has on the disk.
+    file: Option<u64>,
 }
 
 /// A copy of a moment.
@@ -39,7 +47,7 @@ pub(super) struct Snapshot {
     pub at: usize,
     pub promised: usize,
     pub disk: SimFs,
-    origins: Vec<usize>,
+    origins: Vec<Origin>,
 }
 
 impl<'a> Timeline<'a> {
@@ -106,8 +114,11 @@ impl<'a> Timeline<'a> {
                 io::Error::new(error.kind(), what)
             })?;
             let ops = disk.take_ops();
-            let mutating = ops.iter().filter(|op| op.kind.mutates()).count();
-            origins.resize(origins.len() + mutating, played);
+            let mutating = ops.iter().filter(|op| op.kind.mutates());
+            origins.extend(mutating.map(|op| Origin {
+                event: played,
+                file: op.file,
+            }));
         }
         Ok(())
     }
@@ -182,6 +193,11 @@ impl Snapshot {
         (predictor.keep(&kept), predictor.hash(&kept))
     }
 
+    /// The file that an earlier event was on, as in [`Entry::id`](crate::disk::Entry::id).
+    pub fn file_of(&self, event: usize) -> Option<u64> {
+        self.origins.iter().rfind(|one| one.event == event)?.file
+    }
+
     /// The effects that are not durable yet.
     pub fn pending(&self) -> Vec<Effect> {
         effects(&self.origins, &self.disk.pending())
@@ -198,10 +214,10 @@ impl Snapshot {
 
 /// What a crash can keep or lose by itself is a *unit* of the disk, named by the number of the
 /// disk's own operation, from 1. Here it is an *effect*, named by the event.
-fn effects(origins: &[usize], units: &[Unit]) -> Vec<Effect> {
+fn effects(origins: &[Origin], units: &[Unit]) -> Vec<Effect> {
     let effect = |unit: &Unit| {
         assert!(unit.op.boot == 0, "one process made the recording");
-        (origins[unit.op.n as usize - 1], unit.part)
+        (origins[unit.op.n as usize - 1].event, unit.part)
     };
     units.iter().map(effect).collect()
 }
