@@ -4,6 +4,7 @@
 //! removes bytes persists like a shorter length: in the order of the filesystem's log if it has
 //! one, otherwise sector by sector.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,8 +15,9 @@ use super::FaultKind;
 use super::image::{BLOCK, SECTOR, SectorData, block_of, pieces};
 use super::inode::{Inode, sectors_of};
 use super::keep::OpId;
+use super::operate::Attempt;
 use super::ops::check_end;
-use super::state::{Attempt, State};
+use super::state::State;
 
 /// What to do with a range of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,7 +79,7 @@ impl State {
             how,
             Allocate::Extend | Allocate::ZeroRange { keep_len: false }
         ) {
-            file.extend(op, end);
+            file.grow(op, end, end);
         }
         self.freed = freed;
         Ok(())
@@ -165,26 +167,20 @@ impl Inode {
     fn shift(&mut self, op: OpId, offset: u64, shift: Shift) {
         let first = (offset / SECTOR as u64) as u32;
         let in_sectors = |len: u64| (len / SECTOR as u64) as u32;
-        let old = self.cache.clone();
-        let mut moved = Vec::new();
-        for (sector, data) in old.range(first..u32::MAX) {
+        // The new content of each sector that changes. It is a hole unless data moves there.
+        let mut changed = BTreeMap::new();
+        for (sector, data) in self.cache.range(first..u32::MAX) {
             let to = match shift {
                 Shift::AwayFromStart(len) => Some(sector + in_sectors(len)),
                 Shift::TowardsStart(len) => sector
                     .checked_sub(in_sectors(len))
                     .filter(|to| *to >= first),
             };
-            moved.push((sector, None));
-            moved.extend(to.map(|to| (to, Some(data.clone()))));
+            changed.entry(sector).or_insert(None);
+            changed.extend(to.map(|to| (to, Some(data.clone()))));
         }
-        // If a sector appears twice, its last entry counts. `None` sorts first, so that is the
-        // data.
-        moved.sort_by_key(|(sector, data)| (*sector, data.is_some()));
-        let mut moved = moved.into_iter().peekable();
-        while let Some((sector, data)) = moved.next() {
-            if moved.peek().is_none_or(|(next, _)| *next != sector) {
-                self.replace(op, sector - first, sector, 0..SECTOR, data);
-            }
+        for (sector, data) in changed {
+            self.replace(op, sector - first, sector, 0..SECTOR, data);
         }
         let len = match shift {
             Shift::TowardsStart(len) => self.cache_len - len,

@@ -9,7 +9,7 @@ use super::OpKind;
 use super::keep::{OpId, Part};
 use super::names::NameOp;
 use super::pending::FilePending;
-use super::profile::{Log, Profile, Tear};
+use super::profile::{Log, Tear};
 use super::rules::BlockChange;
 use super::state::State;
 
@@ -28,9 +28,8 @@ impl State {
     /// How much of the log a sync of the file will write. Must be called before the sync.
     pub fn commit_of_sync(&self, inode: u64, mode: SyncMode) -> Commit {
         let profile = self.profile;
-        match profile.log {
-            Log::None | Log::File => return Commit::Nothing,
-            Log::Whole => (),
+        if profile.log != Log::Whole {
+            return Commit::Nothing;
         }
         let file = self.peek(inode);
         if profile.tear == Tear::Journal && file.has_pending() {
@@ -39,12 +38,8 @@ impl State {
         let pending = FilePending::of(inode, file, self);
         // Writing the data adds these to the log.
         let adds_length = pending.length_is_logged.contains(&false);
-        if adds_length
-            || pending
-                .facts
-                .iter()
-                .any(|facts| facts.block == BlockChange::Added)
-        {
+        let mut blocks = pending.facts.iter().map(|facts| facts.block);
+        if adds_length || blocks.any(|block| block == BlockChange::Added) {
             return Commit::All;
         }
         // The log also has the time of the file's last change. A data sync does not need it.
@@ -67,7 +62,7 @@ impl State {
 
     /// Makes durable what persists besides the file, after its sync. `commit` comes from
     /// [`State::commit_of_sync`].
-    pub fn carry_out(&mut self, commit: Commit, inode: u64) {
+    pub fn commit(&mut self, commit: Commit, inode: u64) {
         if !self.profile.sync_persists_name {
             return;
         }
@@ -83,7 +78,7 @@ impl State {
                 });
             }
         }
-        self.collect();
+        self.delete_unused();
     }
 
     /// Makes the chosen names durable, and what must persist with them. `dir`: see
@@ -104,7 +99,8 @@ impl State {
         }
     }
 
-    fn persist_only_names(&mut self, dir: Option<u64>, chosen: impl FnMut(&NameOp) -> bool) {
+    /// The same without the lengths and the data that a log would bring along.
+    pub fn persist_only_names(&mut self, dir: Option<u64>, chosen: impl FnMut(&NameOp) -> bool) {
         let durable = self.names.sync(self.profile.names, dir, chosen);
         self.update_paths(durable.delta);
         for pending in &durable.ops {
@@ -124,23 +120,17 @@ impl State {
     /// Makes the operations in the log durable for which `written` returns true.
     fn write_log(&mut self, written: impl Fn(OpId) -> bool) {
         self.persist_only_names(None, |pending| written(pending.op));
-        let profile = self.profile;
         for inode in self.pending_inodes() {
-            if let Some((index, len)) = self.logged_len(inode, &profile, &written) {
+            if let Some((index, len)) = self.logged_len(inode, &written) {
                 self.file(inode).persist_len(index, len);
                 self.after_sync(inode);
             }
         }
     }
 
-    /// The last length of the file that the written part of the log has, after its index in
-    /// [`Inode::lengths`](super::inode::Inode::lengths).
-    fn logged_len(
-        &self,
-        inode: u64,
-        profile: &Profile,
-        written: impl Fn(OpId) -> bool,
-    ) -> Option<(usize, u64)> {
+    /// The last length of the file that the written part of the log has: its index in
+    /// [`Inode::lengths`](super::inode::Inode::lengths), and its number of bytes.
+    fn logged_len(&self, inode: u64, written: impl Fn(OpId) -> bool) -> Option<(usize, u64)> {
         let file = self.peek(inode);
         let frees = file.frees();
         let mut newest_first = (0..file.lengths.len()).rev();
@@ -149,7 +139,7 @@ impl State {
             if !written(length.op) {
                 return None;
             }
-            let stages: Vec<(Part, u64, bool)> = length.stages(file, &frees, profile);
+            let stages: Vec<(Part, u64, bool)> = length.stages(file, &frees, &self.profile);
             let logged = stages.iter().rfind(|(.., is_logged)| *is_logged);
             logged.map(|(_, len, _)| (index, *len))
         })

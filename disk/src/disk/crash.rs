@@ -10,17 +10,22 @@ use super::hash::Paths;
 use super::image::{Sector, SectorData};
 use super::inode::{Inode, Length, Version};
 use super::keep::{OpId, Part, Unit};
+use super::operate::Draw;
 use super::pending::{Chain, FilePending, Pending};
 use super::profile::{FreshBlock, Log};
 use super::report::{CrashReport, ReportWriter, SectorFate, shown};
 use super::resolve::{FileOutcome, Outcome};
-use super::state::{Draw, State};
+use super::state::State;
 use super::tree::{Name, Node, Tree};
 use crate::rng::hash;
+
+/// The note in a report on the effects of a file that has no name left.
+const NAMELESS: &str = "nameless";
 
 impl State {
     /// Cuts the power. The report is empty unless `with_report` is true.
     pub fn power_cut(&mut self, fates: &Fates, with_report: bool) -> CrashReport {
+        let fates = if self.read_only { &Fates::Lose } else { fates };
         let pending = Pending::of(self);
         let mut chooser = Chooser::new(fates, self.profile.fresh, || pending.latest());
         let mut outcome = pending.outcome();
@@ -31,9 +36,7 @@ impl State {
         for (file, outcome) in pending.files.iter().zip(&mut outcome.files) {
             outcome.has_name = self.paths_left(file.inode, &changed).links > 0;
         }
-        let files = pending.files.iter();
-        let durable_lens: Vec<u64> = files.map(|file| self.peek(file.inode).disk_len).collect();
-        pending.resolve_files(&self.profile, &durable_lens, &mut chooser, &mut outcome);
+        pending.resolve_files(&self.profile, &mut chooser, &mut outcome);
         self.apply(&pending, &outcome, names.tree, &changed, with_report)
     }
 
@@ -135,11 +138,6 @@ impl State {
         name.expect("a file with a path has a name")
     }
 
-    /// Everything that is pending, superseded versions and garbage included.
-    pub fn pending(&self) -> Vec<Unit> {
-        Pending::of(self).units(&self.profile)
-    }
-
     /// What a newly allocated sector shows if this write to it is lost.
     pub fn garbage(&self, version: &Version) -> Sector {
         let OpId { boot, n } = version.op;
@@ -171,9 +169,7 @@ struct FileCut<'a> {
 impl FileCut<'_> {
     fn apply(&self, file: &mut Inode, report: &mut ReportWriter) {
         self.report_lengths(file, report);
-        if let Some(len) = self.pending.len(self.outcome.length) {
-            file.disk_len = len;
-        }
+        file.disk_len = self.pending.len(self.outcome.length);
         self.apply_frees(file);
         let versions = file.pending.take();
         let mut fates = Vec::with_capacity(versions.len());
@@ -285,4 +281,3 @@ fn report_deleted(file: &Inode, name: &str, report: &mut ReportWriter) {
     });
     report.add_sectors(name, fates.collect());
 }
-const NAMELESS: &str = "nameless";

@@ -4,13 +4,15 @@
 //! The hash of a disk is an XOR over all that has a path, and the hash of a file is an XOR over its
 //! sectors. So each possible version of a sector is hashed once, and a power cut is a few choices
 //! among these hashes.
+//!
+//! A *unit* is a change that is not durable yet, which a power cut keeps or loses as a whole.
 
 use std::sync::Arc;
 
 use super::SimFs;
 use super::fates::{Chooser, Fates, Pick};
 use super::hash::file_part;
-use super::image::{SECTOR, SectorData, sector_part};
+use super::image::{SECTOR, SectorData, sector_part, sector_part_within};
 use super::inode::Inode;
 use super::keep::{Keep, Unit};
 use super::pending::{Chain, FilePending, Pending};
@@ -46,8 +48,6 @@ pub struct CrashPredictor {
     names: Slots,
     /// The files that a power cut may change, in the order that `names` has them.
     files: Vec<File>,
-    /// The durable length of each file in `pending`.
-    durable_lens: Vec<u64>,
     /// Memory that each prediction uses again.
     outcome: Outcome,
 }
@@ -150,12 +150,8 @@ impl CrashPredictor {
                 self.outcome.files[*index].has_name = self.names.paths(file_index).links > 0;
             }
         }
-        self.pending.resolve_files(
-            &self.profile,
-            &self.durable_lens,
-            chooser,
-            &mut self.outcome,
-        );
+        self.pending
+            .resolve_files(profile, chooser, &mut self.outcome);
         for (file_index, file) in self.files.iter().enumerate() {
             let paths = self.names.paths(file_index);
             if paths.links == 0 {
@@ -219,14 +215,9 @@ impl CrashPredictor {
                 },
             }
         });
-        let durable_lens = pending
-            .files
-            .iter()
-            .map(|file| state.peek(file.inode).disk_len);
         CrashPredictor {
             profile: state.profile,
             files: files.collect(),
-            durable_lens: durable_lens.collect(),
             outcome: pending.outcome(),
             units,
             names,
@@ -238,8 +229,7 @@ impl CrashPredictor {
 impl FileHashes {
     fn of(state: &State, pending: &FilePending, file: &Inode) -> Self {
         let chains = &pending.chains;
-        let hashes =
-            |chain: Chain, end: Option<usize>| sector_hashes(state, pending, file, chain, end);
+        let hashes = |chain: Chain, len: u64| sector_hashes(state, pending, file, chain, len);
         let chain_index = |sector| chains.binary_search_by_key(&sector, |chain| chain.sector);
         // XOR over the durable sectors without pending versions.
         let unchanged = chains.iter().fold(file.disk.hash(), |all, chain| {
@@ -247,71 +237,38 @@ impl FileHashes {
         });
         let lens = std::iter::once(&file.disk_len).chain(&pending.lens);
         let by_length = lens.map(|len| {
-            let (last, within) = end(*len);
+            let (last, within) = ((len / SECTOR as u64) as u32, len % SECTOR as u64);
             let last_chain = chain_index(last).ok().filter(|_| within > 0);
             let past_end = file.hash_past(*len, |sector| chain_index(sector).is_err());
             LengthHashes {
                 len: *len,
                 unchanged: unchanged ^ past_end,
-                last_sector: last_chain.map(|index| (index, hashes(chains[index], Some(within)))),
+                last_sector: last_chain.map(|index| (index, hashes(chains[index], *len))),
             }
         });
         FileHashes {
             by_length: by_length.collect(),
-            sectors: chains.iter().map(|chain| hashes(*chain, None)).collect(),
+            sectors: chains
+                .iter()
+                .map(|chain| hashes(*chain, u64::MAX))
+                .collect(),
         }
     }
 }
 
-/// The sector in which a file of this length ends, and its bytes there.
-fn end(len: u64) -> (u32, usize) {
-    ((len / SECTOR as u64) as u32, (len % SECTOR as u64) as usize)
-}
-
-impl Inode {
-    /// The hash of the durable content.
-    pub fn disk_hash(&self) -> u64 {
-        if self.has_sectors_past_end {
-            self.disk.hash() ^ self.hash_past(self.disk_len, |_| true)
-        } else {
-            self.disk.hash()
-        }
-    }
-
-    /// What the durable sectors past `len` add to the hash of all durable sectors. Only those count
-    /// for which `counted` returns true. Usually there are none.
-    fn hash_past(&self, len: u64, counted: impl Fn(u32) -> bool) -> u64 {
-        let (last, within) = end(len);
-        let sectors = self.disk.range(last..u32::MAX);
-        let sectors = sectors.filter(|(sector, _)| counted(*sector));
-        sectors.fold(0, |all, (sector, data)| {
-            let left = if sector == last && within > 0 {
-                sector_part(Some(&data.truncated(within)), sector)
-            } else {
-                0
-            };
-            all ^ sector_part(Some(data), sector) ^ left
-        })
-    }
-}
-
-/// What a sector may show, by its `chain` of pending versions. `end`: if the file ends in the
-/// sector, how many bytes of it belong to the file.
+/// What a sector may show, by its `chain` of pending versions, in a file of `len` bytes.
 fn sector_hashes(
     state: &State,
     pending: &FilePending,
     file: &Inode,
     chain: Chain,
-    end: Option<usize>,
+    len: u64,
 ) -> SectorHashes {
-    let hash = |data: Option<&Arc<SectorData>>| match (data, end) {
-        (Some(data), Some(within)) => sector_part(Some(&data.truncated(within)), chain.sector),
-        (data, _) => sector_part(data, chain.sector),
-    };
+    let hash = |data: Option<&Arc<SectorData>>| sector_part_within(data, chain.sector, len);
     let indexes = pending.version_indexes[chain.range()].iter();
     let versions = indexes.map(|index| &file.pending[*index as usize]);
     let hashes = versions.zip(pending.chain(chain)).map(|(version, effect)| {
-        let garbage = match effect.as_garbage(&state.profile) {
+        let garbage = match effect.as_garbage(state.profile.fresh) {
             Some(_) => hash(state.garbage(version).as_ref()),
             None => 0,
         };

@@ -12,9 +12,10 @@ use std::io;
 use std::sync::Arc;
 
 use super::error::DiskError;
-use super::image::{Piece, SECTOR, Sector, SectorData, pieces};
+use super::image::{Piece, SECTOR, Sector, SectorData, pieces, start_of};
 use super::inode::Inode;
-use super::state::{Attempt, Draw, State};
+use super::operate::{Attempt, Draw};
+use super::state::State;
 use super::{FaultKind, OpKind, Pattern};
 use crate::rng::hash;
 
@@ -55,17 +56,12 @@ impl DamageKind {
 /// What was damaged, in words.
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Damage {
-            kind,
-            file,
-            sector,
-            bit,
-        } = self;
-        match kind {
+        let file = &self.file;
+        match self.kind {
             DamageKind::Rot => write!(f, "rot in {file}")?,
             DamageKind::Unreadable => write!(f, "unreadable: {file}")?,
         }
-        for (unit, number) in [("sector", sector), ("bit", bit)] {
+        for (unit, number) in [("sector", self.sector), ("bit", self.bit)] {
             if let Some(number) = number {
                 write!(f, ", {unit} {number}")?;
             }
@@ -78,12 +74,12 @@ impl Inode {
     /// Changes the sector on the disk, but not in the cache.
     fn decay_to(&mut self, sector: u32, data: Sector) {
         self.disk.set(sector, data);
-        self.damaged.hidden.insert(sector);
+        self.hidden_damage.insert(sector);
     }
 
     /// Drops the clean pages whose sectors have decayed on the disk.
     pub fn show_decay(&mut self) {
-        for sector in std::mem::take(&mut self.damaged.hidden) {
+        for sector in std::mem::take(&mut self.hidden_damage) {
             // A dirty page will be written over the damage.
             if !self.is_pending(sector) {
                 self.cache.set(sector, self.disk.get(sector).cloned());
@@ -102,16 +98,12 @@ impl Inode {
             (Some(bad), Some(now)) => Arc::ptr_eq(bad, now),
             _ => false,
         };
-        self.damaged
-            .unreadable
-            .get(&sector)
-            .is_some_and(is_still_there)
-            && !self.is_pending(sector)
+        self.unreadable.get(&sector).is_some_and(is_still_there) && !self.is_pending(sector)
     }
 
     /// Fails with the offset of the first unreadable sector among these bytes.
     pub fn check_read(&self, offset: u64, len: usize) -> Result<(), u64> {
-        if self.damaged.unreadable.is_empty() {
+        if self.unreadable.is_empty() {
             return Ok(());
         }
         let rest = self.cache_len.saturating_sub(offset);
@@ -121,7 +113,7 @@ impl Inode {
 
     /// The same for a write. Only the sectors that it changes in part count: they are read first.
     pub fn check_write(&self, offset: u64, len: usize) -> Result<(), u64> {
-        if self.damaged.unreadable.is_empty() {
+        if self.unreadable.is_empty() {
             return Ok(());
         }
         self.check_pieces(pieces(offset, len).filter(|piece| piece.len < SECTOR))
@@ -129,7 +121,7 @@ impl Inode {
 
     fn check_pieces(&self, mut pieces: impl Iterator<Item = Piece>) -> Result<(), u64> {
         match pieces.find(|piece| self.is_unreadable(piece.sector)) {
-            Some(bad) => Err(u64::from(bad.sector) * SECTOR as u64),
+            Some(bad) => Err(start_of(bad.sector)),
             None => Ok(()),
         }
     }
@@ -142,31 +134,32 @@ impl Attempt {
     }
 }
 
+/// The item that a random number chooses. `None` if there are none.
+fn drawn<T>(items: &[T], draw: u64) -> Option<&T> {
+    items.get(draw.checked_rem(items.len() as u64)? as usize)
+}
+
 /// A bit of one of the bytes that are not 0, if there are any: most of a sector may be padding that
 /// is never read.
 fn drawn_bit(bytes: &[u8; SECTOR], draw: u64) -> u64 {
     let all = (0..).zip(bytes);
     let used: Vec<u64> = all
-        .filter_map(|(at, byte)| (*byte != 0).then_some(at))
+        .filter_map(|(index, byte)| (*byte != 0).then_some(index))
         .collect();
-    let byte = match used.len() {
-        0 => hash(&[draw, 1]) % SECTOR as u64,
-        n => used[(hash(&[draw, 1]) % n as u64) as usize],
-    };
+    let byte_draw = hash(&[draw, 1]);
+    let byte = drawn(&used, byte_draw).map_or(byte_draw % SECTOR as u64, |byte| *byte);
     byte * 8 + hash(&[draw, 2]) % 8
 }
 
 impl State {
     pub fn damage(&mut self, damage: &Damage, draw: u64) -> Option<Damage> {
-        let targets = self.possible_targets(damage);
-        let last = targets.len().checked_sub(1)?;
-        let pick = hash(&[draw, 0]) % (last as u64 + 1);
-        let (name, inode, sector) = targets[pick as usize].clone();
+        let targets = self.possible_targets(&damage.file, damage.sector);
+        let (name, inode, sector) = drawn(&targets, hash(&[draw, 0]))?.clone();
         let mut bytes = *self.peek(inode).disk.get(sector)?.bytes();
         let bit = match damage.kind {
             DamageKind::Rot => {
-                let drawn = || drawn_bit(&bytes, draw);
-                let bit = damage.bit.map_or_else(drawn, u64::from) % BITS;
+                let any_bit = || drawn_bit(&bytes, draw);
+                let bit = damage.bit.map_or_else(any_bit, u64::from) % BITS;
                 bytes[bit as usize / 8] ^= 1 << (bit % 8);
                 Some(bit as u32)
             }
@@ -178,7 +171,7 @@ impl State {
         let file = self.file(inode);
         file.decay_to(sector, data.clone());
         if damage.kind == DamageKind::Unreadable {
-            file.damaged.unreadable.insert(sector, data);
+            file.unreadable.insert(sector, data);
         }
         if !may_be_cached {
             // Nothing was read since the power came back, so nothing is cached.
@@ -193,11 +186,11 @@ impl State {
         })
     }
 
-    /// Every sector that the damage may hit: path, inode, sector.
-    fn possible_targets(&self, damage: &Damage) -> Vec<(String, u64, u32)> {
+    /// Every sector that a [`Damage`] with these fields may hit: path, inode, sector.
+    fn possible_targets(&self, files: &str, wanted: Option<u32>) -> Vec<(String, u64, u32)> {
         let pattern = Pattern {
             kind: None,
-            name: damage.file.clone(),
+            name: files.to_owned(),
         };
         let mut targets = Vec::new();
         for (name, inode) in self.names.cache.files() {
@@ -206,8 +199,8 @@ impl State {
             }
             let file = self.peek(inode);
             for (sector, data) in file.disk.iter() {
-                let is_within = u64::from(sector) * (SECTOR as u64) < file.disk_len;
-                let is_wanted = match damage.sector {
+                let is_within = start_of(sector) < file.disk_len;
+                let is_wanted = match wanted {
                     Some(wanted) => sector == wanted,
                     None => !data.is_zero(),
                 };
@@ -224,13 +217,12 @@ impl State {
     pub fn lose_sector(&mut self, attempt: &mut Attempt, inode: u64) {
         let versions = self.peek(inode).latest_versions();
         // Pages whose sync had failed count as clean, so this sync does not write them.
-        let is_written = |at: &usize| !self.peek(inode).pending[*at].sync_failed;
+        let is_written = |index: &usize| !self.peek(inode).pending[*index].sync_failed;
         let versions: Vec<usize> = versions.into_values().filter(is_written).collect();
-        let Some(last) = versions.len().checked_sub(1) else {
+        let Some(lost) = drawn(&versions, self.draw(Draw::LostSector, attempt, 0)) else {
             return; // The sync has nothing to write.
         };
-        let pick = self.draw(Draw::LostSector, attempt, 0) % (last as u64 + 1);
-        let lost = self.peek(inode).pending[versions[pick as usize]].clone();
+        let lost = self.peek(inode).pending[*lost].clone();
         if attempt.fault == Some(FaultKind::Misdirected) {
             let Some((other, sector)) = self.other_sector(attempt, inode, lost.sector) else {
                 return;
@@ -240,23 +232,15 @@ impl State {
         }
         let file = self.file(inode);
         file.pending.retain(|version| version.sector != lost.sector);
-        file.damaged.hidden.insert(lost.sector);
+        file.hidden_damage.insert(lost.sector);
         attempt.injected = attempt.fault;
     }
 
     /// Draws a durable sector other than this one.
     fn other_sector(&self, attempt: &Attempt, inode: u64, sector: u32) -> Option<(u64, u32)> {
-        let anything = Damage {
-            kind: DamageKind::Rot,
-            file: "*".to_owned(),
-            sector: None,
-            bit: None,
-        };
-        let mut others = self.possible_targets(&anything);
-        others.retain(|(_, file, at)| (*file, *at) != (inode, sector));
-        let last = others.len().checked_sub(1)?;
-        let pick = self.draw(Draw::WrongPlace, attempt, 0) % (last as u64 + 1);
-        let (_, file, sector) = others[pick as usize];
-        Some((file, sector))
+        let mut others = self.possible_targets("*", None);
+        others.retain(|(_, file, index)| (*file, *index) != (inode, sector));
+        let (_, file, sector) = drawn(&others, self.draw(Draw::WrongPlace, attempt, 0))?;
+        Some((*file, *sector))
     }
 }

@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 
 use super::SimFs;
-use super::image::{Image, SECTOR};
+use super::image::{Image, SECTOR, start_of};
 use super::tree::{Node, Special};
 
 /// A path, and what it leads to.
@@ -48,7 +48,11 @@ impl SimFs {
                     let (len, hash) = (file.cache_len, file.cache.hash());
                     Kind::File { len, hash }
                 }
-                Node::Special(_, special) => Kind::of(special),
+                Node::Special(_, Special::Symlink(target)) => Kind::Symlink {
+                    target: target.to_string(),
+                },
+                Node::Special(_, Special::Fifo) => Kind::Fifo,
+                Node::Special(_, Special::Socket) => Kind::Socket,
             };
             let (path, id) = (path.to_owned(), node.id());
             entries.push(Entry { path, id, kind });
@@ -99,22 +103,10 @@ impl SimFs {
 
 fn sectors(image: &Image, len: u64) -> impl Iterator<Item = (u64, &[u8])> {
     let written = image.iter().filter(|(_, data)| !data.is_zero());
-    let written = written.map(|(sector, data)| (u64::from(sector) * SECTOR as u64, data));
+    let written = written.map(|(sector, data)| (start_of(sector), data));
     let inside = written.take_while(move |(offset, _)| *offset < len);
     inside.map(move |(offset, data)| {
         let size = (len - offset).min(SECTOR as u64) as usize;
         (offset, &data.bytes()[..size])
     })
-}
-
-impl Kind {
-    fn of(special: &Special) -> Self {
-        match special {
-            Special::Symlink(target) => Kind::Symlink {
-                target: target.to_string(),
-            },
-            Special::Fifo => Kind::Fifo,
-            Special::Socket => Kind::Socket,
-        }
-    }
 }

@@ -7,7 +7,7 @@
 //! What is chosen here may be impossible. `resolve.rs` turns it into something that the filesystem
 //! can do.
 
-use super::keep::{Keep, OpId, Part, Unit};
+use super::keep::{Class, Keep, OpId, Part, Unit};
 use super::pending::Effect;
 use super::profile::FreshBlock;
 use crate::rng::SimRng;
@@ -114,23 +114,17 @@ impl Target {
 impl Bias {
     /// `pending`: as in [`Chooser::new`].
     fn draw(rng: &mut SimRng, pending: &[Unit]) -> Self {
+        let even = |eighths| Bias::Coins {
+            names: eighths,
+            lengths: eighths,
+            data: eighths,
+        };
         if pending.is_empty() {
-            return Bias::Coins {
-                names: 0,
-                lengths: 0,
-                data: 0,
-            };
+            return even(0);
         }
         // The ranges are the weights of the kinds, in sixteenths.
         match rng.below(16) {
-            0..5 => {
-                let eighths = *rng.pick(&[0, 1, 4, 7, 8]);
-                Bias::Coins {
-                    names: eighths,
-                    lengths: eighths,
-                    data: eighths,
-                }
-            }
+            0..5 => even(*rng.pick(&[0, 1, 4, 7, 8])),
             // For example names without data, or lengths without data.
             5..9 => Bias::Coins {
                 names: *rng.pick(&[0, 4, 8]),
@@ -156,10 +150,10 @@ impl Bias {
                 lengths,
                 data,
             } => {
-                let eighths = match unit.part {
-                    Part::Name => names,
-                    Part::PartialSize(_) | Part::Size => lengths,
-                    Part::Sector(_) | Part::Garbage(_) => data,
+                let eighths = match unit.part.class() {
+                    Class::Name => names,
+                    Class::Size => lengths,
+                    Class::Data => data,
                 };
                 rng.below(8) < *eighths
             }
@@ -253,12 +247,8 @@ impl<'a> Chooser<'a> {
             Policy::Lose | Policy::KeepAll => None,
             _ if !self.fresh_block.shows_foreign_bytes() => None,
             Policy::Explicit(keep) => allocating.rfind(|index| {
-                let Unit { op, part } = versions[*index].unit;
-                let Part::Sector(sector) = part else {
-                    return false;
-                };
-                let part = Part::Garbage(sector);
-                keep.contains(Unit { op, part })
+                let garbage = versions[*index].as_garbage(self.fresh_block);
+                garbage.is_some_and(|unit| keep.contains(unit))
             }),
             Policy::ByIndex(kept) => {
                 allocating.rfind(|index| kept[versions[*index].garbage_index as usize])

@@ -23,6 +23,7 @@ impl State {
         id
     }
 
+    /// The file, for reading.
     pub fn peek(&self, inode: u64) -> &Inode {
         match self.inodes.get(&inode) {
             Some(file) => file,
@@ -117,7 +118,7 @@ impl State {
     /// The file has lost its last name in the cache. Blocks that are allocated from now on may show
     /// its old content.
     fn unlinked(&mut self, inode: u64) {
-        // With a log, its blocks are free only once the log has the unlink: see `collect`.
+        // With a log, its blocks are free only once the log has the unlink: see `delete_unused`.
         if self.profile.log == Log::None {
             let file = self.inode(inode);
             file.freed = true;
@@ -152,13 +153,13 @@ impl State {
             self.open.remove(&inode);
             if self.peek(inode).links == 0 {
                 self.maybe_unused.push(inode);
-                self.collect();
+                self.delete_unused();
             }
         }
     }
 
     /// Deletes the files that no name and no handle refers to any more.
-    pub fn collect(&mut self) {
+    pub fn delete_unused(&mut self) {
         let mut inodes = std::mem::take(&mut self.maybe_unused);
         inodes.sort_unstable();
         for id in inodes {

@@ -53,7 +53,7 @@ impl Freed {
         let same_place: Vec<_> = self
             .sectors
             .iter()
-            .filter(|(at, _)| *at == sector)
+            .filter(|(index, _)| *index == sector)
             .collect();
         let pick = (draw >> 8) as usize;
         let (_, data) = match draw % 8 {

@@ -21,6 +21,11 @@ pub(super) fn block_of(sector: u32) -> u32 {
     sector / SECTORS
 }
 
+/// The offset of a sector in its file.
+pub(super) fn start_of(sector: u32) -> u64 {
+    u64::from(sector) * SECTOR as u64
+}
+
 /// A hole, or the bytes of an allocated sector.
 pub(super) type Sector = Option<Arc<SectorData>>;
 
@@ -65,6 +70,18 @@ impl SectorData {
 
     pub fn bytes(&self) -> &[u8; SECTOR] {
         &self.bytes
+    }
+
+    /// The same sector, with zeros from byte `within` on.
+    pub fn truncated(&self, within: usize) -> Arc<Self> {
+        self.without(within..SECTOR)
+    }
+
+    /// The same sector, with zeros in this part.
+    pub fn without(&self, part: Range<usize>) -> Arc<Self> {
+        let mut bytes = self.bytes;
+        bytes[part].fill(0);
+        SectorData::new(bytes)
     }
 }
 
@@ -177,20 +194,6 @@ impl Image {
     }
 }
 
-impl SectorData {
-    /// The same sector, with zeros from byte `within` on.
-    pub fn truncated(&self, within: usize) -> Arc<Self> {
-        self.without(within..SECTOR)
-    }
-
-    /// The same sector, with zeros in this part.
-    pub fn without(&self, part: Range<usize>) -> Arc<Self> {
-        let mut bytes = self.bytes;
-        bytes[part].fill(0);
-        SectorData::new(bytes)
-    }
-}
-
 /// The index of a sector in its group.
 fn index_in_group(sector: u32) -> usize {
     (sector % GROUP) as usize
@@ -209,6 +212,17 @@ pub(super) fn sector_part(sector: Option<&Arc<SectorData>>, index: u32) -> u64 {
     match sector {
         Some(data) if data.hash != 0 => mix(data.hash, u64::from(index)),
         _ => 0,
+    }
+}
+
+/// The same in a file of this length: bytes past its end do not count.
+pub(super) fn sector_part_within(sector: Option<&Arc<SectorData>>, index: u32, len: u64) -> u64 {
+    match (sector, len.saturating_sub(start_of(index))) {
+        (_, 0) => 0,
+        (Some(data), within) if within < SECTOR as u64 => {
+            sector_part(Some(&data.truncated(within as usize)), index)
+        }
+        _ => sector_part(sector, index),
     }
 }
 
@@ -233,15 +247,15 @@ pub(super) struct Piece {
 /// The pieces of `len` bytes from `offset` on.
 pub(super) fn pieces(offset: u64, len: usize) -> impl Iterator<Item = Piece> {
     let end = offset + len as u64;
-    let mut at = offset;
+    let mut next = offset;
     std::iter::from_fn(move || {
-        if at == end {
+        if next == end {
             return None;
         }
-        let from = (at % SECTOR as u64) as usize;
-        let len = (SECTOR - from).min((end - at) as usize);
-        let sector = (at / SECTOR as u64) as u32;
-        at += len as u64;
+        let from = (next % SECTOR as u64) as usize;
+        let len = (SECTOR - from).min((end - next) as usize);
+        let sector = (next / SECTOR as u64) as u32;
+        next += len as u64;
         Some(Piece { sector, from, len })
     })
 }

@@ -4,6 +4,8 @@
 //! derived from it, because most files are the same in both.
 
 use super::hash::{Delta, file_part};
+use super::image::{SECTOR, sector_part, sector_part_within};
+use super::inode::Inode;
 use super::state::State;
 use crate::rng::hash;
 
@@ -46,5 +48,34 @@ impl State {
             self.inode(inode).paths = paths;
             self.update_hash(inode);
         }
+    }
+}
+
+impl Inode {
+    /// What it should contribute to the hash of the durable state.
+    pub fn current_hash_share(&self) -> u64 {
+        match self.paths.links {
+            0 => 0,
+            _ => file_part(self.paths.hash, self.disk_len, self.disk_hash()),
+        }
+    }
+
+    /// The hash of the durable content.
+    pub fn disk_hash(&self) -> u64 {
+        if self.has_sectors_past_end {
+            self.disk.hash() ^ self.hash_past(self.disk_len, |_| true)
+        } else {
+            self.disk.hash()
+        }
+    }
+
+    /// What the durable bytes past `len` add to the hash of all durable sectors. Only those sectors
+    /// count for which `counted` returns true. Usually there are none.
+    pub fn hash_past(&self, len: u64, counted: impl Fn(u32) -> bool) -> u64 {
+        let sectors = self.disk.range((len / SECTOR as u64) as u32..u32::MAX);
+        let sectors = sectors.filter(|(sector, _)| counted(*sector));
+        sectors.fold(0, |all, (sector, data)| {
+            all ^ sector_part(Some(data), sector) ^ sector_part_within(Some(data), sector, len)
+        })
     }
 }

@@ -2,16 +2,16 @@
 //! between.
 //!
 //! These changes are *pending*: a sync makes them durable, and a power cut decides the fate of each
-//! by itself. They are kept as a version of one 512-byte sector each, and as lengths.
+//! by itself. They are kept as a version of one 512-byte sector each, and as lengths. What a sync
+//! does to them is in `inode_sync.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use rangemap::RangeSet;
 
-use super::damaged::DamagedSectors;
-use super::hash::{Paths, file_part};
+use super::hash::Paths;
 use super::image::{BLOCK, Image, Piece, SECTOR, SECTORS, Sector, SectorData, block_of, pieces};
 use super::keep::OpId;
 use super::list::List;
@@ -66,13 +66,13 @@ impl Length {
         let first = self.grew_from / BLOCK + 1;
         (first..)
             .map(|block| block * BLOCK)
-            .take_while(move |at| *at < len)
+            .take_while(move |end| *end < len)
     }
 }
 
 /// A file. `pending` and `lengths` are in the order of the operations. The cache is the disk with
 /// all of them applied, unless the disk was damaged.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Inode {
     /// The latest name that the file got.
     pub name: Name,
@@ -100,46 +100,26 @@ pub(super) struct Inode {
     /// The same on the disk: with those that were freed since, as long as that is not durable.
     pub reserved_on_disk: RangeSet<u32>,
     /// Whether `sync_failed` is true for any pending version.
-    has_failed_versions: bool,
+    pub has_failed_versions: bool,
     /// The number of failed syncs. Each open handle reports them once, as on Linux.
     pub failed_syncs: u64,
-    pub damaged: DamagedSectors,
+    /// Sectors that are damaged on the disk, while the cache still shows the right content.
+    pub hidden_damage: BTreeSet<u32>,
+    /// Sectors that fail to be read, each with its data. A sector is readable again as soon as
+    /// other data has replaced it.
+    pub unreadable: BTreeMap<u32, Sector>,
 }
 
 impl Inode {
-    /// What it should contribute to the hash of the durable state.
-    pub fn current_hash_share(&self) -> u64 {
-        match self.paths.links {
-            0 => 0,
-            _ => file_part(self.paths.hash, self.disk_len, self.disk_hash()),
-        }
-    }
-
     /// A file that has no name yet. `name` is what it is called until it gets one.
     pub fn new(name: Name) -> Self {
         Inode {
             name,
-            links: 0,
-            paths: Paths::default(),
-            hash_share: 0,
-            pending_names: 0,
-            freed: false,
-            disk: Image::default(),
-            disk_len: 0,
-            has_sectors_past_end: false,
-            cache: Image::default(),
-            cache_len: 0,
-            pending: List::default(),
-            lengths: List::default(),
-            reserved: RangeSet::new(),
-            reserved_on_disk: RangeSet::new(),
-            has_failed_versions: false,
-            failed_syncs: 0,
-            damaged: DamagedSectors::default(),
+            ..Inode::default()
         }
     }
 
-    /// Writes those sectors for which `lands` returns true.
+    /// Writes to the cache: those sectors for whose [`Version::index`] `lands` returns true.
     pub fn write(
         &mut self,
         op: OpId,
@@ -160,6 +140,7 @@ impl Inode {
         self.grow(op, offset, end);
     }
 
+    /// Writes to one sector. `index`: see [`Version::index`].
     pub fn write_piece(&mut self, op: OpId, index: u32, piece: Piece, part: &[u8]) {
         let old = self.cache.get(piece.sector);
         let fresh = old.is_none() && !self.reserved.contains(&piece.sector);
@@ -183,22 +164,12 @@ impl Inode {
         });
     }
 
-    /// Makes the file at least `len` long, as a write from `offset` on does.
+    /// Makes the file at least `len` long, as a write from `offset` on does. If `offset` is `len`,
+    /// it grows at once.
     pub fn grow(&mut self, op: OpId, offset: u64, len: u64) {
         if len > self.cache_len {
-            self.change_len(op, self.cache_len.max(offset), len);
+            self.record_len(op, self.cache_len.max(offset), len, 0..0);
         }
-    }
-
-    /// Makes the file at least `len` long, at once.
-    pub fn extend(&mut self, op: OpId, len: u64) {
-        if len > self.cache_len {
-            self.change_len(op, len, len);
-        }
-    }
-
-    fn change_len(&mut self, op: OpId, grew_from: u64, len: u64) {
-        self.record_len(op, grew_from, len, 0..0);
     }
 
     /// Records a length, and blocks that were freed. Each operation has only one length: the last
@@ -231,8 +202,8 @@ impl Inode {
             self.reserved.remove(past_end);
             let freed = len.div_ceil(BLOCK) as u32..u32::MAX;
             self.record_len(op, len, len, freed);
-        } else if len > self.cache_len {
-            self.change_len(op, len, len);
+        } else {
+            self.grow(op, len, len);
         }
     }
 
@@ -247,7 +218,7 @@ impl Inode {
         let first = (range.start / size) as u32;
         let end = u32::try_from(range.end.div_ceil(size)).unwrap_or(u32::MAX);
         let erased = self.cache.range(first..end);
-        let erased: Vec<_> = erased.map(|(at, data)| (at, data.clone())).collect();
+        let erased: Vec<_> = erased.map(|(index, data)| (index, data.clone())).collect();
         for (sector, old) in erased {
             let start = u64::from(sector) * size;
             let from = range.start.saturating_sub(start).min(size) as usize;
@@ -275,117 +246,6 @@ impl Inode {
         });
     }
 
-    /// Makes data and length durable, except for versions whose sync failed.
-    pub fn sync(&mut self) {
-        if self.has_failed_versions {
-            return self.sync_some(|_| true, true);
-        }
-        for version in self.pending.take() {
-            self.disk.set(version.sector, version.data);
-        }
-        self.sync_len();
-    }
-
-    fn sync_len(&mut self) {
-        if let Some(last) = self.lengths.last() {
-            self.disk_len = last.len;
-            let lengths = self.lengths.take();
-            self.free_reserved(&lengths);
-        }
-    }
-
-    /// To be called when these lengths are durable: the blocks that they freed are no longer
-    /// reserved on the disk.
-    pub fn free_reserved(&mut self, durable: &[Length]) {
-        if self.reserved_on_disk.is_empty() {
-            return;
-        }
-        let freed = durable.iter().map(|length| &length.freed);
-        for blocks in freed.filter(|blocks| !blocks.is_empty()) {
-            self.reserved_on_disk.remove(sectors_of(blocks));
-        }
-        // Some may have been reserved again since.
-        self.reserved_on_disk.extend(self.reserved.iter().cloned());
-    }
-
-    /// Writes the latest version of the sectors for which `chosen` returns true. If `length` is
-    /// true, it writes the length, too.
-    pub fn sync_some(&mut self, mut chosen: impl FnMut(&Version) -> bool, length: bool) {
-        self.has_sectors_past_end = true;
-        let mut written = Vec::new();
-        for latest in self.latest_versions().into_values() {
-            let version = &self.pending[latest];
-            if !version.sync_failed && chosen(version) {
-                let sector = version.sector;
-                self.disk.set(sector, version.data.clone());
-                written.push(sector);
-            }
-        }
-        // `written` is sorted, because the loop was in the order of the sectors.
-        self.pending
-            .retain(|version| written.binary_search(&version.sector).is_err());
-        self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
-        if length {
-            self.sync_len();
-        }
-    }
-
-    /// Makes durable what the operations up to `until` did to the file.
-    pub fn sync_until(&mut self, until: OpId) {
-        // Both lists are in the order of the operations.
-        let mut pending = self.pending.take();
-        let later = pending.split_off(pending.partition_point(|version| version.op <= until));
-        let mut lengths = self.lengths.take();
-        let later_lengths = lengths.split_off(lengths.partition_point(|length| length.op <= until));
-        self.pending.extend(pending);
-        self.lengths.extend(lengths);
-        self.sync();
-        self.pending.extend(later);
-        self.lengths.extend(later_lengths);
-        self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
-    }
-
-    /// Makes the pending length with this index durable, or the part of it up to `len`, because the
-    /// filesystem has written its log. Blocks that this operation or an earlier one freed become
-    /// free.
-    pub fn persist_len(&mut self, index: usize, len: u64) {
-        let op = self.lengths[index].op;
-        let freed = self.frees();
-        let mut lengths = self.lengths.take();
-        self.disk_len = len;
-        self.has_sectors_past_end = true;
-        let is_complete = len == lengths[index].len;
-        let mut later = lengths.split_off(index + usize::from(is_complete));
-        if !is_complete {
-            later[0].grew_from = len;
-        }
-        self.free_reserved(&lengths);
-        self.lengths.extend(later);
-        // The latest removal of each freed sector becomes durable, and replaces all earlier
-        // versions.
-        let is_freed = |version: &Version| {
-            let block = block_of(version.sector);
-            let mut freed = freed.iter().take_while(|(by, _)| *by <= op);
-            version.without_write
-                && version.op <= op
-                && freed.any(|(_, blocks)| blocks.contains(&block))
-        };
-        let mut last: BTreeMap<u32, (OpId, Sector)> = BTreeMap::new();
-        for version in self.pending.iter().filter(|version| is_freed(version)) {
-            last.insert(version.sector, (version.op, version.data.clone()));
-        }
-        if last.is_empty() {
-            return;
-        }
-        self.pending.retain(|version| {
-            last.get(&version.sector)
-                .is_none_or(|(removal, _)| version.op > *removal)
-        });
-        for (sector, (_, data)) in last {
-            self.disk.set(sector, data);
-        }
-    }
-
     /// The blocks that pending operations freed.
     pub fn frees(&self) -> Frees {
         let lengths = self.lengths.iter();
@@ -393,43 +253,6 @@ impl Inode {
         freeing
             .map(|length| (length.op, length.freed.clone()))
             .collect()
-    }
-
-    /// Lets a sync fail: the pages become clean although they are not on the disk. The length stays
-    /// pending. A later sync persists it, but not the data.
-    pub fn fail_sync(&mut self) {
-        let mut pending = self.pending.take();
-        for version in &mut pending {
-            version.sync_failed = true;
-        }
-        self.pending.extend(pending);
-        self.has_failed_versions = !self.pending.is_empty();
-        self.failed_syncs += 1;
-    }
-
-    /// Drops the pages whose sync failed or whose sectors have decayed: reads show the disk again.
-    /// Returns whether there were any.
-    pub fn evict(&mut self) -> bool {
-        let decayed = self.damaged.has_hidden();
-        self.show_decay();
-        if !self.has_failed_versions {
-            return decayed;
-        }
-        let mut evicted = Vec::new();
-        for (sector, latest) in self.latest_versions() {
-            if self.pending[latest].sync_failed {
-                self.cache.set(sector, self.disk.get(sector).cloned());
-                evicted.push(sector);
-            }
-        }
-        self.pending
-            .retain(|version| evicted.binary_search(&version.sector).is_err());
-        // A version whose sync failed may remain under a newer write.
-        self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
-        self.cache.truncate(self.cache_len, |_, _| ());
-        // The disk may still have sectors past the end whose removal was lost.
-        self.has_sectors_past_end = true;
-        true
     }
 
     /// For each sector with pending versions, the index of the latest one in `pending`.
@@ -462,7 +285,7 @@ pub(super) fn sectors_of(blocks: &Range<u32>) -> Range<u32> {
 impl Inode {
     /// Whether a power cut would leave the content as it is.
     pub fn is_at_rest(&self) -> bool {
-        !self.has_pending() && self.failed_syncs == 0 && !self.damaged.has_hidden()
+        !self.has_pending() && self.failed_syncs == 0 && self.hidden_damage.is_empty()
     }
 
     /// After a power cut, only what is on the disk is left.
@@ -479,6 +302,6 @@ impl Inode {
         self.lengths.clear();
         self.has_failed_versions = false;
         self.failed_syncs = 0;
-        self.damaged.show();
+        self.hidden_damage.clear();
     }
 }

@@ -1,7 +1,7 @@
 //! Lists which pending effects survive a power cut, in the text form that plans use.
 //!
 //! A pending effect is a change that no sync has made durable: a name operation, a length of a
-//! file, or the data of one 512-byte sector.
+//! file, or the data of one 512-byte sector. An *incarnation* is one run of the process.
 //!
 //! ```text
 //! keep    = "none" | item *("," item)
@@ -37,7 +37,8 @@ use std::str::FromStr;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct OpId {
     /// 0: the incarnation that was running when the power was cut. Otherwise one that was killed,
-    /// counted from 1 since the last power cut. (Inside the simulated disk, the running one has a number like all others.)
+    /// counted from 1 since the last power cut. (Inside the simulated disk, the running one has a
+    /// number like all others.)
     pub boot: u32,
     /// The operation's number among the incarnation's mutating operations, from 1.
     pub n: u32,
@@ -74,13 +75,43 @@ pub enum Part {
     /// The data of one sector; the index counts from the operation's first.
     Sector(u32),
     /// The length that the file had in the middle of a write: the end of one of the blocks of 4096
-    /// bytes that the write filled. The index counts from the block in which the file began to grow.
+    /// bytes that the write filled. The index counts from the block in which the file began to
+    /// grow.
     PartialSize(u32),
     /// The new length of the file, after the whole operation.
     Size,
     /// A newly allocated sector became part of the file, but its data was not written: it shows
     /// what the block held before.
     Garbage(u32),
+}
+
+/// What an effect changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    Name,
+    Data,
+    Size,
+}
+
+impl Part {
+    pub(crate) fn class(self) -> Class {
+        match self {
+            Part::Name => Class::Name,
+            Part::Sector(_) | Part::Garbage(_) => Class::Data,
+            Part::Size | Part::PartialSize(_) => Class::Size,
+        }
+    }
+
+    pub(crate) fn is_garbage(self) -> bool {
+        matches!(self, Part::Garbage(_))
+    }
+
+    fn index(self) -> Option<u32> {
+        match self {
+            Part::Sector(index) | Part::PartialSize(index) | Part::Garbage(index) => Some(index),
+            Part::Name | Part::Size => None,
+        }
+    }
 }
 
 /// One pending effect: the smallest change that a power cut can keep or lose.
@@ -141,10 +172,8 @@ impl fmt::Display for Keep {
             if of_op.iter().any(|unit| unit.part != Part::Name) {
                 write!(f, "{separator}{}", of_op[0].op)?;
                 separator = ",";
-                write_ranges(f, "[", of_op, |part| match part {
-                    Part::Sector(index) => Some(index),
-                    _ => None,
-                })?;
+                let parts: Vec<Part> = of_op.iter().map(|unit| unit.part).collect();
+                write_ranges(f, &parts, Part::Sector, ["[", "-", ",", "]"])?;
                 for unit in of_op {
                     match unit.part {
                         Part::PartialSize(index) => write!(f, "#{index}")?,
@@ -152,37 +181,35 @@ impl fmt::Display for Keep {
                         Part::Name | Part::Sector(_) | Part::Garbage(_) => (),
                     }
                 }
-                write_ranges(f, "g[", of_op, |part| match part {
-                    Part::Garbage(index) => Some(index),
-                    _ => None,
-                })?;
+                write_ranges(f, &parts, Part::Garbage, ["g[", "-", ",", "]"])?;
             }
         }
         Ok(())
     }
 }
 
-/// Writes the indexes that `select` finds, for example `[0-3,5]` if `open` is `[`. Writes nothing
-/// if there are none. The units are sorted, so the indexes are, too.
-fn write_ranges(
+/// Writes the indexes of the parts of one `kind` with the given punctuation, for example `[0-3,5]`.
+/// Writes nothing if there are none. The parts must be sorted.
+pub(crate) fn write_ranges(
     f: &mut fmt::Formatter<'_>,
-    open: &str,
-    units: &[Unit],
-    select: fn(Part) -> Option<u32>,
+    parts: &[Part],
+    kind: fn(u32) -> Part,
+    [open, dash, comma, close]: [&str; 4],
 ) -> fmt::Result {
-    let indexes: Vec<u32> = units.iter().filter_map(|unit| select(unit.part)).collect();
-    let mut separator = open;
-    for run in indexes.chunk_by(|a, b| a + 1 == *b) {
-        write!(f, "{separator}{}", run[0])?;
-        if run.len() > 1 {
-            write!(f, "-{}", run[run.len() - 1])?;
-        }
-        separator = ",";
-    }
+    let index_of = |part: &Part| part.index().filter(|index| kind(*index) == *part);
+    let indexes: Vec<u32> = parts.iter().filter_map(index_of).collect();
     if indexes.is_empty() {
         return Ok(());
     }
-    f.write_str("]")
+    let mut separator = open;
+    for run in indexes.chunk_by(|a, b| a + 1 == *b) {
+        write!(f, "{separator}{}", run[0])?;
+        if let [_, .., last] = run {
+            write!(f, "{dash}{last}")?;
+        }
+        separator = comma;
+    }
+    f.write_str(close)
 }
 
 impl FromStr for Keep {
@@ -230,26 +257,27 @@ impl Parser<'_> {
         } else {
             OpId { boot: 0, n: first }
         };
+        let mut insert = |part| keep.insert(Unit { op, part });
         let mut bare = true;
         loop {
             if self.eat("[") {
-                self.ranges(|index| keep.insert(unit(op, Part::Sector(index))))?;
+                self.ranges(|index| insert(Part::Sector(index)))?;
             } else if self.eat("g[") {
-                self.ranges(|index| keep.insert(unit(op, Part::Garbage(index))))?;
+                self.ranges(|index| insert(Part::Garbage(index)))?;
             } else if self.eat("#") {
                 let part = if self.rest.starts_with(|next: char| next.is_ascii_digit()) {
                     Part::PartialSize(self.number()?)
                 } else {
                     Part::Size
                 };
-                keep.insert(unit(op, part));
+                insert(part);
             } else {
                 break;
             }
             bare = false;
         }
         if bare {
-            keep.insert(unit(op, Part::Name));
+            insert(Part::Name);
         }
         Ok(())
     }
@@ -294,10 +322,6 @@ impl Parser<'_> {
             Err("unexpected text")
         }
     }
-}
-
-fn unit(op: OpId, part: Part) -> Unit {
-    Unit { op, part }
 }
 
 #[cfg(test)]

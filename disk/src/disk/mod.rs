@@ -31,7 +31,6 @@ mod allocate;
 mod commit;
 mod crash;
 mod crash_predictor;
-mod damaged;
 mod decay;
 mod entries;
 mod error;
@@ -42,17 +41,20 @@ mod hash;
 mod image;
 mod image_hash;
 mod inode;
+mod inode_sync;
 mod keep;
 mod list;
 mod name_ops;
 mod names;
 mod op;
 mod open_file;
+mod operate;
 mod ops;
 mod pending;
 mod process;
 mod profile;
 mod reach;
+mod reach_file;
 mod report;
 mod resolve;
 mod rules;
@@ -77,6 +79,7 @@ pub use decay::{Damage, DamageKind};
 pub use entries::{Entry, Kind};
 pub use error::{is_fenced, is_injected, is_power_lost};
 pub use fates::Fates;
+pub(crate) use keep::{Class, write_ranges};
 pub use keep::{Keep, OpId, Part, Unit};
 pub use op::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
 pub use open_file::OpenFile;
@@ -86,6 +89,7 @@ pub use report::CrashReport;
 pub use text::VERB;
 pub use trigger::{CrashTrigger, FailTrigger, Pattern};
 
+use pending::Pending;
 use process::SharedState;
 use state::State;
 use tree::Tree;
@@ -151,21 +155,12 @@ impl SimFs {
     ///
     /// If an error made the filesystem read-only, all pending effects are lost, whatever the fates.
     pub fn power_cut(&self, fates: &Fates) -> CrashReport {
-        self.cut_power(fates, true)
+        self.disk.state().power_cut(fates, true)
     }
 
     /// The same without the report, in about half the time.
     pub fn power_cut_unreported(&self, fates: &Fates) {
-        self.cut_power(fates, false);
-    }
-
-    fn cut_power(&self, fates: &Fates, with_report: bool) -> CrashReport {
-        let mut state = self.disk.state();
-        if state.read_only {
-            state.power_cut(&Fates::Lose, with_report)
-        } else {
-            state.power_cut(fates, with_report)
-        }
+        self.disk.state().power_cut(fates, false);
     }
 
     /// Everything that is pending, in the order of the operations: the units that
@@ -176,7 +171,7 @@ impl SimFs {
         if state.read_only {
             Vec::new()
         } else {
-            state.pending()
+            Pending::of(&state).units(&state.profile)
         }
     }
 
@@ -194,11 +189,12 @@ impl SimFs {
     /// all later ones fail (see [`is_power_lost`]), and [`SimFs::crash_fired`] is true. The owner
     /// must then call `power_cut`.
     pub fn arm_crash(&self, trigger: CrashTrigger) {
-        self.disk.state().armed.arm_crash(trigger);
+        assert!(trigger.nth > 0, "crash points count from 1");
+        self.disk.state().armed.crash = Some(trigger);
     }
 
     pub fn disarm_crash(&self) {
-        self.disk.state().armed.disarm_crash();
+        self.disk.state().armed.crash = None;
     }
 
     /// Whether an armed power cut fired, and [`SimFs::power_cut`] is due.
@@ -208,12 +204,13 @@ impl SimFs {
 
     /// Arms a failure, in addition to those that are already armed.
     pub fn arm_fail(&self, trigger: FailTrigger) {
-        self.disk.state().armed.arm_fail(trigger);
+        assert!(trigger.nth > 0, "failures count from 1");
+        self.disk.state().armed.fails.push(trigger);
     }
 
     /// Disarms all failures. Returns how many of them never fired.
     pub fn disarm_fails(&self) -> usize {
-        self.disk.state().armed.disarm_fails()
+        std::mem::take(&mut self.disk.state().armed.fails).len()
     }
 
     /// Limits the space to what is allocated now plus `bytes`; `None`: no limit. Space is counted
@@ -282,7 +279,15 @@ impl SimFs {
     /// Copies of the disk from before the mutating operations since the last call.
     pub fn take_captures(&self) -> Vec<Capture> {
         let captures = std::mem::take(&mut self.disk.state().captures);
-        captures.into_iter().map(Capture::of).collect()
+        let captures = captures.into_iter().map(|capture| Capture {
+            disk: SimFs::of(capture.state),
+            n: capture.n,
+            kind: capture.kind,
+            path: capture.path,
+            to: capture.to,
+            mark: capture.mark,
+        });
+        captures.collect()
     }
 
     /// Sets the mark of all later captures: any number that tells the caller when each was taken.
@@ -341,27 +346,6 @@ pub struct Capture {
     pub to: Option<Arc<str>>,
     /// See [`SimFs::mark`].
     pub mark: u64,
-}
-
-impl Capture {
-    fn of(capture: state::Capture) -> Self {
-        let state::Capture {
-            state,
-            n,
-            kind,
-            path,
-            to,
-            mark,
-        } = capture;
-        Capture {
-            disk: SimFs::of(state),
-            n,
-            kind,
-            path,
-            to,
-            mark,
-        }
-    }
 }
 
 /// The content of each file in this tree, by its path.

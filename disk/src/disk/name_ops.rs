@@ -1,5 +1,6 @@
 //! What each operation on a name does on a simulated disk: create, link, rename, unlink, list and
-//! others. They return the same errors as Linux.
+//! others. They return the same errors as Linux. An [`Attempt`] is the current operation, with the
+//! faults that it meets.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
@@ -7,13 +8,14 @@ use std::io::{self, ErrorKind};
 use afterimage_fs::Held;
 
 use super::names::{Binding, NameOp};
-use super::state::{Attempt, Draw, State};
+use super::operate::{Attempt, Draw};
+use super::state::State;
 use super::tree::{Name, Node, ROOT, Special};
 use super::{FaultKind, OpKind};
 use crate::rng::SimRng;
 
 /// What stands in records for the name of a file that has not had one yet.
-const UNNAMED: &str = "(unnamed)";
+pub(super) const UNNAMED: &str = "(unnamed)";
 
 /// New names.
 impl State {
@@ -100,11 +102,7 @@ impl State {
     }
 
     fn bind(&mut self, attempt: &Attempt, kind: OpKind, name: Name, node: Node) {
-        let first = Binding {
-            name,
-            old: None,
-            new: Some(node),
-        };
+        let first = Binding::new(name, None, Some(node));
         self.change(attempt.op, kind, first, None);
     }
 
@@ -177,16 +175,8 @@ impl State {
             _ => (),
         }
         let entry = entry.into();
-        let first = Binding {
-            name: old_name,
-            old: Some(node.clone()),
-            new: None,
-        };
-        let second = Some(Binding {
-            name: Name { dir, entry },
-            old: replaced,
-            new: Some(node),
-        });
+        let first = Binding::new(old_name, Some(node.clone()), None);
+        let second = Some(Binding::new(Name { dir, entry }, replaced, Some(node)));
         self.change(attempt.op, OpKind::Rename, first, second);
         Ok(())
     }
@@ -203,24 +193,15 @@ impl State {
         if of_one == of_other {
             return Ok(());
         }
-        let first = Binding {
-            name: one,
-            old: Some(of_one.clone()),
-            new: Some(of_other.clone()),
-        };
-        let second = Some(Binding {
-            name: other,
-            old: Some(of_other),
-            new: Some(of_one),
-        });
+        let first = Binding::new(one, Some(of_one.clone()), Some(of_other.clone()));
+        let second = Some(Binding::new(other, Some(of_other), Some(of_one)));
         self.change(attempt.op, OpKind::Exchange, first, second);
         Ok(())
     }
 
     /// Whether `dir` is the directory `other`, or is below it.
     fn is_within(&self, dir: u64, other: u64) -> bool {
-        let mut above = self.names.cache.above(dir).map(|name| name.dir);
-        dir == other || above.any(|above| above == other)
+        self.names.cache.up_from(dir).contains(&other)
     }
 
     pub fn unlink(&mut self, attempt: &Attempt, path: &str) -> io::Result<()> {
@@ -240,11 +221,7 @@ impl State {
 
     fn unbind(&mut self, attempt: &Attempt, kind: OpKind, path: &str) -> io::Result<()> {
         let (name, node) = self.named(path)?;
-        let first = Binding {
-            name,
-            old: Some(node),
-            new: None,
-        };
+        let first = Binding::new(name, Some(node), None);
         self.change(attempt.op, kind, first, None);
         Ok(())
     }
@@ -281,7 +258,7 @@ impl State {
                 || change.creates(&above);
             covered && (!attempt.torn || coins.below(2) == 1)
         });
-        self.collect();
+        self.delete_unused();
         Ok(())
     }
 

@@ -50,6 +50,10 @@ pub(super) struct Binding {
 }
 
 impl Binding {
+    pub fn new(name: Name, old: Option<Node>, new: Option<Node>) -> Self {
+        Binding { name, old, new }
+    }
+
     fn changes(&self) -> bool {
         self.old != self.new
     }
@@ -115,13 +119,8 @@ impl NameOp {
     /// makes the first half durable: the new name. The second half stays pending: the removal of
     /// the old name.
     fn split_for_sync_of(&self, dir: u64) -> Option<(NameOp, NameOp)> {
-        let Change {
-            kind,
-            first,
-            second,
-        } = &self.change;
-        let to = second.as_ref()?;
-        let moves_file = *kind == OpKind::Rename && !self.change.moves_a_directory();
+        let (first, to) = (&self.change.first, self.change.second.as_ref()?);
+        let moves_file = self.change.kind == OpKind::Rename && !self.change.moves_a_directory();
         if !moves_file || to.name.dir != dir || first.name.dir == dir {
             return None;
         }
@@ -134,11 +133,7 @@ impl NameOp {
             },
             builds_on: self.builds_on.clone(),
         };
-        let unchanged = Binding {
-            name: first.name.clone(),
-            old: None,
-            new: None,
-        };
+        let unchanged = Binding::new(first.name.clone(), None, None);
         Some((
             half(OpKind::Rename, unchanged, Some(to.clone())),
             half(OpKind::Unlink, first.clone(), None),
@@ -281,6 +276,7 @@ impl Namespace {
         durable
     }
 
+    /// Like [`keep_earlier`], but looks only at the kept operations: a sync may keep few of many.
     fn keep_needed(&self, kept: &mut [bool]) {
         for (index, op) in self.pending.iter().enumerate().rev() {
             if kept[index] {

@@ -5,10 +5,11 @@ use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use afterimage_fs::{File, SyncMode};
+use afterimage_fs::{File, FileExt, SyncMode};
 
+use super::operate::{Attempt, Call, On};
 use super::process::SharedState;
-use super::state::{Attempt, Call, On, State};
+use super::state::State;
 use super::{Allocate, OpKind};
 
 /// A file that a [`Process`](super::Process) has open.
@@ -116,18 +117,10 @@ impl File for OpenFile {
             let disk = self.disk.state();
             disk.direct_io && offset + buf.len() as u64 <= disk.len(self.inode)
         };
-        direct.then(|| self.write_and_sync(buf, offset))
-    }
-}
-
-impl OpenFile {
-    fn write_and_sync(&self, mut buf: &[u8], mut offset: u64) -> io::Result<()> {
-        while !buf.is_empty() {
-            let done = self.write_at(buf, offset)?;
-            buf = &buf[done..];
-            offset += done as u64;
-        }
-        self.sync(SyncMode::Data)
+        direct.then(|| {
+            self.write_all_at(buf, offset)?;
+            self.sync(SyncMode::Data)
+        })
     }
 }
 

@@ -7,8 +7,9 @@ use afterimage_fs::SyncMode;
 
 use super::FaultKind;
 use super::image::{Piece, SECTOR, pieces};
+use super::operate::{Attempt, Draw};
 use super::profile::Log;
-use super::state::{Attempt, Draw, State};
+use super::state::State;
 use crate::rng::SimRng;
 
 /// The maximum length of a file: 1 TiB, so that the number of a sector fits into 32 bits.
@@ -137,7 +138,7 @@ impl State {
         Ok(())
     }
 
-    /// `seen`: as in [`OpenFile`](super::OpenFile).
+    /// `seen`: how many failed syncs of the file the handle need not report any more.
     pub fn sync(
         &mut self,
         attempt: &mut Attempt,
@@ -170,7 +171,7 @@ impl State {
         file.sync();
         let seen_before = std::mem::replace(seen, file.failed_syncs);
         self.after_sync(inode);
-        self.carry_out(commit, inode);
+        self.commit(commit, inode);
         if seen_before < *seen {
             // Another handle's sync failed since: this one reports it too.
             return Err(attempt.inject(FaultKind::Eio));
@@ -186,12 +187,8 @@ impl State {
             self.file(inode).sync();
             self.after_sync(inode);
         }
-        let durable = self.names.sync(self.profile.names, None, |_| true);
-        self.update_paths(durable.delta);
-        for pending in durable.ops {
-            self.no_longer_pending(&pending.change);
-        }
-        self.collect();
+        self.persist_only_names(None, |_| true);
+        self.delete_unused();
     }
 
     /// Cuts the power in the middle of a sync of the filesystem: each name and each file has become
@@ -205,7 +202,7 @@ impl State {
             }
         }
         self.persist_names(None, |_| coins.below(2) == 1);
-        self.collect();
+        self.delete_unused();
     }
 
     pub fn evict(&mut self) -> bool {

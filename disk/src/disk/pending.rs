@@ -1,13 +1,14 @@
 //! Lists all pending effects of a disk, with what a power cut needs to know to choose among them.
 //!
 //! A *pending effect* is a change that a process already sees, but that no sync has made durable.
-//! The changes themselves are in `names.rs` and `inode.rs`.
+//! The changes themselves are in `names.rs` and `inode.rs`. The *log* is the filesystem's journal
+//! ([`Log`]), and *garbage* is what a new block shows if its data was lost.
 
-use super::image::{BLOCK, SECTOR, block_of};
+use super::image::{BLOCK, block_of, start_of};
 use super::inode::{Frees, Inode, Length, Version};
 use super::keep::{OpId, Part, Unit};
 use super::names::NameOp;
-use super::profile::{Growth, Log, Profile, Tear};
+use super::profile::{FreshBlock, Growth, Log, Profile, Tear};
 use super::report::shown;
 use super::rules::BlockChange;
 use super::state::State;
@@ -44,6 +45,7 @@ impl Chain {
 #[derive(Debug)]
 pub(super) struct FilePending {
     pub inode: u64,
+    pub durable_len: u64,
     /// The lengths, oldest first. Those from the middle of a write come before its final one.
     pub lengths: Vec<Effect>,
     /// For each length, its number of bytes.
@@ -115,7 +117,7 @@ impl Pending {
             units.extend(file.lengths.iter().map(|length| length.unit));
             for version in &file.sectors {
                 units.push(version.unit);
-                units.extend(version.as_garbage(profile));
+                units.extend(version.as_garbage(profile.fresh));
             }
         }
         units.sort_unstable();
@@ -132,7 +134,7 @@ impl Pending {
         let of_files = files.flat_map(|file| file.lengths.iter_mut().chain(&mut file.sectors));
         for effect in self.names.iter_mut().chain(of_files) {
             effect.unit_index = index_of(&effect.unit);
-            let garbage = effect.as_garbage(profile);
+            let garbage = effect.as_garbage(profile.fresh);
             effect.garbage_index = garbage.map_or(0, |unit| index_of(&unit));
         }
     }
@@ -166,30 +168,31 @@ impl FilePending {
                 .map(|version| version.facts(file, &frees, log))
                 .collect(),
         };
-        let allocates = |at: usize, version: &Version| match facts.get(at) {
+        let allocates = |index: usize, version: &Version| match facts.get(index) {
             Some(facts) => {
                 facts.block == BlockChange::Added && !version.without_write && !version.reserved
             }
             None => version.fresh,
         };
-        let sectors = versions().enumerate().map(|(at, version)| {
+        let sectors = versions().enumerate().map(|(index, version)| {
             let unit = shown(state.boot, version.unit());
-            Effect::new(unit, allocates(at, version))
+            Effect::new(unit, allocates(index, version))
         });
         let sectors = sectors.collect();
         let mut chains: Vec<Chain> = Vec::new();
-        for (at, version) in (0..).zip(versions()) {
+        for (index, version) in (0..).zip(versions()) {
             match chains.last_mut() {
-                Some(last) if last.sector == version.sector => last.to = at + 1,
+                Some(last) if last.sector == version.sector => last.to = index + 1,
                 _ => chains.push(Chain {
                     sector: version.sector,
-                    from: at,
-                    to: at + 1,
+                    from: index,
+                    to: index + 1,
                 }),
             }
         }
         FilePending {
             inode,
+            durable_len: file.disk_len,
             lengths,
             lens,
             sectors,
@@ -207,8 +210,8 @@ impl FilePending {
     }
 
     /// The operation that made a version, by its index in `sectors`.
-    pub fn op(&self, at: usize) -> OpId {
-        self.sectors[at].unit.op
+    pub fn op(&self, index: usize) -> OpId {
+        self.sectors[index].unit.op
     }
 
     fn latest(&self, chain: Chain) -> &Effect {
@@ -230,9 +233,9 @@ impl FilePending {
         indexes.map(|index| &versions[*index as usize])
     }
 
-    /// The number of bytes of the length with this index, if there is one.
-    pub fn len(&self, length: Option<usize>) -> Option<u64> {
-        length.map(|index| self.lens[index])
+    /// The number of bytes of the pending length with this index. `None`: of the durable one.
+    pub fn len(&self, length: Option<usize>) -> u64 {
+        length.map_or(self.durable_len, |index| self.lens[index])
     }
 }
 
@@ -247,10 +250,10 @@ impl Effect {
     }
 
     /// The unit that keeps the block of this version without its data.
-    pub fn as_garbage(&self, profile: &Profile) -> Option<Unit> {
+    pub fn as_garbage(&self, fresh: FreshBlock) -> Option<Unit> {
         let Unit { op, part } = self.unit;
         match part {
-            Part::Sector(index) if self.allocates && profile.fresh.shows_foreign_bytes() => {
+            Part::Sector(index) if self.allocates && fresh.shows_foreign_bytes() => {
                 let part = Part::Garbage(index);
                 Some(Unit { op, part })
             }
@@ -290,8 +293,7 @@ impl Version {
             _ if !file.was_mapped(block, self.op, frees) => BlockChange::Added,
             _ => BlockChange::InPlace,
         };
-        let start = u64::from(self.sector) * SECTOR as u64;
-        let end = start + u64::from(self.from) + u64::from(self.len);
+        let end = start_of(self.sector) + u64::from(self.from) + u64::from(self.len);
         SectorFacts {
             block: change,
             past_old_end: !self.without_write
@@ -308,8 +310,8 @@ impl Length {
         }
     }
 
-    /// The lengths that may persist, and whether the log has each. If the file grew, the shortest
-    /// comes first.
+    /// The lengths that may persist, each with its number of bytes and whether the log has it. If
+    /// the file grew, the shortest comes first.
     pub fn stages(&self, file: &Inode, frees: &Frees, profile: &Profile) -> Vec<(Part, u64, bool)> {
         let was_set = self.grew_from == self.len;
         let last = |is_logged| (Part::Size, self.len, is_logged);

@@ -11,7 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use afterimage_fs::{File, Fs, Lock};
 
 use super::image::SECTOR;
-use super::state::{Attempt, Call, On, State};
+use super::name_ops::UNNAMED;
+use super::operate::{Attempt, Call, On};
+use super::state::State;
 use super::tree::Special;
 use super::{OpKind, OpenFile};
 
@@ -28,10 +30,6 @@ impl SharedState {
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    fn is_same(&self, other: &SharedState) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
 }
 
 /// A process that runs on a simulated disk. [`Fs`] has the operations that a store needs. The
@@ -47,6 +45,10 @@ pub struct Process {
     /// The number of this process. The disk refuses operations of all but the latest.
     epoch: u64,
 }
+
+/// The functions of `name_ops.rs` that carry out an operation.
+type OnPath<T> = fn(&mut State, &Attempt, &str) -> io::Result<T>;
+type OnTwoPaths = fn(&mut State, &Attempt, &str, &str) -> io::Result<()>;
 
 impl Process {
     pub(super) fn new(disk: SharedState, epoch: u64) -> Self {
@@ -79,10 +81,8 @@ impl Process {
     /// Creates a file without a name (`O_TMPFILE`). Unless [`Process::link_file`] gives it one, it
     /// is gone with its last handle, and after every crash.
     pub fn create_unnamed(&self) -> io::Result<OpenFile> {
-        let file = self.operate(OpKind::CreateUnnamed, "", None, |disk, attempt| {
-            disk.create_unnamed(attempt)
-        })?;
-        Ok(self.file("(unnamed)", file))
+        let file = self.operate(OpKind::CreateUnnamed, "", None, State::create_unnamed)?;
+        Ok(self.file(UNNAMED, file))
     }
 
     /// Gives an open file a name, or one more. Fails with `NotFound` if all its names were removed.
@@ -91,7 +91,8 @@ impl Process {
     ///
     /// If the file was opened on another disk.
     pub fn link_file(&self, file: &OpenFile, to: &Path) -> io::Result<()> {
-        assert!(self.disk.is_same(&file.disk), "a file of another disk");
+        let is_same_disk = Arc::ptr_eq(&self.disk.0, &file.disk.0);
+        assert!(is_same_disk, "a file of another disk");
         let to = relative(to)?;
         let call = Call {
             to: Some(&to),
@@ -126,10 +127,7 @@ impl Process {
 
     /// Exchanges two names (`RENAME_EXCHANGE`). After a crash, both have changed or none.
     pub fn exchange(&self, a: &Path, b: &Path) -> io::Result<()> {
-        let (a, b) = (relative(a)?, relative(b)?);
-        self.operate(OpKind::Exchange, &a, Some(&b), |disk, attempt| {
-            disk.exchange(attempt, &a, &b)
-        })
+        self.on_two_paths(OpKind::Exchange, a, b, State::exchange)
     }
 
     /// Makes everything durable that any process has done, like `sync` and `syncfs`. Errors of
@@ -142,6 +140,20 @@ impl Process {
                 disk.sync_all();
             }
             Ok(())
+        })
+    }
+
+    fn on_path<T>(&self, kind: OpKind, path: &Path, body: OnPath<T>) -> io::Result<T> {
+        let path = relative(path)?;
+        self.operate(kind, &path, None, |disk, attempt| {
+            body(disk, attempt, &path)
+        })
+    }
+
+    fn on_two_paths(&self, kind: OpKind, a: &Path, b: &Path, body: OnTwoPaths) -> io::Result<()> {
+        let (a, b) = (relative(a)?, relative(b)?);
+        self.operate(kind, &a, Some(&b), |disk, attempt| {
+            body(disk, attempt, &a, &b)
         })
     }
 
@@ -195,52 +207,31 @@ impl Fs for Process {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (relative(from)?, relative(to)?);
-        self.operate(OpKind::Rename, &from, Some(&to), |disk, attempt| {
-            disk.rename(attempt, &from, &to)
-        })
+        self.on_two_paths(OpKind::Rename, from, to, State::rename)
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        let path = relative(path)?;
-        self.operate(OpKind::Unlink, &path, None, |disk, attempt| {
-            disk.unlink(attempt, &path)
-        })
+        self.on_path(OpKind::Unlink, path, State::unlink)
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        let dir = relative(dir)?;
-        self.operate(OpKind::RemoveDir, &dir, None, |disk, attempt| {
-            disk.remove_dir(attempt, &dir)
-        })
+        self.on_path(OpKind::RemoveDir, dir, State::remove_dir)
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (relative(from)?, relative(to)?);
-        self.operate(OpKind::Link, &from, Some(&to), |disk, attempt| {
-            disk.link(attempt, &from, &to)
-        })
+        self.on_two_paths(OpKind::Link, from, to, State::link)
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        let dir = relative(dir)?;
-        self.operate(OpKind::List, &dir, None, |disk, attempt| {
-            disk.list(attempt, &dir)
-        })
+        self.on_path(OpKind::List, dir, State::list)
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        let dir = relative(dir)?;
-        self.operate(OpKind::CreateDir, &dir, None, |disk, attempt| {
-            disk.create_dir(attempt, &dir)
-        })
+        self.on_path(OpKind::CreateDir, dir, State::create_dir)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let dir = relative(dir)?;
-        self.operate(OpKind::SyncDir, &dir, None, |disk, attempt| {
-            disk.sync_dir(attempt, &dir)
-        })
+        self.on_path(OpKind::SyncDir, dir, State::sync_dir)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {

@@ -1,7 +1,7 @@
 //! What each filesystem may do at a power cut: a [`Profile`] for ext4, xfs, btrfs and others.
 //!
 //! A profile is a set of knobs. Each stands for a mechanism, and its documentation names the
-//! source: *recorded* means our recordings of Linux 6.18, some of which are in `sim/tests/data`.
+//! source: *recorded* means our recordings of Linux 6.18, some of which are in `disk/tests/data`.
 //! `afterimage litmus` shows how well the profiles match them. `docs/crash-model.md` compares the
 //! profiles side by side.
 

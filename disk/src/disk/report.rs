@@ -1,10 +1,11 @@
-//! The report on a power cut: which pending effects became durable, and which were lost.
+//! The report on a power cut: which pending effects became durable, and which were lost. A pending
+//! effect is a change that no sync had made durable. `crash.rs` fills in the report.
 
 use super::OpKind;
-use super::image::SECTOR;
+use super::image::start_of;
 use super::inode::Version;
 use super::keep::{Keep, OpId, Part, Unit};
-use super::names::{Change, NameOp};
+use super::names::NameOp;
 use super::tree::Tree;
 
 /// What a power cut did.
@@ -83,20 +84,16 @@ impl ReportWriter {
         if !self.is_wanted {
             return;
         }
-        let Change {
-            kind,
-            first,
-            second,
-        } = &pending.change;
-        let mut detail = names.path(&first.name);
-        if let Some(second) = second {
-            let arrow = match kind {
+        let change = &pending.change;
+        let mut detail = names.path(&change.first.name);
+        if let Some(second) = &change.second {
+            let arrow = match change.kind {
                 OpKind::Exchange => "<->",
                 _ => "->",
             };
             detail += &format!(" {arrow} {}", names.path(&second.name));
         }
-        self.line(pending.unit(), 1, kept, kind.as_str(), &detail);
+        self.line(pending.unit(), 1, kept, change.kind.as_str(), &detail);
     }
 
     pub fn add_length(&mut self, op: OpId, name: &str, from: u64, to: u64, kept: bool, note: &str) {
@@ -124,14 +121,10 @@ impl ReportWriter {
                 1 => format!("sector {}", first.sector),
                 _ => format!("sectors {}..{}", first.sector, last.sector),
             };
-            let offset = u64::from(first.sector) * SECTOR as u64 + u64::from(first.from);
+            let offset = start_of(first.sector) + u64::from(first.from);
             let len: u64 = run.iter().map(|fate| u64::from(fate.version.len)).sum();
             let detail = format!("{name} @{offset}+{len}{}", spaced(run[0].note));
-            let unit = Unit {
-                op: first.op,
-                part: Part::Sector(first.index),
-            };
-            self.line(unit, run.len(), run[0].kept, &what, &detail);
+            self.line(first.unit(), run.len(), run[0].kept, &what, &detail);
         }
     }
 

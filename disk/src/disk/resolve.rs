@@ -3,9 +3,11 @@
 //! `fates.rs` makes a choice, which may be impossible because a plan can list any effects. It is
 //! turned into a possible one here, with the rules of the filesystem in `rules.rs`. Then `crash.rs`
 //! carries it out, or `crash_predictor.rs` only computes its result.
+//!
+//! The *log* is the filesystem's journal, and the [`Frontier`] says how far it is durable.
 
 use super::fates::{Chooser, Pick, Repair};
-use super::image::{BLOCK, SECTOR, block_of};
+use super::image::{BLOCK, block_of, start_of};
 use super::keep::{OpId, Part};
 use super::names::keep_earlier;
 use super::pending::{Chain, FilePending, Pending};
@@ -109,32 +111,27 @@ impl Pending {
         }
     }
 
-    /// Decides what those files get that keep a name. `durable_lens`: the durable length of each
-    /// file.
+    /// Decides what those files get that keep a name.
     pub fn resolve_files(
         &self,
         profile: &Profile,
-        durable_lens: &[u64],
         chooser: &mut Chooser<'_>,
         outcome: &mut Outcome,
     ) {
-        let Outcome {
-            frontier, files, ..
-        } = outcome;
-        let files = self.files.iter().zip(durable_lens).zip(files);
-        for ((file, durable_len), outcome) in files {
+        let frontier = &mut outcome.frontier;
+        for (file, outcome) in self.files.iter().zip(&mut outcome.files) {
             if !outcome.has_name {
                 continue;
             }
             if profile.log == Log::None {
-                file.choose_without_log(*durable_len, chooser, outcome);
+                file.choose_without_log(chooser, outcome);
                 continue;
             }
             if profile.log == Log::File {
                 *frontier = Frontier::default();
                 file.choose_with_log(profile, frontier, chooser, outcome);
             }
-            file.apply_rules(profile, *frontier, *durable_len, outcome);
+            file.apply_rules(profile, *frontier, outcome);
         }
     }
 }
@@ -142,18 +139,13 @@ impl Pending {
 impl FilePending {
     /// Without a log, the length and each sector are chosen independently. So any choice is
     /// possible.
-    fn choose_without_log(
-        &self,
-        durable_len: u64,
-        chooser: &mut Chooser<'_>,
-        outcome: &mut FileOutcome,
-    ) {
+    fn choose_without_log(&self, chooser: &mut Chooser<'_>, outcome: &mut FileOutcome) {
         outcome.length = chooser.length(&self.lengths);
-        let len = self.len(outcome.length).unwrap_or(durable_len);
+        let len = self.len(outcome.length);
         outcome.picks.clear();
         for chain in &self.chains {
             // A sector past the end is not part of the file: nothing to choose.
-            let is_within = u64::from(chain.sector) * (SECTOR as u64) < len;
+            let is_within = start_of(chain.sector) < len;
             let pick = is_within.then(|| chooser.sector(self.chain(*chain)));
             outcome.picks.push(pick);
         }
@@ -187,9 +179,9 @@ impl FilePending {
             }
             outcome.picks.push(Some(pick));
             let Pick::Version(index) = pick else { continue };
-            let at = chain.range().start + index;
-            if self.is_logged(profile, at) && !frontier.loses(self.op(at)) {
-                frontier.extend_to(self.op(at));
+            let version = chain.range().start + index;
+            if self.is_logged(profile, version) && !frontier.loses(self.op(version)) {
+                frontier.extend_to(self.op(version));
             }
         }
     }
@@ -206,8 +198,8 @@ impl FilePending {
     ) -> Pick {
         let start = chain.range().start;
         let is_lost = |index: &usize| {
-            let at = start + index;
-            self.is_logged(profile, at) && frontier.loses(self.op(at))
+            let version = start + index;
+            self.is_logged(profile, version) && frontier.loses(self.op(version))
         };
         match (0..=chosen).find(is_lost) {
             None => Pick::Version(chosen),
@@ -217,8 +209,8 @@ impl FilePending {
     }
 
     /// Whether the version at this index of `sectors` persists through the log.
-    fn is_logged(&self, profile: &Profile, at: usize) -> bool {
-        match (profile.tear, self.facts[at].block) {
+    fn is_logged(&self, profile: &Profile, version: usize) -> bool {
+        match (profile.tear, self.facts[version].block) {
             (Tear::Journal, _) | (_, BlockChange::Added | BlockChange::Freed) => true,
             (_, BlockChange::InPlace) => profile.log == Log::File,
         }
@@ -257,13 +249,7 @@ impl FilePending {
     }
 
     /// Turns the choice for the file into a possible one.
-    fn apply_rules(
-        &self,
-        profile: &Profile,
-        mut frontier: Frontier,
-        durable_len: u64,
-        outcome: &mut FileOutcome,
-    ) {
+    fn apply_rules(&self, profile: &Profile, mut frontier: Frontier, outcome: &mut FileOutcome) {
         let mut length = outcome.length;
         if profile.log == Log::File {
             // A write that made the file longer persists only together with its length.
@@ -275,7 +261,7 @@ impl FilePending {
                 }
             }
         }
-        length = length.max(self.least_length(profile, frontier));
+        length = length.max(self.last_logged_length(profile, frontier));
         let length_op = length.map(|index| self.lengths[index].unit.op);
         if profile.log == Log::File {
             frontier.last_kept = frontier.last_kept.max(length_op);
@@ -291,9 +277,9 @@ impl FilePending {
             _ => 0,
         }));
         self.adjust_levels(profile, decided, levels);
-        let len = self.len(length).unwrap_or(durable_len);
+        let len = self.len(length);
         for ((chain, level), pick) in self.chains.iter().zip(levels).zip(picks) {
-            let is_within = u64::from(chain.sector) * (SECTOR as u64) < len;
+            let is_within = start_of(chain.sector) < len;
             *pick = match (*pick, level.checked_sub(1)) {
                 _ if !is_within => None,
                 // Garbage stays unless the rules ask for data that is newer.
@@ -307,7 +293,7 @@ impl FilePending {
 
     /// The latest length that the durable part of the log has. The file gets this one or a later
     /// one.
-    pub fn least_length(&self, profile: &Profile, frontier: Frontier) -> Option<usize> {
+    pub fn last_logged_length(&self, profile: &Profile, frontier: Frontier) -> Option<usize> {
         (0..self.lengths.len()).rfind(|index| {
             let unit = self.lengths[*index].unit;
             // If the log ends in the middle of a write, it has only the lengths up to there.

@@ -5,7 +5,7 @@
 //! mostly written apart from it, but some of it must be durable before the log refers to it. Here,
 //! any choice of sector versions is turned into a possible one.
 //!
-//! The pending versions of one sector are a *chain*, and `at` is the index of a version among
+//! The pending versions of one sector are a *chain*, and a version is known by its index among
 //! those of all sectors. A *level* says what a sector has after the power cut: 0 is its durable
 //! content, n is the n-th version of its chain. *As of* an operation means right after it.
 
@@ -73,16 +73,12 @@ pub(super) struct Decided {
 }
 
 impl Inode {
-    /// Whether the block is a part of the file on the disk that can be overwritten in place.
-    pub fn is_mapped(&self, block: u32) -> bool {
-        let sectors = block * SECTORS..(block + 1) * SECTORS;
-        self.disk.range(sectors).next().is_some()
-    }
-
-    /// The same at the time of the operation: no earlier one had freed the block.
+    /// Whether the operation could overwrite the block in place: it is a part of the file on the
+    /// disk, and no earlier operation had freed it.
     pub fn was_mapped(&self, block: u32, op: OpId, frees: &Frees) -> bool {
+        let mut durable = self.disk.range(block * SECTORS..(block + 1) * SECTORS);
         let mut earlier = frees.iter().take_while(|(by, _)| *by < op);
-        self.is_mapped(block) && !earlier.any(|(_, freed)| freed.contains(&block))
+        durable.next().is_some() && !earlier.any(|(_, freed)| freed.contains(&block))
     }
 }
 
@@ -90,11 +86,12 @@ impl FilePending {
     /// Turns the levels, one for each of `chains`, into possible ones: raises those that are too
     /// low, and lowers those that the log does not permit.
     pub fn adjust_levels(&self, profile: &Profile, decided: Decided, levels: &mut [usize]) {
+        let frontier = decided.frontier;
         if profile.tear == Tear::Journal {
             // The log has all the data, too. So the log alone decides, whatever was chosen.
             for (chain, level) in self.chains.iter().zip(levels) {
                 let is_kept =
-                    |at: &usize| decided.frontier.keeps_sector(self.op(*at), chain.sector);
+                    |version: &usize| frontier.keeps_sector(self.op(*version), chain.sector);
                 *level = chain.range().take_while(is_kept).count();
             }
             return;
@@ -105,7 +102,7 @@ impl FilePending {
         }
         match profile.tear {
             Tear::Block => {
-                self.convert_runs(decided.frontier, levels);
+                self.convert_runs(frontier, levels);
                 self.fill_blocks(levels);
             }
             Tear::Write => self.complete_writes(levels),
@@ -115,14 +112,11 @@ impl FilePending {
 
     /// The lowest and the highest level that the log and the length permit.
     fn bounds(&self, profile: &Profile, decided: Decided, chain: Chain) -> (usize, usize) {
-        let Decided {
-            frontier,
-            length_op,
-        } = decided;
+        let frontier = decided.frontier;
         let (mut lowest, mut highest) = (0, chain.range().len());
-        for (level, at) in (1..).zip(chain.range()) {
-            let op = self.op(at);
-            let facts = self.facts[at];
+        for (level, version) in (1..).zip(chain.range()) {
+            let op = self.op(version);
+            let facts = self.facts[version];
             let is_impossible = match facts.block {
                 BlockChange::InPlace => false,
                 BlockChange::Added => frontier.loses(op),
@@ -133,7 +127,7 @@ impl FilePending {
             }
             // xfs and btrfs log a longer length only when the write that caused it has completed.
             // So with the length, its bytes past the old end and its new blocks are durable, too.
-            let length_includes_op = length_op >= Some(op);
+            let length_includes_op = decided.length_op >= Some(op);
             let came_with_length = facts.past_old_end && profile.growth == Growth::WithData;
             let came_with_blocks = facts.block == BlockChange::Added
                 && profile.fresh == FreshBlock::Hidden
@@ -179,17 +173,16 @@ impl FilePending {
             let first_write = self.first_write(block_of(chain.sector), frontier);
             let mut taken = chain.range().take(levels[index]);
             // What was written before the block was freed does not count.
-            let is_new = |at: usize| {
-                self.facts[at].block == BlockChange::Added && Some(self.op(at)) >= first_write
-            };
+            let is_new =
+                |version: usize| self.adds_block(version) && Some(self.op(version)) >= first_write;
             if first_write.is_some() && taken.any(is_new) {
                 as_of = as_of.max(first_write);
             }
         }
         let Some(as_of) = as_of else { return };
         for index in run {
-            for (level, at) in (1..).zip(self.chains[index].range()) {
-                if self.facts[at].block == BlockChange::Added && self.op(at) <= as_of {
+            for (level, version) in (1..).zip(self.chains[index].range()) {
+                if self.adds_block(version) && self.op(version) <= as_of {
                     levels[index] = levels[index].max(level);
                 }
             }
@@ -204,13 +197,13 @@ impl FilePending {
         let chains = self.chains[from..].iter();
         let chains = chains.take_while(|chain| block_of(chain.sector) == block);
         let first = |chain: &Chain| {
-            let freed = chain.range().rfind(|at| {
-                self.facts[*at].block == BlockChange::Freed && frontier.keeps(self.op(*at))
-            });
-            let from = freed.map_or(chain.range().start, |at| at + 1);
+            let freed = chain
+                .range()
+                .rfind(|version| self.frees_block(*version) && frontier.keeps(self.op(*version)));
+            let from = freed.map_or(chain.range().start, |version| version + 1);
             let mut later = from..chain.range().end;
-            let added = later.find(|at| self.facts[*at].block == BlockChange::Added);
-            added.map(|at| self.op(at))
+            let added = later.find(|version| self.adds_block(*version));
+            added.map(|version| self.op(version))
         };
         chains.filter_map(first).min()
     }
@@ -236,13 +229,21 @@ impl FilePending {
         Some(self.chain(chain)[index].unit.op)
     }
 
+    fn adds_block(&self, version: usize) -> bool {
+        self.facts[version].block == BlockChange::Added
+    }
+
+    fn frees_block(&self, version: usize) -> bool {
+        self.facts[version].block == BlockChange::Freed
+    }
+
     /// What the sector gets if it is written as of that operation. Blocks that are freed are not
     /// written.
     fn level_as_of(&self, chain: Chain, op: Option<OpId>) -> usize {
         let is_written =
-            |at: &usize| self.facts[*at].block != BlockChange::Freed && Some(self.op(*at)) <= op;
+            |version: &usize| !self.frees_block(*version) && Some(self.op(*version)) <= op;
         let last = chain.range().rfind(is_written);
-        last.map_or(0, |at| at - chain.range().start + 1)
+        last.map_or(0, |version| version - chain.range().start + 1)
     }
 
     /// If one sector of a write persists, all of them do.
@@ -253,9 +254,9 @@ impl FilePending {
             .collect();
         ops.sort_unstable();
         for (chain, level) in self.chains.iter().zip(levels) {
-            let persists = |at: &usize| ops.binary_search(&self.op(*at)).is_ok();
-            if let Some(at) = chain.range().rfind(persists) {
-                *level = (*level).max(at - chain.range().start + 1);
+            let persists = |version: &usize| ops.binary_search(&self.op(*version)).is_ok();
+            if let Some(version) = chain.range().rfind(persists) {
+                *level = (*level).max(version - chain.range().start + 1);
             }
         }
     }

@@ -13,7 +13,7 @@ use super::tree::Node;
 
 /// Here a file or directory is known by its index in `files` or `dirs`, not by its number on the
 /// disk.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Slots {
     /// XOR over all that has no slot, but for the files in `files`.
     rest: u64,
@@ -116,13 +116,8 @@ impl Slots {
             known: BTreeMap::new(),
             slots: Slots {
                 rest: state.durable_hash,
-                slots: Vec::new(),
                 dirs: vec![Vec::new()],
-                changes: Vec::new(),
-                files: Vec::new(),
-                targets: Vec::new(),
-                dirs_found: Vec::new(),
-                paths: Vec::new(),
+                ..Slots::default()
             },
         };
         for inode in pending {

@@ -1,45 +1,24 @@
-//! The state of a simulated disk, and how each file operation passes through it: it is counted, may
-//! meet an armed fault or power cut, is carried out, and is recorded.
+//! The state of a simulated disk, and of the process that runs on it. Each file operation reaches
+//! it through `operate.rs`.
 //!
-//! What an operation does is in `ops.rs` and `name_ops.rs`. An *incarnation* is one run of the
-//! process that uses the disk, and its *epoch* is the number by which its handles are known.
+//! An *incarnation* is one run of the process that uses the disk, and its *epoch* is the number by
+//! which its handles are known.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::error::DiskError;
 use super::freed::Freed;
 use super::inode::Inode;
-use super::keep::OpId;
 use super::names::Namespace;
 use super::profile::Profile;
 use super::tree::ROOT;
-use super::trigger::{Armed, can_be_short};
-use super::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
-use crate::rng::{Ratio, hash};
+use super::trigger::Armed;
+use super::{OpKind, OpRecord};
+use crate::rng::Ratio;
 
-/// The root's name in records and patterns.
-const DOT: &str = ".";
-
-/// What a random number is used for. Numbers for different uses are independent.
-#[derive(Clone, Copy)]
-pub(super) enum Draw {
-    List,
-    Short,
-    ShortLen,
-    FailedWrite,
-    Torn,
-    Atomic,
-    Garbage,
-    LostSector,
-    WrongPlace,
-}
-
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct State {
     pub seed: u64,
     pub profile: Profile,
@@ -65,7 +44,7 @@ pub(super) struct State {
     /// The number of incarnations since the last power cut.
     pub boot: u32,
     /// The number of mutating operations of this incarnation.
-    n: u32,
+    pub mutations: u32,
     /// The number of all operations ever.
     pub calls: u64,
     /// An armed power cut fired, and was not carried out yet.
@@ -81,8 +60,10 @@ pub(super) struct State {
     pub direct_io: bool,
     /// Inodes locked by the running incarnation.
     pub locks: BTreeSet<u64>,
+    /// Whether each operation is added to `records`.
     pub recording: bool,
     pub records: Vec<OpRecord>,
+    /// Whether a copy of the disk is added to `captures` before each mutating operation.
     pub capturing: bool,
     pub captures: Vec<Capture>,
     /// See [`super::SimFs::mark`].
@@ -100,80 +81,13 @@ pub(super) struct Capture {
     pub mark: u64,
 }
 
-/// What an operation acts on: a name, or an open file.
-#[derive(Clone, Copy)]
-pub(super) enum On<'a> {
-    /// A path relative to the root. It is empty for the root itself.
-    Path(&'a str),
-    File {
-        inode: u64,
-        opened_as: &'a str,
-    },
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct Call<'a> {
-    pub kind: OpKind,
-    pub on: On<'a>,
-    /// The new name of a rename or a link, or the second name of an exchange.
-    pub to: Option<&'a str>,
-    pub offset: u64,
-    pub len: u64,
-}
-
-/// An operation that is being carried out, with the faults that it meets.
-pub(super) struct Attempt {
-    pub op: OpId,
-    /// Its number among all operations. What is drawn for the operation depends on it.
-    call: u64,
-    /// The fault that the operation meets.
-    pub fault: Option<FaultKind>,
-    /// The power is cut in the middle of the operation.
-    pub torn: bool,
-    /// The length that will be recorded.
-    pub len: u64,
-    /// The fault, once it has had an effect.
-    pub injected: Option<FaultKind>,
-}
-
-impl Attempt {
-    pub fn inject(&mut self, fault: FaultKind) -> io::Error {
-        self.injected = Some(fault);
-        DiskError::Injected(fault).into()
-    }
-}
-
 impl State {
     pub fn new(seed: u64, profile: Profile) -> Self {
         State {
             seed,
             profile,
-            names: Namespace::default(),
-            durable_hash: 0,
-            inodes: OrdMap::new(),
             next_id: ROOT + 1,
-            touched: OrdSet::new(),
-            maybe_unused: Vec::new(),
-            open: BTreeMap::new(),
-            nameless: BTreeSet::new(),
-            freed: Freed::default(),
-            live_epoch: None,
-            epochs: 0,
-            boot: 0,
-            n: 0,
-            calls: 0,
-            power_lost: false,
-            read_only: false,
-            armed: Armed::default(),
-            sector_limit: None,
-            short_io: Ratio::default(),
-            direct_io: false,
-            locks: BTreeSet::new(),
-            recording: false,
-            records: Vec::new(),
-            capturing: false,
-            captures: Vec::new(),
-            mark: 0,
+            ..State::default()
         }
     }
 
@@ -186,7 +100,7 @@ impl State {
         self.stop();
         self.epochs += 1;
         self.boot += 1;
-        self.n = 0;
+        self.mutations = 0;
         self.live_epoch = Some(self.epochs);
         self.epochs
     }
@@ -197,7 +111,7 @@ impl State {
         self.locks.clear();
         self.open.clear();
         self.maybe_unused.extend(std::mem::take(&mut self.nameless));
-        self.collect();
+        self.delete_unused();
     }
 
     /// Ends the incarnation and resets the counters: nothing is pending.
@@ -206,7 +120,7 @@ impl State {
         self.power_lost = false;
         self.read_only = false;
         self.boot = 0;
-        self.n = 0;
+        self.mutations = 0;
     }
 
     pub fn is_live(&self, epoch: u64) -> bool {
@@ -219,7 +133,6 @@ impl State {
             armed: Armed::default(),
             sector_limit: None,
             short_io: Ratio::default(),
-            direct_io: self.direct_io,
             recording: false,
             records: Vec::new(),
             capturing: false,
@@ -236,182 +149,5 @@ impl State {
         };
         fork.stop();
         fork
-    }
-
-    /// Carries out one operation: fences it, counts it, applies the faults that are armed for it,
-    /// and records it.
-    pub fn operate<T>(
-        &mut self,
-        epoch: u64,
-        call: Call<'_>,
-        body: impl FnOnce(&mut State, &mut Attempt) -> io::Result<T>,
-    ) -> io::Result<T> {
-        if !self.is_live(epoch) {
-            self.record(call, None, call.len, OpOutcome::Fenced);
-            return Err(DiskError::Fenced.into());
-        }
-        if self.power_lost {
-            return Err(DiskError::PowerLost.into());
-        }
-        self.calls += 1;
-        self.n += u32::from(call.kind.mutates());
-        if self.capturing && call.kind.mutates() {
-            self.capture(call);
-        }
-        let (crash, fault) = self.triggered(call);
-        let fault = fault.or_else(|| self.short_by_chance(call));
-        let mut attempt = Attempt {
-            op: OpId {
-                boot: self.boot,
-                n: self.n,
-            },
-            call: self.calls,
-            // The power is cut, so the caller never learns of an error.
-            fault: fault.filter(|_| crash.is_none()),
-            torn: crash == Some(CrashPoint::Mid),
-            len: call.len,
-            injected: None,
-        };
-        let is_done = match crash {
-            Some(CrashPoint::Before) => false,
-            // An atomic operation has no middle: it is done or not done.
-            Some(CrashPoint::Mid) if !can_tear(call.kind) => self.coin(Draw::Atomic, &attempt, 0),
-            _ => true,
-        };
-        let is_refused = self.read_only && call.kind.mutates() && !self.exists_already(call);
-        // Looked up first, because an unlink removes the name by which the file is found.
-        let file = if self.recording {
-            self.file_of(call.on)
-        } else {
-            None
-        };
-        let result = match attempt.fault {
-            _ if is_refused => Err(DiskError::ReadOnly.into()),
-            Some(FaultKind::Erofs) => {
-                self.read_only = true;
-                Err(attempt.inject(FaultKind::Erofs))
-            }
-            Some(FaultKind::EioDone) if call.kind.mutates() => {
-                body(self, &mut attempt).and_then(|_| Err(attempt.inject(FaultKind::EioDone)))
-            }
-            Some(fault) if !acts_out(call.kind, fault) => Err(attempt.inject(fault)),
-            _ if is_done => body(self, &mut attempt),
-            _ => Err(DiskError::PowerLost.into()),
-        };
-        if let Some(point) = crash {
-            self.power_lost = true;
-            self.record(call, file, attempt.len, OpOutcome::Crash(point));
-            return Err(DiskError::PowerLost.into());
-        }
-        let outcome = match (&result, attempt.injected) {
-            (_, Some(fault)) => OpOutcome::Injected(fault),
-            (Ok(_), None) => OpOutcome::Ok,
-            (Err(error), None) => OpOutcome::Refused(error.kind()),
-        };
-        self.record(call, file, attempt.len, outcome);
-        result
-    }
-
-    /// Whether the operation would create something that already exists. A read-only filesystem
-    /// answers this like any other.
-    fn exists_already(&self, call: Call<'_>) -> bool {
-        let creates = matches!(call.kind, OpKind::Create | OpKind::CreateDir);
-        let exists = |path: &str| self.names.cache.find(path).is_ok();
-        creates && matches!(call.on, On::Path(path) if exists(path))
-    }
-
-    /// The armed crash and the armed fault that fire at this operation.
-    fn triggered(&mut self, call: Call<'_>) -> (Option<CrashPoint>, Option<FaultKind>) {
-        if self.armed.is_empty() {
-            return (None, None);
-        }
-        let name = match call.to {
-            Some(to) => to.to_owned(),
-            None => self.name_of(call.on).into_owned(),
-        };
-        let crash = self.armed.crash(call.kind, &name);
-        let fault = self.armed.fail(call.kind, &name, call.offset, call.len);
-        (crash, fault)
-    }
-
-    fn capture(&mut self, call: Call<'_>) {
-        let capture = Capture {
-            state: self.fork(),
-            n: self.n,
-            kind: call.kind,
-            path: self.name_of(call.on).into(),
-            to: call.to.map(Arc::from),
-            mark: self.mark,
-        };
-        self.captures.push(capture);
-    }
-
-    fn short_by_chance(&self, call: Call<'_>) -> Option<FaultKind> {
-        let draw = hash(&[self.seed, Draw::Short as u64, self.calls]);
-        (can_be_short(call.kind, call.offset, call.len) && self.short_io.holds(draw))
-            .then_some(FaultKind::Short)
-    }
-
-    pub fn name_of<'a>(&'a self, on: On<'a>) -> Cow<'a, str> {
-        match on {
-            On::Path("") => DOT.into(),
-            On::Path(path) => path.into(),
-            On::File { inode, opened_as } => match self.inodes.get(&inode) {
-                Some(file) => self.names.cache.path(&file.name).into(),
-                None => opened_as.into(),
-            },
-        }
-    }
-
-    fn file_of(&self, on: On<'_>) -> Option<u64> {
-        match on {
-            On::File { inode, .. } => Some(inode),
-            On::Path(path) => self.names.cache.find(path).ok()?.file(),
-        }
-    }
-
-    fn record(&mut self, call: Call<'_>, file: Option<u64>, len: u64, outcome: OpOutcome) {
-        if self.recording {
-            self.records.push(OpRecord {
-                n: u64::from(self.n),
-                kind: call.kind,
-                path: self.name_of(call.on).into_owned(),
-                to: call.to.map(str::to_owned),
-                offset: call.offset,
-                len,
-                outcome,
-                file: file.or_else(|| self.file_of(call.on)),
-            });
-        }
-    }
-
-    /// A number for this operation that depends only on the seed and the operation's number. So an
-    /// earlier fault does not change it.
-    pub fn draw(&self, purpose: Draw, attempt: &Attempt, index: u64) -> u64 {
-        hash(&[self.seed, purpose as u64, attempt.call, index])
-    }
-
-    fn coin(&self, purpose: Draw, attempt: &Attempt, index: u64) -> bool {
-        self.draw(purpose, attempt, index) & 1 == 1
-    }
-}
-
-/// Whether the power can be cut in the middle of the operation.
-fn can_tear(kind: OpKind) -> bool {
-    matches!(
-        kind,
-        OpKind::Write | OpKind::Sync | OpKind::SyncDir | OpKind::SyncAll
-    )
-}
-
-/// Whether the operation itself acts out the fault. Otherwise it only returns an error.
-fn acts_out(kind: OpKind, fault: FaultKind) -> bool {
-    match fault {
-        FaultKind::Short => true,
-        FaultKind::Eio => matches!(kind, OpKind::Write | OpKind::Sync),
-        FaultKind::Enospc => kind == OpKind::Sync,
-        FaultKind::Lost | FaultKind::Misdirected => true,
-        // Handled where the operation is carried out.
-        FaultKind::Erofs | FaultKind::EioDone => false,
     }
 }

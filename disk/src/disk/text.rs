@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt::{self, Write};
 use std::io::ErrorKind;
 
-use super::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
+use super::{FaultKind, OpKind, OpOutcome, OpRecord};
 
 /// The width of the first column, which has the kind of the operation.
 pub const VERB: usize = 11;
@@ -32,7 +32,7 @@ impl OpRecord {
         } else {
             &self.path
         };
-        let (verb, at, len) = (self.kind.as_str(), self.offset, self.len);
+        let (verb, offset, len) = (self.kind.as_str(), self.offset, self.len);
         match self.kind {
             OpKind::CreateUnnamed | OpKind::SyncAll => out.write_str(verb),
             OpKind::Read
@@ -41,7 +41,7 @@ impl OpRecord {
             | OpKind::PunchHole
             | OpKind::ZeroRange
             | OpKind::Collapse
-            | OpKind::Insert => write!(out, "{verb:<VERB$}{name} @{at}+{len}"),
+            | OpKind::Insert => write!(out, "{verb:<VERB$}{name} @{offset}+{len}"),
             OpKind::SetLen => write!(out, "{verb:<VERB$}{name} {len}"),
             OpKind::Rename | OpKind::Link | OpKind::Exchange => {
                 let to = self.to.as_deref().map_or("?".into(), shown);
@@ -66,9 +66,7 @@ impl OpRecord {
             OpOutcome::Refused(kind) => write!(out, "  refused: {kind}"),
             OpOutcome::Injected(FaultKind::Short) => out.write_str("  short"),
             OpOutcome::Injected(fault) => write!(out, "  FAULT {fault}"),
-            OpOutcome::Crash(CrashPoint::Before) => out.write_str("  CRASH before"),
-            OpOutcome::Crash(CrashPoint::Mid) => out.write_str("  CRASH mid"),
-            OpOutcome::Crash(CrashPoint::After) => out.write_str("  CRASH after"),
+            OpOutcome::Crash(point) => write!(out, "  CRASH {point}"),
             OpOutcome::Fenced => out.write_str("  fenced"),
         }
     }

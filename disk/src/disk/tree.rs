@@ -66,7 +66,7 @@ impl Special {
 }
 
 /// An entry of a directory.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Name {
     pub dir: u64,
     pub entry: Arc<str>,

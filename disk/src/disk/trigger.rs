@@ -34,7 +34,7 @@ impl Pattern {
             Some((_, last)) if !self.name.contains('/') => last,
             _ => name,
         };
-        glob(self.name.as_bytes(), name.as_bytes())
+        glob(&self.name, name)
     }
 }
 
@@ -87,31 +87,13 @@ pub struct FailTrigger {
 /// The triggers that have not fired yet. Their `nth` is the number of matches still to come.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Armed {
-    crash: Option<CrashTrigger>,
-    fails: Vec<FailTrigger>,
+    pub crash: Option<CrashTrigger>,
+    pub fails: Vec<FailTrigger>,
 }
 
 impl Armed {
     pub fn is_empty(&self) -> bool {
         self.crash.is_none() && self.fails.is_empty()
-    }
-
-    pub fn arm_crash(&mut self, trigger: CrashTrigger) {
-        assert!(trigger.nth > 0, "crash points count from 1");
-        self.crash = Some(trigger);
-    }
-
-    pub fn disarm_crash(&mut self) {
-        self.crash = None;
-    }
-
-    pub fn arm_fail(&mut self, trigger: FailTrigger) {
-        assert!(trigger.nth > 0, "failures count from 1");
-        self.fails.push(trigger);
-    }
-
-    pub fn disarm_fails(&mut self) -> usize {
-        std::mem::take(&mut self.fails).len()
     }
 
     /// Counts one operation. Returns where in it the power is cut, if it is.
@@ -129,11 +111,11 @@ impl Armed {
 
     /// Counts one operation on `len` bytes. Returns the fault that it meets, if any. If several
     /// fall on the same operation, the one that was armed first counts.
-    pub fn fail(&mut self, kind: OpKind, name: &str, at: u64, len: u64) -> Option<FaultKind> {
+    pub fn fail(&mut self, kind: OpKind, name: &str, offset: u64, len: u64) -> Option<FaultKind> {
         let mut fired = None;
         self.fails.retain_mut(|trigger| {
             let applies = match trigger.fault {
-                FaultKind::Short => can_be_short(kind, at, len),
+                FaultKind::Short => can_be_short(kind, offset, len),
                 fault => !fault.is_latent() || kind == OpKind::Sync,
             };
             if !applies || !trigger.pattern.matches(kind, name) {
@@ -149,43 +131,30 @@ impl Armed {
     }
 }
 
-/// Whether an operation on `len` bytes from `at` can stop short. A write of one whole sector can't:
-/// a power cut could then leave half of the sector. But stores rely on such a write being done
-/// completely or not at all.
-pub(super) fn can_be_short(kind: OpKind, at: u64, len: u64) -> bool {
+/// Whether an operation on `len` bytes from `offset` can stop short. A write of one whole sector
+/// can't: a power cut could then leave half of the sector. But stores rely on such a write being
+/// done completely or not at all.
+pub(super) fn can_be_short(kind: OpKind, offset: u64, len: u64) -> bool {
     let sector = SECTOR as u64;
     match kind {
         OpKind::Read => len >= 2,
-        OpKind::Write => len >= 2 && (len != sector || !at.is_multiple_of(sector)),
+        OpKind::Write => len >= 2 && (len != sector || !offset.is_multiple_of(sector)),
         _ => false,
     }
 }
 
-/// Whether `pattern`, in which `*` is any run of bytes, matches all of `name`.
-fn glob(pattern: &[u8], name: &[u8]) -> bool {
-    let (mut p, mut n) = (0, 0);
-    // The index after the latest star, and where the run that it matches ends for now.
-    let mut star: Option<(usize, usize)> = None;
-    while n < name.len() {
-        match pattern.get(p) {
-            Some(b'*') => {
-                p += 1;
-                star = Some((p, n));
-            }
-            Some(byte) if *byte == name[n] => {
-                p += 1;
-                n += 1;
-            }
-            _ => match star.as_mut() {
-                Some((after, end)) => {
-                    *end += 1;
-                    (p, n) = (*after, *end);
-                }
-                None => return false,
-            },
-        }
+/// Whether `pattern`, in which `*` is any run of characters, matches all of `name`.
+fn glob(pattern: &str, name: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else {
+        return pattern == name;
+    };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let mut left = name.strip_prefix(first);
+    // The earliest match of each part leaves the most for those after it.
+    for part in middle.split('*') {
+        left = left.and_then(|left| Some(left.split_once(part)?.1));
     }
-    pattern[p..].iter().all(|byte| *byte == b'*')
+    left.is_some_and(|left| left.ends_with(last))
 }
 
 #[cfg(test)]
@@ -211,6 +180,7 @@ mod tests {
         check("rename:n2/*", OpKind::Rename, "n1/snapshot", false);
         check("*:a*b*c", OpKind::Len, "aXbXbYc", true);
         check("*:a*b*c", OpKind::Len, "aXcXb", false);
+        check("*:ab*ba", OpKind::Len, "aba", false);
         check("sync_dir:.", OpKind::SyncDir, ".", true);
     }
 
@@ -229,15 +199,15 @@ mod tests {
             nth,
             fault,
         };
-        armed.arm_fail(trigger("write", 2, FaultKind::Eio));
-        armed.arm_fail(trigger("*", 2, FaultKind::Enospc));
-        armed.arm_fail(trigger("*", 1, FaultKind::Short));
+        armed.fails.push(trigger("write", 2, FaultKind::Eio));
+        armed.fails.push(trigger("*", 2, FaultKind::Enospc));
+        armed.fails.push(trigger("*", 1, FaultKind::Short));
         let mut ops = [OpKind::Sync, OpKind::Write, OpKind::Write, OpKind::Write].into_iter();
         let mut next = || armed.fail(ops.next().unwrap(), "f", 0, 10);
         assert_eq!(next(), None, "a sync cannot be short");
         assert_eq!(next(), Some(FaultKind::Enospc), "armed before the short");
         assert_eq!(next(), Some(FaultKind::Eio));
         assert_eq!(next(), None);
-        assert_eq!(armed.disarm_fails(), 0);
+        assert_eq!(armed.fails, []);
     }
 }

@@ -15,7 +15,7 @@ use super::places::{Need, needs_everywhere, parent, promised_between, scopes, sy
 use super::search::{Failure, Search};
 use super::timeline::{Snapshot, Syncs, Timeline};
 use super::{CrashChecker, States, user_frame};
-use crate::disk::Part;
+use crate::disk::{Class, Part};
 use crate::recording::{Op, Scope, role};
 
 /// How many copies of the disk are kept at a time during the search for the first fatal moment.
@@ -163,15 +163,10 @@ impl<'a, J: CrashChecker> Search<'a, J> {
             size /= 2;
         }
         // Then the parts of one event: its name, its data, its length.
-        let class_of = |part: Part| match part {
-            Part::Name => 0,
-            Part::Sector(_) | Part::Garbage(_) => 1,
-            Part::Size | Part::PartialSize(_) => 2,
-        };
         for event in events(&failure.crash.lost) {
-            for class in 0..3 {
+            for class in [Class::Name, Class::Data, Class::Size] {
                 self.try_to_keep(snapshot, failure, |effect| {
-                    effect.0 == event && class_of(effect.1) == class
+                    effect.0 == event && effect.1.class() == class
                 });
             }
         }

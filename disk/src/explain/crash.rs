@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
-use crate::disk::{Part, Profile};
+use crate::disk::{Part, Profile, write_ranges};
 
 /// The most sectors of one write: 2 GiB, which is the kernel's limit.
 const SECTORS_MAX: u32 = 1 << 22;
@@ -96,36 +96,9 @@ fn write_parts(f: &mut fmt::Formatter<'_>, parts: &[Part]) -> fmt::Result {
     if parts.contains(&Part::Size) {
         f.write_str("s")?;
     }
-    write_indexes(f, 'p', parts, |part| match part {
-        Part::PartialSize(index) => Some(index),
-        _ => None,
-    })?;
-    write_indexes(f, 'd', parts, |part| match part {
-        Part::Sector(index) => Some(index),
-        _ => None,
-    })?;
-    write_indexes(f, 'g', parts, |part| match part {
-        Part::Garbage(index) => Some(index),
-        _ => None,
-    })
-}
-
-/// Writes the indexes that `select` finds, for example `d0:3.5`. Writes nothing if there are none.
-fn write_indexes(
-    f: &mut fmt::Formatter<'_>,
-    letter: char,
-    parts: &[Part],
-    select: fn(Part) -> Option<u32>,
-) -> fmt::Result {
-    let indexes: Vec<u32> = parts.iter().filter_map(|part| select(*part)).collect();
-    for (number, run) in indexes.chunk_by(|a, b| a + 1 == *b).enumerate() {
-        let separator = if number == 0 { letter } else { '.' };
-        write!(f, "{separator}{}", run[0])?;
-        if let [_, .., last] = run {
-            write!(f, ":{last}")?;
-        }
-    }
-    Ok(())
+    write_ranges(f, parts, Part::PartialSize, ["p", ":", ".", ""])?;
+    write_ranges(f, parts, Part::Sector, ["d", ":", ".", ""])?;
+    write_ranges(f, parts, Part::Garbage, ["g", ":", ".", ""])
 }
 
 impl FromStr for Crash {
@@ -155,22 +128,16 @@ impl FromStr for Crash {
                 let end = rest.find(|c: char| c.is_ascii_alphabetic());
                 let (indexes, next) = rest.split_at(end.unwrap_or(rest.len()));
                 parts = next;
-                let indexes = || ranges(indexes).ok_or_else(bad);
+                let effects = |kind: fn(u32) -> Part| {
+                    let indexes = ranges(indexes).ok_or_else(bad)?.into_iter();
+                    Ok::<_, String>(indexes.map(move |index| (event, kind(index))))
+                };
                 match letter {
                     'n' => drop(crash.lost.insert((event, Part::Name))),
                     's' => drop(crash.lost.insert((event, Part::Size))),
-                    'p' => {
-                        let parts = indexes()?.into_iter().map(Part::PartialSize);
-                        crash.lost.extend(parts.map(|part| (event, part)));
-                    }
-                    'd' => {
-                        let parts = indexes()?.into_iter().map(Part::Sector);
-                        crash.lost.extend(parts.map(|part| (event, part)));
-                    }
-                    'g' => {
-                        let parts = indexes()?.into_iter().map(Part::Garbage);
-                        crash.garbage.extend(parts.map(|part| (event, part)));
-                    }
+                    'p' => crash.lost.extend(effects(Part::PartialSize)?),
+                    'd' => crash.lost.extend(effects(Part::Sector)?),
+                    'g' => crash.garbage.extend(effects(Part::Garbage)?),
                     _ => return Err(bad()),
                 }
             }

@@ -225,7 +225,7 @@ fn fates(crash: &Crash, moment: &Snapshot) -> Vec<(usize, usize, &'static str)> 
     for effect in moment.pending() {
         let (event, part) = effect;
         let is_kept = crash.keeps(effect);
-        let is_garbage = matches!(part, Part::Garbage(_));
+        let is_garbage = part.is_garbage();
         if is_garbage && !is_kept {
             continue;
         }

@@ -288,7 +288,7 @@ fn state<J: CrashChecker>(
     len: Option<u64>,
 ) -> &'static str {
     let in_place = search.outline.steps[event].in_place;
-    let has_garbage = parts.iter().any(|part| matches!(part, Part::Garbage(_)));
+    let has_garbage = parts.iter().any(|part| part.is_garbage());
     match &search.recording.events[event].op {
         Op::Create { .. }
         | Op::CreateDir { .. }

@@ -14,7 +14,7 @@ use super::crash::{Crash, Effect};
 use super::states::{Pending, SinceLast, choices};
 use super::timeline::{Moment, Snapshot, Syncs, Timeline};
 use super::{CrashChecker, Options, Progress, States};
-use crate::disk::{Fates, Keep, Part, SimFs};
+use crate::disk::{Fates, Keep, SimFs};
 use crate::parallel;
 use crate::recording::{Event, Outline, Recording};
 use crate::shard::Shard;
@@ -278,7 +278,7 @@ impl<'a, J: CrashChecker> Search<'a, J> {
             }
             let mut crash = Crash::kill(timeline.profile, moment.at);
             for (effect, is_kept) in pending.effects.iter().zip(&kept) {
-                let is_garbage = matches!(effect.1, Part::Garbage(_));
+                let is_garbage = effect.1.is_garbage();
                 if is_garbage && *is_kept {
                     crash.garbage.insert(*effect);
                 } else if !is_garbage && !is_kept {

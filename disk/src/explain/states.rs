@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::States;
 use super::crash::Effect;
-use crate::disk::{Part, Unit};
+use crate::disk::{Class, Part, Unit};
 use crate::explore::choices_of;
 use crate::recording::FileId;
 
@@ -79,8 +79,7 @@ pub(super) fn choices(
 
 /// Keeps every unit. No sector shows stale bytes.
 fn all_kept(units: &[Unit]) -> Vec<bool> {
-    let is_garbage = |unit: &Unit| matches!(unit.part, Part::Garbage(_));
-    units.iter().map(|unit| !is_garbage(unit)).collect()
+    units.iter().map(|unit| !unit.part.is_garbage()).collect()
 }
 
 /// Each of the latest events torn or partly lost, and any two such losses.
@@ -123,17 +122,17 @@ fn pairs(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
 /// What may be lost of one event: all, its name, its data, or one half of its data. `indexes`: the
 /// units of the event.
 fn losses(units: &[Unit], indexes: &[usize]) -> Vec<Vec<usize>> {
-    let of = |class| {
+    let of_class = |class| {
         let indexes = indexes.iter().copied();
-        let indexes = indexes.filter(|index| Class::of(units[*index].part) == class);
+        let indexes = indexes.filter(|index| units[*index].part.class() == class);
         indexes.collect::<Vec<_>>()
     };
     let sectors = sectors(units, indexes);
     let (head, tail) = sectors.split_at(sectors.len() / 2);
     let mut losses = vec![
         indexes.to_vec(),
-        of(Class::Name),
-        of(Class::Data),
+        of_class(Class::Name),
+        of_class(Class::Data),
         head.to_vec(),
         tail.to_vec(),
     ];
@@ -154,12 +153,7 @@ fn sectors(units: &[Unit], indexes: &[usize]) -> Vec<usize> {
 /// together with the loss of all unsynced changes to another file: that file may be the copy that
 /// was to replace the torn one.
 fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
-    let Pending {
-        units,
-        effects,
-        files,
-        ..
-    } = pending;
+    let Pending { units, effects, .. } = pending;
     let all_kept = all_kept(units);
     let mut choices = vec![all_kept.clone()];
     let mut seen = BTreeSet::from([all_kept.clone()]);
@@ -176,12 +170,12 @@ fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
         events.entry(*event).or_default().push(index);
     }
     let mut latest_files: Vec<FileId> = Vec::new();
-    for file in files.iter().rev().flatten() {
+    for file in pending.files.iter().rev().flatten() {
         if latest_files.len() < FILES_MAX && !latest_files.contains(file) {
             latest_files.push(*file);
         }
     }
-    let is_class = |index: usize, class| Class::of(units[index].part) == class;
+    let is_class = |index: usize, class| units[index].part.class() == class;
     for (event, indexes) in events.iter().rev().take(LIKELY_MAX) {
         lose(&|index| effects[index].0 == *event);
         for class in [Class::Name, Class::Data, Class::Size] {
@@ -212,7 +206,7 @@ fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
         }
         for file in &latest_files {
             let is_earlier_content = |index: usize| {
-                files[index] == Some(*file)
+                pending.files[index] == Some(*file)
                     && effects[index].0 < *event
                     && !is_class(index, Class::Name)
             };
@@ -222,21 +216,4 @@ fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
         }
     }
     choices
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Class {
-    Name,
-    Data,
-    Size,
-}
-
-impl Class {
-    fn of(part: Part) -> Self {
-        match part {
-            Part::Name => Class::Name,
-            Part::Sector(_) | Part::Garbage(_) => Class::Data,
-            Part::Size | Part::PartialSize(_) => Class::Size,
-        }
-    }
 }

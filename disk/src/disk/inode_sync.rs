@@ -1,0 +1,162 @@
+//! Brings the pending changes of one file from the cache to the disk: all of them in a sync, or
+//! some of them if the sync is torn or the filesystem only writes its log. Also what is left in the
+//! cache if a sync fails.
+//!
+//! A *version* is what one operation made of one sector. A page is *clean* if the cache takes it
+//! for written. `ops.rs` and `commit.rs` decide what is synced when.
+
+use std::collections::BTreeMap;
+
+use super::image::{Sector, block_of};
+use super::inode::{Inode, Length, Version, sectors_of};
+use super::keep::OpId;
+
+impl Inode {
+    /// Makes data and length durable, except for versions whose sync failed.
+    pub fn sync(&mut self) {
+        if self.has_failed_versions {
+            return self.sync_some(|_| true, true);
+        }
+        for version in self.pending.take() {
+            self.disk.set(version.sector, version.data);
+        }
+        self.sync_len();
+    }
+
+    fn sync_len(&mut self) {
+        if let Some(last) = self.lengths.last() {
+            self.disk_len = last.len;
+            let lengths = self.lengths.take();
+            self.free_reserved(&lengths);
+        }
+    }
+
+    /// To be called when these lengths are durable: the blocks that they freed are no longer
+    /// reserved on the disk.
+    pub fn free_reserved(&mut self, durable: &[Length]) {
+        if self.reserved_on_disk.is_empty() {
+            return;
+        }
+        let freed = durable.iter().map(|length| &length.freed);
+        for blocks in freed.filter(|blocks| !blocks.is_empty()) {
+            self.reserved_on_disk.remove(sectors_of(blocks));
+        }
+        // Some may have been reserved again since.
+        self.reserved_on_disk.extend(self.reserved.iter().cloned());
+    }
+
+    /// Writes the latest version of the sectors for which `chosen` returns true. If `with_len` is
+    /// true, it writes the length, too.
+    pub fn sync_some(&mut self, mut chosen: impl FnMut(&Version) -> bool, with_len: bool) {
+        self.has_sectors_past_end = true;
+        let mut written = Vec::new();
+        for latest in self.latest_versions().into_values() {
+            let version = &self.pending[latest];
+            if !version.sync_failed && chosen(version) {
+                let sector = version.sector;
+                self.disk.set(sector, version.data.clone());
+                written.push(sector);
+            }
+        }
+        // `written` is sorted, because the loop was in the order of the sectors.
+        self.pending
+            .retain(|version| written.binary_search(&version.sector).is_err());
+        self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
+        if with_len {
+            self.sync_len();
+        }
+    }
+
+    /// Makes durable what the operations up to `last` did to the file.
+    pub fn sync_until(&mut self, last: OpId) {
+        // Both lists are in the order of the operations.
+        let mut pending = self.pending.take();
+        let later = pending.split_off(pending.partition_point(|version| version.op <= last));
+        let mut lengths = self.lengths.take();
+        let later_lengths = lengths.split_off(lengths.partition_point(|length| length.op <= last));
+        self.pending.extend(pending);
+        self.lengths.extend(lengths);
+        self.sync();
+        self.pending.extend(later);
+        self.lengths.extend(later_lengths);
+        self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
+    }
+
+    /// Makes the pending length with this index durable, or the part of it up to `len`, because the
+    /// filesystem has written its log. Blocks that this operation or an earlier one freed become
+    /// free.
+    pub fn persist_len(&mut self, index: usize, len: u64) {
+        let op = self.lengths[index].op;
+        let freed = self.frees();
+        let mut lengths = self.lengths.take();
+        self.disk_len = len;
+        self.has_sectors_past_end = true;
+        let is_complete = len == lengths[index].len;
+        let mut later = lengths.split_off(index + usize::from(is_complete));
+        if !is_complete {
+            later[0].grew_from = len;
+        }
+        self.free_reserved(&lengths);
+        self.lengths.extend(later);
+        // The latest removal of each freed sector becomes durable, and replaces all earlier
+        // versions.
+        let is_freed = |version: &Version| {
+            let block = block_of(version.sector);
+            let mut freed = freed.iter().take_while(|(by, _)| *by <= op);
+            version.without_write
+                && version.op <= op
+                && freed.any(|(_, blocks)| blocks.contains(&block))
+        };
+        let mut last: BTreeMap<u32, (OpId, Sector)> = BTreeMap::new();
+        for version in self.pending.iter().filter(|version| is_freed(version)) {
+            last.insert(version.sector, (version.op, version.data.clone()));
+        }
+        if last.is_empty() {
+            return;
+        }
+        self.pending.retain(|version| {
+            last.get(&version.sector)
+                .is_none_or(|(removal, _)| version.op > *removal)
+        });
+        for (sector, (_, data)) in last {
+            self.disk.set(sector, data);
+        }
+    }
+
+    /// Lets a sync fail: the pages become clean although they are not on the disk. The length stays
+    /// pending. A later sync persists it, but not the data.
+    pub fn fail_sync(&mut self) {
+        let mut pending = self.pending.take();
+        for version in &mut pending {
+            version.sync_failed = true;
+        }
+        self.pending.extend(pending);
+        self.has_failed_versions = !self.pending.is_empty();
+        self.failed_syncs += 1;
+    }
+
+    /// Drops the pages whose sync failed or whose sectors have decayed: reads show the disk again.
+    /// Returns whether there were any.
+    pub fn evict(&mut self) -> bool {
+        let decayed = !self.hidden_damage.is_empty();
+        self.show_decay();
+        if !self.has_failed_versions {
+            return decayed;
+        }
+        let mut evicted = Vec::new();
+        for (sector, latest) in self.latest_versions() {
+            if self.pending[latest].sync_failed {
+                self.cache.set(sector, self.disk.get(sector).cloned());
+                evicted.push(sector);
+            }
+        }
+        self.pending
+            .retain(|version| evicted.binary_search(&version.sector).is_err());
+        // A version whose sync failed may remain under a newer write.
+        self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
+        self.cache.truncate(self.cache_len, |_, _| ());
+        // The disk may still have sectors past the end whose removal was lost.
+        self.has_sectors_past_end = true;
+        true
+    }
+}
