@@ -1,4 +1,4 @@
-//! Small programs with known bugs, and what is said of them.
+//! Tests the reports on small programs with known bugs.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,9 +14,11 @@ use afterimage_disk::shard::Shard;
 mod lines;
 mod programs;
 use lines::unnumbered;
-use programs::Files;
 
-/// What a program is told to do after a crash.
+/// A program. The tape records what it does.
+type Run = fn(&Tape) -> io::Result<()>;
+
+/// Checks the files after a crash, given the number of promises that were made before it.
 type Check = fn(&dyn Fs, usize) -> Result<(), String>;
 
 struct Checked(Check);
@@ -27,13 +29,14 @@ impl CrashChecker for Checked {
     }
 }
 
-fn recorded(program: fn(&Tape) -> io::Result<()>) -> Recording {
+fn recorded(program: Run) -> Recording {
     let tape = Tape::new(SimFs::new(1).boot());
     program(&tape).unwrap();
     tape.take()
 }
 
-fn told(program: fn(&Tape) -> io::Result<()>, check: Check, profile: Profile) -> String {
+/// The report on a program, and how much was searched.
+fn told(program: Run, check: Check, profile: Profile) -> String {
     told_of(&recorded(program), check, profile)
 }
 
@@ -60,6 +63,10 @@ fn told_of(recording: &Recording, check: Check, profile: Profile) -> String {
 
 fn create(fs: &dyn Fs, path: &str) -> io::Result<Box<dyn File>> {
     fs.create_new(Path::new(path))
+}
+
+fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(|| otherwise.to_owned())
 }
 
 /// Replaces the settings three times.
@@ -96,41 +103,29 @@ fn settings_are_whole(fs: &dyn Fs, promised: usize) -> Result<(), String> {
 
 #[test]
 fn a_file_is_renamed_before_it_is_synced() {
-    let told = told(
-        |tape| settings(tape, false, true),
-        settings_are_whole,
-        Profile::POSIX_WORST,
-    );
+    let program: Run = |tape| settings(tape, false, true);
+    let told = told(program, settings_are_whole, Profile::POSIX_WORST);
     insta::assert_snapshot!(told);
 }
 
 #[test]
 fn a_rename_is_not_synced() {
-    let told = told(
-        |tape| settings(tape, true, false),
-        settings_are_whole,
-        Profile::EXT4_ORDERED,
-    );
+    let program: Run = |tape| settings(tape, true, false);
+    let told = told(program, settings_are_whole, Profile::EXT4_ORDERED);
     insta::assert_snapshot!(told);
 }
 
 #[test]
 fn both_syncs_are_enough() {
-    let told = told(
-        |tape| settings(tape, true, true),
-        settings_are_whole,
-        Profile::POSIX_WORST,
-    );
+    let program: Run = |tape| settings(tape, true, true);
+    let told = told(program, settings_are_whole, Profile::POSIX_WORST);
     insta::assert_snapshot!(told);
 }
 
 #[test]
 fn neither_is_synced() {
-    let told = told(
-        |tape| settings(tape, false, false),
-        settings_are_whole,
-        Profile::EXT4_NOAUTODA,
-    );
+    let program: Run = |tape| settings(tape, false, false);
+    let told = told(program, settings_are_whole, Profile::EXT4_NOAUTODA);
     insta::assert_snapshot!(told);
 }
 
@@ -193,21 +188,13 @@ fn a_torn_record_stops_the_recovery() {
     }
     fn check(fs: &dyn Fs, promised: usize) -> Result<(), String> {
         let Ok(found) = fs.read(Path::new("log")) else {
-            return if promised == 0 {
-                Ok(())
-            } else {
-                Err("no log".into())
-            };
+            return ensure(promised == 0, "no log");
         };
         let records: Vec<&[u8]> = found.chunks(1200).collect();
         let whole = (1u8..)
             .zip(&records)
             .all(|(n, record)| **record == [n; 1200]);
-        if whole && records.len() >= promised {
-            Ok(())
-        } else {
-            Err("bad checksum".into())
-        }
+        ensure(whole && records.len() >= promised, "bad checksum")
     }
     insta::assert_snapshot!(told(program, check, Profile::EXT4_ORDERED));
 }
@@ -370,11 +357,7 @@ fn a_replaced_file_is_described_by_its_own_length() {
 /// Each promise is for 100 bytes.
 fn state_is_long_enough(fs: &dyn Fs, promised: usize) -> Result<(), String> {
     let len = fs.read(Path::new("state")).map_or(0, |found| found.len());
-    if len >= promised * 100 {
-        Ok(())
-    } else {
-        Err("it is too short".to_owned())
-    }
+    ensure(len >= promised * 100, "it is too short")
 }
 
 #[test]
@@ -410,9 +393,7 @@ fn each_without_a_sync(whole: &Recording) -> impl Iterator<Item = (usize, Record
 #[test]
 fn the_shards_of_a_search_find_what_the_whole_search_finds() {
     for program in programs::ALL {
-        let tape = Tape::new(SimFs::new(1).boot());
-        (program.run)(&Files { tape: &tape }).unwrap();
-        for (at, recording) in each_without_a_sync(&tape.take()) {
+        for (at, recording) in each_without_a_sync(&program.recorded()) {
             let missing = |shard: Shard| {
                 let options = Options {
                     shard,
@@ -439,17 +420,9 @@ fn each_sync_that_is_left_out_is_named() {
     let mut left_out = 0;
     let mut wrong = Vec::new();
     for program in programs::ALL {
-        let tape = Tape::new(SimFs::new(1).boot());
-        (program.run)(&Files { tape: &tape }).unwrap();
-        let whole = tape.take();
-        let explained = |recording: &Recording| {
-            explain(
-                recording,
-                options(Profile::POSIX_WORST),
-                &Checked(program.check),
-            )
-            .unwrap()
-        };
+        let whole = program.recorded();
+        let (options, checker) = (options(Profile::POSIX_WORST), Checked(program.check));
+        let explained = |recording: &Recording| explain(recording, options, &checker).unwrap();
         let sound = explained(&whole);
         if !sound.findings.is_empty() || !sound.complete {
             wrong.push(format!("{}: {:?}", program.name, sound.findings));

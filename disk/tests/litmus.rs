@@ -1,14 +1,16 @@
 //! The profiles of the simulated disk against recordings of real filesystems.
 
-use std::fmt::Write;
-
 use afterimage_disk::disk::Profile;
 use afterimage_disk::litmus::{Row, Suite, compare};
 
 const WORST: &str = Profile::POSIX_WORST.name;
 
-fn suite() -> Suite {
-    include_str!("data/litmus.json").parse().unwrap()
+/// Compares the tests of a file with the profiles, which must permit all that was observed.
+fn compared(json: &str) -> Vec<Row> {
+    let rows = compare(&json.parse().unwrap(), None).unwrap();
+    let unsound: Vec<&Row> = rows.iter().filter(|row| !row.missing.is_empty()).collect();
+    assert!(unsound.is_empty(), "{unsound:#?}");
+    rows
 }
 
 /// Whether a power cut after `ops` may leave `content`.
@@ -22,17 +24,9 @@ fn can_leave(profile: Profile, setup: &str, ops: &str, content: &str) -> bool {
     rows[0].missing.is_empty()
 }
 
-/// The same for what programs do to names and space: `names.json`.
 #[test]
 fn profiles_can_leave_what_became_of_directories_and_links() {
-    let suite: Suite = include_str!("data/names.json").parse().unwrap();
-    let rows = compare(&suite, None).unwrap();
-    let missing: Vec<String> = rows
-        .iter()
-        .filter(|row| !row.missing.is_empty())
-        .map(|row| format!("{} on {}: {:?}", row.name, row.profile, row.missing))
-        .collect();
-    assert!(missing.is_empty(), "{}", missing.join("\n"));
+    let rows = compared(include_str!("data/names.json"));
     assert_eq!(rows.len(), 2 * (32 * 6 - 3), "btrfs moves no bytes");
 }
 
@@ -94,66 +88,37 @@ fn the_form_can_say_all_that_is_done_to_names_and_space() {
     );
 }
 
-fn count(rows: &[&Row]) -> String {
-    let reachable: Option<usize> = rows.iter().map(|row| row.reachable).sum();
-    reachable.map_or("-".to_owned(), |count| count.to_string())
+fn count(row: &Row) -> String {
+    row.reachable.map_or("-".to_owned(), |n| n.to_string())
 }
 
 /// Sound: all that was observed on a filesystem is possible on its profile, and
 /// on posix-worst. Tight: what else is possible is in the table.
 #[test]
 fn profiles_can_leave_what_real_filesystems_left_and_little_else() {
-    let rows = compare(&suite(), None).unwrap();
+    let rows = compared(include_str!("data/litmus.json"));
     assert_eq!(rows.len(), 12 * 6 * 2);
-    let missing: Vec<String> = rows
-        .iter()
-        .flat_map(|row| {
-            let missing = row.missing.iter();
-            missing
-                .map(move |outcome| format!("{} {} {}: {outcome:?}", row.name, row.fs, row.profile))
-        })
-        .collect();
-    assert!(missing.is_empty(), "{}", missing.join("\n"));
 
     let mut table = String::new();
     for of_test in rows.chunk_by(|a, b| a.name == b.name) {
         let (worst, own): (Vec<&Row>, Vec<&Row>) =
             of_test.iter().partition(|row| row.profile == WORST);
-        writeln!(
-            table,
-            "{:<22} posix-worst {:>8}",
-            of_test[0].name,
-            count(&worst[..1])
-        )
-        .unwrap();
+        let worst = worst[0];
+        table += &format!("{:<22} posix-worst {:>8}\n", worst.name, count(worst));
         for row in own {
-            let reachable = count(&[row]);
-            writeln!(
-                table,
-                "  {:<20} {:>3} of {reachable:>8}",
-                row.profile, row.observed
-            )
-            .unwrap();
+            let (profile, observed) = (row.profile, row.observed);
+            table += &format!("  {profile:<20} {observed:>3} of {:>8}\n", count(row));
+            assert_tight(row);
+            assert_far_narrower(row, worst);
         }
     }
     insta::assert_snapshot!(table);
-
-    profiles_are_tight(&rows);
-    posix_worst_is_far_wider(&rows);
 }
 
-fn profiles_are_tight(rows: &[Row]) {
-    for row in rows.iter().filter(|row| row.profile != WORST) {
-        let most = row.observed * factor(row);
-        let close = row.reachable.is_some_and(|reachable| reachable <= most);
-        assert!(
-            close || stale(row),
-            "{} on {}: {:?}",
-            row.name,
-            row.fs,
-            row.reachable
-        );
-    }
+fn assert_tight(row: &Row) {
+    let limit = row.observed * factor(row);
+    let is_tight = row.reachable.is_some_and(|reachable| reachable <= limit);
+    assert!(is_tight || stale(row), "{row:?}");
 }
 
 /// How many times as much as was seen a profile may leave. Where data is
@@ -168,28 +133,17 @@ fn factor(row: &Row) -> usize {
     }
 }
 
-/// Whether old blocks may show: what is in them is anybody's guess.
+/// Whether old blocks may show: their content can be anything.
 fn stale(row: &Row) -> bool {
     row.profile == "ext4-writeback" && ["trunc_append", "rename_over_nosync"].contains(&&*row.name)
 }
 
 /// A profile is worth something only if it leaves less than posix-worst.
-fn posix_worst_is_far_wider(rows: &[Row]) {
-    for of_test in rows.chunk_by(|a, b| a.name == b.name) {
-        let (worst, own): (Vec<&Row>, Vec<&Row>) =
-            of_test.iter().partition(|row| row.profile == WORST);
-        // More than can be counted.
-        let Some(worst) = worst[0].reachable else {
-            continue;
-        };
-        // Two unlinks and nothing else.
-        let times = match of_test[0].name.as_str() {
-            "unlink_order" => 1,
-            _ => 80,
-        };
-        for row in own {
-            let reachable = row.reachable.unwrap();
-            assert!(worst >= times * reachable, "{} on {}", row.name, row.fs);
-        }
+fn assert_far_narrower(row: &Row, worst: &Row) {
+    // This test has two unlinks and nothing else.
+    let times = if row.name == "unlink_order" { 1 } else { 80 };
+    // Without a number, posix-worst leaves more than can be counted.
+    if let Some(worst) = worst.reachable {
+        assert!(worst >= times * row.reachable.unwrap(), "{row:?}");
     }
 }

@@ -1,5 +1,5 @@
-//! How somebody else's store is explored: a small key-value store of one file a
-//! key. Its first version forgets two syncs, and the explorer shows each.
+//! Shows how a user explores a store: here a small key-value store with one file for each key. It
+//! can leave out two syncs, and the explorer names each.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use afterimage_disk::fs::{FileExt, Fs, FsExt, SyncMode};
 mod lines;
 use lines::unnumbered;
 
-/// A value a file, replaced by renaming a new one over it.
+/// Keeps each value in a file, which is replaced by renaming a new one over it.
 struct Kv {
     fs: Arc<dyn Fs>,
     syncs: Syncs,

@@ -1,4 +1,4 @@
-//! A real database of somebody else, explored for what it promises: redb, which
+//! Explores a real database for what it promises: redb, which
 //! lets its storage be replaced. What a committed transaction wrote is there
 //! after any crash, and nothing of one that was not committed.
 
@@ -14,58 +14,44 @@ use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefin
 const FILE: &str = "db";
 const TABLE: TableDefinition<u64, &[u8]> = TableDefinition::new("table");
 const PUTS: u64 = 3;
-/// In a row, at the most. Each check puts one key more.
+/// The most crashes in a row. Each check puts one more key.
 const CRASHES: u32 = 3;
 
 /// A file of a simulated disk, as redb sees it.
 #[derive(Debug)]
-struct Backend(Box<dyn File>);
+struct Backend {
+    file: Box<dyn File>,
+    syncs: Syncs,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Syncs {
+    Done,
+    Skipped,
+}
 
 impl StorageBackend for Backend {
     fn len(&self) -> io::Result<u64> {
-        self.0.len()
+        self.file.len()
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(out, offset)
+        self.file.read_exact_at(out, offset)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        self.file.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.0.sync(SyncMode::Data)
+        match self.syncs {
+            Syncs::Done => self.file.sync(SyncMode::Data),
+            Syncs::Skipped => Ok(()),
+        }
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(data, offset)
-    }
-}
-
-/// Syncs that do nothing.
-#[derive(Debug)]
-struct Forgetful(Backend);
-
-impl StorageBackend for Forgetful {
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read(offset, out)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-
-    fn sync_data(&self) -> io::Result<()> {
-        Ok(())
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
+        self.file.write_all_at(data, offset)
     }
 }
 
@@ -82,19 +68,15 @@ fn put(db: &Database, key: u64) -> Outcome {
     Ok(())
 }
 
-/// redb has no notion of a directory: that the file has a name is for its user
-/// to see to.
-fn create(fs: &dyn Fs) -> Result<Backend, io::Error> {
+fn fill(fs: &dyn Fs, syncs: Syncs, acks: &Acks<u64>) -> Outcome {
     let file = fs.create_new(Path::new(FILE))?;
+    // redb knows no directories: its user has to make the file's name durable.
     fs.sync_dir(Path::new("."))?;
-    Ok(Backend(file))
-}
-
-fn fill(db: &Database, acks: &Acks<u64>) -> Outcome {
-    // The database itself.
+    let db = Database::builder().create_with_backend(Backend { file, syncs })?;
+    // 0 promises that the database exists.
     acks.ack(0);
     for key in 1..=PUTS {
-        put(db, key)?;
+        put(&db, key)?;
         acks.ack(key);
     }
     Ok(())
@@ -109,21 +91,19 @@ fn check(fs: Arc<dyn Fs>, acked: &[u64]) -> Outcome {
     if found < last || found > PUTS + u64::from(CRASHES) {
         return Err(format!("committed up to {last}, found up to {found}").into());
     }
-    put(&db, found + 1)?;
+    let next = found + 1;
+    put(&db, next)?;
     drop(db);
     match open(&*fs)?.1 {
-        again if again == found + 1 => Ok(()),
-        again => Err(format!(
-            "committed {} after the crash, found up to {again}",
-            found + 1
-        )
-        .into()),
+        again if again == next => Ok(()),
+        again => Err(format!("committed {next} after the crash, found up to {again}").into()),
     }
 }
 
 /// The database, and the last key in it. All before it are there, too.
 fn open(fs: &dyn Fs) -> Result<(Database, u64), Box<dyn Error + Send + Sync>> {
-    let mut db = Database::builder().create_with_backend(Backend(fs.open(Path::new(FILE))?))?;
+    let (file, syncs) = (fs.open(Path::new(FILE))?, Syncs::Done);
+    let mut db = Database::builder().create_with_backend(Backend { file, syncs })?;
     if !db.check_integrity()? {
         return Err("it opened, and had to be repaired then".into());
     }
@@ -145,43 +125,23 @@ fn open(fs: &dyn Fs) -> Result<(Database, u64), Box<dyn Error + Send + Sync>> {
 
 #[test]
 fn what_redb_committed_is_there_after_every_crash() {
-    let explored = Explore::new().level(Level::Torn).depth(1).run(
-        |fs, acks| {
-            fill(
-                &Database::builder().create_with_backend(create(&*fs)?)?,
-                acks,
-            )
-        },
-        check,
-    );
+    let explore = Explore::new().level(Level::Torn).depth(1);
+    let explored = explore.run(|fs, acks| fill(&*fs, Syncs::Done, acks), check);
     explored.assert();
     assert!(explored.counts.recoveries > 300, "{:?}", explored.counts);
 }
 
 #[test]
-fn and_in_its_recoveries_by_chance() {
-    let explored = Explore::new().depth(CRASHES).run_seeds(
-        300,
-        |fs, acks| {
-            fill(
-                &Database::builder().create_with_backend(create(&*fs)?)?,
-                acks,
-            )
-        },
-        check,
-    );
+fn redb_survives_random_crashes_in_its_recoveries() {
+    let explore = Explore::new().depth(CRASHES);
+    let explored = explore.run_seeds(300, |fs, acks| fill(&*fs, Syncs::Done, acks), check);
     explored.assert();
 }
 
 #[test]
 fn without_its_syncs_redb_loses_what_it_committed() {
-    let explored = Explore::new().level(Level::TwoFlips).depth(1).run(
-        |fs, acks| {
-            let backend = Forgetful(create(&*fs)?);
-            fill(&Database::builder().create_with_backend(backend)?, acks)
-        },
-        check,
-    );
+    let explore = Explore::new().level(Level::TwoFlips).depth(1);
+    let explored = explore.run(|fs, acks| fill(&*fs, Syncs::Skipped, acks), check);
     let failure = explored.failure.expect("it was told to forget");
     assert!(failure.trace.contains("FAIL"), "{failure}");
 }

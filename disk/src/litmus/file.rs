@@ -160,13 +160,14 @@ pub(super) fn files(
     content: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, Vec<u8>>, String> {
     let files = content.iter().map(|(name, runs)| {
-        let bytes = bytes(runs).ok_or_else(|| format!("not a content: {name:?} {runs:?}"))?;
+        let bytes = bytes_of(runs).ok_or_else(|| format!("not a content: {name:?} {runs:?}"))?;
         Ok((name.clone(), bytes))
     });
     files.collect()
 }
 
-fn bytes(runs: &str) -> Option<Vec<u8>> {
+/// The bytes that runs such as `A3 .2` stand for.
+pub(crate) fn bytes_of(runs: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     for run in runs.split_whitespace() {
         let letter = run.chars().next()?;
@@ -194,7 +195,7 @@ mod tests {
     #[test]
     fn a_file_is_written_as_runs_of_bytes() {
         fn check(runs: &str, expected: Option<&[u8]>) {
-            assert_eq!(bytes(runs).as_deref(), expected, "{runs:?}");
+            assert_eq!(bytes_of(runs).as_deref(), expected, "{runs:?}");
         }
         check("", Some(b""));
         check("A3 .2 B1", Some(b"AAA\0\0B"));

@@ -20,6 +20,8 @@ use serde::Serialize;
 
 use crate::disk::{Profile, SimFs};
 
+#[cfg(test)]
+pub(crate) use file::bytes_of;
 pub use file::{Op, Step, Suite, Test};
 pub use play::OTHER;
 

@@ -1,4 +1,4 @@
-//! Reports name lines of the tests themselves, which come and go.
+//! Hides line numbers in reports, so that a snapshot does not change when its test is edited.
 
 /// The text with an N for each line number of a Rust file.
 pub fn unnumbered(text: &str) -> String {

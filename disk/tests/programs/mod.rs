@@ -1,18 +1,28 @@
-//! Programs that lose nothing, each in its own classic way. None of their syncs is too many.
+//! Correct programs, each with a classic way to survive a crash. Every sync in them is needed:
+//! `explain.rs` leaves out one after another, and expects the report to name it.
 
 use std::io;
 use std::path::Path;
 
+use afterimage_disk::disk::SimFs;
 use afterimage_disk::fs::{File, FileExt, Fs, FsExt, SyncMode};
-use afterimage_disk::recording::Tape;
+use afterimage_disk::recording::{Recording, Tape};
 
 use crate::Check;
 
 pub struct Program {
     pub name: &'static str,
-    pub run: fn(&Files<'_>) -> io::Result<()>,
-    /// What it finds when it starts again must have this many promises.
+    run: fn(&Files) -> io::Result<()>,
     pub check: Check,
+}
+
+impl Program {
+    pub fn recorded(&self) -> Recording {
+        let tape = Tape::new(SimFs::new(1).boot());
+        let files = Files { tape };
+        (self.run)(&files).unwrap();
+        files.tape.take()
+    }
 }
 
 pub const ALL: &[Program] = &[
@@ -104,7 +114,7 @@ pub const ALL: &[Program] = &[
     },
 ];
 
-fn append(files: &Files<'_>) -> io::Result<()> {
+fn append(files: &Files) -> io::Result<()> {
     files.write("log", 0, &[])?;
     files.sync_dir(".")?;
     for n in 1..=3 {
@@ -115,7 +125,7 @@ fn append(files: &Files<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn replace(files: &Files<'_>) -> io::Result<()> {
+fn replace(files: &Files) -> io::Result<()> {
     for n in 1..=3 {
         files.publish("settings", n)?;
         files.print();
@@ -123,7 +133,7 @@ fn replace(files: &Files<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn roll_back(files: &Files<'_>) -> io::Result<()> {
+fn roll_back(files: &Files) -> io::Result<()> {
     files.publish("db", 1)?;
     files.print();
     for n in 2..=3 {
@@ -140,7 +150,7 @@ fn roll_back(files: &Files<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn write_twice(files: &Files<'_>) -> io::Result<()> {
+fn write_twice(files: &Files) -> io::Result<()> {
     files.write("copy", 0, &[])?;
     files.write("pages", 0, &[])?;
     files.sync_dir(".")?;
@@ -156,7 +166,7 @@ fn write_twice(files: &Files<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn two_headers(files: &Files<'_>) -> io::Result<()> {
+fn two_headers(files: &Files) -> io::Result<()> {
     for file in ["data", "even", "odd"] {
         files.write(file, 0, &[])?;
     }
@@ -172,7 +182,7 @@ fn two_headers(files: &Files<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn manifest(files: &Files<'_>) -> io::Result<()> {
+fn manifest(files: &Files) -> io::Result<()> {
     for n in 1..=3 {
         let table = format!("table-{n}");
         files.write(&table, 0, &page(n))?;
@@ -188,7 +198,7 @@ fn manifest(files: &Files<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn checkpoint(files: &Files<'_>) -> io::Result<()> {
+fn checkpoint(files: &Files) -> io::Result<()> {
     for start in [0, 2] {
         let log = format!("log-{start}");
         files.write(&log, 0, &[])?;
@@ -204,7 +214,7 @@ fn checkpoint(files: &Files<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn deliver(files: &Files<'_>) -> io::Result<()> {
+fn deliver(files: &Files) -> io::Result<()> {
     for dir in ["new", "done"] {
         files.tape.create_dir(Path::new(dir))?;
     }
@@ -220,7 +230,7 @@ fn deliver(files: &Files<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn publish(files: &Files<'_>) -> io::Result<()> {
+fn publish(files: &Files) -> io::Result<()> {
     files.tape.create_dir(Path::new("tmp"))?;
     for (n, file) in [(1, "tmp/a"), (2, "tmp/b")] {
         files.write(file, 0, &page(n))?;
@@ -260,12 +270,12 @@ fn at_least(found: Option<u8>, promised: usize) -> Result<(), String> {
     }
 }
 
-/// What the programs do, in few words.
-pub struct Files<'a> {
-    pub tape: &'a Tape,
+/// Short forms of the file operations that the programs use.
+struct Files {
+    tape: Tape,
 }
 
-impl Files<'_> {
+impl Files {
     fn file(&self, path: &str) -> io::Result<Box<dyn File>> {
         let path = Path::new(path);
         self.tape.open(path).or_else(|_| self.tape.create_new(path))

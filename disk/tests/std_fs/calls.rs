@@ -1,4 +1,5 @@
-//! Carries out calls, and says what they return. The same text, whatever `fs` is.
+//! Carries out the calls that `same_as_std.rs` draws, and returns each result as text. This file is
+//! compiled twice: `fs` is `std::fs` in `real.rs`, and `std_fs` in `simulated.rs`.
 
 use std::fmt::Debug;
 use std::io::{self, Read, Seek, Write};
@@ -25,20 +26,11 @@ impl Caller {
     pub fn call(&mut self, call: &Call) -> String {
         let path = |path: &str| self.root.join(path);
         match call {
-            Call::Open(slot, name, flags) => {
-                let opened = options(flags).open(path(name));
-                self.opened(*slot, opened)
-            }
-            Call::OpenToRead(slot, name) => {
-                let opened = File::open(path(name));
-                self.opened(*slot, opened)
-            }
+            Call::Open(slot, name, flags) => self.opened(*slot, options(flags).open(path(name))),
+            Call::OpenToRead(slot, name) => self.opened(*slot, File::open(path(name))),
             Call::Close(slot) => said(Ok(self.files[*slot].take().is_some())),
             Call::Clone(slot, to) => match &self.files[*slot] {
-                Some(file) => {
-                    let cloned = file.try_clone();
-                    self.opened(*to, cloned)
-                }
+                Some(file) => self.opened(*to, file.try_clone()),
                 None => "closed".into(),
             },
             Call::OnFile(slot, call) => match &mut self.files[*slot] {

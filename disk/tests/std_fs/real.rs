@@ -1,4 +1,4 @@
-//! With `std::fs`.
+//! Compiles the calls and the store with `std::fs`.
 
 #![allow(clippy::disallowed_methods, reason = "this is about them")]
 

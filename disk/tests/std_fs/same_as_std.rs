@@ -1,4 +1,5 @@
-//! Whatever a store calls, it gets the answers that it gets on a real disk.
+//! Makes the same random calls with `std_fs` and with `std::fs`, and compares the results. An open
+//! file is known by the number of its slot.
 
 use std::io::SeekFrom;
 use std::path::Path;
@@ -63,7 +64,7 @@ pub enum OnFile {
     Unlock,
 }
 
-/// Few, so that they meet.
+/// There are few names, so that calls often hit the same one.
 const NAMES: [Name; 9] = ["a", "b", "d", "e", "d/a", "d/b", "d/e", "e/d", "d/e/a"];
 
 fn name() -> impl Strategy<Value = Name> {
@@ -74,8 +75,7 @@ fn name() -> impl Strategy<Value = Name> {
     ]
 }
 
-/// Where two are wrong, which one the error is about depends on the way to it: so these
-/// have no `..`.
+/// These have no `..`: if both names are wrong, it would change which of them the error is about.
 fn names() -> impl Strategy<Value = (Name, Name)> {
     let name = || prop::sample::select(NAMES.to_vec());
     (name(), name())

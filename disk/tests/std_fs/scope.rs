@@ -1,4 +1,5 @@
-//! Which disk a call is on, and what `std::fs` has that `Fs` has not.
+//! Tests of the current disk of a thread, and of what `std_fs` adds to `Fs`: open directories and
+//! locks that wait.
 
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;

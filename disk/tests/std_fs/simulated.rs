@@ -1,4 +1,4 @@
-//! With `std_fs`.
+//! Compiles the calls and the store with `std_fs`.
 
 use afterimage_disk::std_fs as fs;
 

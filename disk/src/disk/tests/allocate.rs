@@ -2,16 +2,10 @@
 
 use super::*;
 
-fn cached(script: &str) -> String {
-    let mut rig = Rig::new();
-    rig.run(script);
-    show(&rig.disk.cached_files())
-}
-
 #[test]
 fn what_a_process_reads_after_each() {
     let file = "create f; write f A4096; write f B4096; write f C4096; write f D100";
-    let after = |line: &str| cached(&format!("{file}; {line}"));
+    let after = |line: &str| Rig::after(&format!("{file}; {line}")).cached();
     assert_eq!(after("keep_len f @0 99999"), "f=A4096 B4096 C4096 D100");
     assert_eq!(after("punch f @4000 200"), "f=A4000 .200 B3992 C4096 D100");
     assert_eq!(after("punch f @4096 99999"), "f=A4096 .8292");
@@ -31,14 +25,9 @@ fn what_a_process_reads_after_each() {
 #[test]
 fn moving_bytes_needs_whole_blocks_of_the_file() {
     fn check(line: &str) {
-        let mut rig = Rig::new();
-        rig.run("create f; write f A9000");
-        assert_eq!(
-            rig.step(line).unwrap_err().kind(),
-            io::ErrorKind::InvalidInput,
-            "{line}"
-        );
-        assert_eq!(show(&rig.disk.cached_files()), "f=A9000");
+        let mut rig = Rig::after("create f; write f A9000");
+        assert_eq!(rig.error_of(line), ErrorKind::InvalidInput, "{line}");
+        assert_eq!(rig.cached(), "f=A9000");
     }
     check("collapse f @0 100");
     check("collapse f @100 4096");
@@ -54,9 +43,8 @@ fn a_hole_persists_like_a_cut() {
     check(script, &["f=A8192", "f=.8192", "f=.512 A7680"], &["f="]);
     let whole = "f=.4096 A4096";
     for profile in [Profile::EXT4_ORDERED, Profile::XFS, Profile::BTRFS] {
-        let mut rig = Rig::on(SimFs::with_profile(1, profile));
-        rig.run(script);
-        let leaves = |content: &str| rig.disk.can_leave(&parse_files(content), &[]);
+        let rig = Rig::after_on(profile, script);
+        let leaves = |content: &str| rig.can_leave(content);
         assert!(leaves("f=A8192") && leaves("f=.8192"), "{profile}");
         assert!(!leaves(whole) && !leaves("f=.512 A7680"), "{profile}");
     }
@@ -68,46 +56,28 @@ fn a_hole_persists_like_a_cut() {
 fn moved_bytes_persist_at_once_where_there_is_a_log() {
     for line in ["collapse f @0 4096", "insert f @0 4096"] {
         let script = format!("create f; write f A4096; write f B4096; write f C9; sync; {line}");
-        let moved = cached(&script);
+        let moved = Rig::after(&script).cached();
         for profile in [Profile::EXT4_ORDERED, Profile::EXT4_JOURNAL, Profile::XFS] {
-            let mut rig = Rig::on(SimFs::with_profile(1, profile));
-            rig.run(&script);
-            assert_eq!(
-                rig.disk.outcomes(&[], 10).unwrap().len(),
-                2,
-                "{profile} {line}"
-            );
-            assert!(
-                rig.disk.can_leave(&parse_files(&moved), &[]),
-                "{profile} {line}"
-            );
+            let mut rig = Rig::after_on(profile, &script);
+            let outcomes = rig.disk.outcomes(&[], 10).unwrap();
+            assert_eq!(outcomes.len(), 2, "{profile} {line}");
+            assert!(rig.can_leave(&moved), "{profile} {line}");
             // The log is written for another file, and it also has this change.
             rig.run("create g; write g D9; sync g");
             let all = format!("{moved}; g=D9");
-            assert_eq!(
-                show(&files_after(&rig.disk, &Fates::Lose)),
-                all,
-                "{profile} {line}"
-            );
+            assert_eq!(rig.left_by(&Fates::Lose), all, "{profile} {line}");
         }
     }
 }
 
 #[test]
 fn reserved_space_counts_once() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A512");
+    let mut rig = Rig::after("create f; write f A512");
     rig.disk.limit_space(Some(8192));
     rig.run("keep_len f @0 4096; write f @512 B3584; keep_len f @0 4096");
     rig.run("keep_len f @4096 4096; write f @4096 B4096");
-    assert_eq!(
-        rig.step("write f @8192 C512").map_err(|error| error.kind()),
-        Ok(())
-    );
-    assert_eq!(
-        rig.step("write f @8704 C1").unwrap_err().kind(),
-        io::ErrorKind::StorageFull
-    );
+    rig.run("write f @8192 C512");
+    assert_eq!(rig.error_of("write f @8704 C1"), ErrorKind::StorageFull);
     rig.run("punch f @0 4096; write f @8704 C1");
 }
 
@@ -115,12 +85,14 @@ fn reserved_space_counts_once() {
 /// rename of another file may still be lost.
 #[test]
 fn a_reserved_block_whose_data_survived_a_power_cut_is_overwritten_in_place() {
-    let mut rig = Rig::on(SimFs::with_profile(1, Profile::EXT4_ORDERED));
-    rig.run("create a; create f; allocate f 4096; sync; write f @0 A4096");
+    let rig = Rig::after_on(
+        Profile::EXT4_ORDERED,
+        "create a; create f; allocate f 4096; sync; write f @0 A4096",
+    );
     rig.disk.power_cut(&Fates::KeepAll);
     let mut rig = Rig::on(rig.disk);
     rig.run("rename a b; write f @0 B4096; sync f");
-    assert_eq!(show(&files_after(&rig.disk, &Fates::Lose)), "a=; f=B4096");
+    assert_eq!(rig.left_by(&Fates::Lose), "a=; f=B4096");
 }
 
 /// With data=writeback, ext4 may show bytes of a deleted file in a new block, but not in one that
@@ -129,8 +101,7 @@ fn a_reserved_block_whose_data_survived_a_power_cut_is_overwritten_in_place() {
 fn a_reserved_block_shows_old_bytes_only_after_it_was_freed() {
     let old = "create old; write old O4096; create f; allocate f 4096; sync; unlink old; sync_dir";
     let check = |script: &str, possible: bool| {
-        let mut rig = Rig::on(SimFs::with_profile(1, Profile::EXT4_WRITEBACK));
-        rig.run(old);
+        let mut rig = Rig::after_on(Profile::EXT4_WRITEBACK, old);
         for line in script.split(';') {
             let fates = match line.trim() {
                 "cut: lose all" => Fates::Lose,
@@ -143,8 +114,7 @@ fn a_reserved_block_shows_old_bytes_only_after_it_was_freed() {
             rig.disk.power_cut(&fates);
             rig = Rig::on(rig.disk);
         }
-        let stale = parse_files("f=O4096");
-        assert_eq!(rig.disk.can_leave(&stale, &[]), possible, "{script}");
+        assert_eq!(rig.can_leave("f=O4096"), possible, "{script}");
     };
     check("write f @0 A4096", false);
     for free in ["set_len f 0", "punch f @0 4096"] {
@@ -171,8 +141,10 @@ fn a_reserved_block_shows_old_bytes_only_after_it_was_freed() {
 /// The hole covers the reserved sectors, but only a part of their block. So the block is not freed.
 #[test]
 fn a_block_at_the_edge_of_a_hole_stays_reserved() {
-    let mut rig = Rig::on(SimFs::with_profile(1, Profile::EXT4_WRITEBACK));
-    rig.run("create old; write old O4096; create f; set_len f 8192; keep_len f @2048 2048; sync");
+    let mut rig = Rig::after_on(
+        Profile::EXT4_WRITEBACK,
+        "create old; write old O4096; create f; set_len f 8192; keep_len f @2048 2048; sync",
+    );
     rig.run("unlink old; sync_dir; punch f @1024 7168; sync f; write f @0 A4096");
-    assert!(!rig.disk.can_leave(&parse_files("f=O4096 .4096"), &[]));
+    assert!(!rig.can_leave("f=O4096 .4096"));
 }

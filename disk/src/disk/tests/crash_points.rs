@@ -5,9 +5,8 @@ use super::*;
 
 /// Runs the script until the crash fires, which is armed at the `|`.
 fn crashed(script: &str, trigger: CrashTrigger) -> Rig {
-    let mut rig = Rig::new();
     let (before, after) = script.split_once('|').unwrap();
-    rig.run(before);
+    let mut rig = Rig::after(before);
     rig.disk.arm_crash(trigger);
     let mut failed = after.split(';').map(|line| rig.step(line.trim()));
     let failed = failed.find_map(Result::err).expect("the crash fires");
@@ -21,7 +20,7 @@ fn a_crash_comes_before_or_after_an_operation() {
     fn check(script: &str, pattern: &str, before: &str, after: &str) {
         for (point, cached) in [(CrashPoint::Before, before), (CrashPoint::After, after)] {
             let rig = crashed(script, crash(pattern, 1, point));
-            assert_eq!(show(&rig.disk.cached_files()), cached, "{point} {pattern}");
+            assert_eq!(rig.cached(), cached, "{point} {pattern}");
         }
     }
     check("create f | write f A600", "write", "f=", "f=A600");
@@ -38,32 +37,28 @@ fn a_crash_after_a_sync_loses_nothing_of_it() {
         let script = "create f; write f A600; sync f | sync_dir";
         let rig = crashed(script, crash("sync_dir", 1, point));
         rig.disk.power_cut(&Fates::Lose);
-        assert_eq!(show(&rig.disk.durable_files()), content, "{point}");
+        assert_eq!(rig.durable(), content, "{point}");
     }
 }
 
 /// The contents that different seeds of the disk leave, cached and durable, when the power is cut
 /// in the middle of an operation.
-fn middles(script: &str, pattern: &str) -> BTreeMap<String, u32> {
-    let mut seen = BTreeMap::new();
-    for seed in 0..60 {
-        let mut rig = Rig::on(SimFs::new(seed));
+fn middles(script: &str, pattern: &str) -> Vec<String> {
+    over_seeds(60, |rig| {
         let (before, after) = script.split_once('|').unwrap();
         rig.run(before);
         rig.disk.arm_crash(crash(pattern, 1, CrashPoint::Mid));
         assert!(is_power_lost(&rig.step(after.trim()).unwrap_err()));
-        let cached = show(&rig.disk.cached_files());
+        let cached = rig.cached();
         rig.disk.power_cut(&Fates::Lose);
-        let durable = show(&rig.disk.durable_files());
-        *seen.entry(format!("{cached} / {durable}")).or_default() += 1;
-    }
-    seen
+        let durable = rig.durable();
+        format!("{cached} / {durable}")
+    })
 }
 
 #[test]
 fn in_the_middle_of_a_write_some_sectors_are_in_the_cache() {
     let seen = middles("create f; sync_dir | write f A1024", "write");
-    let seen: Vec<&str> = seen.keys().map(String::as_str).collect();
     assert_eq!(
         seen,
         ["f= / f=", "f=.512 A512 / f=", "f=A1024 / f=", "f=A512 / f="]
@@ -73,7 +68,6 @@ fn in_the_middle_of_a_write_some_sectors_are_in_the_cache() {
 #[test]
 fn in_the_middle_of_a_sync_some_effects_are_durable() {
     let seen = middles("create f; sync_dir; write f A1024 | sync f", "sync");
-    let seen: Vec<&str> = seen.keys().map(String::as_str).collect();
     assert_eq!(
         seen,
         [
@@ -85,7 +79,6 @@ fn in_the_middle_of_a_sync_some_effects_are_durable() {
         ]
     );
     let seen = middles("create f; create g | sync_dir", "sync_dir");
-    let seen: Vec<&str> = seen.keys().map(String::as_str).collect();
     let both = ["f=; g= / ", "f=; g= / f=", "f=; g= / f=; g=", "f=; g= / g="];
     assert_eq!(seen, both);
 }
@@ -93,7 +86,6 @@ fn in_the_middle_of_a_sync_some_effects_are_durable() {
 #[test]
 fn an_atomic_operation_has_no_middle() {
     let seen = middles("create f; sync_dir | rename f g", "rename");
-    let seen: Vec<&str> = seen.keys().map(String::as_str).collect();
     assert_eq!(seen, ["f= / f=", "g= / f="]);
 }
 
@@ -102,12 +94,11 @@ fn a_crash_counts_the_operations_that_match_since_it_was_armed() {
     let trigger = crash("sync:f", 2, CrashPoint::Before);
     let script = "create f; create g; sync f | sync f; sync g; write f A1; sync f";
     let rig = crashed(script, trigger);
-    assert_eq!(show(&rig.disk.cached_files()), "f=A1; g=");
+    assert_eq!(rig.cached(), "f=A1; g=");
 
     // Reads are not crash points.
     let trigger = crash("*", 1, CrashPoint::Before);
-    let mut rig = Rig::new();
-    rig.run("create f");
+    let mut rig = Rig::after("create f");
     rig.disk.arm_crash(trigger);
     rig.open("f").len().unwrap();
     rig.fs.list(Path::new(".")).unwrap();
@@ -132,7 +123,7 @@ fn nothing_happens_after_the_power_went() {
     for result in refused {
         assert!(is_power_lost(&result.unwrap_err()));
     }
-    assert_eq!(show(&rig.disk.cached_files()), "f=");
+    assert_eq!(rig.cached(), "f=");
 }
 
 #[test]
@@ -166,8 +157,7 @@ fn handles_of_an_older_incarnation_change_nothing() {
         },
     ];
     for end in ends {
-        let mut rig = Rig::new();
-        rig.run("create f; write f A4");
+        let rig = Rig::after("create f; write f A4");
         let flusher = Flusher(rig.open("f"));
         let lock = rig.fs.lock(Path::new("LOCK")).unwrap();
         end(&rig.disk);
@@ -182,18 +172,18 @@ fn handles_of_an_older_incarnation_change_nothing() {
         let fs = rig.disk.boot();
         let held = fs.lock(Path::new("LOCK")).unwrap();
         drop((flusher, lock));
-        assert_eq!(show(&rig.disk.cached_files()), "LOCK=; f=A4");
+        assert_eq!(rig.cached(), "LOCK=; f=A4");
         let again = fs.lock(Path::new("LOCK")).unwrap_err();
         assert_eq!(
             again.kind(),
-            io::ErrorKind::WouldBlock,
+            ErrorKind::WouldBlock,
             "the old lock freed the new one"
         );
         drop(held);
         fs.lock(Path::new("LOCK")).unwrap();
         let fenced = rig.disk.take_ops();
         let fenced = fenced.iter().filter(|op| op.outcome == OpOutcome::Fenced);
-        assert_eq!(fenced.map(|op| op.kind).collect::<Vec<_>>().len(), 5);
+        assert_eq!(fenced.count(), 5);
     }
 }
 

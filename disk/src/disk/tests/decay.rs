@@ -14,17 +14,13 @@ fn rot(file: &str, sector: Option<u32>, bit: Option<u32>) -> Damage {
 fn unreadable(file: &str, sector: u32) -> Damage {
     Damage {
         kind: DamageKind::Unreadable,
-        file: file.to_owned(),
-        sector: Some(sector),
-        bit: None,
+        ..rot(file, Some(sector), None)
     }
 }
 
 /// Two durable sectors of `A`.
 fn durable() -> Rig {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A1024; sync f; sync_dir");
-    rig
+    Rig::after("create f; write f A1024; sync f; sync_dir")
 }
 
 /// `A` is 0x41 and `@` is 0x40: they differ in bit 0.
@@ -34,13 +30,9 @@ const BIT_0: u32 = 0;
 fn a_rotten_bit_shows_once_the_cache_is_gone() {
     let check = |script: &str, shown: &str| {
         let mut rig = durable();
-        assert!(
-            rig.disk
-                .damage(&rot("f", Some(1), Some(BIT_0)), 0)
-                .is_some()
-        );
+        rig.disk.damage(&rot("f", Some(1), Some(BIT_0)), 0).unwrap();
         rig.run(script);
-        assert_eq!(show(&rig.disk.cached_files()), shown, "{script}");
+        assert_eq!(rig.cached(), shown, "{script}");
     };
     check("", "f=A1024");
     check("kill; sync f", "f=A1024");
@@ -51,8 +43,8 @@ fn a_rotten_bit_shows_once_the_cache_is_gone() {
     let rig = durable();
     rig.disk.damage(&rot("f", Some(1), Some(BIT_0)), 0);
     rig.disk.power_cut(&Fates::Lose);
-    assert_eq!(show(&rig.disk.cached_files()), "f=A512 @1 A511");
-    assert_eq!(show(&rig.disk.durable_files()), "f=A512 @1 A511");
+    assert_eq!(rig.cached(), "f=A512 @1 A511");
+    assert_eq!(rig.durable(), "f=A512 @1 A511");
 }
 
 #[test]
@@ -60,7 +52,7 @@ fn after_a_power_cut_nothing_is_cached() {
     let rig = durable();
     rig.disk.power_cut(&Fates::Lose);
     rig.disk.damage(&rot("f", Some(0), Some(BIT_0)), 0);
-    assert_eq!(show(&rig.disk.cached_files()), "f=@1 A1023");
+    assert_eq!(rig.cached(), "f=@1 A1023");
 }
 
 #[test]
@@ -68,7 +60,7 @@ fn what_is_left_open_is_drawn_and_said() {
     let mut rig = durable();
     rig.run("create g; allocate g 4096; write g @512 B512; sync g; sync_dir");
     rig.run("create h; write h C512");
-    let mut hit = BTreeMap::new();
+    let mut hit = BTreeSet::new();
     for draw in 0..200 {
         let fork = rig.disk.fork();
         let drawn = fork.damage(&rot("*", None, None), draw).unwrap();
@@ -77,14 +69,10 @@ fn what_is_left_open_is_drawn_and_said() {
         assert_eq!(again.damage(&drawn, 99), Some(drawn.clone()));
         assert_eq!(again.image_hash(), fork.image_hash());
         assert_ne!(fork.image_hash(), rig.disk.image_hash());
-        *hit.entry((drawn.file, drawn.sector)).or_insert(0) += 1;
+        hit.insert(format!("{} {}", drawn.file, drawn.sector.unwrap()));
     }
     // Sectors of zeros and sectors that are not durable are never hit.
-    let names: Vec<_> = hit
-        .keys()
-        .map(|(file, sector)| (file.as_str(), sector.unwrap()))
-        .collect();
-    assert_eq!(names, [("f", 0), ("f", 1), ("g", 1)]);
+    assert_eq!(Vec::from_iter(hit), ["f 0", "f 1", "g 1"]);
 }
 
 #[test]
@@ -135,38 +123,32 @@ fn an_unreadable_sector_fails_until_it_is_overwritten() {
 
 #[test]
 fn a_lost_write_is_acknowledged_and_nowhere() {
-    let mut left = BTreeMap::new();
-    for seed in 0..40 {
-        let mut rig = Rig::on(SimFs::new(seed));
+    let left = over_seeds(40, |rig| {
         rig.run("create f; write f A512; sync f; sync_dir; write f @0 B1024");
         rig.disk.arm_fail(fail("sync:f", 1, FaultKind::Lost));
         rig.run("sync f");
-        assert_eq!(show(&rig.disk.cached_files()), "f=B1024");
+        assert_eq!(rig.cached(), "f=B1024");
         // The next sync does not notice it either.
         rig.run("sync f; evict");
-        let shown = show(&rig.disk.cached_files());
+        let shown = rig.cached();
         rig.disk.power_cut(&Fates::KeepAll);
-        assert_eq!(show(&rig.disk.durable_files()), shown);
-        *left.entry(shown).or_insert(0) += 1;
-    }
-    let left: Vec<&str> = left.keys().map(String::as_str).collect();
+        assert_eq!(rig.durable(), shown);
+        shown
+    });
     assert_eq!(left, ["f=A512 B512", "f=B512 .512"]);
 }
 
 #[test]
 fn a_misdirected_write_spoils_two_places() {
-    let mut left = BTreeMap::new();
-    for seed in 0..40 {
-        let mut rig = Rig::on(SimFs::new(seed));
+    let left = over_seeds(40, |rig| {
         rig.run("create f; write f A512; sync f; create g; write g C1024; sync g; sync_dir");
         rig.run("write f @0 B512");
         rig.disk.arm_fail(fail("sync:f", 1, FaultKind::Misdirected));
         rig.run("sync f");
-        assert_eq!(show(&rig.disk.cached_files()), "f=B512; g=C1024");
+        assert_eq!(rig.cached(), "f=B512; g=C1024");
         rig.disk.power_cut(&Fates::KeepAll);
-        *left.entry(show(&rig.disk.durable_files())).or_insert(0) += 1;
-    }
-    let left: Vec<&str> = left.keys().map(String::as_str).collect();
+        rig.durable()
+    });
     assert_eq!(left, ["f=A512; g=B512 C512", "f=A512; g=C512 B512"]);
 }
 
@@ -176,11 +158,7 @@ fn a_sync_with_nothing_to_write_loses_nothing() {
     rig.disk.record_ops(true);
     rig.disk.arm_fail(fail("*", 1, FaultKind::Lost));
     rig.run("sync_dir; sync f");
-    assert!(
-        rig.disk
-            .take_ops()
-            .iter()
-            .all(|op| op.outcome == OpOutcome::Ok)
-    );
+    let ops = rig.disk.take_ops();
+    assert!(ops.iter().all(|op| op.outcome == OpOutcome::Ok));
     assert_eq!(rig.disk.disarm_fails(), 0);
 }

@@ -18,8 +18,9 @@ fn extents(disk: &SimFs, path: &str, max: usize) -> Vec<(u64, Vec<u8>)> {
 
 #[test]
 fn every_path_comes_after_its_directory() {
-    let mut rig = Rig::new();
-    rig.run("mkdir b; create b/f; write b/f A600; mkdir b-c; link b/f a; fifo b-c/p; symlink b s");
+    let rig = Rig::after(
+        "mkdir b; create b/f; write b/f A600; mkdir b-c; link b/f a; fifo b-c/p; symlink b s",
+    );
     let entries = rig.disk.entries();
     let paths: Vec<&str> = entries.iter().map(|entry| &*entry.path).collect();
     assert_eq!(paths, ["a", "b", "b/f", "b-c", "b-c/p", "s"]);
@@ -35,8 +36,9 @@ fn every_path_comes_after_its_directory() {
 
 #[test]
 fn a_file_is_read_without_its_holes() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A1500; write f @5000 B100; allocate f 9000; write f @8000 .600");
+    let mut rig = Rig::after(
+        "create f; write f A1500; write f @5000 B100; allocate f 9000; write f @8000 .600",
+    );
     let all = extents(&rig.disk, "f", usize::MAX);
     let shown: Vec<(u64, usize)> = all.iter().map(|(at, bytes)| (*at, bytes.len())).collect();
     assert_eq!(shown, [(0, 1536), (4608, 512)]);
@@ -54,8 +56,7 @@ fn a_file_is_read_without_its_holes() {
 #[test]
 fn a_huge_file_costs_what_is_written() {
     const HUGE: u64 = 64 << 30;
-    let mut rig = Rig::new();
-    rig.run("create f; create g; sync");
+    let rig = Rig::after("create f; create g; sync");
     let (f, g) = (rig.open("f"), rig.fs.open_file(Path::new("g")).unwrap());
     f.set_len(HUGE).unwrap();
     f.write_at(b"end", HUGE - 3).unwrap();

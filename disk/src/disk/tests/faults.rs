@@ -1,17 +1,15 @@
 //! Tests of injected errors, and of the usual errors of a filesystem.
 
 use super::*;
-use crate::rng::Ratio;
 
 /// The page of a failed sync is clean although it is not on the disk.
 #[test]
 fn after_a_failed_sync_the_next_one_succeeds_without_the_data() {
     let script = "create f; write f A512; sync f; sync_dir; write f @0 B512; write f C512
                   fail_sync f; sync f";
-    let mut rig = Rig::new();
-    rig.run(script);
-    assert_eq!(show(&rig.disk.cached_files()), "f=B512 C512");
-    assert_eq!(show(&rig.disk.durable_files()), "f=A512 .512");
+    let mut rig = Rig::after(script);
+    assert_eq!(rig.cached(), "f=B512 C512");
+    assert_eq!(rig.durable(), "f=A512 .512");
     // The sync that returned `Ok` persisted the length, but no data. Some sectors may have been
     // written before the error.
     check(
@@ -20,7 +18,7 @@ fn after_a_failed_sync_the_next_one_succeeds_without_the_data() {
         &["f=A512"],
     );
     rig.run("evict");
-    assert_eq!(show(&rig.disk.cached_files()), "f=A512 .512");
+    assert_eq!(rig.cached(), "f=A512 .512");
     check(
         &format!("{script}; evict"),
         &["f=A512 .512"],
@@ -31,19 +29,19 @@ fn after_a_failed_sync_the_next_one_succeeds_without_the_data() {
 #[test]
 fn the_page_of_a_failed_sync_survives_a_kill_but_no_power_cut() {
     let script = "create f; sync_dir; write f A600; fail_sync f; kill; sync f";
-    let mut rig = Rig::new();
-    rig.run(script);
+    let rig = Rig::after(script);
     let mut read = [0; 600];
     assert_eq!(rig.open("f").read_at(&mut read, 0).unwrap(), 600);
     assert_eq!(read, [b'A'; 600]);
-    assert_eq!(show(&files_after(&rig.disk, &Fates::Lose)), "f=.600");
+    assert_eq!(rig.left_by(&Fates::Lose), "f=.600");
 }
 
 #[test]
 fn an_evicted_cut_shows_nothing_past_the_end() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A1024; sync f; set_len f 100; fail_sync f; evict; set_len f 1024");
-    assert_eq!(show(&rig.disk.cached_files()), "f=A100 .924");
+    let rig = Rig::after(
+        "create f; write f A1024; sync f; set_len f 100; fail_sync f; evict; set_len f 1024",
+    );
+    assert_eq!(rig.cached(), "f=A100 .924");
 }
 
 #[test]
@@ -53,16 +51,14 @@ fn after_a_failed_sync_only_pages_written_again_are_synced() {
         &["f=B100 A412 .88", "f=B100 A500"],
         &["f=.600", "f=A600"],
     );
-    let mut rig = Rig::new();
-    rig.run("create f; sync_dir; write f A600; fail_sync f; write f @0 B100; evict");
+    let rig = Rig::after("create f; sync_dir; write f A600; fail_sync f; write f @0 B100; evict");
     // Around the newer write, the page keeps its older bytes.
-    assert_eq!(show(&rig.disk.cached_files()), "f=B100 A412 .88");
+    assert_eq!(rig.cached(), "f=B100 A412 .88");
 }
 
 #[test]
 fn a_failed_sync_is_reported_once_by_each_open_handle() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A1");
+    let rig = Rig::after("create f; write f A1");
     let (one, other) = (rig.open("f"), rig.open("f"));
     rig.disk.arm_fail(fail("sync", 1, FaultKind::Eio));
     assert!(is_injected(&one.sync(SyncMode::Data).unwrap_err()));
@@ -74,21 +70,18 @@ fn a_failed_sync_is_reported_once_by_each_open_handle() {
 
 #[test]
 fn a_failed_directory_sync_leaves_the_names_pending() {
-    let mut rig = Rig::new();
-    rig.run("create f");
-    rig.disk.arm_fail(fail("sync_dir", 1, FaultKind::Eio));
-    assert!(is_injected(&rig.step("sync_dir").unwrap_err()));
-    assert_eq!(show(&files_after(&rig.disk, &Fates::Lose)), "");
-    assert_eq!(show(&files_after(&rig.disk, &Fates::KeepAll)), "f=");
+    let mut rig = Rig::after("create f");
+    rig.fail("sync_dir", "sync_dir", FaultKind::Eio);
+    assert_eq!(rig.left_by(&Fates::Lose), "");
+    assert_eq!(rig.left_by(&Fates::KeepAll), "f=");
     rig.run("sync_dir");
-    assert_eq!(show(&files_after(&rig.disk, &Fates::Lose)), "f=");
+    assert_eq!(rig.left_by(&Fates::Lose), "f=");
 }
 
 /// As on ext4 with data=journal or data_err=abort.
 #[test]
 fn an_error_may_make_the_filesystem_read_only_until_the_power_is_off() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A512; sync f; create g; sync_dir");
+    let mut rig = Rig::after("create f; write f A512; sync f; create g; sync_dir");
     rig.run("write f @0 B1024; write g C100; rename g h; create i");
     let file = rig.open("f");
     rig.disk.arm_fail(fail("sync:f", 1, FaultKind::Erofs));
@@ -96,7 +89,7 @@ fn an_error_may_make_the_filesystem_read_only_until_the_power_is_off() {
     let cached = "f=B1024; h=C100; i=";
     let refused = |rig: &mut Rig, line: &str| {
         let error = rig.step(line).expect_err(line);
-        assert_eq!(error.kind(), io::ErrorKind::ReadOnlyFilesystem, "{line}");
+        assert_eq!(error.kind(), ErrorKind::ReadOnlyFilesystem, "{line}");
         assert!(is_injected(&error), "{line}");
     };
     for boot in ["", "kill"] {
@@ -117,10 +110,10 @@ fn an_error_may_make_the_filesystem_read_only_until_the_power_is_off() {
         }
         // An operation that would change nothing gets the usual answer.
         let exists = rig.step("create h").unwrap_err();
-        assert_eq!(exists.kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(exists.kind(), ErrorKind::AlreadyExists);
         assert_eq!(rig.fs.list(Path::new("")).unwrap().len(), 3);
         rig.run("sync; evict");
-        assert_eq!(show(&rig.disk.cached_files()), cached);
+        assert_eq!(rig.cached(), cached);
     }
     // Nothing of it reaches the disk, whatever the fates are.
     assert!(rig.disk.pending().is_empty());
@@ -128,20 +121,18 @@ fn an_error_may_make_the_filesystem_read_only_until_the_power_is_off() {
     let report = rig.disk.power_cut(&Fates::KeepAll);
     assert_eq!(rig.disk.image_hash(), predicted);
     assert_eq!((report.kept, report.keep), (0, Keep::default()));
-    assert_eq!(show(&rig.disk.durable_files()), "f=A512; g=");
+    assert_eq!(rig.durable(), "f=A512; g=");
     let mut rig = Rig::on(rig.disk);
     rig.run("write f E1; sync f; rename g h; sync_dir");
-    assert_eq!(show(&files_after(&rig.disk, &Fates::Lose)), "f=A512 E1; h=");
+    assert_eq!(rig.left_by(&Fates::Lose), "f=A512 E1; h=");
 }
 
 #[test]
 fn a_directory_sync_may_turn_it_read_only_too() {
-    let mut rig = Rig::new();
-    rig.run("create f; sync f");
-    rig.disk.arm_fail(fail("sync_dir", 1, FaultKind::Erofs));
-    assert!(is_injected(&rig.step("sync_dir").unwrap_err()));
+    let mut rig = Rig::after("create f; sync f");
+    rig.fail("sync_dir", "sync_dir", FaultKind::Erofs);
     assert!(rig.disk.fork().is_read_only());
-    assert_eq!(show(&files_after(&rig.disk, &Fates::KeepAll)), "");
+    assert_eq!(rig.left_by(&Fates::KeepAll), "");
 }
 
 /// After an error, the caller does not know whether the operation was done.
@@ -149,11 +140,9 @@ fn a_directory_sync_may_turn_it_read_only_too() {
 fn an_operation_may_be_done_and_report_an_error() {
     let check = |line: &str, pattern: &str, not_done: &str, done: &str| {
         for (fault, expected) in [(FaultKind::Eio, not_done), (FaultKind::EioDone, done)] {
-            let mut rig = Rig::new();
-            rig.run("create f; write f A9; sync f; create g; sync_dir");
-            rig.disk.arm_fail(fail(pattern, 1, fault));
-            assert!(is_injected(&rig.step(line).unwrap_err()), "{line}");
-            assert_eq!(show(&rig.disk.cached_files()), expected, "{line}");
+            let mut rig = Rig::after("create f; write f A9; sync f; create g; sync_dir");
+            rig.fail(line, pattern, fault);
+            assert_eq!(rig.cached(), expected, "{line}");
             rig.run("sync_dir");
             assert!(rig.disk.disk.state().open.is_empty());
         }
@@ -163,29 +152,24 @@ fn an_operation_may_be_done_and_report_an_error() {
     check("unlink f", "unlink", "f=A9; g=", "g=");
     check("create h", "create", "f=A9; g=", "f=A9; g=; h=");
     check("set_len f 3", "set_len", "f=A9; g=", "f=A3; g=");
-    let mut rig = Rig::new();
-    rig.run("create f; write f A9");
-    rig.disk.arm_fail(fail("sync_dir", 1, FaultKind::EioDone));
-    assert!(is_injected(&rig.step("sync_dir").unwrap_err()));
-    assert_eq!(show(&files_after(&rig.disk, &Fates::Lose)), "f=");
+    let mut rig = Rig::after("create f; write f A9");
+    rig.fail("sync_dir", "sync_dir", FaultKind::EioDone);
+    assert_eq!(rig.left_by(&Fates::Lose), "f=");
 }
 
 /// A caller that appends at the end of the file after a failed append leaves a hole of zeros. No
 /// later sync removes it.
 #[test]
 fn a_failed_append_may_leave_zeros() {
-    let mut seen = BTreeMap::new();
-    for seed in 0..60 {
-        let mut rig = Rig::on(SimFs::new(seed));
+    let seen = over_seeds(60, |rig| {
         rig.run("create f; write f A512; sync f; sync_dir");
         rig.disk.arm_fail(fail("write", 1, FaultKind::Eio));
         let error = rig.step("write f B1024").unwrap_err();
-        assert!(is_injected(&error) && error.kind() == io::ErrorKind::Other);
+        assert!(is_injected(&error) && error.kind() == ErrorKind::Other);
         rig.run("write f C100; sync f");
         rig.disk.power_cut(&Fates::Lose);
-        *seen.entry(show(&rig.disk.durable_files())).or_insert(0) += 1;
-    }
-    let seen: Vec<&str> = seen.keys().map(String::as_str).collect();
+        rig.durable()
+    });
     let possible = [
         "f=A512 .1024 C100",
         "f=A512 B1024 C100",
@@ -197,8 +181,7 @@ fn a_failed_append_may_leave_zeros() {
 
 #[test]
 fn failures_hit_the_operation_they_wait_for_and_change_nothing() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A9");
+    let mut rig = Rig::after("create f; write f A9");
     for pattern in [
         "open:f", "rename:g", "unlink", "list", "create:h", "set_len", "allocate",
     ] {
@@ -212,15 +195,11 @@ fn failures_hit_the_operation_they_wait_for_and_change_nothing() {
         "set_len f 3",
         "allocate f 99",
     ] {
-        let result = match line {
-            "open f" => rig.fs.open(Path::new("f")).map(drop),
-            line => rig.step(line),
-        };
-        let error = result.expect_err(line);
+        let error = rig.step(line).expect_err(line);
         assert!(is_injected(&error), "{line}: {error}");
     }
     assert!(is_injected(&rig.fs.list(Path::new("")).unwrap_err()));
-    assert_eq!(show(&rig.disk.cached_files()), "f=A9");
+    assert_eq!(rig.cached(), "f=A9");
     rig.disk.arm_fail(fail("read:f", 2, FaultKind::Eio));
     rig.disk.arm_fail(fail("read:g", 1, FaultKind::Eio));
     let file = rig.open("f");
@@ -232,23 +211,19 @@ fn failures_hit_the_operation_they_wait_for_and_change_nothing() {
 
 #[test]
 fn short_operations_handle_at_least_a_byte_and_go_on() {
-    let mut rig = Rig::new();
-    rig.run("create f");
+    let rig = Rig::after("create f");
     let file = rig.open("f");
     rig.disk.arm_fail(fail("write", 1, FaultKind::Short));
     let written = file.write_at(&[b'A'; 100], 0).unwrap();
     assert!((1..100).contains(&written));
     assert_eq!(file.len().unwrap(), written as u64);
 
-    rig.disk.short_io(Ratio {
-        numerator: 1,
-        denominator: 2,
-    });
+    rig.disk.short_io("1/2".parse().unwrap());
     rig.disk.record_ops(true);
     for n in 0..50 {
-        write_all(&*file, n * 100, &[b'A'; 100]).unwrap();
+        file.write_all_at(&[b'A'; 100], n * 100).unwrap();
     }
-    assert_eq!(show(&rig.disk.cached_files()), "f=A5000");
+    assert_eq!(rig.cached(), "f=A5000");
     let short = rig.disk.take_ops();
     let short = short
         .iter()
@@ -260,12 +235,11 @@ fn short_operations_handle_at_least_a_byte_and_go_on() {
 
 #[test]
 fn a_full_disk_refuses_what_needs_space_and_only_that() {
-    let mut rig = Rig::new();
-    rig.run("create f; create g; write f A1024");
+    let mut rig = Rig::after("create f; create g; write f A1024");
     rig.disk.limit_space(Some(1024));
     let full = |result: io::Result<()>| {
         let error = result.unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        assert_eq!(error.kind(), ErrorKind::StorageFull);
         assert!(is_injected(&error));
     };
     let file = rig.open("g");
@@ -284,26 +258,23 @@ fn a_full_disk_refuses_what_needs_space_and_only_that() {
 
 #[test]
 fn an_injected_lack_of_space_can_hit_a_sync() {
-    let mut rig = Rig::new();
-    rig.run("create f; sync_dir; write f A9");
+    let rig = Rig::after("create f; sync_dir; write f A9");
     let file = rig.open("f");
     rig.disk.arm_fail(fail("sync", 1, FaultKind::Enospc));
     let error = file.sync(SyncMode::Data).unwrap_err();
-    assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+    assert_eq!(error.kind(), ErrorKind::StorageFull);
     file.sync(SyncMode::Data).unwrap();
-    assert_eq!(show(&files_after(&rig.disk, &Fates::Lose)), "f=.9");
+    assert_eq!(rig.left_by(&Fates::Lose), "f=.9");
 }
 
 #[test]
 fn the_usual_errors_are_those_of_linux() {
-    fn check(line: &str, expected: io::ErrorKind) {
-        let mut rig = Rig::new();
-        rig.run("create f; mkdir d");
-        let kind = rig.step(line).map_err(|error| error.kind());
-        assert_eq!(kind, Err(expected), "{line}");
-        assert_eq!(show(&rig.disk.cached_files()), "f=");
+    fn check(line: &str, expected: ErrorKind) {
+        let mut rig = Rig::after("create f; mkdir d");
+        assert_eq!(rig.error_of(line), expected, "{line}");
+        assert_eq!(rig.cached(), "f=");
     }
-    use io::ErrorKind::*;
+    use ErrorKind::*;
     check("create f", AlreadyExists);
     check("create d", AlreadyExists);
     check("create .", AlreadyExists);
@@ -325,9 +296,8 @@ fn the_usual_errors_are_those_of_linux() {
 
 #[test]
 fn list_shows_one_directory_in_no_order() {
-    let mut rig = Rig::new();
-    rig.run("mkdir d; create d/x; create a; create b; create c; create d-e");
-    let mut orders = std::collections::BTreeSet::new();
+    let rig = Rig::after("mkdir d; create d/x; create a; create b; create c; create d-e");
+    let mut orders = BTreeSet::new();
     for _ in 0..20 {
         let mut names = rig.fs.list(Path::new("./")).unwrap();
         orders.insert(names.clone());
@@ -340,15 +310,14 @@ fn list_shows_one_directory_in_no_order() {
 
 #[test]
 fn an_unlinked_file_lives_on_in_its_handles() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A9");
+    let mut rig = Rig::after("create f; write f A9");
     let file = rig.open("f");
     rig.run("unlink f; sync_dir; create f");
     let mut read = [0; 9];
     assert_eq!(file.read_at(&mut read, 0).unwrap(), 9);
     file.write_at(b"B", 0).unwrap();
     file.sync(SyncMode::All).unwrap();
-    assert_eq!(show(&rig.disk.cached_files()), "f=");
+    assert_eq!(rig.cached(), "f=");
     assert_eq!(rig.disk.disk.state().inodes.len(), 2);
     drop(file);
     assert_eq!(rig.disk.disk.state().inodes.len(), 1);
@@ -359,7 +328,7 @@ fn a_lock_is_exclusive_until_it_is_dropped() {
     let rig = Rig::new();
     let lock = rig.fs.lock(Path::new("LOCK")).unwrap();
     let busy = rig.fs.lock(Path::new("LOCK")).unwrap_err();
-    assert_eq!(busy.kind(), io::ErrorKind::WouldBlock);
+    assert_eq!(busy.kind(), ErrorKind::WouldBlock);
     drop(lock);
     rig.fs.lock(Path::new("LOCK")).unwrap();
 }

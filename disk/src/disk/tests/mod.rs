@@ -8,7 +8,7 @@
 //! rmdir d | link f g | exchange f g | symlink to f | fifo f | socket f
 //! tmpfile f A600 (written before it gets the name) | sync_all (an operation)
 //! keep_len f @0 4096 | punch f @0 4096 | zero f @0 4096 | collapse f @0 4096
-//! insert f @0 4096 | sync | fail_sync f | evict | kill (and boot)
+//! insert f @0 4096 | open f | sync | fail_sync f | evict | kill (and boot)
 //! ```
 //! The files of a disk are written as `f=A5000 .10; g=`: a file of 5000 `A` and 10 zeros, and an
 //! empty file.
@@ -23,11 +23,11 @@ mod profiles;
 mod properties;
 mod rules;
 
-use std::collections::BTreeMap;
-use std::io;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use afterimage_fs::{File, Fs, SyncMode};
+use afterimage_fs::{File, FileExt, Fs, SyncMode};
 
 use super::*;
 
@@ -49,6 +49,44 @@ impl Rig {
         Rig { disk, fs }
     }
 
+    /// A new disk on which the script was run.
+    fn after(script: &str) -> Self {
+        Rig::after_on(Profile::POSIX_WORST, script)
+    }
+
+    fn after_on(profile: Profile, script: &str) -> Self {
+        let mut rig = Rig::on(SimFs::with_profile(1, profile));
+        rig.run(script);
+        rig
+    }
+
+    fn cached(&self) -> String {
+        show(&self.disk.cached_files())
+    }
+
+    fn durable(&self) -> String {
+        show(&self.disk.durable_files())
+    }
+
+    /// The files that a power cut would leave.
+    fn left_by(&self, fates: &Fates) -> String {
+        show(&files_after(&self.disk, fates))
+    }
+
+    fn can_leave(&self, files: &str) -> bool {
+        self.disk.can_leave(&parse_files(files), &[])
+    }
+
+    fn error_of(&mut self, line: &str) -> ErrorKind {
+        self.step(line).expect_err(line).kind()
+    }
+
+    /// Carries out a line whose first operation of this pattern meets the fault, and reports it.
+    fn fail(&mut self, line: &str, pattern: &str, fault: FaultKind) {
+        self.disk.arm_fail(fail(pattern, 1, fault));
+        assert!(is_injected(&self.step(line).unwrap_err()), "{line}");
+    }
+
     fn run(&mut self, script: &str) {
         for line in script.split([';', '\n']) {
             if let Err(error) = self.step(line.trim()) {
@@ -67,15 +105,16 @@ impl Rig {
         let open = |name: &str| self.fs.open(Path::new(name));
         match words[..] {
             [] => Ok(()),
+            ["open", name] => open(name).map(drop),
             ["create", name] => self.fs.create_new(Path::new(name)).map(drop),
             ["write", name, bytes] => {
                 let file = open(name)?;
-                let at = file.len()?;
-                write_all(&*file, at, &parse_bytes(bytes))
+                let offset = file.len()?;
+                file.write_all_at(&parse_bytes(bytes), offset)
             }
-            ["write", name, at, bytes] => {
-                let at = at.strip_prefix('@').unwrap().parse().unwrap();
-                write_all(&*open(name)?, at, &parse_bytes(bytes))
+            ["write", name, offset, bytes] => {
+                let offset = offset.strip_prefix('@').unwrap().parse().unwrap();
+                open(name)?.write_all_at(&parse_bytes(bytes), offset)
             }
             ["set_len", name, len] => open(name)?.set_len(len.parse().unwrap()),
             ["allocate", name, len] => open(name)?.allocate(0, len.parse().unwrap()),
@@ -96,11 +135,11 @@ impl Rig {
             ["socket", path] => self.fs.create_socket(Path::new(path)),
             ["tmpfile", name, bytes] => {
                 let file = self.fs.create_unnamed()?;
-                write_all(&file, 0, &parse_bytes(bytes))?;
+                file.write_all_at(&parse_bytes(bytes), 0)?;
                 self.fs.link_file(&file, Path::new(name))
             }
             ["sync_all"] => self.fs.sync_all(),
-            [how, name, at, len] => {
+            [how, name, offset, len] => {
                 let how = match how {
                     "keep_len" => Allocate::KeepLen,
                     "punch" => Allocate::PunchHole,
@@ -109,9 +148,9 @@ impl Rig {
                     "insert" => Allocate::Insert,
                     _ => panic!("not a step: {line}"),
                 };
-                let at = at.strip_prefix('@').unwrap().parse().unwrap();
+                let offset = offset.strip_prefix('@').unwrap().parse().unwrap();
                 let file = self.fs.open_file(Path::new(name))?;
-                file.allocate_as(how, at, len.parse().unwrap())
+                file.allocate_as(how, offset, len.parse().unwrap())
             }
             ["rmdir", dir] => self.fs.remove_dir(Path::new(dir)),
             ["mkdir", dir] => self.fs.create_dir(Path::new(dir)),
@@ -135,15 +174,6 @@ impl Rig {
     }
 }
 
-fn write_all(file: &dyn File, mut at: u64, mut bytes: &[u8]) -> io::Result<()> {
-    while !bytes.is_empty() {
-        let written = file.write_at(bytes, at)?;
-        at += written as u64;
-        bytes = &bytes[written..];
-    }
-    Ok(())
-}
-
 fn fail(pattern: &str, nth: u64, fault: FaultKind) -> FailTrigger {
     let pattern = pattern.parse().unwrap();
     FailTrigger {
@@ -164,15 +194,7 @@ fn crash(pattern: &str, nth: u64, point: CrashPoint) -> CrashTrigger {
 
 /// `A3 .2` as bytes.
 fn parse_bytes(text: &str) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for run in text.split_whitespace() {
-        let byte = match run.as_bytes()[0] {
-            b'.' => 0,
-            byte => byte,
-        };
-        bytes.resize(bytes.len() + run[1..].parse::<usize>().unwrap(), byte);
-    }
-    bytes
+    crate::litmus::bytes_of(text).unwrap()
 }
 
 fn parse_files(text: &str) -> Files {
@@ -214,9 +236,28 @@ fn distance(a: &Files, b: &Files) -> usize {
 
 /// The files that a power cut with these fates would leave.
 fn files_after(disk: &SimFs, fates: &Fates) -> Files {
+    after_cut(disk, fates).durable_files()
+}
+
+/// A copy of the disk whose power was cut.
+fn after_cut(disk: &SimFs, fates: &Fates) -> SimFs {
     let fork = disk.fork();
     fork.power_cut_unreported(fates);
-    fork.durable_files()
+    fork
+}
+
+/// The different results of `test` on disks with this many seeds, sorted.
+fn over_seeds(seeds: u64, test: impl Fn(&mut Rig) -> String) -> Vec<String> {
+    let results = (0..seeds).map(|seed| test(&mut Rig::on(SimFs::new(seed))));
+    Vec::from_iter(results.collect::<BTreeSet<_>>())
+}
+
+fn subsets(units: &[Unit]) -> impl Iterator<Item = Keep> {
+    assert!(units.len() < 12, "too many subsets: {units:?}");
+    (0..1u32 << units.len()).map(|subset| {
+        let chosen = (0..units.len()).filter(|bit| subset & 1 << bit != 0);
+        chosen.map(|bit| units[bit]).collect()
+    })
 }
 
 /// The fates that leave exactly these files, if there are any. All subsets of the name operations
@@ -225,10 +266,7 @@ fn fates_leaving(disk: &SimFs, wanted: &Files) -> Option<Keep> {
     let pending = disk.pending();
     let is_sector = |unit: &Unit| matches!(unit.part, Part::Sector(_) | Part::Garbage(_));
     let (sectors, others): (Vec<Unit>, Vec<Unit>) = pending.into_iter().partition(is_sector);
-    assert!(others.len() < 12, "too many subsets: {others:?}");
-    for subset in 0..1u32 << others.len() {
-        let chosen = (0..others.len()).filter(|bit| subset & 1 << bit != 0);
-        let mut keep: Keep = chosen.map(|bit| others[bit]).collect();
+    for mut keep in subsets(&others) {
         let distance_of =
             |keep: &Keep| distance(&files_after(disk, &Fates::Explicit(keep.clone())), wanted);
         let mut best = distance_of(&keep);
@@ -252,8 +290,7 @@ fn fates_leaving(disk: &SimFs, wanted: &Files) -> Option<Keep> {
 /// After the script, a power cut may leave each content of `possible`, and none
 /// of `impossible`.
 fn check(script: &str, possible: &[&str], impossible: &[&str]) {
-    let mut rig = Rig::new();
-    rig.run(script);
+    let rig = Rig::after(script);
     for content in possible {
         let reached = fates_leaving(&rig.disk, &parse_files(content));
         assert!(reached.is_some(), "{script}\ncannot leave {content}");
@@ -267,7 +304,7 @@ fn check(script: &str, possible: &[&str], impossible: &[&str]) {
     }
     // Random fates must not leave an impossible content either.
     for seed in 0..200 {
-        let left = show(&files_after(&rig.disk, &Fates::Random(seed)));
+        let left = rig.left_by(&Fates::Random(seed));
         assert!(
             !impossible.contains(&left.as_str()),
             "{script}\n{seed}: {left}"

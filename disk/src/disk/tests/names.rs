@@ -22,22 +22,7 @@ fn tree(disk: &SimFs) -> String {
     shown.collect::<Vec<_>>().join(" ")
 }
 
-/// All trees that a power cut may leave after the script, on a profile.
-fn outcomes(profile: Profile, script: &str) -> BTreeMap<String, Keep> {
-    let mut rig = Rig::on(SimFs::with_profile(1, profile));
-    rig.run(script);
-    let pending = rig.disk.pending();
-    assert!(pending.len() < 12, "too many subsets: {pending:?}");
-    let subsets = (0..1u32 << pending.len()).map(|subset| {
-        let chosen = (0..pending.len()).filter(|bit| subset & 1 << bit != 0);
-        let keep: Keep = chosen.map(|bit| pending[bit]).collect();
-        let fork = rig.disk.fork();
-        fork.power_cut_unreported(&Fates::Explicit(keep.clone()));
-        (tree(&fork), keep)
-    });
-    subsets.collect()
-}
-
+/// Checks that a power cut after the script may leave exactly these trees.
 #[track_caller]
 fn check(script: &str, expected: &[&str]) {
     check_on(Profile::POSIX_WORST, script, expected);
@@ -45,36 +30,26 @@ fn check(script: &str, expected: &[&str]) {
 
 #[track_caller]
 fn check_on(profile: Profile, script: &str, expected: &[&str]) {
-    let outcomes = outcomes(profile, script);
-    let outcomes: Vec<&str> = outcomes.keys().map(String::as_str).collect();
-    assert_eq!(outcomes, expected, "{script}");
+    let disk = Rig::after_on(profile, script).disk;
+    let left = |keep| tree(&after_cut(&disk, &Fates::Explicit(keep)));
+    let trees: BTreeSet<String> = subsets(&disk.pending()).map(left).collect();
+    assert_eq!(Vec::from_iter(trees), expected, "{script}");
 }
 
 #[test]
 fn a_directory_moves_with_all_that_is_in_it() {
     let script = "mkdir a; mkdir a/b; create a/b/f; sync; rename a c; create c/b/g";
-    let mut rig = Rig::new();
-    rig.run(script);
+    let rig = Rig::after(script);
     assert_eq!(tree(&rig.disk), "c/ c/b/ c/b/f c/b/g");
-    check(
-        script,
-        &[
-            "a/ a/b/ a/b/f",
-            "a/ a/b/ a/b/f a/b/g",
-            "c/ c/b/ c/b/f",
-            "c/ c/b/ c/b/f c/b/g",
-        ],
-    );
+    let old_or_new = [
+        "a/ a/b/ a/b/f",
+        "a/ a/b/ a/b/f a/b/g",
+        "c/ c/b/ c/b/f",
+        "c/ c/b/ c/b/f c/b/g",
+    ];
+    check(script, &old_or_new);
     // The move changes the parent directory.
-    check(
-        &format!("{script}; sync_dir c"),
-        &[
-            "a/ a/b/ a/b/f",
-            "a/ a/b/ a/b/f a/b/g",
-            "c/ c/b/ c/b/f",
-            "c/ c/b/ c/b/f c/b/g",
-        ],
-    );
+    check(&format!("{script}; sync_dir c"), &old_or_new);
     check(
         &format!("{script}; sync_dir"),
         &["c/ c/b/ c/b/f", "c/ c/b/ c/b/f c/b/g"],
@@ -110,17 +85,17 @@ fn an_exchange_changes_both_names_or_none() {
         "create f; mkdir d; create d/g; sync; exchange f d",
         &["d f/ f/g", "d/ d/g f"],
     );
-    let mut rig = Rig::new();
-    rig.run("create f; write f A3; create g; write g B4; sync; exchange f g; write f C5; sync f");
-    assert_eq!(show(&rig.disk.cached_files()), "f=B4 C5; g=A3");
-    assert_eq!(show(&files_after(&rig.disk, &Fates::Lose)), "f=A3; g=B4 C5");
+    let rig = Rig::after(
+        "create f; write f A3; create g; write g B4; sync; exchange f g; write f C5; sync f",
+    );
+    assert_eq!(rig.cached(), "f=B4 C5; g=A3");
+    assert_eq!(rig.left_by(&Fates::Lose), "f=A3; g=B4 C5");
 }
 
 #[test]
 fn a_file_lives_as_long_as_it_has_a_name() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A600; link f g; write g @0 B512; unlink f; rename g h");
-    assert_eq!(show(&rig.disk.cached_files()), "h=B512 A88");
+    let rig = Rig::after("create f; write f A600; link f g; write g @0 B512; unlink f; rename g h");
+    assert_eq!(rig.cached(), "h=B512 A88");
     check(
         "create f; sync; link f g; unlink f",
         &["", "f", "f#2 g#2", "g"],
@@ -135,39 +110,32 @@ fn a_file_lives_as_long_as_it_has_a_name() {
 
 #[test]
 fn both_names_of_a_file_show_the_same_after_a_crash() {
-    let mut rig = Rig::new();
-    rig.run("create f; link f g; sync; write f A1024; write g @0 B512");
+    let rig = Rig::after("create f; link f g; sync; write f A1024; write g @0 B512");
     for seed in 0..200 {
         let left = files_after(&rig.disk, &Fates::Random(seed));
         assert_eq!(left["f"], left["g"], "seed {seed}");
     }
-    assert!(
-        rig.disk
-            .can_leave(&parse_files("f=B512 A512; g=B512 A512"), &[])
-    );
-    assert!(
-        !rig.disk
-            .can_leave(&parse_files("f=B512 A512; g=A1024"), &[])
-    );
+    assert!(rig.can_leave("f=B512 A512; g=B512 A512"));
+    assert!(!rig.can_leave("f=B512 A512; g=A1024"));
 }
 
 #[test]
 fn a_file_without_a_name_is_gone_after_a_crash() {
     let mut rig = Rig::new();
     let file = rig.fs.create_unnamed().unwrap();
-    write_all(&file, 0, b"data").unwrap();
+    file.write_all_at(b"data", 0).unwrap();
     file.sync(SyncMode::All).unwrap();
     assert_eq!(tree(&rig.disk), "");
     assert_eq!(tree(&rig.disk.fork()), "");
     rig.fs.link_file(&file, Path::new("f")).unwrap();
-    assert_eq!(show(&rig.disk.cached_files()), "f=d1 a1 t1 a1");
-    assert_eq!(show(&files_after(&rig.disk, &Fates::Lose)), "");
+    assert_eq!(rig.cached(), "f=d1 a1 t1 a1");
+    assert_eq!(rig.left_by(&Fates::Lose), "");
     rig.run("sync_dir");
-    assert_eq!(show(&files_after(&rig.disk, &Fates::Lose)), "f=d1 a1 t1 a1");
+    assert_eq!(rig.left_by(&Fates::Lose), "f=d1 a1 t1 a1");
     // A deleted file can't get a name again.
     rig.run("unlink f");
     let error = rig.fs.link_file(&file, Path::new("f")).unwrap_err();
-    assert_eq!(error.kind(), io::ErrorKind::NotFound);
+    assert_eq!(error.kind(), ErrorKind::NotFound);
     drop(file);
     rig.run("sync_dir");
     assert_eq!(rig.disk.disk.state().inodes.len(), 0);
@@ -176,8 +144,7 @@ fn a_file_without_a_name_is_gone_after_a_crash() {
 #[test]
 fn links_fifos_and_sockets_are_names_like_others() {
     let script = "symlink d/f s; fifo p; sync; rename s t; socket q; unlink p";
-    let mut rig = Rig::new();
-    rig.run(script);
+    let mut rig = Rig::after(script);
     assert_eq!(tree(&rig.disk), "q~ t->d/f");
     rig.run("sync_dir");
     rig.disk.power_cut(&Fates::Lose);
@@ -209,20 +176,14 @@ fn a_sync_of_the_filesystem_is_an_operation() {
     rig.run("mkdir d; create d/f; write d/f A600; link d/f g; sync_all");
     assert_eq!(rig.disk.take_ops().last().unwrap().n, 5);
     assert_eq!(rig.disk.pending(), []);
-    assert_eq!(
-        show(&files_after(&rig.disk, &Fates::Lose)),
-        "d/f=A600; g=A600"
-    );
-    let mut seen = BTreeMap::new();
-    for seed in 0..60 {
-        let mut rig = Rig::on(SimFs::new(seed));
+    assert_eq!(rig.left_by(&Fates::Lose), "d/f=A600; g=A600");
+    let seen = over_seeds(60, |rig| {
         rig.run("create f; create g; sync_dir; write f A9; write g B9");
         rig.disk.arm_crash(crash("sync_all", 1, CrashPoint::Mid));
         assert!(is_power_lost(&rig.step("sync_all").unwrap_err()));
         rig.disk.power_cut(&Fates::Lose);
-        *seen.entry(show(&rig.disk.durable_files())).or_insert(0) += 1;
-    }
-    let seen: Vec<&str> = seen.keys().map(String::as_str).collect();
+        rig.durable()
+    });
     assert_eq!(seen, ["f=; g=", "f=; g=B9", "f=A9; g=", "f=A9; g=B9"]);
 }
 
@@ -240,15 +201,14 @@ fn with_a_log_names_of_all_kinds_persist_in_order() {
 
 #[test]
 fn operations_answer_as_on_linux() {
-    fn check(line: &str, expected: io::ErrorKind) {
-        let mut rig = Rig::new();
-        rig.run("create f; mkdir d; mkdir d/e; create d/e/g; mkdir x; symlink f s");
+    fn check(line: &str, expected: ErrorKind) {
+        let mut rig =
+            Rig::after("create f; mkdir d; mkdir d/e; create d/e/g; mkdir x; symlink f s");
         let before = tree(&rig.disk);
-        let kind = rig.step(line).map_err(|error| error.kind());
-        assert_eq!(kind, Err(expected), "{line}");
+        assert_eq!(rig.error_of(line), expected, "{line}");
         assert_eq!(tree(&rig.disk), before);
     }
-    use io::ErrorKind::*;
+    use ErrorKind::*;
     check("rename d f", NotADirectory);
     check("rename f x", IsADirectory);
     check("rename x d", DirectoryNotEmpty);
@@ -270,7 +230,8 @@ fn operations_answer_as_on_linux() {
     check("link y z", NotFound);
     check("symlink f s", AlreadyExists);
     check("sync s", Unsupported);
-    let mut rig = Rig::new();
-    rig.run("mkdir d; mkdir x; create x/f; rename x d; rename d d; link d/f g; rename g d/f");
+    let rig = Rig::after(
+        "mkdir d; mkdir x; create x/f; rename x d; rename d d; link d/f g; rename g d/f",
+    );
     assert_eq!(tree(&rig.disk), "d/ d/f#2 g#2");
 }

@@ -5,9 +5,8 @@ use super::*;
 /// Checks which profiles may leave the content after the script.
 fn check(script: &str, content: &str, expected: &[&str]) {
     let possible = Profile::ALL.into_iter().filter(|profile| {
-        let mut rig = Rig::on(SimFs::with_profile(1, *profile));
-        rig.run(script);
-        rig.disk.can_leave(&parse_files(content), &[])
+        let rig = Rig::after_on(*profile, script);
+        rig.can_leave(content)
     });
     let possible: Vec<&str> = possible.map(|profile| profile.name).collect();
     assert_eq!(possible, expected, "{script}\n-> {content}");
@@ -22,6 +21,10 @@ const XFS: &str = "xfs";
 const BTRFS: &str = "btrfs";
 
 const EVERY: &[&str] = &[WORST, ORDERED, WRITEBACK, NOAUTODA, JOURNAL, XFS, BTRFS];
+/// Of ext4, only the modes whose journal has no data.
+const WORST_AND_EXT4: &[&str] = &[WORST, ORDERED, WRITEBACK, NOAUTODA];
+const ALL_BUT_JOURNAL: &[&str] = &[WORST, ORDERED, WRITEBACK, NOAUTODA, XFS, BTRFS];
+const ALL_BUT_BTRFS: &[&str] = &[WORST, ORDERED, WRITEBACK, NOAUTODA, JOURNAL, XFS];
 /// The profiles that overwrite data in place.
 const IN_PLACE: &[&str] = &[WORST, ORDERED, WRITEBACK, NOAUTODA, XFS];
 
@@ -40,47 +43,23 @@ fn an_overwritten_range_is_torn() {
     check(script, "f=A4096 B512 A3584", IN_PLACE);
     check(script, "f=A512 B512 A7168", &[WORST]);
     // Each block has its own journal handle.
-    check(
-        script,
-        "f=B4096 A4096",
-        &[WORST, ORDERED, WRITEBACK, NOAUTODA, JOURNAL, XFS],
-    );
+    check(script, "f=B4096 A4096", ALL_BUT_BTRFS);
 }
 
 #[test]
 fn two_files_are_written_in_any_order_but_through_a_journal() {
     let script = "create f; write f A512; create g; write g A512; sync
                   write f @0 B512; write g @0 B512";
-    check(
-        script,
-        "f=A512; g=B512",
-        &[WORST, ORDERED, WRITEBACK, NOAUTODA, XFS, BTRFS],
-    );
+    check(script, "f=A512; g=B512", ALL_BUT_JOURNAL);
 }
 
 #[test]
 fn the_tail_of_an_append_may_be_zeros() {
     let script = "create f; write f A5000; sync; write f B5000";
-    check(
-        script,
-        "f=A5000 .3192",
-        &[WORST, ORDERED, WRITEBACK, NOAUTODA],
-    );
-    check(
-        script,
-        "f=A5000 B632 .2560",
-        &[WORST, ORDERED, WRITEBACK, NOAUTODA],
-    );
-    check(
-        script,
-        "f=A5000 .5000",
-        &[WORST, ORDERED, WRITEBACK, NOAUTODA],
-    );
-    check(
-        script,
-        "f=A5000 B3192",
-        &[WORST, ORDERED, WRITEBACK, NOAUTODA, JOURNAL, XFS],
-    );
+    check(script, "f=A5000 .3192", WORST_AND_EXT4);
+    check(script, "f=A5000 B632 .2560", WORST_AND_EXT4);
+    check(script, "f=A5000 .5000", WORST_AND_EXT4);
+    check(script, "f=A5000 B3192", ALL_BUT_BTRFS);
     check(script, "f=A5000 B5000", EVERY);
     check(script, "f=A5000 B4000", &[]);
 }
@@ -89,7 +68,7 @@ fn the_tail_of_an_append_may_be_zeros() {
 fn a_new_block_without_its_data() {
     let script = "create old; write old O4096; sync; create f; sync_dir; unlink old; sync_dir
                   write f A4096";
-    check(script, "f=.4096", &[WORST, ORDERED, WRITEBACK, NOAUTODA]);
+    check(script, "f=.4096", WORST_AND_EXT4);
     check(script, "f=O4096", &[WORST, WRITEBACK]);
     check(script, "f=A512 .3584", &[WORST]);
     check(script, "f=", EVERY);
@@ -113,31 +92,22 @@ fn a_rename_onto_a_name_before_the_data_is_synced() {
     let script = "create f; write f O9000; sync; create t; write t N9000; rename t f";
     check(script, "f=O9000", EVERY);
     check(script, "f=N9000", EVERY);
-    let empty = &[WORST, ORDERED, WRITEBACK, NOAUTODA, XFS, BTRFS];
-    check(script, "f=", empty);
-    check(script, "f=.9000", &[WORST, ORDERED, WRITEBACK, NOAUTODA]);
+    check(script, "f=", ALL_BUT_JOURNAL);
+    check(script, "f=.9000", WORST_AND_EXT4);
 }
 
 #[test]
 fn a_rename_to_a_new_name_before_the_data_is_synced() {
     let script = "create t; write t N9000; rename t f";
     check(script, "f=N9000", EVERY);
-    check(
-        script,
-        "f=",
-        &[WORST, ORDERED, WRITEBACK, NOAUTODA, XFS, BTRFS],
-    );
+    check(script, "f=", ALL_BUT_JOURNAL);
 }
 
 #[test]
 fn a_sync_of_a_file_and_its_name() {
     check("create f; write f A5000; sync f", "", &[WORST]);
     let recycled = "create s1; write s1 A16384; sync; rename s1 s2; write s2 @0 B600; sync s2";
-    check(
-        recycled,
-        "s1=B600 A15784",
-        &[WORST, ORDERED, WRITEBACK, NOAUTODA],
-    );
+    check(recycled, "s1=B600 A15784", WORST_AND_EXT4);
     check(recycled, "s2=A16384", &[]);
 }
 
@@ -149,21 +119,13 @@ fn a_sync_of_a_file_that_grew_and_the_names_of_others() {
     // None of these changes are in a log.
     let overwritten = "create a; create f; write f A512; sync
                        rename a b; write f @0 B512; sync f";
-    check(
-        overwritten,
-        "a=; f=B512",
-        &[WORST, ORDERED, WRITEBACK, NOAUTODA, XFS, BTRFS],
-    );
+    check(overwritten, "a=; f=B512", ALL_BUT_JOURNAL);
 }
 
 #[test]
 fn a_sync_and_the_data_of_others() {
     let script = "create f; write f A512; create g; sync; write f @0 B512; write g C512; sync g";
-    check(
-        script,
-        "f=A512; g=C512",
-        &[WORST, ORDERED, WRITEBACK, NOAUTODA, XFS, BTRFS],
-    );
+    check(script, "f=A512; g=C512", ALL_BUT_JOURNAL);
 }
 
 #[test]

@@ -10,21 +10,21 @@ use super::*;
 /// apply fail, and change nothing.
 fn step() -> impl Strategy<Value = String> {
     let name = prop::sample::select(vec!["a", "b", "c", "d/a", "d/b", "e/a"]);
-    // These names include directories.
-    let any = prop::sample::select(vec!["a", "b", "d", "e", "d/a", "d/e", "e/d"]);
-    let two = (any.clone(), any.clone());
+    // These include directories.
+    let path = prop::sample::select(vec!["a", "b", "d", "e", "d/a", "d/e", "e/d"]);
+    let two = (path.clone(), path.clone());
     let range = (name.clone(), 0..4000u32, 1..9000u32);
     let blocks = (name.clone(), 0..3u32, 1..3u32);
     let bytes = (b'A'..=b'Z', 1..2500u32).prop_map(|(byte, len)| format!("{}{len}", byte as char));
     prop_oneof![
         3 => name.clone().prop_map(|name| format!("create {name}")),
-        2 => any.clone().prop_map(|dir| format!("mkdir {dir}")),
-        1 => any.clone().prop_map(|dir| format!("rmdir {dir}")),
+        2 => path.clone().prop_map(|dir| format!("mkdir {dir}")),
+        1 => path.clone().prop_map(|dir| format!("rmdir {dir}")),
         3 => two.clone().prop_map(|(from, to)| format!("rename {from} {to}")),
         1 => two.clone().prop_map(|(a, b)| format!("exchange {a} {b}")),
         2 => two.prop_map(|(from, to)| format!("link {from} {to}")),
-        1 => any.clone().prop_map(|path| format!("symlink x {path}")),
-        1 => any.prop_map(|path| format!("fifo {path}")),
+        1 => path.clone().prop_map(|path| format!("symlink x {path}")),
+        1 => path.prop_map(|path| format!("fifo {path}")),
         1 => (name.clone(), bytes.clone())
             .prop_map(|(name, bytes)| format!("tmpfile {name} {bytes}")),
         1 => Just("sync_all".to_owned()),
@@ -51,15 +51,12 @@ fn step() -> impl Strategy<Value = String> {
     ]
 }
 
-fn after(steps: &[String]) -> Rig {
-    after_on(Profile::POSIX_WORST, steps)
-}
-
 fn profile() -> impl Strategy<Value = Profile> {
     prop::sample::select(Profile::ALL.to_vec())
 }
 
-fn after_on(profile: Profile, steps: &[String]) -> Rig {
+/// Carries out those of the steps that apply.
+fn tried(profile: Profile, steps: &[String]) -> Rig {
     let mut rig = Rig::on(SimFs::with_profile(1, profile));
     for line in steps {
         let _ = rig.step(line);
@@ -87,7 +84,7 @@ proptest! {
         steps in prop::collection::vec(step(), 0..40),
         seed in any::<u64>(),
     ) {
-        let rig = after_on(profile, &steps);
+        let rig = tried(profile, &steps);
         for fates in all_fates(seed) {
             let (drawn, written) = (rig.disk.fork(), rig.disk.fork());
             let report = drawn.power_cut(&fates);
@@ -98,8 +95,7 @@ proptest! {
             prop_assert_eq!(drawn.durable_files(), written.durable_files());
             prop_assert_eq!(drawn.image_hash(), written.image_hash());
             prop_assert_eq!(drawn.cached_files(), written.cached_files());
-            let unreported = rig.disk.fork();
-            unreported.power_cut_unreported(&fates);
+            let unreported = after_cut(&rig.disk, &fates);
             prop_assert_eq!(drawn.durable_files(), unreported.durable_files());
             prop_assert_eq!(drawn.pending(), []);
             prop_assert_eq!(report.kept + report.lost > 0, !rig.disk.pending().is_empty());
@@ -114,14 +110,10 @@ proptest! {
         seed in any::<u64>(),
         subsets in prop::collection::vec(prop::collection::vec(any::<bool>(), 64), 4),
     ) {
-        let rig = after_on(profile, &steps);
+        let rig = tried(profile, &steps);
         let mut predictor = rig.disk.predictor();
         prop_assert_eq!(predictor.units(), rig.disk.pending());
-        let built = |fates: &Fates| {
-            let fork = rig.disk.fork();
-            fork.power_cut_unreported(fates);
-            fork.image_hash()
-        };
+        let built = |fates: &Fates| after_cut(&rig.disk, fates).image_hash();
         for fates in all_fates(seed) {
             prop_assert_eq!(rig.disk.outcome_hash(&fates), built(&fates));
             prop_assert_eq!(predictor.hash_of(&fates), built(&fates));
@@ -141,12 +133,11 @@ proptest! {
         steps in prop::collection::vec(step(), 0..20),
         subset in prop::collection::vec(any::<bool>(), 64),
     ) {
-        let disk = after_on(profile, &steps).disk;
+        let disk = tried(profile, &steps).disk;
         let kept = disk.pending().into_iter().zip(subset.into_iter().cycle());
         // Noise is not in the list of contents that can be left.
         let kept = kept.filter(|(unit, kept)| *kept && !matches!(unit.part, Part::Garbage(_)));
-        let fork = disk.fork();
-        fork.power_cut_unreported(&Fates::Explicit(kept.map(|(unit, _)| unit).collect()));
+        let fork = after_cut(&disk, &Fates::Explicit(kept.map(|(unit, _)| unit).collect()));
         let left = fork.durable_files();
         prop_assert!(disk.can_leave(&left, &[]), "{}", show(&left));
         if let Some(outcomes) = disk.outcomes(&[], 5000) {
@@ -163,8 +154,8 @@ proptest! {
         others in prop::collection::vec(step(), 0..30),
         seed in any::<u64>(),
     ) {
-        let keep = after_on(profile, &others).disk.power_cut(&Fates::Random(seed)).keep;
-        let disk = after_on(profile, &steps).disk;
+        let keep = tried(profile, &others).disk.power_cut(&Fates::Random(seed)).keep;
+        let disk = tried(profile, &steps).disk;
         let pending = disk.pending();
         let report = disk.power_cut(&Fates::Explicit(keep));
         for unit in report.keep.units() {
@@ -180,7 +171,7 @@ proptest! {
         after_it in prop::collection::vec(step(), 0..20),
         seed in any::<u64>(),
     ) {
-        let mut rig = after_on(profile, &before);
+        let mut rig = tried(profile, &before);
         rig.run("create safe; write safe S1500; sync safe; sync_dir");
         for line in &after_it {
             let _ = rig.step(line);
@@ -198,7 +189,7 @@ proptest! {
         profile in profile(),
         steps in prop::collection::vec(step(), 0..40),
     ) {
-        let disk = after_on(profile, &steps).disk;
+        let disk = tried(profile, &steps).disk;
         if profile.log == Log::None {
             prop_assert_eq!(files_after(&disk, &Fates::Lose), disk.durable_files());
         }
@@ -215,7 +206,7 @@ proptest! {
         more in prop::collection::vec(step(), 1..20),
         seed in any::<u64>(),
     ) {
-        let rig = after(&steps);
+        let rig = tried(Profile::POSIX_WORST, &steps);
         let before = (rig.disk.durable_files(), rig.disk.cached_files(), rig.disk.pending());
         let mut fork = Rig::on(rig.disk.fork());
         for line in &more {
@@ -232,7 +223,7 @@ proptest! {
         steps in prop::collection::vec(step(), 0..40),
         seed in any::<u64>(),
     ) {
-        let disk = after(&steps).disk;
+        let disk = tried(Profile::POSIX_WORST, &steps).disk;
         disk.power_cut(&Fates::Random(seed));
         let copy = copied_to_new_disk(&disk);
         prop_assert_eq!(copy.durable_files(), disk.durable_files());
@@ -247,9 +238,8 @@ fn an_old_name_that_is_used_again_is_gone_before() {
         "mkdir d; create d/a; rename d/a a; rename a d/a; sync_dir",
         "mkdir d; symlink x d/a; rename d/a a; rmdir d; sync_dir",
     ] {
-        let steps: Vec<String> = steps.split("; ").map(str::to_owned).collect();
         for profile in Profile::ALL {
-            let disk = after_on(profile, &steps).disk;
+            let disk = Rig::after_on(profile, steps).disk;
             for seed in 0..20 {
                 let fork = disk.fork();
                 fork.power_cut(&Fates::Random(seed));
@@ -265,8 +255,7 @@ fn an_old_name_that_is_used_again_is_gone_before() {
 #[test]
 fn what_lies_behind_the_end_of_a_file_does_not_count() {
     let steps = "create c; write c A1674; sync_all; set_len c 0; fail_sync c; evict; sync c";
-    let steps: Vec<String> = steps.split("; ").map(str::to_owned).collect();
-    let disk = after_on(Profile::POSIX_WORST, &steps).disk;
+    let disk = Rig::after_on(Profile::POSIX_WORST, steps).disk;
     let fork = disk.fork();
     fork.power_cut(&Fates::Lose);
     assert_eq!(disk.outcome_hash(&Fates::Lose), fork.image_hash());
@@ -276,8 +265,8 @@ fn what_lies_behind_the_end_of_a_file_does_not_count() {
 /// in a million cases.
 #[test]
 fn blocks_may_be_zeroed_as_the_last_thing_that_is_durable() {
-    let steps = ["create a", "write a @2560 A1537", "zero a @1 8191"].map(str::to_owned);
-    let disk = after_on(Profile::EXT4_ORDERED, &steps).disk;
+    let steps = "create a; write a @2560 A1537; zero a @1 8191";
+    let disk = Rig::after_on(Profile::EXT4_ORDERED, steps).disk;
     for seed in 0..2000 {
         let fork = disk.fork();
         fork.power_cut(&Fates::Random(seed));
@@ -291,8 +280,7 @@ fn blocks_may_be_zeroed_as_the_last_thing_that_is_durable() {
 #[test]
 fn a_version_may_be_left_where_the_one_before_it_may_not() {
     let steps = "tmpfile a A1130; sync_all; write a A1431; punch a @1024 1025";
-    let steps: Vec<String> = steps.split("; ").map(str::to_owned).collect();
-    let disk = after_on(Profile::BTRFS, &steps).disk;
+    let disk = Rig::after_on(Profile::BTRFS, steps).disk;
     let outcomes = disk.outcomes(&[], 5000).unwrap();
     for seed in 0..200 {
         let fork = disk.fork();
@@ -320,7 +308,7 @@ fn copied_to_new_disk(disk: &SimFs) -> SimFs {
                 let file = process.create_file(path).unwrap();
                 file.set_len(len).unwrap();
                 let done = disk.extents(entry.id, 700, |offset, bytes| {
-                    match write_all(&file, offset, bytes) {
+                    match file.write_all_at(bytes, offset) {
                         Ok(()) => ControlFlow::Continue(()),
                         Err(error) => ControlFlow::Break(error),
                     }
@@ -356,8 +344,7 @@ fn a_run_repeats() {
 /// of many effects lost, and exactly one kept.
 #[test]
 fn random_fates_find_single_effects() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A20480; sync f; sync_dir; write f @0 B20480");
+    let rig = Rig::after("create f; write f A20480; sync f; sync_dir; write f @0 B20480");
     let counts: Vec<(usize, usize)> = (0..400)
         .map(|seed| {
             let report = rig.disk.fork().power_cut(&Fates::Random(seed));
@@ -374,9 +361,11 @@ fn random_fates_find_single_effects() {
 /// a cut. The log has that cut, and it brings its length along.
 #[test]
 fn the_report_lists_what_survived_and_not_what_was_chosen() {
-    let profile = Profile::by_name("ext4-ordered").unwrap();
-    let mut rig = Rig::on(SimFs::with_profile(1, profile));
-    rig.run("create b; mkdir d; create c; write b A565; sync c; set_len b 1");
+    let profile = Profile::EXT4_ORDERED;
+    let mut rig = Rig::after_on(
+        profile,
+        "create b; mkdir d; create c; write b A565; sync c; set_len b 1",
+    );
     rig.run("unlink c; create c; write b A512");
     for seed in 0..2000 {
         let (drawn, written) = (rig.disk.fork(), rig.disk.fork());

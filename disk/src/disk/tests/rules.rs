@@ -2,6 +2,10 @@
 
 use super::*;
 
+fn keeping(keep: &str) -> Fates {
+    Fates::Explicit(keep.parse().unwrap())
+}
+
 /// Rule 1: a sync persists its scope.
 #[test]
 fn a_synced_file_in_a_synced_directory_survives() {
@@ -205,42 +209,30 @@ fn a_write_may_leave_a_length_from_its_middle() {
         &["f=A5000 .3192", "f=A5000 B632 .2560", "f=A5000 B5000 C2288"],
         &["f=A5000 .3191", "f=A5000 .4000"],
     );
-    let mut rig = Rig::new();
-    rig.run(script);
-    let keep = "5[0]#0".parse().unwrap();
-    let report = rig.disk.power_cut(&Fates::Explicit(keep));
-    assert_eq!(show(&rig.disk.durable_files()), "f=A5000 B120 .3072");
+    let rig = Rig::after(script);
+    let report = rig.disk.power_cut(&keeping("5[0]#0"));
+    assert_eq!(rig.durable(), "f=A5000 B120 .3072");
     assert_eq!(report.keep.to_string(), "5[0]#0");
-    assert!(
-        report
-            .fates
-            .contains(&"lost  .5    size          f 5000 -> 10000 at 8192".to_owned()),
-        "{:#?}",
-        report.fates
-    );
+    let line = "lost  .5    size          f 5000 -> 10000 at 8192".to_owned();
+    assert!(report.fates.contains(&line), "{:#?}", report.fates);
 }
 
 #[test]
 fn a_new_sector_may_show_bytes_of_a_freed_one() {
     let script = "create old; write old O2048; sync; create f; sync_dir; unlink old; sync_dir
                   write f N2048";
-    let mut rig = Rig::new();
-    rig.run(script);
+    let rig = Rig::after(script);
     let stale = (0..500).any(|seed| {
         let left = files_after(&rig.disk, &Fates::Random(seed));
         left["f"].windows(512).any(|bytes| bytes == [b'O'; 512])
     });
     assert!(stale, "no seed of 500 shows old bytes in the new file");
 
-    let zeros = SimFs::with_profile(
-        1,
-        Profile {
-            fresh: FreshBlock::Zeros,
-            ..Profile::POSIX_WORST
-        },
-    );
-    let mut rig = Rig::on(zeros);
-    rig.run(script);
+    let zeros = Profile {
+        fresh: FreshBlock::Zeros,
+        ..Profile::POSIX_WORST
+    };
+    let rig = Rig::after_on(zeros, script);
     for seed in 0..500 {
         let left = files_after(&rig.disk, &Fates::Random(seed));
         assert!(left["f"].iter().all(|byte| [0, b'N'].contains(byte)));
@@ -249,8 +241,8 @@ fn a_new_sector_may_show_bytes_of_a_freed_one() {
 
 #[test]
 fn a_reserved_or_sparse_sector_shows_no_garbage() {
-    let mut rig = Rig::new();
-    rig.run("create old; write old O4096; sync; create f; create g; unlink old; sync_dir");
+    let mut rig =
+        Rig::after("create old; write old O4096; sync; create f; create g; unlink old; sync_dir");
     rig.run("allocate f 2048; write f @0 N2048; set_len g 2048");
     for seed in 0..300 {
         let left = files_after(&rig.disk, &Fates::Random(seed));
@@ -302,9 +294,8 @@ fn a_cut_file_grows_with_zeros() {
 #[test]
 fn a_kill_loses_nothing_and_a_later_power_cut_does() {
     let script = "create f; write f A600; kill";
-    let mut rig = Rig::new();
-    rig.run(script);
-    assert_eq!(show(&rig.disk.cached_files()), "f=A600");
+    let rig = Rig::after(script);
+    assert_eq!(rig.cached(), "f=A600");
     check(
         &format!("{script}; write f B600"),
         &["", "f=", "f=A600", "f=A600 B600", "f=.1200"],
@@ -319,11 +310,8 @@ fn a_kill_loses_nothing_and_a_later_power_cut_does() {
 
 #[test]
 fn effects_name_the_incarnation_they_come_from() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A100; kill; write f B600; kill; unlink f");
-    let report = rig
-        .disk
-        .power_cut(&Fates::Explicit("1.1,1.2[0],2.1#".parse().unwrap()));
+    let rig = Rig::after("create f; write f A100; kill; write f B600; kill; unlink f");
+    let report = rig.disk.power_cut(&keeping("1.1,1.2[0],2.1#"));
     assert_eq!(
         report.fates,
         [
@@ -339,15 +327,13 @@ fn effects_name_the_incarnation_they_come_from() {
     assert_eq!(report.keep.to_string(), "1.1,1.2[0],2.1#");
     assert_eq!((report.kept, report.lost), (4, 3));
     assert_eq!(report.torn, ["f"]);
-    assert_eq!(show(&rig.disk.durable_files()), "f=A100 .600");
+    assert_eq!(rig.durable(), "f=A100 .600");
 }
 
 #[test]
 fn a_report_says_why_bytes_are_gone() {
-    let mut rig = Rig::new();
-    rig.run("create f; sync_dir; write f A1100; create g; write g B9; rename f h");
-    let keep = "2[1]g[0]".parse().unwrap();
-    let report = rig.disk.fork().power_cut(&Fates::Explicit(keep));
+    let rig = Rig::after("create f; sync_dir; write f A1100; create g; write g B9; rename f h");
+    let report = rig.disk.fork().power_cut(&keeping("2[1]g[0]"));
     assert_eq!(
         report.fates,
         [
@@ -359,8 +345,7 @@ fn a_report_says_why_bytes_are_gone() {
             "lost  .6    rename        f -> h",
         ]
     );
-    let keep = "3[1]#g[0],6".parse().unwrap();
-    let report = rig.disk.power_cut(&Fates::Explicit(keep));
+    let report = rig.disk.power_cut(&keeping("3[1]#g[0],6"));
     assert_eq!(
         report.fates[..4],
         [
@@ -375,8 +360,7 @@ fn a_report_says_why_bytes_are_gone() {
 
 #[test]
 fn a_cut_with_nothing_pending_has_no_effect() {
-    let mut rig = Rig::new();
-    rig.run("create f; write f A600; sync f; sync_dir");
+    let rig = Rig::after("create f; write f A600; sync f; sync_dir");
     let before = rig.disk.image_hash();
     let report = rig.disk.power_cut(&Fates::Random(1));
     assert_eq!(report, CrashReport::default());
@@ -386,8 +370,7 @@ fn a_cut_with_nothing_pending_has_no_effect() {
 #[test]
 fn profiles_differ_where_they_say() {
     fn reached(profile: Profile, script: &str, content: &str) -> bool {
-        let mut rig = Rig::on(SimFs::with_profile(1, profile));
-        rig.run(script);
+        let rig = Rig::after_on(profile, script);
         fates_leaving(&rig.disk, &parse_files(content)).is_some()
     }
     let prefix = Profile {
