@@ -55,6 +55,15 @@ impl Crash {
         self.lost.is_empty() && self.lost_events.is_empty() && self.garbage.is_empty()
     }
 
+    /// The parts that are lost or show garbage, for each event that has any.
+    pub(super) fn parts_by_event(&self) -> BTreeMap<usize, Vec<Part>> {
+        let mut events: BTreeMap<usize, Vec<Part>> = BTreeMap::new();
+        for (event, part) in self.lost.iter().chain(&self.garbage) {
+            events.entry(*event).or_default().push(*part);
+        }
+        events
+    }
+
     /// Whether this pending effect persists.
     pub fn keeps(&self, effect: Effect) -> bool {
         match effect.1 {
@@ -67,10 +76,7 @@ impl Crash {
 impl fmt::Display for Crash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.at)?;
-        let mut events: BTreeMap<usize, Vec<Part>> = BTreeMap::new();
-        for (event, part) in self.lost.iter().chain(&self.garbage) {
-            events.entry(*event).or_default().push(*part);
-        }
+        let events = self.parts_by_event();
         let all: BTreeSet<&usize> = self.lost_events.iter().chain(events.keys()).collect();
         for event in all {
             if self.lost_events.contains(event) {

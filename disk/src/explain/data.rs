@@ -11,9 +11,10 @@ use serde_json::{Value, json};
 
 use super::crash::Crash;
 use super::file_changes::FileChanges;
-use super::finding::Finding;
-use super::text::{Report, Teller};
-use super::timeline::{Snapshot, Syncs, Timeline};
+use super::finding::{Finding, Loss};
+use super::teller::Teller;
+use super::text::Report;
+use super::timeline::{Moment, Syncs, Timeline};
 use crate::disk::{Part, Profile, SimFs};
 use crate::recording::{Op, Recording, named, short};
 
@@ -27,7 +28,7 @@ impl Report<'_> {
     pub fn data(&self) -> io::Result<Value> {
         let teller = Teller::new(self.recording);
         let events: Vec<ShownEvent> = (0..self.recording.events.len())
-            .map(|at| ShownEvent::of(&teller, at))
+            .map(|index| ShownEvent::of(&teller, index))
             .collect();
         let moments = moments(self.recording, self.findings)?;
         let findings = self.findings.iter().map(|found| {
@@ -70,8 +71,11 @@ struct ShownEvent<'a> {
 }
 
 impl<'a> ShownEvent<'a> {
-    fn of(teller: &'a Teller<'_>, at: usize) -> Self {
-        let (event, step) = (&teller.recording.events[at], &teller.outline.steps[at]);
+    fn of(teller: &'a Teller<'_>, index: usize) -> Self {
+        let (event, step) = (
+            &teller.recording.events[index],
+            &teller.outline.steps[index],
+        );
         let file = match &event.op {
             Op::Print { line } => short(line),
             Op::Rename { from, .. } | Op::Exchange { a: from, .. } => from.clone(),
@@ -108,27 +112,24 @@ impl<'a> ShownEvent<'a> {
 }
 
 /// The disks right before the crashes, by the name of the profile and the number of events.
-type Moments = BTreeMap<(&'static str, usize), Snapshot>;
+type Moments = BTreeMap<(&'static str, usize), Moment>;
 
 fn moments(recording: &Recording, findings: &[Finding]) -> io::Result<Moments> {
     let mut wanted: BTreeMap<&str, (Profile, BTreeSet<usize>)> = BTreeMap::new();
-    for Finding {
-        smallest, profile, ..
-    } in findings
-    {
-        for profile in [smallest.profile, *profile] {
+    for found in findings {
+        for profile in [found.smallest.profile, found.profile] {
             let (_, moments) = wanted
                 .entry(profile.name)
                 .or_insert((profile, BTreeSet::new()));
-            moments.insert(smallest.at);
+            moments.insert(found.smallest.at);
         }
     }
     let mut all = BTreeMap::new();
     for (profile, moments) in wanted.into_values() {
         let moments: Vec<usize> = moments.into_iter().collect();
-        let snapshots = Timeline::new(recording, profile)?.snapshots(&Syncs::new(), &moments)?;
-        let snapshots = snapshots.into_iter();
-        all.extend(snapshots.map(|snapshot| ((profile.name, snapshot.at), snapshot)));
+        let moments = Timeline::new(recording, profile)?.moments(&Syncs::new(), &moments)?;
+        let moments = moments.into_iter();
+        all.extend(moments.map(|moment| ((profile.name, moment.at), moment)));
     }
     Ok(all)
 }
@@ -137,7 +138,7 @@ fn moments(recording: &Recording, findings: &[Finding]) -> io::Result<Moments> {
 struct Scene<'a> {
     crash: Crash,
     /// The disk right before the crash.
-    moment: &'a Snapshot,
+    moment: &'a Moment,
     /// The disk after the crash.
     after: SimFs,
 }
@@ -167,11 +168,7 @@ impl<'a> Scene<'a> {
 }
 
 fn finding(teller: &Teller<'_>, found: &Finding, scene: &Scene<'_>) -> Value {
-    let Scene {
-        crash,
-        moment,
-        after,
-    } = scene;
+    let Scene { crash, moment, .. } = scene;
     let (promise, story) = teller.story(found);
     let story: Vec<usize> = promise.into_iter().chain(story).collect();
     let missing = found.missing.iter().map(|missing| {
@@ -183,14 +180,9 @@ fn finding(teller: &Teller<'_>, found: &Finding, scene: &Scene<'_>) -> Value {
             "source": teller.source(missing.after),
         })
     });
-    let lost: BTreeMap<usize, String> = (found.lost.iter())
-        .map(|loss| {
-            (
-                loss.event,
-                format!("`{}` {}", named(&loss.path), loss.state),
-            )
-        })
-        .collect();
+    let state = |loss: &Loss| format!("`{}` {}", named(&loss.path), loss.state);
+    let lost = found.lost.iter().map(|loss| (loss.event, state(loss)));
+    let lost: BTreeMap<usize, String> = lost.collect();
     json!({
         "kind": found.kind.as_str(),
         "title": teller.title(found),
@@ -214,13 +206,13 @@ fn finding(teller: &Teller<'_>, found: &Finding, scene: &Scene<'_>) -> Value {
         "story": story,
         "lost": lost,
         "fates": fates(crash, moment),
-        "left": FileChanges::between(&moment.disk, after),
+        "left": FileChanges::between(&moment.disk, &scene.after),
     })
 }
 
 /// What the crash did to the events that were not durable yet. Successive events with the same fate
 /// share a row: the first event, the last event, and the fate.
-fn fates(crash: &Crash, moment: &Snapshot) -> Vec<(usize, usize, &'static str)> {
+fn fates(crash: &Crash, moment: &Moment) -> Vec<(usize, usize, &'static str)> {
     let mut events: BTreeMap<usize, Vec<(Part, bool)>> = BTreeMap::new();
     for effect in moment.pending() {
         let (event, part) = effect;

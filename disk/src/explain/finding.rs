@@ -9,12 +9,11 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use super::CrashChecker;
-use super::cause::{Cause, Reason, Timelines};
+use super::cause::{Cause, Reason};
 use super::crash::Crash;
-use super::places::{is_covered, parent};
+use super::places::parent;
 use super::search::Search;
-use super::timeline::{Syncs, Timeline};
+use super::timeline::{Syncs, Timeline, Timelines};
 use crate::disk::{self, Part, Profile};
 use crate::recording::{Allocate, FileNames, Op, Recording, Scope};
 
@@ -109,18 +108,24 @@ pub struct Missing {
 }
 
 impl Finding {
+    /// How many different syncs have to be added.
+    pub(super) fn syncs(&self) -> usize {
+        if self.one_is_enough {
+            1
+        } else {
+            self.missing.len()
+        }
+    }
+
     /// `all_syncs`: the missing syncs of all findings.
-    pub(super) fn of<J: CrashChecker>(
-        search: &Search<'_, J>,
+    pub(super) fn of(
+        search: &Search<'_>,
         timelines: &Timelines<'_>,
         cause: Cause,
         all_syncs: &Syncs,
     ) -> io::Result<Self> {
         let crash = &cause.smallest.crash;
-        let mut events: BTreeMap<usize, Vec<Part>> = BTreeMap::new();
-        for (event, part) in crash.lost.iter().chain(&crash.garbage) {
-            events.entry(*event).or_default().push(*part);
-        }
+        let events = crash.parts_by_event();
         let names = FileNames::at(search.recording, crash.at);
         let is_longer_write = |(event, parts): (&usize, &Vec<Part>)| {
             matches!(search.recording.events[*event].op, Op::Write { .. })
@@ -144,9 +149,11 @@ impl Finding {
             Loss { event, path, state }
         });
         // A sync that was added for another cause may also meet a need of this one.
-        let is_own = |(at, scope): &&(usize, Scope)| {
+        let is_own = |(event, scope): &&(usize, Scope)| {
             let mut needs = cause.needs.iter().filter(|need| need.scope == *scope);
-            needs.any(|need| need.at == *at || need.after < *at && *at <= need.before)
+            needs.any(|need| {
+                need.added_before == *event || need.after < *event && *event <= need.before
+            })
         };
         let mut missing = Vec::new();
         if let Some(fatal) = cause.fatal {
@@ -164,19 +171,20 @@ impl Finding {
         };
         Ok(Finding {
             kind: match cause.reason {
-                Reason::MissingSync { .. } => Kind::MissingSync,
+                Reason::OneSyncMissing | Reason::SyncsMissing => Kind::MissingSync,
                 Reason::Torn => Kind::Torn,
                 Reason::InPlace => Kind::InPlace,
                 Reason::NothingLost | Reason::NoSyncHelps | Reason::Unknown => Kind::Logic,
             },
             lost: lost.collect(),
             kill: crash.is_kill(),
-            places: all_syncs.iter().filter(is_own).map(|(at, _)| *at).collect(),
+            places: all_syncs
+                .iter()
+                .filter(is_own)
+                .map(|(event, _)| *event)
+                .collect(),
             unexplained: cause.reason == Reason::Unknown,
-            one_is_enough: cause.reason
-                == Reason::MissingSync {
-                    one_is_enough: true,
-                },
+            one_is_enough: cause.reason == Reason::OneSyncMissing,
             fatal: cause.fatal,
             too_late,
             too_early: cause.syncs.first().and_then(|sync| too_early(search, sync)),
@@ -194,13 +202,8 @@ impl Finding {
 
 /// The missing sync of what an event did, which must come before another event. It has to come
 /// after the last change that it covers.
-fn missing_sync<J: CrashChecker>(
-    search: &Search<'_, J>,
-    scope: &Scope,
-    event: usize,
-    before: usize,
-) -> Missing {
-    let covers = |at: &usize| is_covered(search.recording, &search.outline, *at, scope);
+fn missing_sync(search: &Search<'_>, scope: &Scope, event: usize, before: usize) -> Missing {
+    let covers = |event: &usize| search.is_covered(*event, scope);
     let (path, dir) = match scope {
         Scope::File(_) | Scope::Pages { .. } => (search.outline.steps[event].path.clone(), false),
         Scope::Dir(path) => (path.clone(), true),
@@ -216,11 +219,7 @@ fn missing_sync<J: CrashChecker>(
 
 /// The old name of a file that was moved to another directory. Without a sync of the old directory,
 /// a crash brings this name back.
-fn old_name_back<J: CrashChecker>(
-    search: &Search<'_, J>,
-    cause: &Cause,
-    event: usize,
-) -> Option<Arc<str>> {
+fn old_name_back(search: &Search<'_>, cause: &Cause, event: usize) -> Option<Arc<str>> {
     let Op::Rename { from, to } = &search.recording.events[event].op else {
         return None;
     };
@@ -230,10 +229,7 @@ fn old_name_back<J: CrashChecker>(
 }
 
 /// The program's own sync of a file, if it came before the write and after the last promise.
-fn too_early<J: CrashChecker>(
-    search: &Search<'_, J>,
-    (scope, event): &(Scope, usize),
-) -> Option<usize> {
+fn too_early(search: &Search<'_>, (scope, event): &(Scope, usize)) -> Option<usize> {
     let Scope::File(lost_file) = scope else {
         return None;
     };
@@ -241,7 +237,7 @@ fn too_early<J: CrashChecker>(
     let mut before = before.take_while(|(_, event)| !event.op.is_print());
     let sync =
         before.find(|(_, event)| matches!(&event.op, Op::Sync { file, .. } if file == lost_file));
-    sync.map(|(at, _)| at)
+    sync.map(|(event, _)| event)
 }
 
 /// The first event after `fatal` that makes all of the loss durable: the program's own sync.
@@ -263,30 +259,22 @@ fn too_late(timelines: &Timelines<'_>, cause: &Cause, fatal: usize) -> io::Resul
 /// name then are left out.
 fn lens_after(recording: &Recording, crash: &Crash) -> io::Result<BTreeMap<usize, u64>> {
     let timeline = Timeline::new(recording, crash.profile)?;
-    let snapshots = timeline.snapshots(&Syncs::new(), &[crash.at])?;
-    let mut lens = BTreeMap::new();
-    for snapshot in snapshots {
-        let after = snapshot.crashed(crash).entries().into_iter();
-        let after = after.filter_map(|entry| match entry.kind {
-            disk::Kind::File { len, .. } => Some((entry.id, len)),
-            _ => None,
-        });
-        let after: BTreeMap<u64, u64> = after.collect();
-        let len = |event| after.get(&snapshot.file_of(event)?).copied();
-        let lost = crash.lost.iter();
-        lens.extend(lost.filter_map(|(event, _)| Some((*event, len(*event)?))));
-    }
-    Ok(lens)
+    let moment = timeline.moment(&Syncs::new(), crash.at)?;
+    let after = moment.crashed(crash).entries().into_iter();
+    let after = after.filter_map(|entry| match entry.kind {
+        disk::Kind::File { len, .. } => Some((entry.id, len)),
+        _ => None,
+    });
+    let after: BTreeMap<u64, u64> = after.collect();
+    let len = |event| after.get(&moment.file_of(event)?).copied();
+    let lost = crash.lost.iter();
+    let lens = lost.filter_map(|(event, _)| Some((*event, len(*event)?)));
+    Ok(lens.collect())
 }
 
 /// The state of an event's file after a crash that lost these parts of the event. `len`: the file's
 /// length after the crash. `None` if it has no name then.
-fn state<J: CrashChecker>(
-    search: &Search<'_, J>,
-    event: usize,
-    parts: &[Part],
-    len: Option<u64>,
-) -> &'static str {
+fn state(search: &Search<'_>, event: usize, parts: &[Part], len: Option<u64>) -> &'static str {
     let in_place = search.outline.steps[event].in_place;
     let has_garbage = parts.iter().any(|part| part.is_garbage());
     match &search.recording.events[event].op {

@@ -2,7 +2,7 @@
 //! for people who have never heard of a sync. Names stand in backticks.
 
 use super::finding::{Finding, Kind, Missing};
-use super::text::Teller;
+use super::teller::Teller;
 use crate::recording::{Op, named, quoted};
 
 /// At most this many files are named in a title.

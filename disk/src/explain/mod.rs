@@ -8,40 +8,46 @@
 //! 2. The last event before that moment is the *fatal* one: an operation that persisted too early,
 //!    or a printed line, which promises something. A sync of what was lost has to come before it.
 //! 3. That sync is added to the recording, wherever the program does the same, and the search is
-//!    repeated there (`prevents`). The sync is called missing only if the loss does no more harm.
+//!    repeated there (`missing_sync`). It is called missing only if the loss does no more harm.
 //! 4. With that sync in place the search goes on. So one run finds all causes, each once.
 //!
 //! If no sync helps, that is the result: the write was torn, or the file was changed in place, or
 //! the order of the operations is wrong.
 //!
-//! `run` is the whole search, `search` finds the next failure, `cause` explains it, and `finding`
-//! is what is reported. `text`, `headline` and `data` put a finding into words and into JSON.
+//! `run` is the whole search, `search` finds the next failure, and `cause` explains it. `refine`
+//! drops the syncs that are not needed, and `merge` makes one `finding` of all causes that are
+//! alike. `text`, `headline` and `data` put a finding into words and into JSON.
 
 mod cause;
 mod crash;
 mod data;
+mod excused;
 mod file_changes;
 mod finding;
 mod headline;
+mod merge;
+mod missing_sync;
 mod pages;
 mod places;
+mod refine;
 mod run;
 mod search;
+mod shrink;
 mod states;
+mod teller;
 mod text;
 mod timeline;
 
-use std::io;
-
 use crate::disk::{Profile, SimFs};
 use crate::explore::Level;
-use crate::recording::Recording;
 use crate::shard::Shard;
 
 pub use crash::{Crash, Effect};
+pub use excused::kind_of;
 pub use finding::{Finding, Kind, Loss, Missing};
-pub use search::kind_of;
-pub use text::{Report, user_frame};
+pub use run::explain;
+pub use teller::user_frame;
+pub use text::Report;
 pub use timeline::CrashState;
 
 /// Checks the files that a crash left.
@@ -170,17 +176,4 @@ pub enum States {
     Level(Level),
     /// Two losses at once, for example of a file and its copy, and torn writes.
     Pairs,
-}
-
-/// Cuts the power everywhere in a recording, and explains each failure of the checker.
-///
-/// # Errors
-///
-/// If the recording can't be played: it has an operation that the simulated disk refuses.
-pub fn explain(
-    recording: &Recording,
-    options: Options,
-    checker: &impl CrashChecker,
-) -> io::Result<Explained> {
-    run::run(recording, options, checker)
 }

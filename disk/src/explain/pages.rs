@@ -3,67 +3,21 @@
 //! The kernel writes several pages of memory maps back together. The order in which the program
 //! stored to them is not known, so a power cut may keep any of them without the others.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::rc::Rc;
 
-use super::cause::{Cause, Reason, snapshot};
+use super::cause::{Cause, Reason, Trial};
 use super::crash::Effect;
-use super::places::Need;
+use super::places::{Need, syncs};
 use super::search::Search;
-use super::timeline::Timeline;
-use super::{CrashChecker, States};
 use crate::recording::{FileId, Recording, Scope};
 
-/// Pages that were written back together, in an order that lets syncs come in the middle. The pages
-/// are given by their events.
-#[derive(Default)]
-pub(super) struct WriteBack<'a> {
-    before_syncs: VecDeque<usize>,
-    syncs: Vec<&'a Scope>,
-    after_syncs: VecDeque<usize>,
-}
-
-impl<'a> WriteBack<'a> {
-    /// The pages that are written back from this event on, with these syncs among them.
-    pub fn of(recording: &Recording, event: usize, syncs: Vec<&'a Scope>) -> Self {
-        let comes_after_sync = |event: &usize| {
-            let Some(page) = recording.events[*event].op.page() else {
-                return false;
-            };
-            syncs.iter().any(|scope| match scope {
-                Scope::Pages { last, .. } => last.contains(&page),
-                _ => false,
-            })
-        };
-        let pages = recording.written_back_with(event);
-        let (after_syncs, before_syncs) = pages.partition(comes_after_sync);
-        WriteBack {
-            before_syncs,
-            syncs,
-            after_syncs,
-        }
-    }
-
-    /// The event to play in place of this one, after the syncs to make before it.
-    pub fn next(&mut self, event: usize) -> (Vec<&'a Scope>, usize) {
-        if let Some(first) = self.before_syncs.pop_front() {
-            return (Vec::new(), first);
-        }
-        let syncs = std::mem::take(&mut self.syncs);
-        (syncs, self.after_syncs.pop_front().unwrap_or(event))
-    }
-}
-
-impl<'a, J: CrashChecker> Search<'a, J> {
+impl<'a> Search<'a> {
     /// If the harm is done by a page that persists without another one, tries a sync between them.
-    /// `known`: the needs of the causes that are already known.
     pub fn look_between_pages(
         &mut self,
         cause: &mut Cause,
-        timeline: &Rc<Timeline<'a>>,
-        known: &[Need],
-        states: States,
+        trial: Trial<'_, 'a>,
     ) -> io::Result<()> {
         let Some(fatal) = cause.fatal else {
             return Ok(());
@@ -79,14 +33,14 @@ impl<'a, J: CrashChecker> Search<'a, J> {
             return Ok(());
         };
         // A page does harm if the check no longer fails when this page is lost, too.
-        let snapshot = snapshot(timeline, known, smallest.crash.at)?;
+        let moment = trial
+            .timeline
+            .moment(&syncs(trial.known), smallest.crash.at)?;
         let mut harmful = BTreeMap::new();
         for event in pages.start..smallest.crash.at {
             let mut without = smallest.crash.clone();
             without.lost_events.insert(event);
-            let message = self.check_crash(&snapshot, &without);
-            let still_fails =
-                message.is_some_and(|message| self.are_alike(&message, &smallest.message));
+            let still_fails = self.fails_like(&moment, &without, &smallest).is_some();
             if !still_fails && let Some(page) = self.recording.events[event].op.page() {
                 harmful.insert(page, event);
             }
@@ -98,15 +52,11 @@ impl<'a, J: CrashChecker> Search<'a, J> {
         let mut needs = needs_between_pages(self.recording, file, &harmful);
         // Earlier places were searched, and are sound without the sync.
         needs.retain(|need| need.before > fatal);
-        let with: Vec<Need> = known.iter().chain(&needs).cloned().collect();
         let range = (pages.start + 1).max(self.options.safe_events)..pages.end + 1;
         if let Some(need) = needs.first()
-            && self.prevents(timeline, &with, &lost, range, states, &smallest.message)?
-                == Some(true)
+            && self.prevents(trial, &needs, &lost, range, &smallest.message)? == Some(true)
         {
-            cause.reason = Reason::MissingSync {
-                one_is_enough: true,
-            };
+            cause.reason = Reason::OneSyncMissing;
             cause.fatal = Some(first_harmful);
             cause.syncs = vec![(need.scope.clone(), *first_lost)];
             cause.needs = needs;
@@ -137,7 +87,7 @@ fn needs_between_pages(
                 },
                 after: next,
                 before: pages.end,
-                at: next,
+                added_before: next,
             });
         }
         next = pages.end.max(next + 1);

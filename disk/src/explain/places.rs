@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 
 use super::crash::Effect;
+use super::search::Search;
 use super::timeline::Syncs;
 use crate::disk::Part;
-use crate::recording::{Op, Outline, Recording, Scope};
+use crate::recording::{Op, Scope};
 
 /// A sync that has to come somewhere after one event and before another one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,120 +20,118 @@ pub(super) struct Need {
     pub before: usize,
     /// The sync is added right before this event, when all that it must cover is written. For pages
     /// of a memory map, this is the first event of their write-back.
-    pub at: usize,
+    pub added_before: usize,
 }
 
 /// Syncs that meet all needs: one sync may do for several of them.
-pub(super) fn syncs<'a>(needs: impl Iterator<Item = &'a Need>) -> Syncs {
-    let mut needs: Vec<&Need> = needs.collect();
+pub(super) fn syncs<'a>(needs: impl IntoIterator<Item = &'a Need>) -> Syncs {
+    let mut needs: Vec<&Need> = needs.into_iter().collect();
     needs.sort_by_key(|need| need.before);
     let mut latest = BTreeMap::new();
     let mut syncs = Syncs::new();
     for need in needs {
-        let is_met = latest.get(&need.scope).is_some_and(|at| *at > need.after);
+        let is_met = latest
+            .get(&need.scope)
+            .is_some_and(|sync| *sync > need.after);
         if is_met {
             continue;
         }
-        latest.insert(&need.scope, need.at);
-        syncs.insert((need.at, need.scope.clone()));
+        latest.insert(&need.scope, need.added_before);
+        syncs.insert((need.added_before, need.scope.clone()));
     }
     syncs
 }
 
-/// What has to be synced for an effect to be durable. For a move between two directories, these are
-/// both of them, the new one first.
-pub(super) fn scopes(recording: &Recording, outline: &Outline, effect: Effect) -> Vec<Scope> {
-    let (event, part) = effect;
-    let op = &recording.events[event].op;
-    if part != Part::Name {
-        return op.file().map(Scope::File).into_iter().collect();
-    }
-    let mut dirs = vec![parent(&outline.steps[event].path)];
-    if let Op::Rename { from, .. } | Op::Exchange { a: from, .. } = op {
-        dirs.extend(Some(parent(from)).filter(|dir| *dir != dirs[0]));
-    }
-    dirs.into_iter().map(|dir| Scope::Dir(dir.into())).collect()
-}
-
-/// Finds every place that needs the same sync, in the order of [`Need::before`].
-///
-/// What event `cause` did must be durable before event `fatal` comes. The same holds wherever an
-/// event like `cause` is followed by one like `fatal`. `scope_index` says which of the [`scopes`]
-/// of `cause` the sync has.
-pub(super) fn needs_everywhere(
-    recording: &Recording,
-    outline: &Outline,
-    (cause, scope_index): (Effect, usize),
-    fatal: usize,
-) -> Vec<Need> {
-    let shape = |event: usize| outline.steps[event].shape;
-    let (of_cause, of_fatal) = (shape(cause.0), shape(fatal));
-    // The syncs that are needed before the next event like `fatal`: for each scope, the event that
-    // needs the sync, and the last event that the sync would cover.
-    let mut waiting: BTreeMap<Scope, (usize, usize)> = BTreeMap::new();
-    let mut needs = Vec::new();
-    for event in 0..recording.events.len() {
-        // The search has found no failure before `fatal`, so similar events there need no sync.
-        let is_harmless = cause.0 < event && event < fatal;
-        if shape(event) == of_fatal && !is_harmless {
-            let due = std::mem::take(&mut waiting).into_iter();
-            needs.extend(due.map(|(scope, (after, last))| Need {
-                scope,
-                after,
-                before: event,
-                at: last + 1,
-            }));
+impl Search<'_> {
+    /// What has to be synced for an effect to be durable. For a move between two directories, these
+    /// are both of them, the new one first.
+    pub fn scopes(&self, effect: Effect) -> Vec<Scope> {
+        let (event, part) = effect;
+        let op = &self.recording.events[event].op;
+        if part != Part::Name {
+            return op.file().map(Scope::File).into_iter().collect();
         }
-        for (scope, (_, last)) in &mut waiting {
-            if is_covered(recording, outline, event, scope) {
-                *last = event;
+        let mut dirs = vec![parent(&self.outline.steps[event].path)];
+        if let Op::Rename { from, .. } | Op::Exchange { a: from, .. } = op {
+            dirs.extend(Some(parent(from)).filter(|dir| *dir != dirs[0]));
+        }
+        dirs.into_iter().map(|dir| Scope::Dir(dir.into())).collect()
+    }
+
+    /// Finds every place that needs the same sync, in the order of [`Need::before`].
+    ///
+    /// What event `cause` did must be durable before event `fatal` comes. The same holds wherever
+    /// an event like `cause` is followed by one like `fatal`. `scope_index` says which of the
+    /// scopes of `cause` the sync has.
+    pub fn needs_everywhere(
+        &self,
+        (cause, scope_index): (Effect, usize),
+        fatal: usize,
+    ) -> Vec<Need> {
+        let shape = |event: usize| self.outline.steps[event].shape;
+        let (of_cause, of_fatal) = (shape(cause.0), shape(fatal));
+        // The syncs that are needed before the next event like `fatal`: for each scope, the event
+        // that needs the sync, and the last event that the sync would cover.
+        let mut waiting: BTreeMap<Scope, (usize, usize)> = BTreeMap::new();
+        let mut needs = Vec::new();
+        for event in 0..self.recording.events.len() {
+            // The search has found no failure before `fatal`, so similar events there need no sync.
+            let is_harmless = cause.0 < event && event < fatal;
+            if shape(event) == of_fatal && !is_harmless {
+                let due = std::mem::take(&mut waiting).into_iter();
+                needs.extend(due.map(|(scope, (after, last))| Need {
+                    scope,
+                    after,
+                    before: event,
+                    added_before: last + 1,
+                }));
+            }
+            for (scope, (_, last)) in &mut waiting {
+                if self.is_covered(event, scope) {
+                    *last = event;
+                }
+            }
+            if shape(event) == of_cause {
+                let mut scopes = self.scopes((event, cause.1)).into_iter();
+                if let Some(scope) = scopes.nth(scope_index) {
+                    waiting.insert(scope, (event, event));
+                }
             }
         }
-        if shape(event) == of_cause {
-            let mut scopes = scopes(recording, outline, (event, cause.1)).into_iter();
-            if let Some(scope) = scopes.nth(scope_index) {
-                waiting.insert(scope, (event, event));
-            }
-        }
+        needs
     }
-    needs
-}
 
-/// Whether a sync of this scope makes any part of the event durable.
-pub(super) fn is_covered(
-    recording: &Recording,
-    outline: &Outline,
-    event: usize,
-    scope: &Scope,
-) -> bool {
-    let op = &recording.events[event].op;
-    match scope {
-        Scope::File(file) | Scope::Pages { file, .. } => {
-            let changes_content = matches!(
-                op,
-                Op::Write { .. } | Op::SetLen { .. } | Op::Allocate { .. }
-            );
-            changes_content && op.file() == Some(*file)
-        }
-        Scope::Dir(dir) => {
-            let changes_name = matches!(
-                op,
-                Op::Create { .. }
-                    | Op::CreateDir { .. }
-                    | Op::Symlink { .. }
-                    | Op::Link { .. }
-                    | Op::Rename { .. }
-                    | Op::Exchange { .. }
-                    | Op::Unlink { .. }
-                    | Op::RemoveDir { .. }
-            );
-            // A move changes two directories. The path of a step is the new name.
-            let old_dir = match op {
-                Op::Rename { from, .. } | Op::Exchange { a: from, .. } => Some(parent(from)),
-                _ => None,
-            };
-            let new_dir = parent(&outline.steps[event].path);
-            changes_name && (new_dir == &**dir || old_dir == Some(&**dir))
+    /// Whether a sync of this scope makes any part of the event durable.
+    pub fn is_covered(&self, event: usize, scope: &Scope) -> bool {
+        let op = &self.recording.events[event].op;
+        match scope {
+            Scope::File(file) | Scope::Pages { file, .. } => {
+                let changes_content = matches!(
+                    op,
+                    Op::Write { .. } | Op::SetLen { .. } | Op::Allocate { .. }
+                );
+                changes_content && op.file() == Some(*file)
+            }
+            Scope::Dir(dir) => {
+                let changes_name = matches!(
+                    op,
+                    Op::Create { .. }
+                        | Op::CreateDir { .. }
+                        | Op::Symlink { .. }
+                        | Op::Link { .. }
+                        | Op::Rename { .. }
+                        | Op::Exchange { .. }
+                        | Op::Unlink { .. }
+                        | Op::RemoveDir { .. }
+                );
+                // A move changes two directories. The path of a step is the new name.
+                let old_dir = match op {
+                    Op::Rename { from, .. } | Op::Exchange { a: from, .. } => Some(parent(from)),
+                    _ => None,
+                };
+                let new_dir = parent(&self.outline.steps[event].path);
+                changes_name && (new_dir == &**dir || old_dir == Some(&**dir))
+            }
         }
     }
 }
@@ -140,11 +139,4 @@ pub(super) fn is_covered(
 /// The directory of a path. The recorded directory itself is the empty string.
 pub(super) fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(dir, _)| dir)
-}
-
-/// Whether the program printed anything between two events: a printed line is a promise.
-pub(super) fn promised_between(recording: &Recording, from: usize, to: usize) -> bool {
-    recording.events[from..to]
-        .iter()
-        .any(|event| event.op.is_print())
 }

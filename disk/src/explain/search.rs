@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::{ControlFlow, Range};
-use std::rc::Rc;
 use std::sync::Arc;
 
 use super::crash::{Crash, Effect};
+use super::excused::{Excused, KillWindow, StateKey, kind_of};
 use super::states::{Pending, SinceLast, choices};
-use super::timeline::{Moment, Snapshot, Syncs, Timeline};
+use super::timeline::{Moment, Syncs, Timeline};
 use super::{CrashChecker, Options, Progress, States};
 use crate::disk::{Fates, Keep, SimFs};
 use crate::parallel;
@@ -23,14 +23,11 @@ use crate::shard::Shard;
 /// jobs, so the search does not either.
 const BATCH: usize = 16;
 
-/// What the result of a check depends on: the hash of the image, and the number of promises that it
-/// must hold.
-pub(super) type StateKey = (u64, usize);
-
-pub(super) struct Search<'a, J> {
+/// What all steps of explaining a recording share. Other files of this module add methods to it.
+pub(super) struct Search<'a> {
     pub recording: &'a Recording,
     pub outline: Outline,
-    pub checker: &'a J,
+    pub checker: &'a dyn CrashChecker,
     pub options: Options,
     /// The results so far: `None` for a sound state, otherwise the checker's message.
     results: BTreeMap<StateKey, Option<String>>,
@@ -38,6 +35,7 @@ pub(super) struct Search<'a, J> {
     pub excused: Excused,
     /// Whether the checker gives another message each time that it checks the same state.
     pub is_noisy: bool,
+    /// See [`Explained::sound`](super::Explained::sound).
     pub sound: Vec<(Crash, usize)>,
 }
 
@@ -65,24 +63,6 @@ pub(super) struct Failure {
     pub message: String,
 }
 
-/// Failures that need no further explanation.
-#[derive(Default)]
-pub(super) struct Excused {
-    pub states: BTreeSet<StateKey>,
-    /// The kind of the message, whether anything had been promised, and the file.
-    pub paths: BTreeSet<(String, bool, Arc<str>)>,
-    /// The same for any file.
-    pub kinds: BTreeSet<(String, bool)>,
-    pub kill_windows: Vec<KillWindow>,
-}
-
-/// Successive moments at which a kill of the process is enough to fail. A power cut there tells
-/// nothing more.
-pub(super) struct KillWindow {
-    pub message: String,
-    pub moments: Range<usize>,
-}
-
 /// A state that is queued for the checker.
 struct Candidate {
     key: StateKey,
@@ -101,8 +81,8 @@ pub(super) struct WalkResult {
     pub is_stopped: bool,
 }
 
-impl<'a, J: CrashChecker> Search<'a, J> {
-    pub fn new(recording: &'a Recording, options: Options, checker: &'a J) -> Self {
+impl<'a> Search<'a> {
+    pub fn new(recording: &'a Recording, options: Options, checker: &'a dyn CrashChecker) -> Self {
         Search {
             recording,
             outline: Outline::of(recording),
@@ -120,7 +100,7 @@ impl<'a, J: CrashChecker> Search<'a, J> {
     /// checker's message must also be of the same kind as this one.
     pub fn walk(
         &mut self,
-        timeline: &Rc<Timeline<'a>>,
+        timeline: &Timeline<'a>,
         syncs: &Syncs,
         moments: impl Into<Moments>,
         states: States,
@@ -143,7 +123,7 @@ impl<'a, J: CrashChecker> Search<'a, J> {
             }
             result.events = moment.at;
             self.progress.events = moment.at;
-            if self.is_in_kill_window(moment.at) {
+            if self.excused.is_in_kill_window(moment.at) {
                 // New effects are tried at the first moment after the window.
                 is_after_kill_window = true;
                 return ControlFlow::Continue(());
@@ -207,11 +187,6 @@ impl<'a, J: CrashChecker> Search<'a, J> {
         ControlFlow::Continue(())
     }
 
-    fn is_in_kill_window(&self, at: usize) -> bool {
-        let mut windows = self.excused.kill_windows.iter();
-        windows.any(|window| window.moments.contains(&at))
-    }
-
     /// The first moment of a range at which a crash may come.
     pub fn next_moment(&self, mut range: Range<usize>) -> Option<usize> {
         range.find(|at| !self.is_within_write_back(*at))
@@ -247,7 +222,7 @@ impl<'a, J: CrashChecker> Search<'a, J> {
     fn queue(
         &mut self,
         timeline: &Timeline<'_>,
-        moment: &Moment<'_>,
+        moment: &Moment,
         promised: usize,
         (states, since_last): (States, SinceLast),
         seen: &mut BTreeSet<StateKey>,
@@ -300,19 +275,14 @@ impl<'a, J: CrashChecker> Search<'a, J> {
         let jobs = self.options.jobs;
         let (checker, results) = (self.checker, &self.results);
         let checked = parallel::map(jobs, batch, |candidate| {
-            let Candidate {
-                key,
-                crash,
-                disk,
-                keep,
-            } = candidate;
+            let Candidate { key, disk, .. } = candidate;
             let message = if let Some(message) = results.get(&key) {
                 message.clone()
             } else {
-                disk.power_cut_unreported(&Fates::Explicit(keep));
+                disk.power_cut_unreported(&Fates::Explicit(candidate.keep));
                 checker.check(&disk, key.1).err()
             };
-            (key, crash, message)
+            (key, candidate.crash, message)
         });
         let mut first = None;
         for (key, crash, message) in checked {
@@ -323,7 +293,7 @@ impl<'a, J: CrashChecker> Search<'a, J> {
                 }
             }
             if let (None, Some(message)) = (&first, message)
-                && !self.is_excused(key, &crash, &message)
+                && !self.excused.has(key, &message, &self.path_of(&crash))
                 && like.is_none_or(|like| self.are_alike(like, &message))
             {
                 first = Some(Failure {
@@ -349,8 +319,7 @@ impl<'a, J: CrashChecker> Search<'a, J> {
         timeline.walk(syncs, end..self.recording.events.len() + 1, |moment| {
             let kill = Crash::kill(timeline.profile, moment.at);
             let goes_on = self.checker.go_on(&self.progress);
-            let message = self.check_crash(&moment.snapshot(), &kill);
-            let is_same = message.is_some_and(|one| self.are_alike(&one, &failure.message));
+            let is_same = self.fails_like(moment, &kill, failure).is_some();
             if !goes_on || !is_same {
                 return ControlFlow::Break(());
             }
@@ -363,15 +332,21 @@ impl<'a, J: CrashChecker> Search<'a, J> {
         })
     }
 
+    /// The checker's message if this crash fails in the same way as a known failure.
+    pub fn fails_like(&mut self, moment: &Moment, crash: &Crash, like: &Failure) -> Option<String> {
+        let message = self.check_crash(moment, crash)?;
+        self.are_alike(&message, &like.message).then_some(message)
+    }
+
     /// The checker's message if this crash fails.
-    pub fn check_crash(&mut self, snapshot: &Snapshot, crash: &Crash) -> Option<String> {
-        let (keep, image) = snapshot.predict(crash);
-        let promised = self.checker.promise(snapshot.at, snapshot.promised);
+    fn check_crash(&mut self, moment: &Moment, crash: &Crash) -> Option<String> {
+        let (keep, image) = moment.predict(crash);
+        let promised = self.checker.promise(moment.at, moment.promised);
         let key = (image, promised);
         if let Some(known) = self.results.get(&key) {
             return known.clone();
         }
-        let disk = snapshot.disk.fork();
+        let disk = moment.disk.fork();
         disk.power_cut_unreported(&Fates::Explicit(keep));
         let message = self.checker.check(&disk, promised).err();
         self.progress.checks += 1;
@@ -380,10 +355,10 @@ impl<'a, J: CrashChecker> Search<'a, J> {
     }
 
     /// The same, but without remembered results.
-    pub fn check_crash_again(&mut self, snapshot: &Snapshot, crash: &Crash) -> Option<String> {
+    pub fn check_crash_again(&mut self, moment: &Moment, crash: &Crash) -> Option<String> {
         self.progress.checks += 1;
-        let promised = self.checker.promise(snapshot.at, snapshot.promised);
-        let disk = snapshot.crashed(crash);
+        let promised = self.checker.promise(moment.at, moment.promised);
+        let disk = moment.crashed(crash);
         self.checker.check_again(&disk, promised).err()
     }
 
@@ -396,22 +371,8 @@ impl<'a, J: CrashChecker> Search<'a, J> {
         event.map_or("".into(), |event| self.outline.steps[event].path.clone())
     }
 
-    fn is_excused(&self, key: StateKey, crash: &Crash, message: &str) -> bool {
-        let excused = &self.excused;
-        let (kind, has_promise) = (kind_of(message), key.1 > 0);
-        excused.states.contains(&key)
-            || excused.kinds.contains(&(kind.clone(), has_promise))
-            || (excused.paths).contains(&(kind, has_promise, self.path_of(crash)))
-    }
-
     /// Whether two messages of the checker are of the same kind.
     pub fn are_alike(&self, one: &str, other: &str) -> bool {
         self.is_noisy || kind_of(one) == kind_of(other)
     }
-}
-
-/// The kind of a failure: the beginning of the checker's message, without its numbers.
-pub fn kind_of(message: &str) -> String {
-    let letters = message.chars().filter(|c| !c.is_ascii_digit());
-    letters.take(60).collect()
 }

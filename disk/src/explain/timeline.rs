@@ -4,18 +4,18 @@
 //! *event* is one operation of the recorded program, or one line that it printed. A printed line
 //! counts as a promise: after a crash, what it says must still hold.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::{ControlFlow, Range};
 
 use super::crash::{Crash, Effect};
-use super::pages::WriteBack;
 use crate::disk::{Fates, Keep, Profile, SimFs, Unit};
 use crate::recording::{Player, Recording, Scope, prepare};
 
 /// Syncs to add to a recording, each right before the event with this number.
 pub(super) type Syncs = BTreeSet<(usize, Scope)>;
 
+#[derive(Clone)]
 pub(super) struct Timeline<'a> {
     recording: &'a Recording,
     pub profile: Profile,
@@ -23,14 +23,22 @@ pub(super) struct Timeline<'a> {
     start: SimFs,
 }
 
+/// The recording on the two disks on which a failure is examined.
+pub(super) struct Timelines<'a> {
+    /// A disk with the chosen profile.
+    pub chosen: Timeline<'a>,
+    /// A disk that keeps no order: there, a loss does not cause other losses.
+    pub unordered: Timeline<'a>,
+}
+
 /// The disk after `at` events. These are the first ones, except in the middle of a [`WriteBack`].
-pub(super) struct Moment<'m> {
+pub(super) struct Moment {
     pub at: usize,
     /// The number of lines that had been printed.
     pub promised: usize,
-    pub disk: &'m SimFs,
+    pub disk: SimFs,
     /// One for each operation that has changed the disk or synced it, in order.
-    origins: &'m Vec<Origin>,
+    origins: Vec<Origin>,
 }
 
 /// Where an operation of the disk came from.
@@ -39,15 +47,6 @@ struct Origin {
     event: usize,
     /// The number that its file has on the disk.
     file: Option<u64>,
-}
-
-/// A copy of a moment.
-#[derive(Clone)]
-pub(super) struct Snapshot {
-    pub at: usize,
-    pub promised: usize,
-    pub disk: SimFs,
-    origins: Vec<Origin>,
 }
 
 impl<'a> Timeline<'a> {
@@ -65,26 +64,23 @@ impl<'a> Timeline<'a> {
         &self,
         syncs: &Syncs,
         range: Range<usize>,
-        mut visit: impl FnMut(&Moment<'_>) -> ControlFlow<()>,
+        mut visit: impl FnMut(&Moment) -> ControlFlow<()>,
     ) -> io::Result<()> {
         let disk = self.start.fork();
         let mut player = Player::new(self.recording, &disk)?;
         disk.record_ops(true);
-        let mut origins = Vec::new();
-        let mut promised = 0;
+        let mut moment = Moment {
+            at: 0,
+            promised: 0,
+            disk,
+            origins: Vec::new(),
+        };
         let mut syncs = syncs.iter().peekable();
         let mut write_back = WriteBack::default();
         for at in 0..range.end {
-            if range.contains(&at) {
-                let moment = Moment {
-                    at,
-                    promised,
-                    disk: &disk,
-                    origins: &origins,
-                };
-                if visit(&moment).is_break() {
-                    return Ok(());
-                }
+            moment.at = at;
+            if range.contains(&at) && visit(&moment).is_break() {
+                break;
             }
             if at == self.recording.events.len() {
                 break;
@@ -96,8 +92,8 @@ impl<'a> Timeline<'a> {
                     _ => player.sync(scope)?,
                 }
             }
-            // A sync between pages stands before the first page of their write-back. So the previous
-            // write-back is finished.
+            // A sync between pages stands before the first page of their write-back. So the
+            // previous write-back is finished.
             if !page_syncs.is_empty() {
                 write_back = WriteBack::of(self.recording, at, page_syncs);
             }
@@ -108,14 +104,14 @@ impl<'a> Timeline<'a> {
                 player.sync(scope)?;
             }
             let event = &self.recording.events[played];
-            promised += usize::from(event.op.is_print());
+            moment.promised += usize::from(event.op.is_print());
             player.play(&event.op).map_err(|error| {
                 let what = format!("event {played}, {}: {error}", event.op.kind());
                 io::Error::new(error.kind(), what)
             })?;
-            let ops = disk.take_ops();
+            let ops = moment.disk.take_ops();
             let mutating = ops.iter().filter(|op| op.kind.mutates());
-            origins.extend(mutating.map(|op| Origin {
+            moment.origins.extend(mutating.map(|op| Origin {
                 event: played,
                 file: op.file,
             }));
@@ -124,17 +120,25 @@ impl<'a> Timeline<'a> {
     }
 
     /// Copies of these moments, which must increase. Those after the last event are left out.
-    pub fn snapshots(&self, syncs: &Syncs, moments: &[usize]) -> io::Result<Vec<Snapshot>> {
+    pub fn moments(&self, syncs: &Syncs, moments: &[usize]) -> io::Result<Vec<Moment>> {
         let mut wanted = moments.iter().peekable();
         let mut found = Vec::new();
         let end = moments.last().map_or(0, |last| last + 1);
         self.walk(syncs, 0..end, |moment| {
             if wanted.next_if(|at| **at == moment.at).is_some() {
-                found.push(moment.snapshot());
+                found.push(moment.fork());
             }
             ControlFlow::Continue(())
         })?;
         Ok(found)
+    }
+
+    /// The disk after this many events.
+    pub fn moment(&self, syncs: &Syncs, at: usize) -> io::Result<Moment> {
+        self.moments(syncs, &[at])?.pop().ok_or_else(|| {
+            let what = format!("no event {at}, it has {}", self.recording.events.len());
+            io::Error::new(io::ErrorKind::InvalidInput, what)
+        })
     }
 }
 
@@ -152,43 +156,38 @@ impl CrashState {
     /// If the recording can't be played, or ends before the crash.
     pub fn of(recording: &Recording, crash: &Crash) -> io::Result<Self> {
         let timeline = Timeline::new(recording, crash.profile)?;
-        let snapshots = timeline.snapshots(&Syncs::new(), &[crash.at])?;
-        let Some(snapshot) = snapshots.first() else {
-            let what = format!("no event {}, it has {}", crash.at, recording.events.len());
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
-        };
+        let moment = timeline.moment(&Syncs::new(), crash.at)?;
         Ok(CrashState {
-            disk: snapshot.crashed(crash),
-            promised: snapshot.promised,
+            disk: moment.crashed(crash),
+            promised: moment.promised,
         })
     }
 }
 
-impl Moment<'_> {
-    pub fn snapshot(&self) -> Snapshot {
-        Snapshot {
-            at: self.at,
-            promised: self.promised,
+impl Moment {
+    /// A copy that later events do not change.
+    fn fork(&self) -> Moment {
+        Moment {
             disk: self.disk.fork(),
             origins: self.origins.clone(),
+            ..*self
         }
     }
 
-    /// The effects that are not durable yet.
-    pub fn pending(&self) -> Vec<Effect> {
-        effects(self.origins, &self.disk.pending())
-    }
-
+    /// What a crash can keep or lose by itself is a *unit* of the disk, named by the number of the
+    /// disk's own operation, from 1. Here it is an *effect*, named by the event.
     pub fn effects(&self, units: &[Unit]) -> Vec<Effect> {
-        effects(self.origins, units)
+        let effect = |unit: &Unit| {
+            assert!(unit.op.boot == 0, "one process made the recording");
+            (self.origins[unit.op.n as usize - 1].event, unit.part)
+        };
+        units.iter().map(effect).collect()
     }
-}
 
-impl Snapshot {
     /// What this crash keeps, and the hash of the image that it leaves.
     pub fn predict(&self, crash: &Crash) -> (Keep, u64) {
         let mut predictor = self.disk.predictor();
-        let effects = effects(&self.origins, predictor.units());
+        let effects = self.effects(predictor.units());
         let kept: Vec<bool> = effects.iter().map(|effect| crash.keeps(*effect)).collect();
         (predictor.keep(&kept), predictor.hash(&kept))
     }
@@ -200,7 +199,7 @@ impl Snapshot {
 
     /// The effects that are not durable yet.
     pub fn pending(&self) -> Vec<Effect> {
-        effects(&self.origins, &self.disk.pending())
+        self.effects(&self.disk.pending())
     }
 
     /// The disk after this crash.
@@ -212,12 +211,42 @@ impl Snapshot {
     }
 }
 
-/// What a crash can keep or lose by itself is a *unit* of the disk, named by the number of the
-/// disk's own operation, from 1. Here it is an *effect*, named by the event.
-fn effects(origins: &[Origin], units: &[Unit]) -> Vec<Effect> {
-    let effect = |unit: &Unit| {
-        assert!(unit.op.boot == 0, "one process made the recording");
-        (origins[unit.op.n as usize - 1].event, unit.part)
-    };
-    units.iter().map(effect).collect()
+/// Pages of memory maps that were written back together, in an order that lets syncs come in the
+/// middle. The pages are given by their events.
+#[derive(Default)]
+struct WriteBack<'a> {
+    before_syncs: VecDeque<usize>,
+    syncs: Vec<&'a Scope>,
+    after_syncs: VecDeque<usize>,
+}
+
+impl<'a> WriteBack<'a> {
+    /// The pages that are written back from this event on, with these syncs among them.
+    fn of(recording: &Recording, event: usize, syncs: Vec<&'a Scope>) -> Self {
+        let comes_after_sync = |event: &usize| {
+            let Some(page) = recording.events[*event].op.page() else {
+                return false;
+            };
+            syncs.iter().any(|scope| match scope {
+                Scope::Pages { last, .. } => last.contains(&page),
+                _ => false,
+            })
+        };
+        let pages = recording.written_back_with(event);
+        let (after_syncs, before_syncs) = pages.partition(comes_after_sync);
+        WriteBack {
+            before_syncs,
+            syncs,
+            after_syncs,
+        }
+    }
+
+    /// The event to play in place of this one, after the syncs to make before it.
+    fn next(&mut self, event: usize) -> (Vec<&'a Scope>, usize) {
+        if let Some(first) = self.before_syncs.pop_front() {
+            return (Vec::new(), first);
+        }
+        let syncs = std::mem::take(&mut self.syncs);
+        (syncs, self.after_syncs.pop_front().unwrap_or(event))
+    }
 }

@@ -1,0 +1,61 @@
+//! Remembers the failures that the search goes past. A failure that no sync prevents appears again
+//! at every later crash point. So it is explained a few times, and *excused* from then on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// After this many failures of one kind on one file, further ones are excused.
+const REPEATS_MAX: usize = 3;
+/// After this many of one kind on any files, all further ones of that kind are excused.
+const ALL_REPEATS_MAX: usize = 12;
+
+/// What the result of a check depends on: the hash of the image, and the number of promises that it
+/// must hold.
+pub(super) type StateKey = (u64, usize);
+
+#[derive(Default)]
+pub(super) struct Excused {
+    pub states: BTreeSet<StateKey>,
+    /// The file of each failure so far: by the kind of its message, and by whether anything had
+    /// been promised.
+    paths: BTreeMap<(String, bool), Vec<Arc<str>>>,
+    pub kill_windows: Vec<KillWindow>,
+}
+
+/// Successive moments at which a kill of the process is enough to fail. A power cut there tells
+/// nothing more.
+pub(super) struct KillWindow {
+    pub message: String,
+    pub moments: Range<usize>,
+}
+
+impl Excused {
+    /// Adds a failure that was explained. `path`: the file that it is about.
+    pub fn add(&mut self, (image, promised): StateKey, message: &str, path: Arc<str>) {
+        self.states.insert((image, promised));
+        let kind = (kind_of(message), promised > 0);
+        self.paths.entry(kind).or_default().push(path);
+    }
+
+    /// Whether this failure is excused.
+    pub fn has(&self, (image, promised): StateKey, message: &str, path: &Arc<str>) -> bool {
+        let paths = self.paths.get(&(kind_of(message), promised > 0));
+        let is_repeated = paths.is_some_and(|paths| {
+            let on_path = paths.iter().filter(|other| *other == path);
+            paths.len() >= ALL_REPEATS_MAX || on_path.count() >= REPEATS_MAX
+        });
+        is_repeated || self.states.contains(&(image, promised))
+    }
+
+    pub fn is_in_kill_window(&self, moment: usize) -> bool {
+        let mut windows = self.kill_windows.iter();
+        windows.any(|window| window.moments.contains(&moment))
+    }
+}
+
+/// The kind of a failure: the beginning of the checker's message, without its numbers.
+pub fn kind_of(message: &str) -> String {
+    let letters = message.chars().filter(|c| !c.is_ascii_digit());
+    letters.take(60).collect()
+}

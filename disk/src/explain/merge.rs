@@ -1,0 +1,125 @@
+//! Turns the explained failures of a search, its *causes*, into findings. A program repeats its
+//! steps, so one bug is often found several times. Such causes have the same *role*, and are
+//! merged.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use super::cause::{Cause, Reason};
+use super::excused::kind_of;
+use super::finding::Finding;
+use super::places::{parent, syncs};
+use super::search::Search;
+use super::teller::frame_of;
+use super::timeline::Timelines;
+use crate::recording::{Op, Scope, role};
+
+impl Search<'_> {
+    /// One finding for each cause, however often it was found.
+    pub fn findings(
+        &self,
+        timelines: &Timelines<'_>,
+        causes: Vec<Cause>,
+    ) -> io::Result<Vec<Finding>> {
+        let path_of = |cause: &Cause| self.path_of(&cause.smallest.crash);
+        let in_place = causes.iter().filter(|one| one.reason == Reason::InPlace);
+        let in_place: BTreeSet<_> = in_place.map(path_of).collect();
+        let mut shown: Vec<(String, Cause)> = Vec::new();
+        for mut cause in causes {
+            // If a file is changed in place, that is also why it is torn or empty. Replacing the
+            // file as a whole would prevent both.
+            let is_half_done = match (cause.reason, cause.fatal) {
+                (Reason::Torn, _) => true,
+                (Reason::NothingLost, Some(fatal)) => {
+                    matches!(self.recording.events[fatal].op, Op::Create { .. })
+                }
+                _ => false,
+            };
+            if is_half_done && in_place.contains(&path_of(&cause)) {
+                cause.reason = Reason::InPlace;
+            }
+            let is_superfluous = cause.is_missing_sync() && cause.needs.is_empty();
+            if is_superfluous {
+                continue;
+            }
+            let role = self.role(&cause);
+            let same = shown.iter_mut().find(|(other, known)| {
+                *other == role && known.is_missing_sync() == cause.is_missing_sync()
+            });
+            match same {
+                Some((_, known)) => self.merge(known, cause),
+                None => shown.push((role, cause)),
+            }
+        }
+        let needs = shown.iter().flat_map(|(_, cause)| &cause.needs);
+        let syncs = syncs(needs);
+        let causes = shown.into_iter().map(|(_, cause)| cause);
+        let findings = causes.map(|cause| Finding::of(self, timelines, cause, &syncs));
+        let mut findings: Vec<Finding> = findings.collect::<io::Result<_>>()?;
+        // In the order of the program's operations.
+        findings.sort_by_key(|found| found.missing.first().map(|first| first.after));
+        Ok(findings)
+    }
+
+    /// Adds a cause to a known one with the same role. The better example of the two is kept.
+    fn merge(&self, known: &mut Cause, mut cause: Cause) {
+        known.repeated += 1 + cause.repeated;
+        let is_on_chosen = |cause: &Cause| cause.found.crash.profile == self.options.profile;
+        if is_on_chosen(&cause) && !is_on_chosen(known) {
+            std::mem::swap(known, &mut cause);
+            known.repeated = cause.repeated;
+        }
+        // Of several causes that no sync prevents, the simplest is shown.
+        let rank = |cause: &Cause| {
+            let crash = &cause.smallest.crash;
+            (
+                !is_on_chosen(cause),
+                !crash.garbage.is_empty(),
+                cause.found.promised == 0,
+                crash.lost.len(),
+            )
+        };
+        if !cause.is_missing_sync() && rank(&cause) < rank(known) {
+            std::mem::swap(&mut known.found, &mut cause.found);
+            std::mem::swap(&mut known.smallest, &mut cause.smallest);
+            std::mem::swap(&mut known.fatal, &mut cause.fatal);
+            std::mem::swap(&mut known.reason, &mut cause.reason);
+            std::mem::swap(&mut known.harmless_after, &mut cause.harmless_after);
+        }
+        known.needs.extend(cause.needs);
+        let messages = std::iter::once(&known.smallest.message).chain(&known.also);
+        let mut kinds = messages.map(|message| kind_of(message));
+        if !self.is_noisy && !kinds.any(|kind| kind == kind_of(&cause.smallest.message)) {
+            known.also.push(cause.smallest.message);
+        }
+    }
+
+    /// A key that two causes share if the program does the same in both places, whatever its files
+    /// are called.
+    fn role(&self, cause: &Cause) -> String {
+        let describe = |event: usize| {
+            let kind = self.recording.events[event].op.kind();
+            let path = &*self.outline.steps[event].path;
+            match frame_of(self.recording, event) {
+                // One function may write several files.
+                Some(frame) => format!("{kind} {} {}", frame.place, role(path)),
+                None => format!("{kind} {}", role(parent(path))),
+            }
+        };
+        let fatal = cause.fatal.map_or(String::new(), describe);
+        match cause.syncs.first() {
+            Some((Scope::Dir(_), event)) => format!("name {}", describe(*event)),
+            Some((Scope::File(_) | Scope::Pages { .. }, event)) => {
+                format!("data {} {fatal}", describe(*event))
+            }
+            None => {
+                let fatal = match cause.reason {
+                    Reason::Torn | Reason::InPlace => String::new(),
+                    _ => fatal,
+                };
+                let path = role(&self.path_of(&cause.smallest.crash));
+                format!("{:?} {fatal} {path}", cause.reason)
+            }
+        }
+    }
+}

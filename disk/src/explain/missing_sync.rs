@@ -1,0 +1,148 @@
+//! Finds the sync that prevents a failure: searches again with each candidate in place.
+//!
+//! The *fatal* event is the one that makes a loss harmful, so the sync must come before it. A
+//! [`Need`] is a place in the recording where the sync is missing.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::{ControlFlow, Range};
+
+use super::cause::{Cause, Reason, Trial};
+use super::crash::Effect;
+use super::places::{Need, syncs};
+use super::search::Search;
+use crate::recording::Scope;
+
+/// How many failures with other causes are set aside while a sync is tried.
+const OTHERS_MAX: usize = 20;
+
+impl<'a> Search<'a> {
+    /// Tries each sync that makes a part of the loss durable before it is fatal, then all of them
+    /// together. `lost_before`: what was lost of the events before `fatal`.
+    pub fn look_for_sync(
+        &mut self,
+        cause: &mut Cause,
+        fatal: usize,
+        lost_before: &[Effect],
+        trial: Trial<'_, 'a>,
+    ) -> io::Result<()> {
+        struct Candidate {
+            needs: Vec<Need>,
+            scope: Scope,
+            /// The event that the sync makes durable.
+            event: usize,
+        }
+        let mut candidates: Vec<Candidate> = Vec::new();
+        for effect in lost_before.iter().rev() {
+            let scopes = self.scopes(*effect);
+            for (index, scope) in scopes.into_iter().enumerate() {
+                if candidates.iter().any(|other| other.scope == scope) {
+                    continue;
+                }
+                let mut needs = self.needs_everywhere((*effect, index), fatal);
+                // Earlier places were searched, and are sound without the sync.
+                needs.retain(|need| need.before >= fatal);
+                self.retain_missing(trial, &mut needs)?;
+                candidates.push(Candidate {
+                    needs,
+                    scope,
+                    event: effect.0,
+                });
+            }
+        }
+        let from = (lost_before[0].0 + 1).max(self.options.safe_events);
+        let to = cause.found.crash.at.max(fatal + 1) + 1;
+        let message = cause.smallest.message.clone();
+        let mut is_stopped = false;
+        let mut helps = |search: &mut Self, more: &[Need]| -> io::Result<bool> {
+            let helps = search.prevents(trial, more, lost_before, from..to, &message)?;
+            is_stopped |= helps.is_none();
+            Ok(helps == Some(true))
+        };
+        let mut helpful = Vec::new();
+        for candidate in &candidates {
+            if helps(self, &candidate.needs)? {
+                helpful.push(candidate);
+            }
+        }
+        let syncs = |candidate: &Candidate| (candidate.scope.clone(), candidate.event);
+        if let Some(first) = helpful.first() {
+            cause.reason = Reason::OneSyncMissing;
+            cause.needs.clone_from(&first.needs);
+            cause.syncs = helpful.into_iter().map(syncs).collect();
+            return Ok(());
+        }
+        let all = candidates.iter().flat_map(|one| one.needs.clone());
+        let all: Vec<Need> = all.collect();
+        if candidates.len() > 1 && helps(self, &all)? {
+            cause.reason = Reason::SyncsMissing;
+            cause.needs = all;
+            cause.syncs = candidates.iter().map(syncs).collect();
+        } else if is_stopped {
+            cause.reason = Reason::Unknown;
+        }
+        Ok(())
+    }
+
+    /// Drops the places at which the program itself has made durable what the sync is for.
+    fn retain_missing(&self, trial: Trial<'_, 'a>, needs: &mut Vec<Need>) -> io::Result<()> {
+        let mut is_missing = Vec::new();
+        // The needs are in the order of the events that they must come before.
+        let mut left = needs.iter().peekable();
+        let end = needs.last().map_or(0, |need| need.before + 1);
+        trial.timeline.walk(&syncs(trial.known), 0..end, |moment| {
+            if left.peek().is_some_and(|need| need.before == moment.at) {
+                let effects = moment.pending().into_iter();
+                let unsynced: BTreeSet<Scope> =
+                    effects.flat_map(|effect| self.scopes(effect)).collect();
+                while let Some(need) = left.next_if(|need| need.before == moment.at) {
+                    is_missing.push(unsynced.contains(&need.scope));
+                }
+            }
+            ControlFlow::Continue(())
+        })?;
+        let mut is_missing = is_missing.into_iter();
+        needs.retain(|_| is_missing.next() == Some(true));
+        Ok(())
+    }
+
+    /// Whether `more` syncs prevent the harm that the loss of `lost` does at these moments. A
+    /// failure because of another loss has another cause, even if the checker's message is the
+    /// same. `None`: there was no time to find out.
+    pub fn prevents(
+        &mut self,
+        trial: Trial<'_, 'a>,
+        more: &[Need],
+        lost: &[Effect],
+        range: Range<usize>,
+        message: &str,
+    ) -> io::Result<Option<bool>> {
+        let syncs = syncs(trial.known.iter().chain(more));
+        let mut set_aside = BTreeSet::new();
+        let mut from = range.start;
+        let answer = loop {
+            let moments = from..range.end;
+            let result = self.walk(trial.timeline, &syncs, moments, trial.states, Some(message))?;
+            let Some(mut failure) = result.failure else {
+                break if result.is_stopped { None } else { Some(true) };
+            };
+            let state = (failure.image, failure.promised);
+            let moment = trial.timeline.moment(&syncs, failure.crash.at)?;
+            self.shrink(&moment, &mut failure);
+            let mut still_lost = failure.crash.lost.iter();
+            let is_same_loss = still_lost.any(|(event, _)| lost.iter().any(|one| one.0 == *event));
+            let needs_no_loss = failure.crash.lost.is_empty();
+            if needs_no_loss || is_same_loss || set_aside.len() >= OTHERS_MAX {
+                break Some(false);
+            }
+            from = failure.crash.at;
+            self.excused.states.insert(state);
+            set_aside.insert(state);
+        };
+        // The failures that were set aside count again.
+        self.excused
+            .states
+            .retain(|state| !set_aside.contains(state));
+        Ok(answer)
+    }
+}

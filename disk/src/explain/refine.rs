@@ -1,0 +1,190 @@
+//! Makes the missing syncs precise, once `run.rs` has found them: drops those that are not needed,
+//! and finds out how late the others may come.
+//!
+//! A *cause* is one explained failure. Its *needs* are the places in the recording where its sync
+//! is missing. The *deadline* of a need is the event before which the sync must come. Events have
+//! the same *shape* if the program does the same thing in them.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use super::cause::Cause;
+use super::places::{Need, syncs};
+use super::run::Run;
+use super::search::{Failure, Moments, Search};
+use super::timeline::Moment;
+use super::{Pass, States};
+use crate::disk::Profile;
+use crate::recording::{Scope, Step};
+
+/// How often the deadlines of a cause are moved at most, and how many of its needs are tried.
+const DEADLINES_MAX: usize = 8;
+/// Without its sync, a need must do harm within this many events after its deadline.
+const HARM_EVENTS_MAX: usize = 32;
+/// With more needs than this, it is not checked whether each one does harm.
+const NEEDS_MAX: usize = 64;
+
+impl Run<'_> {
+    /// Drops the needs of a cause if the syncs for the other causes are enough.
+    pub fn drop_superfluous(&mut self, states: States) -> io::Result<()> {
+        for index in 0..self.causes.len() {
+            let others = self.causes.iter().enumerate();
+            let others = others.filter(|(other, cause)| {
+                *other != index && cause.is_missing_sync() && self.is_on_chosen(cause)
+            });
+            let needs: Vec<Need> = others.flat_map(|(_, cause)| cause.needs.clone()).collect();
+            let cause = &self.causes[index];
+            if needs.is_empty() || !cause.is_missing_sync() || !self.is_on_chosen(cause) {
+                continue;
+            }
+            let other_syncs = syncs(&needs);
+            let moments = Moments {
+                range: self.search.options.safe_events..self.search.recording.events.len() + 1,
+                shard: self.search.options.shard,
+            };
+            let result = self.walk(&other_syncs, moments, states)?;
+            if result.failure.is_none() && !result.is_stopped {
+                self.causes[index].needs.clear();
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the needs that end with a promise. Only the one that was explained is known to do
+    /// harm. At the similar places, another thread may have promised something else. Drops the
+    /// needs without which nothing fails, and moves the deadlines of the others to their failures.
+    pub fn drop_harmless(&mut self) -> io::Result<()> {
+        if self.needs().len() > NEEDS_MAX {
+            return Ok(());
+        }
+        let first = self.search.options.safe_events;
+        let events = &self.search.recording.events;
+        for index in 0..self.causes.len() {
+            let cause = &self.causes[index];
+            let is_promise = cause.fatal.is_some_and(|event| events[event].op.is_print());
+            if !is_promise || !self.is_on_chosen(cause) {
+                continue;
+            }
+            let mut next = 0;
+            while let Some(mut need) = self.causes[index].needs.get(next).cloned() {
+                let is_explained = self.causes[index].fatal == Some(need.before);
+                self.causes[index].needs.remove(next);
+                let other_syncs = syncs(&self.needs());
+                let moments = (need.after + 1).max(first)..need.before + HARM_EVENTS_MAX;
+                let result = self.walk(&other_syncs, moments, States::Likely)?;
+                let is_harmless = result.failure.is_none() && !result.is_stopped;
+                if is_harmless && !is_explained {
+                    continue;
+                }
+                if let Some(failure) = result.failure
+                    && !is_explained
+                {
+                    need.before = failure.crash.at - 1;
+                }
+                self.causes[index].needs.insert(next, need);
+                next += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves each deadline to the first event at which the sync would be too late. A report says
+    /// that the sync may come anywhere before it. The failure that was found often comes later: the
+    /// first time that the program does a step, there may be nothing to lose.
+    pub fn move_deadlines(&mut self) -> io::Result<()> {
+        for index in 0..self.causes.len() {
+            let needs = &self.causes[index].needs;
+            let is_page = |need: &Need| matches!(need.scope, Scope::Pages { .. });
+            if needs.iter().any(is_page) {
+                continue;
+            }
+            // An event that is too late at one place is too late at all of them.
+            let steps = &self.search.outline.steps;
+            let shapes = needs.iter().map(|need| steps[need.before].shape);
+            let shapes: BTreeSet<u32> = shapes.collect();
+            for shape in shapes {
+                bring_forward(&mut self.causes[index].needs, steps, shape);
+            }
+            for _ in 0..DEADLINES_MAX {
+                if !self.move_deadline(index)? {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the syncs of a cause right at their deadlines. If something fails nevertheless, moves
+    /// the deadlines forward. Returns whether one was moved.
+    fn move_deadline(&mut self, index: usize) -> io::Result<bool> {
+        let cause = &self.causes[index];
+        let all = self.search.recording.events.len();
+        // If all syncs are in place that a disk without order needs, the deadlines found there hold
+        // on any disk.
+        let is_on_unordered =
+            |pass: &Pass| (pass.profile, pass.events) == (Profile::POSIX_WORST, all);
+        let is_portable = self.passes.iter().any(is_on_unordered);
+        let timeline = if is_portable {
+            &self.timelines.unordered
+        } else {
+            &self.timelines.chosen
+        };
+        let others = self.causes.iter().enumerate();
+        let others = others
+            .filter(|(other, cause)| *other != index && (is_portable || self.is_on_chosen(cause)));
+        let (tried, untried) = cause.needs.split_at(cause.needs.len().min(DEADLINES_MAX));
+        let (Some(first), Some(last)) = (tried.first(), tried.last()) else {
+            return Ok(false);
+        };
+        let start = (first.after + 1).max(self.search.options.safe_events);
+        let end = (last.before + HARM_EVENTS_MAX).min(all) + 1;
+        let mut with = syncs(others.flat_map(|(_, cause)| &cause.needs));
+        with.extend(tried.iter().map(|need| (need.before, need.scope.clone())));
+        with.extend(syncs(untried));
+        for states in [States::Likely, States::Pairs] {
+            let result = self
+                .search
+                .walk(timeline, &with, start..end, states, None)?;
+            let Some(failure) = result.failure else {
+                continue;
+            };
+            let moment = timeline.moment(&with, failure.crash.at)?;
+            let Some(fatal) = self.search.too_late(&moment, failure, cause) else {
+                return Ok(false);
+            };
+            let steps = &self.search.outline.steps;
+            let shape = steps[fatal].shape;
+            return Ok(bring_forward(&mut self.causes[index].needs, steps, shape));
+        }
+        Ok(false)
+    }
+}
+
+impl Search<'_> {
+    /// Whether the failure shows that a sync of this cause comes too late. If so, returns the event
+    /// before which it must come.
+    fn too_late(&mut self, moment: &Moment, mut failure: Failure, cause: &Cause) -> Option<usize> {
+        self.shrink(moment, &mut failure);
+        let fatal = failure.crash.at.checked_sub(1)?;
+        let lost = failure.crash.lost.iter().filter(|effect| effect.0 != fatal);
+        let lost: BTreeSet<Scope> = lost.flat_map(|effect| self.scopes(*effect)).collect();
+        let is_late =
+            |need: &Need| need.after < fatal && fatal < need.before && lost.contains(&need.scope);
+        cause.needs.iter().any(is_late).then_some(fatal)
+    }
+}
+
+/// Moves each deadline to the first event of this shape after which the sync is needed. Returns
+/// whether any of them was moved.
+fn bring_forward(needs: &mut [Need], steps: &[Step], shape: u32) -> bool {
+    let mut is_moved = false;
+    for need in needs {
+        let mut earlier = need.after + 1..need.before;
+        if let Some(event) = earlier.find(|event| steps[*event].shape == shape) {
+            need.before = event;
+            need.added_before = need.added_before.min(event);
+            is_moved = true;
+        }
+    }
+    is_moved
+}
