@@ -1,6 +1,5 @@
 //! Spreads work over several threads. The results do not depend on the number of threads.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
@@ -10,25 +9,16 @@ pub fn map<I: Send, T: Send>(jobs: usize, items: Vec<I>, work: impl Fn(I) -> T +
     if jobs <= 1 || items.len() <= 1 {
         return items.into_iter().map(work).collect();
     }
-    let next = AtomicUsize::new(0);
     let threads = jobs.min(items.len());
-    let items: Vec<_> = items
-        .into_iter()
-        .map(|item| Mutex::new(Some(item)))
-        .collect();
+    let items = Mutex::new(items.into_iter().enumerate());
+    let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
     let mut done: Vec<(usize, T)> = thread::scope(|scope| {
         let worker = || {
             let mut done = Vec::new();
-            loop {
-                let index = next.fetch_add(1, Ordering::Relaxed);
-                let Some(item) = items.get(index) else {
-                    return done;
-                };
-                let item = item.lock().unwrap_or_else(PoisonError::into_inner).take();
-                if let Some(item) = item {
-                    done.push((index, work(item)));
-                }
+            while let Some((index, item)) = next() {
+                done.push((index, work(item)));
             }
+            done
         };
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
         let joined = workers.into_iter().map(|worker| worker.join());

@@ -15,13 +15,14 @@
 //! Many choices leave the same files. What was checked once is not checked again, unless the store
 //! had promised something else.
 
+mod level;
 mod own;
 mod point;
 mod search;
 mod subset;
 
+pub use level::Level;
 pub use own::{Acks, Explore, Explored, Failure, Outcome};
 pub use point::{End, Op, Place, Point, RecoveryRun, Trail};
 pub use search::{Bounds, Counts, Found, Searched, SystemUnderTest, search};
-pub use subset::Level;
 pub(crate) use subset::choices_of;

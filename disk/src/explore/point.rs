@@ -10,12 +10,12 @@ use crate::disk::{Capture, Keep, OpKind, SimFs};
 
 /// A crash point: a moment at which the power may go, or the process may die.
 #[derive(Debug)]
-pub struct Point<M> {
+pub struct Point<P> {
     pub place: Place,
     /// A copy of the disk at that moment, with its unsynced changes.
     pub disk: SimFs,
     /// What was promised by then.
-    pub promised: M,
+    pub promised: P,
     /// A hash of `promised`. A state that was checked with the same promises is skipped.
     pub key: u64,
 }
@@ -130,9 +130,9 @@ impl Trail {
 }
 
 /// The result of a run that began after a crash.
-pub struct RecoveryRun<M, F> {
+pub struct RecoveryRun<P, F> {
     /// The crash points of the run, in order.
-    pub points: Vec<Point<M>>,
+    pub points: Vec<Point<P>>,
     /// What was wrong with the run.
     pub fault: Option<F>,
 }

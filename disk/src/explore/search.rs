@@ -5,8 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::level::Level;
 use super::point::{End, Point, RecoveryRun, Trail};
-use super::subset::{Level, choices};
+use super::subset::choices;
 use crate::disk::{Fates, SimFs};
 use crate::parallel;
 use crate::rng::hash;
@@ -89,30 +90,26 @@ pub struct Searched<F> {
 }
 
 /// A run that is still to be done.
-struct Task<M> {
-    point: Arc<Point<M>>,
+struct Task<P> {
+    /// The state from which it starts: see [`Search::known`].
+    key: u64,
+    /// For a power cut: the hash of the image that it leaves.
+    image: Option<u64>,
+    point: Arc<Point<P>>,
     end: End,
     trail: Option<Arc<Trail>>,
     /// How many more crashes may follow it.
     depth: u32,
 }
 
-/// A task that the search has found, and the key of the state from which it starts.
-struct NewTask<M> {
-    key: u64,
-    /// For a power cut: the hash of the image that it leaves.
-    image: Option<u64>,
-    task: Task<M>,
-}
-
 /// The result of a task, or of the search from one crash point.
-struct TaskResult<M, F> {
+struct TaskResult<P, F> {
     counts: Counts,
-    new_tasks: Vec<NewTask<M>>,
+    new_tasks: Vec<Task<P>>,
     found: Option<Found<F>>,
 }
 
-impl<M, F> Default for TaskResult<M, F> {
+impl<P, F> Default for TaskResult<P, F> {
     fn default() -> Self {
         TaskResult {
             counts: Counts::default(),
@@ -169,7 +166,9 @@ impl<S: SystemUnderTest> Search<'_, S> {
         watch: &mut dyn FnMut(&Counts) -> bool,
     ) -> bool {
         let depth = self.bounds.depth.saturating_sub(1);
-        for of_batch in in_batches(points) {
+        let mut points = points.into_iter();
+        while points.len() > 0 {
+            let of_batch = points.by_ref().take(BATCH).collect();
             let results = parallel::map(self.bounds.jobs, of_batch, |point| {
                 let mut result = TaskResult::default();
                 self.expand(&Arc::new(point), None, depth, &mut result);
@@ -206,12 +205,12 @@ impl<S: SystemUnderTest> Search<'_, S> {
             if self.found.len() < self.bounds.violations {
                 self.found.extend(result.found);
             }
-            for NewTask { key, image, task } in result.new_tasks {
-                if self.is_known(key, task.depth) {
+            for task in result.new_tasks {
+                if self.is_known(task.key, task.depth) {
                     continue;
                 }
-                self.known.insert(key, task.depth);
-                self.images.extend(image);
+                self.known.insert(task.key, task.depth);
+                self.images.extend(task.image);
                 self.stack.push(task);
             }
         }
@@ -272,13 +271,14 @@ impl<S: SystemUnderTest> Search<'_, S> {
             if self.is_known(key, depth) || !new.insert(key) {
                 return;
             }
-            let task = Task {
+            result.new_tasks.push(Task {
+                key,
+                image,
                 point: point.clone(),
                 end: end(),
                 trail: trail.clone(),
                 depth,
-            };
-            result.new_tasks.push(NewTask { key, image, task });
+            });
         };
         let choices = choices(predictor.units(), self.bounds.level);
         result.counts.states += choices.len() as u64;
@@ -303,12 +303,4 @@ impl<S: SystemUnderTest> Search<'_, S> {
             add(hash(&parts), None, &|| End::Kill);
         }
     }
-}
-
-fn in_batches<T>(items: Vec<T>) -> impl Iterator<Item = Vec<T>> {
-    let mut items = items.into_iter();
-    std::iter::from_fn(move || {
-        let batch: Vec<T> = items.by_ref().take(BATCH).collect();
-        (!batch.is_empty()).then_some(batch)
-    })
 }

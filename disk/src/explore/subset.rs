@@ -2,7 +2,7 @@
 //!
 //! A [`Unit`] is one pending change, for example the data of one sector. A *group* has all units of
 //! one kind that one operation left: its change of names, its data, or its length. Groups are in
-//! the order of the operations.
+//! the order of the operations. *Garbage* is a new block that persists without its data.
 //!
 //! | level | choices |
 //! |---|---|
@@ -12,10 +12,9 @@
 //! | 4 | every subset: of the units if there are at most [`FULL_UNITS`], otherwise of the groups if there are at most that many; and those of level 3 |
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::ops::RangeInclusive;
-use std::str::FromStr;
 
+use super::level::Level;
 use crate::disk::{Part, Unit};
 
 /// With more units than this, level 4 does not try all subsets: 2^16 of them take a tenth of a
@@ -26,41 +25,6 @@ const FULL_UNITS: usize = 16;
 /// are merged into one.
 const GROUPS_MAX: usize = 120;
 
-/// How far the choice goes: see the top of this file.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
-    Prefixes = 1,
-    TwoFlips = 2,
-    Torn = 3,
-    All = 4,
-}
-
-impl Level {
-    pub fn number(self) -> u32 {
-        self as u32
-    }
-}
-
-impl fmt::Display for Level {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.number())
-    }
-}
-
-impl FromStr for Level {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text {
-            "1" => Ok(Level::Prefixes),
-            "2" => Ok(Level::TwoFlips),
-            "3" => Ok(Level::Torn),
-            "4" => Ok(Level::All),
-            _ => Err(format!("level {text:?}: 1, 2, 3 or 4")),
-        }
-    }
-}
-
 /// A set of units, with a bit for each unit of [`SimFs::pending`](crate::disk::SimFs::pending).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Subset(Vec<u64>);
@@ -70,8 +34,10 @@ impl Subset {
         Subset(vec![0; units.div_ceil(64)])
     }
 
-    fn with(mut self, unit: usize) -> Self {
-        self.insert(unit);
+    fn with(mut self, units: impl IntoIterator<Item = usize>) -> Self {
+        for unit in units {
+            self.insert(unit);
+        }
         self
     }
 
@@ -111,18 +77,18 @@ pub(crate) fn choices_of(
     groups: usize,
     max: usize,
 ) -> Vec<Vec<bool>> {
+    let as_bools = |choice: Subset| (0..units.len()).map(|unit| choice.contains(unit)).collect();
     let choices = first_choices(units, level, groups, max);
-    let choices = choices.into_iter().map(|choice| {
-        let mut kept = vec![false; units.len()];
-        choice.write(&mut kept);
-        kept
-    });
-    choices.collect()
+    choices.into_iter().map(as_bools).collect()
 }
 
 fn first_choices(units: &[Unit], level: Level, groups: usize, max: usize) -> Vec<Subset> {
     let pending = Pending::of(units, groups);
-    let mut chosen = Choices::new(max);
+    let mut chosen = Choices {
+        list: Vec::new(),
+        seen: BTreeSet::new(),
+        max,
+    };
     pending.prefixes(&mut chosen);
     if level >= Level::TwoFlips {
         pending.flips(&mut chosen);
@@ -145,14 +111,6 @@ struct Choices {
 }
 
 impl Choices {
-    fn new(max: usize) -> Self {
-        Choices {
-            list: Vec::new(),
-            seen: BTreeSet::new(),
-            max,
-        }
-    }
-
     fn add(&mut self, subset: Subset) {
         if !self.is_full() && self.seen.insert(subset.clone()) {
             self.list.push(subset);
@@ -244,10 +202,7 @@ impl Pending {
         if indexes.is_empty() {
             return;
         }
-        let mut units = Subset::none(self.unit_count);
-        for index in indexes {
-            units.insert(*index);
-        }
+        let units = Subset::none(self.unit_count).with(indexes.iter().copied());
         self.groups.push(Group { units, sectors });
     }
 
@@ -336,17 +291,13 @@ impl Pending {
             let before_and_length = (prefix(n) | length) & !(1 << n);
             for others in [before_and_length, prefix(n), all & !(1 << n)] {
                 let others = self.subset(others);
-                for at in 0..count {
+                for cut in 0..count {
                     let patterns: [&dyn Fn(usize) -> bool; 4] =
-                        [&|k| k < at, &|k| k >= at, &|k| k != at, &|k| k == at];
+                        [&|k| k < cut, &|k| k >= cut, &|k| k != cut, &|k| k == cut];
                     for is_kept in patterns {
-                        let mut subset = others.clone();
-                        for (k, (sector, _)) in group.sectors.iter().enumerate() {
-                            if is_kept(k) {
-                                subset.insert(*sector);
-                            }
-                        }
-                        self.add_both(subset, chosen);
+                        let kept = (0..count).filter(|k| is_kept(*k));
+                        let kept = kept.map(|k| group.sectors[k].0);
+                        self.add_both(others.clone().with(kept), chosen);
                     }
                 }
             }
@@ -360,7 +311,7 @@ impl Pending {
             let without_length = prefix(groups.saturating_sub(1));
             let without_data = prefix(groups.saturating_sub(2));
             for others in [without_length, without_data] {
-                self.add_both(self.subset(others).with(middle_length), chosen);
+                self.add_both(self.subset(others).with([middle_length]), chosen);
             }
         }
     }
@@ -368,13 +319,9 @@ impl Pending {
     fn all(&self, chosen: &mut Choices) {
         if self.plain.len() <= FULL_UNITS {
             for bits in 0..1u32 << self.plain.len() {
-                let mut subset = Subset::none(self.unit_count);
-                for (n, unit) in self.plain.iter().enumerate() {
-                    if bits & 1 << n != 0 {
-                        subset.insert(*unit);
-                    }
-                }
-                self.add_both(subset, chosen);
+                let kept = (0..self.plain.len()).filter(|n| bits & 1 << n != 0);
+                let kept = kept.map(|n| self.plain[n]);
+                self.add_both(Subset::none(self.unit_count).with(kept), chosen);
             }
         } else if self.groups.len() <= FULL_UNITS {
             for groups in 0..1u128 << self.groups.len() {

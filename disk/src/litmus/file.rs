@@ -37,6 +37,13 @@ pub struct Test {
     pub observed: BTreeMap<String, BTreeMap<String, Vec<BTreeMap<String, String>>>>,
 }
 
+impl Test {
+    pub(super) fn error(&self, what: String) -> Error {
+        let test = self.name.clone();
+        Error::Test { test, what }
+    }
+}
+
 #[derive(Debug, Clone, Deserialize)]
 pub struct Step {
     pub label: String,
@@ -144,10 +151,7 @@ impl FromStr for Suite {
             let mut labels = BTreeSet::from([START]);
             for step in &test.steps {
                 if !labels.insert(&step.label) {
-                    return Err(Error::Test {
-                        test: test.name.clone(),
-                        what: format!("two steps {:?}", step.label),
-                    });
+                    return Err(test.error(format!("two steps {:?}", step.label)));
                 }
             }
         }

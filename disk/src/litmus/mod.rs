@@ -77,9 +77,10 @@ pub fn compare(suite: &Suite, profile: Option<Profile>) -> Result<Vec<Row>, Erro
     for test in &suite.tests {
         let mut played = BTreeMap::new();
         for (fs, observed) in &test.observed {
+            let own = || fs.parse().map_err(|what| test.error(what));
             let profiles = match profile {
                 Some(profile) => vec![profile],
-                None => vec![profile_of(test, fs)?, Profile::POSIX_WORST],
+                None => vec![own()?, Profile::POSIX_WORST],
             };
             for profile in profiles {
                 let played = match played.entry(profile.name) {
@@ -91,14 +92,6 @@ pub fn compare(suite: &Suite, profile: Option<Profile>) -> Result<Vec<Row>, Erro
         }
     }
     Ok(rows)
-}
-
-/// The profile that imitates this filesystem.
-fn profile_of(test: &Test, fs: &str) -> Result<Profile, Error> {
-    fs.parse().map_err(|what| Error::Test {
-        test: test.name.clone(),
-        what,
-    })
 }
 
 /// A test, carried out on a profile.
@@ -129,10 +122,7 @@ impl PlayedTest {
         profile: Profile,
         observed: &BTreeMap<String, Vec<BTreeMap<String, String>>>,
     ) -> Result<Row, Error> {
-        let wrong = |what| Error::Test {
-            test: test.name.clone(),
-            what,
-        };
+        let wrong = |what| test.error(what);
         let mut missing = Vec::new();
         for (label, contents) in observed {
             let moments = self.moments.get(label);

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use afterimage_fs::{File, Fs, SyncMode};
+use afterimage_fs::{File, FileExt, Fs, SyncMode};
 
 use super::file::{LEN_MAX, START, byte_of};
 use super::{Error, Op, Test};
-use crate::disk::{Allocate, OpenFile, Process, Profile, SimFs};
+use crate::disk::{Allocate, Process, Profile, SimFs};
 
 /// A file with one durable byte that is there in every test. A test writes to it when it needs a
 /// write to some other file. It is left out when contents are compared.
@@ -23,12 +23,8 @@ pub(super) fn moments(
 ) -> Result<BTreeMap<String, Vec<SimFs>>, Error> {
     let disk = SimFs::with_profile(1, profile);
     let process = disk.process();
-    let run = |op: &Op| {
-        carry_out(&process, op).map_err(|error| Error::Test {
-            test: test.name.clone(),
-            what: format!("{op:?}: {error}"),
-        })
-    };
+    let run =
+        |op: &Op| carry_out(&process, op).map_err(|error| test.error(format!("{op:?}: {error}")));
     run(&Op::Create { file: OTHER.into() })?;
     run(&Op::Append {
         file: OTHER.into(),
@@ -57,10 +53,8 @@ pub(super) fn moments(
 
 fn carry_out(process: &Process, op: &Op) -> io::Result<()> {
     let open = |name: &str| process.open_file(Path::new(name));
-    let allocate = |how, file: &str, offset, len| {
-        let file: OpenFile = open(file)?;
-        file.allocate_as(how, offset, checked(len)?)
-    };
+    let allocate =
+        |how, file: &str, offset, len| open(file)?.allocate_as(how, offset, checked(len)?);
     match op {
         Op::Create { file } => process.create_file(Path::new(file)).map(drop),
         Op::Append { file, byte, len } => {
@@ -98,10 +92,7 @@ fn carry_out(process: &Process, op: &Op) -> io::Result<()> {
 
 fn write(file: &dyn File, offset: u64, letter: char, len: u64) -> io::Result<()> {
     let byte = byte_of(letter).ok_or(io::ErrorKind::InvalidInput)?;
-    let bytes = vec![byte; checked(len)? as usize];
-    let written = file.write_at(&bytes, offset)?;
-    assert_eq!(written, bytes.len(), "a disk without faults writes all");
-    Ok(())
+    file.write_all_at(&vec![byte; checked(len)? as usize], offset)
 }
 
 /// A wrong number in a test must not fill the memory.

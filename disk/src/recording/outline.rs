@@ -35,7 +35,7 @@ impl Outline {
             let in_place = files.follow_len(&event.op);
             let path = files.follow(&event.op);
             let next = shapes.len() as u32;
-            let shape = *shapes.entry(shape(&event.op, &path)).or_insert(next);
+            let shape = *shapes.entry((event.op.kind(), role(&path))).or_insert(next);
             Step {
                 number,
                 path,
@@ -134,11 +134,6 @@ impl Files {
             Op::SyncAll | Op::Print { .. } => "".into(),
         }
     }
-}
-
-/// The kind of an operation, and its path without the parts that vary.
-fn shape(op: &Op, path: &str) -> (&'static str, String) {
-    (op.kind(), role(path))
 }
 
 /// What a file is for, as far as its path tells: the path with `*` for each word that looks like a

@@ -65,6 +65,11 @@ impl Tape {
         }
     }
 
+    /// Records an operation if it has succeeded.
+    fn record(&self, result: io::Result<()>, op: impl FnOnce() -> Op) -> io::Result<()> {
+        result.map(|()| self.state().push(op()))
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -104,13 +109,6 @@ impl State {
         if let Some(disk) = &self.marked {
             disk.mark(self.recording.events.len() as u64);
         }
-    }
-}
-
-impl Tape {
-    /// Records an operation if it has succeeded.
-    fn record(&self, result: io::Result<()>, op: impl FnOnce() -> Op) -> io::Result<()> {
-        result.map(|()| self.state().push(op()))
     }
 }
 

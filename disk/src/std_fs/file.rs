@@ -32,8 +32,8 @@ struct Handle {
 
 pub(super) enum Node {
     File(Box<dyn fs::File>),
-    /// Whether it was opened by an absolute path.
     Dir {
+        /// Whether it was opened by an absolute path.
         absolute: bool,
     },
 }
@@ -144,7 +144,7 @@ impl File {
 impl Handle {
     fn readable(&self) -> io::Result<&dyn fs::File> {
         match &self.node {
-            _ if !self.options.reads() => Err(io::Error::from_raw_os_error(EBADF)),
+            _ if !self.options.read => Err(io::Error::from_raw_os_error(EBADF)),
             Node::File(file) => Ok(&**file),
             Node::Dir { .. } => Err(ErrorKind::IsADirectory.into()),
         }
@@ -234,7 +234,7 @@ impl FileExt for File {
     /// A file that was opened for appending is written at its end, whatever the offset, as on
     /// Linux.
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<usize> {
-        if self.0.options.appends() {
+        if self.0.options.append {
             self.0.append(buf).map(|(written, _)| written)
         } else {
             self.0.write(buf, offset)
@@ -254,7 +254,7 @@ impl Read for &File {
 impl Write for &File {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
         let mut position = self.0.position();
-        if self.0.options.appends() {
+        if self.0.options.append {
             let (written, end) = self.0.append(buf)?;
             *position = end;
             return Ok(written);
@@ -322,7 +322,7 @@ impl fmt::Debug for File {
         if let Some(path) = self.0.disk.state().path(self.0.file) {
             debug.field("path", &path);
         }
-        debug.field("read", &self.0.options.reads());
+        debug.field("read", &self.0.options.read);
         debug.field("write", &self.0.options.writes());
         debug.finish()
     }

@@ -10,9 +10,9 @@ use super::{Disk, current};
 /// Like [`std::fs::OpenOptions`].
 #[derive(Debug, Clone, Default)]
 pub struct OpenOptions {
-    read: bool,
+    pub(super) read: bool,
     write: bool,
-    append: bool,
+    pub(super) append: bool,
     truncate: bool,
     create: bool,
     create_new: bool,
@@ -57,30 +57,19 @@ impl OpenOptions {
 
     #[track_caller]
     pub fn open(&self, path: impl AsRef<Path>) -> io::Result<File> {
-        self.open_on(current(), path.as_ref())
-    }
-
-    pub(super) fn reads(&self) -> bool {
-        self.read
-    }
-
-    pub(super) fn writes(&self) -> bool {
-        self.write || self.append
-    }
-
-    pub(super) fn appends(&self) -> bool {
-        self.append
-    }
-
-    fn open_on(&self, disk: Disk, path: &Path) -> io::Result<File> {
+        let disk = current();
         self.check()?;
-        let path = disk.resolve(path)?;
+        let path = disk.resolve(path.as_ref())?;
         // The state stays locked, so that no rename comes in between.
         let mut state = disk.state();
         let node = self.node(&disk, &path)?;
         let (file, number) = (state.id(&path), state.new_number());
         drop(state);
         Ok(File::new(disk, node, self.clone(), file, number))
+    }
+
+    pub(super) fn writes(&self) -> bool {
+        self.write || self.append
     }
 
     fn node(&self, disk: &Disk, path: &Path) -> io::Result<Node> {

@@ -30,9 +30,7 @@ impl Explored {
             None => println!("{self}"),
         }
     }
-}
 
-impl Explored {
     pub(super) fn failed(counts: Counts, failure: Failure) -> Self {
         Explored {
             counts,
@@ -47,28 +45,18 @@ impl fmt::Display for Explored {
         if let Some(failure) = &self.failure {
             return failure.fmt(f);
         }
-        let Counts {
-            crash_points,
-            states,
-            recoveries,
-            ..
-        } = self.counts;
         write!(
             f,
             "sound after {} on {}: {}",
-            plural(states, "crash").replace("crashs", "crashes"),
-            plural(crash_points, "crash point"),
-            plural(recoveries, "check"),
+            plural(self.counts.states, "crash").replace("crashs", "crashes"),
+            plural(self.counts.crash_points, "crash point"),
+            plural(self.counts.recoveries, "check"),
         )?;
-        if self.not_covered.is_empty() {
-            Ok(())
-        } else {
-            write!(
-                f,
-                "\nnot covered, because it did not happen: {}",
-                self.not_covered.join(", ")
-            )
+        if !self.not_covered.is_empty() {
+            let kinds = self.not_covered.join(", ");
+            write!(f, "\nnot covered, because it did not happen: {kinds}")?;
         }
+        Ok(())
     }
 }
 

@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use afterimage_fs::Fs;
 
+use super::level::Level;
 use super::point::{End, Place};
 use super::search::{Bounds, Counts, search};
-use super::subset::Level;
 use crate::disk::Profile;
 pub use explored::{Explored, Failure};
 use store::{Closures, Recorders, Store};
@@ -90,11 +90,10 @@ const REPLAY: &str = "AFTERIMAGE_REPLAY";
 /// Both must do the same each time: no clock, no randomness, no threads that race. You can also
 /// acknowledge that something was only begun: an enum of `Begun(x)` and `Done(x)` tells the check
 /// what *may* be there.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Explore {
     bounds: Bounds,
     profile: Profile,
-    seed: u64,
 }
 
 /// What was acknowledged, in order.
@@ -113,20 +112,10 @@ impl<A: fmt::Debug> Acks<A> {
     }
 }
 
-impl Default for Explore {
-    fn default() -> Self {
-        Explore::new()
-    }
-}
-
 impl Explore {
     /// Level 3, two crashes in a row, on a disk that does all that POSIX permits.
     pub fn new() -> Self {
-        Explore {
-            bounds: Bounds::default(),
-            profile: Profile::default(),
-            seed: 1,
-        }
+        Explore::default()
     }
 
     /// Which choices of what persists are tried.
@@ -161,7 +150,7 @@ impl Explore {
         W: Fn(Arc<dyn Fs>, &Acks<A>) -> Outcome + Sync,
         C: Fn(Arc<dyn Fs>, &[A]) -> Outcome + Sync,
     {
-        self.explore(&Closures::new(workload, check))
+        self.explore(&Closures::new(workload, check), None)
     }
 
     /// Runs `workload`, and `check` after random crashes, one series of them for each of this many
@@ -172,10 +161,11 @@ impl Explore {
         W: Fn(Arc<dyn Fs>, &Acks<A>) -> Outcome + Sync,
         C: Fn(Arc<dyn Fs>, &[A]) -> Outcome + Sync,
     {
-        self.explore_at_random(seeds, &Closures::new(workload, check))
+        self.explore(&Closures::new(workload, check), Some(seeds))
     }
 
-    fn explore(&self, store: &dyn Store) -> Explored {
+    /// With `seeds`, tries that many random series of crashes instead of all.
+    fn explore(&self, store: &dyn Store, seeds: Option<u64>) -> Explored {
         let mut subject = Subject::new(*self, store);
         if let Some(explored) = subject.replay() {
             return explored;
@@ -184,11 +174,11 @@ impl Explore {
             Ok(points) => points,
             Err(failure) => return Explored::failed(Counts::default(), failure),
         };
+        if let Some(seeds) = seeds {
+            return subject.try_seeds(&points, seeds);
+        }
         let searched = search(&subject, points, self.bounds, &mut |_| true);
-        let found = searched
-            .found
-            .into_iter()
-            .map(|found| found.trail.crashes());
+        let found = searched.found.iter().map(|found| found.trail.crashes());
         let simplest = found.min_by_key(|crashes| complexity(crashes));
         let recording = subject.record_workload();
         let failure = simplest.map(|crashes| Failure {
@@ -202,28 +192,6 @@ impl Explore {
             counts: searched.counts,
             not_covered: recording.never_happened(),
             failure,
-        }
-    }
-
-    fn explore_at_random(&self, seeds: u64, store: &dyn Store) -> Explored {
-        let mut subject = Subject::new(*self, store);
-        if let Some(explored) = subject.replay() {
-            return explored;
-        }
-        let points = match subject.run_workload() {
-            Ok(points) => points,
-            Err(failure) => return Explored::failed(Counts::default(), failure),
-        };
-        let mut counts = Counts::default();
-        for seed in 0..seeds {
-            if let Some(crashes) = subject.try_random_crashes(&points, seed, &mut counts) {
-                return Explored::failed(counts, subject.failure(crashes));
-            }
-        }
-        Explored {
-            counts,
-            not_covered: subject.record_workload().never_happened(),
-            failure: None,
         }
     }
 }

@@ -88,10 +88,7 @@ where
 
 /// Calls `closure`, with `std_fs` on `fs`.
 fn call(fs: &Arc<dyn Fs>, closure: &mut dyn FnMut() -> Outcome) -> Result<(), String> {
-    match panics::caught(|| on(fs.clone(), closure)) {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(panic) => Err(panic),
-    }
+    panics::caught(|| on(fs.clone(), closure))?.map_err(|error| error.to_string())
 }
 
 /// Without `std_fs`, a store uses the `Fs` that it is given.

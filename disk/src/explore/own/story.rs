@@ -72,7 +72,7 @@ pub(super) fn boot(disk: &SimFs, crash: Option<&(Place, End)>) -> Arc<dyn Fs> {
 /// The trace: what happened so far, one line for each operation.
 #[derive(Debug, Default)]
 pub(super) struct Story {
-    text: String,
+    pub text: String,
 }
 
 impl Story {
@@ -103,11 +103,9 @@ impl Story {
         match end {
             End::Cut(keep) => {
                 let report = disk.power_cut(&Fates::Explicit(keep.clone()));
-                let CrashReport {
-                    lost, kept, fates, ..
-                } = report;
+                let CrashReport { lost, kept, .. } = report;
                 self.say("CRASH", &format!("lost={lost} kept={kept}"));
-                for fate in fates {
+                for fate in report.fates {
                     self.text += &format!("       {fate}\n");
                 }
             }
@@ -116,9 +114,5 @@ impl Story {
                 self.say("killed", "");
             }
         }
-    }
-
-    pub fn text(self) -> String {
-        self.text
     }
 }

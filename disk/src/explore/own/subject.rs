@@ -34,7 +34,7 @@ impl<'a> Subject<'a> {
     }
 
     fn disk(&self) -> SimFs {
-        SimFs::with_profile(self.explore.seed, self.explore.profile)
+        SimFs::with_profile(1, self.explore.profile)
     }
 
     /// Runs the workload, and returns its crash points. The promise of a point is the number of
@@ -59,23 +59,32 @@ impl<'a> Subject<'a> {
         Ok(points)
     }
 
+    /// Tries a random series of crashes for each seed, until the check fails.
+    pub fn try_seeds(&self, points: &[Point<usize>], seeds: u64) -> Explored {
+        let mut counts = Counts::default();
+        match (0..seeds).find_map(|seed| self.try_random_crashes(points, seed, &mut counts)) {
+            Some(crashes) => Explored::failed(counts, self.failure(crashes)),
+            None => Explored {
+                counts,
+                not_covered: self.record_workload().never_happened(),
+                failure: None,
+            },
+        }
+    }
+
     /// Tries a random crash, and perhaps another one in the check. Returns the crashes if the check
     /// failed after them.
-    pub fn try_random_crashes(
+    fn try_random_crashes(
         &self,
-        points: &[Point<usize>],
+        of_workload: &[Point<usize>],
         seed: u64,
         counts: &mut Counts,
     ) -> Option<Vec<(Place, End)>> {
         let mut rng = SimRng::new(seed, "explore");
         let mut crashes = Vec::new();
-        let mut points_of_check = Vec::new();
+        let mut of_check: Option<Vec<Point<usize>>> = None;
         for _ in 0..self.explore.bounds.depth {
-            let points = if crashes.is_empty() {
-                points
-            } else {
-                &points_of_check
-            };
+            let points = of_check.as_deref().unwrap_or(of_workload);
             if points.is_empty() {
                 break;
             }
@@ -95,7 +104,7 @@ impl<'a> Subject<'a> {
             if run.fault.is_some() {
                 return Some(crashes);
             }
-            points_of_check = run.points;
+            of_check = Some(run.points);
         }
         None
     }
@@ -210,7 +219,7 @@ impl<'a> Subject<'a> {
         }
         CrashedRun {
             failure: result.err(),
-            trace: mem::take(&mut *story).text(),
+            trace: mem::take(&mut story.text),
         }
     }
 }
@@ -241,7 +250,7 @@ impl SystemUnderTest for Subject<'_> {
         with_points: bool,
     ) -> RecoveryRun<usize, String> {
         disk.capture(with_points);
-        let result = self.store.check(disk.boot(), self.acked.first(*promised));
+        let result = self.check(disk, *promised);
         RecoveryRun {
             points: captured_points(disk, |_| *promised),
             fault: result.err(),
