@@ -3,16 +3,12 @@
 use afterimage_engine::{Index, NodeId, Term};
 
 use super::fields::{Line, Visit};
-use super::text::Problem;
-use super::words::{DATA_BYTES_MAX, POSITION_MAX, Word, quote};
+use super::problem::Problem;
+use super::words::{DATA_BYTES_MAX, HOUR_MS, NTH_MAX, POSITION_MAX, SPACE_BYTES_MAX, Word};
 use super::{Action, Ask, Cluster, MessageKind, Milestone, Side, StoreEntry, StoreOp, Target};
 use crate::disk::{
     CrashPoint, CrashTrigger, Damage, DamageKind, FailTrigger, FaultKind, OpKind, Pattern,
 };
-
-const HOUR_MS: u64 = 3_600_000;
-const NTH_MAX: u64 = 1_000_000;
-const SPACE_BYTES_MAX: u64 = 1 << 30;
 
 impl Action {
     /// The step's name in text. Some names stand for two actions, and the plan's scenario decides
@@ -99,63 +95,45 @@ impl Action {
     /// Checks what the bounds of single fields can't express, for example that a target exists in
     /// this cluster.
     pub(super) fn check(&self, cluster: &Cluster) -> Result<(), Problem> {
-        let invalid = |what: &str, found: String, allowed: String| {
-            Err(Problem::Invalid {
-                what: what.to_string(),
-                found: quote(&found),
-                allowed,
-            })
+        let machines = u64::from(cluster.nodes + cluster.spares);
+        let must_exist = |what: &str, text: String, ids: &[NodeId]| {
+            if ids.iter().all(|id| id.0 <= machines) {
+                return Ok(());
+            }
+            let allowed = format!("members n1 to n{machines}, as many as `cluster` says");
+            Err(Problem::invalid(what, &text, allowed))
         };
-        let nodes = cluster.nodes + cluster.spares;
-        let exists = |id: &NodeId| id.0 <= u64::from(nodes);
-        let members = || format!("members n1 to n{nodes}, as many as `cluster` says");
         match self {
-            Action::Partition { side, .. } => match side {
-                Side::Nodes(ids) if !ids.iter().all(exists) => {
-                    invalid("side", side.print(), members())
+            Action::Partition { side, .. } => must_exist("side", side.print(), side.named()),
+            Action::Lose { from, to, .. } => std::iter::once(from).chain(to).try_for_each(|side| {
+                if matches!(side, Side::Ring | Side::Bridge(_)) {
+                    return Err(Problem::invalid("side", &side.print(), "a set of members"));
                 }
-                Side::Bridge(id) if !exists(id) => invalid("side", side.print(), members()),
-                _ => Ok(()),
-            },
-            Action::Lose { from, to, .. } => {
-                for side in std::iter::once(from).chain(to) {
-                    match side {
-                        Side::Nodes(ids) if !ids.iter().all(exists) => {
-                            return invalid("side", side.print(), members());
-                        }
-                        Side::Ring | Side::Bridge(_) => {
-                            return invalid("side", side.print(), "a set of members".to_owned());
-                        }
-                        _ => {}
-                    }
-                }
-                Ok(())
-            }
-            Action::Store(StoreOp::Append { entries, .. }) => {
-                let follows =
-                    |a: &StoreEntry, b: &StoreEntry| b.index == a.index.next() && b.term >= a.term;
-                if let Some(pair) = entries.windows(2).find(|pair| !follows(&pair[0], &pair[1])) {
-                    let allowed = format!(
-                        "index {} in term {} or later, after {}",
-                        pair[0].index.next(),
-                        pair[0].term,
-                        pair[0].print()
-                    );
-                    return invalid("entry", pair[1].print(), allowed);
-                }
-                let bytes: u64 = entries.iter().map(|entry| entry.bytes).sum();
-                if bytes > DATA_BYTES_MAX {
-                    let allowed = format!("up to {DATA_BYTES_MAX} bytes in one step");
-                    return invalid("entries", format!("{bytes} bytes"), allowed);
-                }
-                Ok(())
-            }
+                must_exist("side", side.print(), side.named())
+            }),
+            Action::Store(StoreOp::Append { entries, .. }) => check_entries(entries),
             _ => match self.target() {
-                Some(Target::Node(id)) if !exists(&id) => invalid("target", id.print(), members()),
+                Some(Target::Node(id)) => must_exist("target", id.print(), &[id]),
                 _ => Ok(()),
             },
         }
     }
+}
+
+/// The entries of an append must follow one another, and must not be too large together.
+fn check_entries(entries: &[StoreEntry]) -> Result<(), Problem> {
+    if let Some([before, entry]) = entries.windows(2).find(|pair| !pair[1].follows(&pair[0])) {
+        let (index, term, before) = (before.index.next(), before.term, before.print());
+        let allowed = format!("index {index} in term {term} or later, after {before}");
+        return Err(Problem::invalid("entry", &entry.print(), allowed));
+    }
+    let bytes: u64 = entries.iter().map(|entry| entry.bytes).sum();
+    if bytes > DATA_BYTES_MAX {
+        let found = format!("{bytes} bytes");
+        let allowed = format!("up to {DATA_BYTES_MAX} bytes in one step");
+        return Err(Problem::invalid("entries", &found, allowed));
+    }
+    Ok(())
 }
 
 /// Each action of a cluster's plan, with the defaults of its keys.
@@ -334,28 +312,27 @@ fn fail_trigger() -> FailTrigger {
 }
 
 impl Line for FailTrigger {
-    fn visit<V: Visit>(&mut self, v: &mut V) -> Result<(), V::Error> {
-        v.key("op", &mut self.pattern)?;
-        v.number("nth", &mut self.nth, 1..=NTH_MAX)?;
-        v.key("fault", &mut self.fault)
+    fn visit(&mut self, v: &mut impl Visit) {
+        v.key("op", &mut self.pattern);
+        v.number("nth", &mut self.nth, 1..=NTH_MAX);
+        v.key("fault", &mut self.fault);
     }
 }
 
 impl Line for Damage {
-    fn visit<V: Visit>(&mut self, v: &mut V) -> Result<(), V::Error> {
-        v.key("file", &mut self.file)?;
-        v.option("sector", &mut self.sector)?;
-        match self.kind {
-            DamageKind::Rot => v.option("bit", &mut self.bit),
-            DamageKind::Unreadable => Ok(()),
+    fn visit(&mut self, v: &mut impl Visit) {
+        v.key("file", &mut self.file);
+        v.option("sector", &mut self.sector);
+        if self.kind == DamageKind::Rot {
+            v.option("bit", &mut self.bit);
         }
     }
 }
 
 impl Line for Action {
-    fn visit<V: Visit>(&mut self, v: &mut V) -> Result<(), V::Error> {
+    fn visit(&mut self, v: &mut impl Visit) {
         if let Some(target) = self.target_mut() {
-            v.word("target", target)?;
+            v.word("target", target);
         }
         match self {
             Action::Partition {
@@ -364,14 +341,13 @@ impl Line for Action {
                 for_ms,
                 flap_ms,
             } => {
-                v.word("side", side)?;
-                v.flag("one_way", one_way)?;
-                v.number("for", for_ms, 0..=HOUR_MS)?;
+                v.word("side", side);
+                v.flag("one_way", one_way);
+                v.number("for", for_ms, 0..=HOUR_MS);
                 // Written only if it is not 0.
                 if *flap_ms > 0 || v.has_key("flap") {
-                    v.number("flap", flap_ms, 0..=HOUR_MS)?;
+                    v.number("flap", flap_ms, 0..=HOUR_MS);
                 }
-                Ok(())
             }
             Action::Crash {
                 pattern,
@@ -382,27 +358,27 @@ impl Line for Action {
                 keep,
                 ..
             } => {
-                v.option("during", during)?;
+                v.option("during", during);
                 if v.has_key("op") {
                     // If an operation is named, the default is its first occurrence, not "at once".
                     *nth = 1;
                 }
-                v.key("op", pattern)?;
-                v.number("nth", nth, 0..=NTH_MAX)?;
-                v.key("point", point)?;
-                v.number("down", down_ms, 0..=HOUR_MS)?;
-                v.option("keep", keep)
+                v.key("op", pattern);
+                v.number("nth", nth, 0..=NTH_MAX);
+                v.key("point", point);
+                v.number("down", down_ms, 0..=HOUR_MS);
+                v.option("keep", keep);
             }
             Action::Kill { down_ms, .. } => v.number("down", down_ms, 0..=HOUR_MS),
             Action::Fail { trigger, .. } => trigger.visit(v),
             Action::Full { bytes, for_ms, .. } => {
-                v.number("bytes", bytes, 0..=SPACE_BYTES_MAX)?;
-                v.number("for", for_ms, 0..=HOUR_MS)
+                v.number("bytes", bytes, 0..=SPACE_BYTES_MAX);
+                v.number("for", for_ms, 0..=HOUR_MS);
             }
             Action::Damage { damage, .. } => damage.visit(v),
             Action::Slow { factor, for_ms, .. } => {
-                v.number("factor", factor, 1..=1_000_000)?;
-                v.number("for", for_ms, 0..=HOUR_MS)
+                v.number("factor", factor, 1..=1_000_000);
+                v.number("for", for_ms, 0..=HOUR_MS);
             }
             Action::Lose {
                 from,
@@ -410,11 +386,11 @@ impl Line for Action {
                 kind,
                 for_ms,
             } => {
-                v.word("side", from)?;
-                v.option("to", to)?;
-                v.require("kind")?;
-                v.key("kind", kind)?;
-                v.number("for", for_ms, 0..=HOUR_MS)
+                v.word("side", from);
+                v.option("to", to);
+                v.require("kind");
+                v.key("kind", kind);
+                v.number("for", for_ms, 0..=HOUR_MS);
             }
             Action::Mend { step } => v.word("step", step),
             Action::Await {
@@ -423,56 +399,56 @@ impl Line for Action {
                 within_ms,
                 ..
             } => {
-                v.require("until")?;
-                v.key("until", until)?;
-                v.number("nth", nth, 1..=NTH_MAX)?;
-                v.number("within", within_ms, 1..=HOUR_MS)
+                v.require("until");
+                v.key("until", until);
+                v.number("nth", nth, 1..=NTH_MAX);
+                v.number("within", within_ms, 1..=HOUR_MS);
             }
             Action::Ask {
                 ask, stop, for_ms, ..
             } => {
                 if *ask == Ask::Remove {
-                    v.flag("stop", stop)?;
+                    v.flag("stop", stop);
                 }
-                v.number("for", for_ms, 0..=HOUR_MS)
+                v.number("for", for_ms, 0..=HOUR_MS);
             }
             Action::Pause { for_ms, .. } => v.number("for", for_ms, 0..=HOUR_MS),
             Action::Jump { by_ms, back, .. } => {
-                v.flag("back", back)?;
-                v.number("by", by_ms, 0..=HOUR_MS)
+                v.flag("back", back);
+                v.number("by", by_ms, 0..=HOUR_MS);
             }
-            Action::Evict { .. } | Action::LoseDisk { .. } | Action::Heal => Ok(()),
+            Action::Evict { .. } | Action::LoseDisk { .. } | Action::Heal => {}
             Action::Store(op) => op.visit(v),
         }
     }
 }
 
 impl Line for StoreOp {
-    fn visit<V: Visit>(&mut self, v: &mut V) -> Result<(), V::Error> {
+    fn visit(&mut self, v: &mut impl Visit) {
         let position = 1..=POSITION_MAX;
         match self {
             StoreOp::Append { entries, unsynced } => {
-                v.flag("unsynced", unsynced)?;
-                v.words("entry", entries)
+                v.flag("unsynced", unsynced);
+                v.words("entry", entries);
             }
             StoreOp::Truncate { from } => {
-                v.require("from")?;
-                v.number("from", &mut from.0, position)
+                v.require("from");
+                v.number("from", &mut from.0, position);
             }
             StoreOp::HardState { term, vote } => {
-                v.require("term")?;
-                v.number("term", &mut term.0, position)?;
-                v.option("vote", vote)
+                v.require("term");
+                v.number("term", &mut term.0, position);
+                v.option("vote", vote);
             }
             StoreOp::Save {
                 upto,
                 bytes,
                 background,
             } => {
-                v.flag("background", background)?;
-                v.require("upto")?;
-                v.number("upto", &mut upto.0, position)?;
-                v.number("bytes", bytes, 0..=DATA_BYTES_MAX)
+                v.flag("background", background);
+                v.require("upto");
+                v.number("upto", &mut upto.0, position);
+                v.number("bytes", bytes, 0..=DATA_BYTES_MAX);
             }
             StoreOp::Install {
                 last,
@@ -480,38 +456,38 @@ impl Line for StoreOp {
                 bytes,
                 background,
             } => {
-                v.flag("background", background)?;
-                v.require("last")?;
-                v.number("last", &mut last.0, position.clone())?;
-                v.require("term")?;
-                v.number("term", &mut term.0, position)?;
-                v.number("bytes", bytes, 0..=DATA_BYTES_MAX)
+                v.flag("background", background);
+                v.require("last");
+                v.number("last", &mut last.0, position.clone());
+                v.require("term");
+                v.number("term", &mut term.0, position);
+                v.number("bytes", bytes, 0..=DATA_BYTES_MAX);
             }
             StoreOp::Read { from, background } => {
-                v.flag("background", background)?;
-                v.require("from")?;
-                v.number("from", &mut from.0, position)
+                v.flag("background", background);
+                v.require("from");
+                v.number("from", &mut from.0, position);
             }
             StoreOp::Commit { upto } => {
-                v.require("upto")?;
-                v.number("upto", &mut upto.0, position)
+                v.require("upto");
+                v.number("upto", &mut upto.0, position);
             }
             StoreOp::Crash { trigger, keep } => {
-                v.key("op", &mut trigger.pattern)?;
-                v.number("nth", &mut trigger.nth, 1..=NTH_MAX)?;
-                v.key("point", &mut trigger.point)?;
-                v.option("keep", keep)
+                v.key("op", &mut trigger.pattern);
+                v.number("nth", &mut trigger.nth, 1..=NTH_MAX);
+                v.key("point", &mut trigger.point);
+                v.option("keep", keep);
             }
             StoreOp::KillAt { pattern, nth } => {
-                v.key("op", pattern)?;
-                v.number("nth", nth, 1..=NTH_MAX)
+                v.key("op", pattern);
+                v.number("nth", nth, 1..=NTH_MAX);
             }
             StoreOp::Cut { keep } => v.option("keep", keep),
             StoreOp::Fail(trigger) => trigger.visit(v),
             StoreOp::Damage(damage) => damage.visit(v),
             StoreOp::Full { bytes } => v.number("bytes", bytes, 0..=SPACE_BYTES_MAX),
             StoreOp::Clean { background } | StoreOp::Prepare { background } => {
-                v.flag("background", background)
+                v.flag("background", background);
             }
             StoreOp::Sync
             | StoreOp::Wait
@@ -520,7 +496,7 @@ impl Line for StoreOp {
             | StoreOp::Space
             | StoreOp::Heal
             | StoreOp::Evict
-            | StoreOp::Check => Ok(()),
+            | StoreOp::Check => {}
         }
     }
 }

@@ -3,68 +3,53 @@
 //! Each kind of line implements [`Line`]: its `visit` names all fields once, with their bounds. A
 //! [`Printer`] then writes them, and a [`Reader`] reads and checks them.
 
-use std::convert::Infallible;
 use std::ops::RangeInclusive;
 
-use super::text::Problem;
-use super::words::{Word, quote};
+use super::problem::{Problem, quote};
+use super::words::Word;
 
 /// The data of one line.
 pub(super) trait Line {
-    fn visit<V: Visit>(&mut self, v: &mut V) -> Result<(), V::Error>;
+    fn visit(&mut self, v: &mut impl Visit);
 }
+
+/// The lowest and the highest value of a number.
+pub(super) type Bounds = RangeInclusive<u64>;
 
 /// The types of numbers in a plan.
 pub(super) trait Number: Copy + Into<u64> + TryFrom<u64> {}
 impl Number for u32 {}
 impl Number for u64 {}
 
-/// Is called for each field of a line.
+/// Is called for each field of a line. By default it ignores the field.
+#[allow(unused_variables)]
 pub(super) trait Visit {
-    type Error;
-    /// A field identified by its position.
-    fn word<T: Word>(&mut self, what: &'static str, value: &mut T) -> Result<(), Self::Error>;
+    /// A field identified by its position. `what` names it in errors.
+    fn word<T: Word>(&mut self, what: &'static str, value: &mut T) {}
     /// All further fields without a key, at least one.
-    fn words<T: Word>(
-        &mut self,
-        what: &'static str,
-        values: &mut Vec<T>,
-    ) -> Result<(), Self::Error>;
+    fn words<T: Word>(&mut self, what: &'static str, values: &mut Vec<T>) {}
     /// `key=word`. If it is left out, the value stays.
-    fn key<T: Word>(&mut self, key: &'static str, value: &mut T) -> Result<(), Self::Error>;
+    fn key<T: Word>(&mut self, key: &'static str, value: &mut T) {}
     /// `key=word`. If it is left out, the value is `None`.
-    fn option<T: Word>(
-        &mut self,
-        key: &'static str,
-        value: &mut Option<T>,
-    ) -> Result<(), Self::Error>;
+    fn option<T: Word>(&mut self, key: &'static str, value: &mut Option<T>) {}
     /// `key=7`. If it is left out, the value stays.
-    fn number<N: Number>(
-        &mut self,
-        key: &'static str,
-        value: &mut N,
-        allowed: RangeInclusive<u64>,
-    ) -> Result<(), Self::Error>;
+    fn number<N: Number>(&mut self, key: &'static str, value: &mut N, allowed: Bounds) {}
     /// `key=5..7`, both included. If it is left out, the values stay.
-    fn span(
-        &mut self,
-        key: &'static str,
-        min: &mut u64,
-        max: &mut u64,
-        allowed: RangeInclusive<u64>,
-    ) -> Result<(), Self::Error>;
+    fn span(&mut self, key: &'static str, min: &mut u64, max: &mut u64, allowed: Bounds) {}
     /// A word without a value, which is present or not.
-    fn flag(&mut self, name: &'static str, value: &mut bool) -> Result<(), Self::Error>;
-    /// Fails if the text does not have this key.
-    fn require(&mut self, key: &'static str) -> Result<(), Self::Error>;
+    fn flag(&mut self, name: &'static str, value: &mut bool) {}
+    /// The text that is read must have this key.
+    fn require(&mut self, key: &'static str) {}
     /// Whether the text that is read has this key.
-    fn has_key(&self, key: &'static str) -> bool;
+    fn has_key(&self, key: &'static str) -> bool {
+        false
+    }
 }
 
 /// The fields of `line`, each in its text form.
 pub(super) fn print<L: Line + Clone>(line: &L) -> Vec<String> {
     let mut printer = Printer { fields: Vec::new() };
-    let Ok(()) = line.clone().visit(&mut printer);
+    line.clone().visit(&mut printer);
     printer.fields
 }
 
@@ -82,236 +67,174 @@ struct Printer {
 }
 
 impl Visit for Printer {
-    type Error = Infallible;
-    fn word<T: Word>(&mut self, _: &'static str, value: &mut T) -> Result<(), Infallible> {
+    fn word<T: Word>(&mut self, _: &'static str, value: &mut T) {
         self.fields.push(value.print());
-        Ok(())
     }
-    fn words<T: Word>(&mut self, _: &'static str, values: &mut Vec<T>) -> Result<(), Infallible> {
+    fn words<T: Word>(&mut self, _: &'static str, values: &mut Vec<T>) {
         self.fields.extend(values.iter().map(Word::print));
-        Ok(())
     }
-    fn key<T: Word>(&mut self, key: &'static str, value: &mut T) -> Result<(), Infallible> {
+    fn key<T: Word>(&mut self, key: &'static str, value: &mut T) {
         self.fields.push(format!("{key}={}", value.print()));
-        Ok(())
     }
-    fn option<T: Word>(
-        &mut self,
-        key: &'static str,
-        value: &mut Option<T>,
-    ) -> Result<(), Infallible> {
-        match value {
-            Some(value) => self.key(key, value),
-            None => Ok(()),
+    fn option<T: Word>(&mut self, key: &'static str, value: &mut Option<T>) {
+        if let Some(value) = value {
+            self.key(key, value);
         }
     }
-    fn number<N: Number>(
-        &mut self,
-        key: &'static str,
-        value: &mut N,
-        _: RangeInclusive<u64>,
-    ) -> Result<(), Infallible> {
-        let number: u64 = (*value).into();
-        self.fields.push(format!("{key}={number}"));
-        Ok(())
+    fn number<N: Number>(&mut self, key: &'static str, value: &mut N, _: Bounds) {
+        self.fields.push(format!("{key}={}", (*value).into()));
     }
-    fn span(
-        &mut self,
-        key: &'static str,
-        min: &mut u64,
-        max: &mut u64,
-        _: RangeInclusive<u64>,
-    ) -> Result<(), Infallible> {
+    fn span(&mut self, key: &'static str, min: &mut u64, max: &mut u64, _: Bounds) {
         self.fields.push(format!("{key}={min}..{max}"));
-        Ok(())
     }
-    fn flag(&mut self, name: &'static str, value: &mut bool) -> Result<(), Infallible> {
+    fn flag(&mut self, name: &'static str, value: &mut bool) {
         if *value {
             self.fields.push(name.to_string());
         }
-        Ok(())
-    }
-    fn require(&mut self, _: &'static str) -> Result<(), Infallible> {
-        Ok(())
-    }
-    fn has_key(&self, _: &'static str) -> bool {
-        false
     }
 }
 
 /// Reads `tokens` into `line`, which holds the defaults. Every token must belong to a field.
 pub(super) fn read<L: Line>(line: &mut L, tokens: &[&str]) -> Result<(), Problem> {
     let mut reader = Reader {
-        tokens: tokens.iter().map(|token| Some(*token)).collect(),
+        tokens: tokens.to_vec(),
         known: Vec::new(),
+        problem: None,
     };
-    line.visit(&mut reader)?;
-    reader.finish()
+    line.visit(&mut reader);
+    if let Some(token) = reader.tokens.first() {
+        reader.refuse(left_over(token, &reader.known));
+    }
+    reader.problem.map_or(Ok(()), Err)
+}
+
+/// Why none of the `known` fields has taken this token.
+fn left_over(token: &str, known: &[&str]) -> Problem {
+    let name = name_of(token);
+    if known.contains(&name) {
+        // This is a key without its value, a flag with a value, or a repeated flag.
+        let found = quote(token);
+        return Problem::Misshapen { found };
+    }
+    Problem::Unknown {
+        what: "key",
+        found: quote(name),
+        known: match known {
+            [] => "none here".to_string(),
+            names => names.join(", "),
+        },
+    }
+}
+
+/// The key of `key=value`, or the whole of a flag.
+pub(super) fn name_of(token: &str) -> &str {
+    token.split_once('=').map_or(token, |(name, _)| name)
+}
+
+/// The value, if the token is `key=value`.
+fn value_of<'a>(token: &'a str, key: &str) -> Option<&'a str> {
+    token.strip_prefix(key)?.strip_prefix('=')
 }
 
 struct Reader<'a> {
     /// Tokens that no field has taken yet.
-    tokens: Vec<Option<&'a str>>,
+    tokens: Vec<&'a str>,
     /// The names of the fields that the line can have.
     known: Vec<&'static str>,
+    /// The first problem. The visit goes on after it, but later ones are dropped.
+    problem: Option<Problem>,
 }
 
 impl<'a> Reader<'a> {
-    fn next_word(&mut self) -> Option<&'a str> {
-        let slot = self
-            .tokens
-            .iter_mut()
-            .find(|slot| slot.is_some_and(|token| !token.contains('=')))?;
-        slot.take()
+    fn refuse(&mut self, problem: Problem) {
+        self.problem.get_or_insert(problem);
+    }
+
+    /// Takes the first token that is `wanted`.
+    fn take(&mut self, wanted: impl Fn(&str) -> bool) -> Option<&'a str> {
+        self.tokens.extract_if(.., |token| wanted(token)).next()
     }
 
     /// Takes the value of `key`, if the line has it.
-    fn value(&mut self, key: &'static str) -> Result<Option<&'a str>, Problem> {
+    fn value(&mut self, key: &'static str) -> Option<&'a str> {
         self.known.push(key);
-        let mut found = None;
-        for slot in &mut self.tokens {
-            let Some((name, value)) = slot.and_then(|token| token.split_once('=')) else {
-                continue;
-            };
-            if name != key {
-                continue;
-            }
-            if found.is_some() {
-                return Err(Problem::Duplicate {
-                    what: format!("key `{key}`"),
-                });
-            }
-            found = Some(value);
-            *slot = None;
+        let token = self.take(|token| value_of(token, key).is_some())?;
+        if self.has_key(key) {
+            let what = format!("key `{key}`");
+            self.refuse(Problem::Duplicate { what });
         }
-        Ok(found)
+        value_of(token, key)
     }
 
-    fn finish(self) -> Result<(), Problem> {
-        let Some(token) = self.tokens.into_iter().flatten().next() else {
-            return Ok(());
-        };
-        let name = token.split_once('=').map_or(token, |(name, _)| name);
-        if self.known.contains(&name) {
-            // This is a key without its value, a flag with a value, or a repeated flag.
-            return Err(Problem::Misshapen {
-                found: quote(token),
-            });
-        }
-        Err(Problem::Unknown {
-            what: "key",
-            found: quote(name),
-            known: if self.known.is_empty() {
-                "none here".to_string()
-            } else {
-                self.known.join(", ")
-            },
-        })
+    /// Reads the text of the field `what`, or refuses it.
+    fn parse<T: Word>(&mut self, what: &str, text: &str) -> Option<T> {
+        let refuse = |allowed| self.refuse(Problem::invalid(what, text, allowed));
+        T::read(text).map_err(refuse).ok()
     }
 }
 
-fn invalid(what: &str, found: &str, allowed: String) -> Problem {
-    Problem::Invalid {
-        what: what.to_string(),
-        found: quote(found),
-        allowed,
-    }
-}
-
-fn number(key: &str, text: &str, allowed: &RangeInclusive<u64>) -> Result<u64, Problem> {
-    text.parse()
-        .ok()
-        .filter(|n| allowed.contains(n))
-        .ok_or_else(|| {
-            let allowed = format!("a number from {} to {}", allowed.start(), allowed.end());
-            invalid(key, text, allowed)
-        })
+fn read_number<N: Number>(text: &str, allowed: &Bounds) -> Option<N> {
+    let number: u64 = text.parse().ok().filter(|n| allowed.contains(n))?;
+    N::try_from(number).ok()
 }
 
 impl Visit for Reader<'_> {
-    type Error = Problem;
-    fn word<T: Word>(&mut self, what: &'static str, value: &mut T) -> Result<(), Problem> {
-        let text = self.next_word().ok_or(Problem::Missing { what })?;
-        *value = T::read(text).map_err(|allowed| invalid(what, text, allowed))?;
-        Ok(())
-    }
-    fn words<T: Word>(&mut self, what: &'static str, values: &mut Vec<T>) -> Result<(), Problem> {
-        values.clear();
-        for slot in &mut self.tokens {
-            if let Some(text) = slot.take_if(|token| !token.contains('=')) {
-                values.push(T::read(text).map_err(|allowed| invalid(what, text, allowed))?);
-            }
+    fn word<T: Word>(&mut self, what: &'static str, value: &mut T) {
+        let Some(text) = self.take(|token| !token.contains('=')) else {
+            return self.refuse(Problem::Missing { what });
+        };
+        if let Some(read) = self.parse(what, text) {
+            *value = read;
         }
+    }
+    fn words<T: Word>(&mut self, what: &'static str, values: &mut Vec<T>) {
+        let texts = self.tokens.extract_if(.., |token| !token.contains('='));
+        let texts = texts.collect::<Vec<_>>().into_iter();
+        *values = texts.map_while(|text| self.parse(what, text)).collect();
         if values.is_empty() {
-            return Err(Problem::Missing { what });
+            self.refuse(Problem::Missing { what });
         }
-        Ok(())
     }
-    fn key<T: Word>(&mut self, key: &'static str, value: &mut T) -> Result<(), Problem> {
-        if let Some(text) = self.value(key)? {
-            *value = T::read(text).map_err(|allowed| invalid(key, text, allowed))?;
+    fn key<T: Word>(&mut self, key: &'static str, value: &mut T) {
+        if let Some(read) = self.value(key).and_then(|text| self.parse(key, text)) {
+            *value = read;
         }
-        Ok(())
     }
-    fn option<T: Word>(&mut self, key: &'static str, value: &mut Option<T>) -> Result<(), Problem> {
-        *value = match self.value(key)? {
-            Some(text) => Some(T::read(text).map_err(|allowed| invalid(key, text, allowed))?),
-            None => None,
-        };
-        Ok(())
+    fn option<T: Word>(&mut self, key: &'static str, value: &mut Option<T>) {
+        *value = self.value(key).and_then(|text| self.parse(key, text));
     }
-    fn number<N: Number>(
-        &mut self,
-        key: &'static str,
-        value: &mut N,
-        allowed: RangeInclusive<u64>,
-    ) -> Result<(), Problem> {
-        if let Some(text) = self.value(key)? {
-            *value = N::try_from(number(key, text, &allowed)?).map_err(|_| {
-                // The bounds in the grammar are narrower than the type's.
-                invalid(key, text, "a smaller number".to_string())
-            })?;
-        }
-        Ok(())
-    }
-    fn span(
-        &mut self,
-        key: &'static str,
-        min: &mut u64,
-        max: &mut u64,
-        allowed: RangeInclusive<u64>,
-    ) -> Result<(), Problem> {
-        let Some(text) = self.value(key)? else {
-            return Ok(());
-        };
-        let ends = text.split_once("..").and_then(|(low, high)| {
-            let low = number(key, low, &allowed).ok()?;
-            let high = number(key, high, &allowed).ok()?;
-            (low <= high).then_some((low, high))
-        });
-        (*min, *max) = ends.ok_or_else(|| {
-            let (start, end) = (allowed.start(), allowed.end());
-            invalid(key, text, format!("LOW..HIGH, within {start}..{end}"))
-        })?;
-        Ok(())
-    }
-    fn flag(&mut self, name: &'static str, value: &mut bool) -> Result<(), Problem> {
-        self.known.push(name);
-        let slot = self.tokens.iter_mut().find(|slot| **slot == Some(name));
-        *value = slot.and_then(Option::take).is_some();
-        Ok(())
-    }
-    fn require(&mut self, key: &'static str) -> Result<(), Problem> {
-        if self.has_key(key) {
-            Ok(())
+    fn number<N: Number>(&mut self, key: &'static str, value: &mut N, allowed: Bounds) {
+        let Some(text) = self.value(key) else { return };
+        if let Some(number) = read_number(text, &allowed) {
+            *value = number;
         } else {
-            Err(Problem::Missing { what: key })
+            let allowed = format!("a number from {} to {}", allowed.start(), allowed.end());
+            self.refuse(Problem::invalid(key, text, allowed));
+        }
+    }
+    fn span(&mut self, key: &'static str, min: &mut u64, max: &mut u64, allowed: Bounds) {
+        let Some(text) = self.value(key) else { return };
+        if let Some((low, high)) = text.split_once("..")
+            && let Some((low, high)) = read_number(low, &allowed).zip(read_number(high, &allowed))
+            && low <= high
+        {
+            (*min, *max) = (low, high);
+        } else {
+            let allowed = format!("LOW..HIGH, within {}..{}", allowed.start(), allowed.end());
+            self.refuse(Problem::invalid(key, text, allowed));
+        }
+    }
+    fn flag(&mut self, name: &'static str, value: &mut bool) {
+        self.known.push(name);
+        *value = self.take(|token| token == name).is_some();
+    }
+    fn require(&mut self, key: &'static str) {
+        if !self.has_key(key) {
+            self.refuse(Problem::Missing { what: key });
         }
     }
     fn has_key(&self, key: &'static str) -> bool {
-        self.tokens
-            .iter()
-            .flatten()
-            .any(|token| token.split_once('=').is_some_and(|(name, _)| name == key))
+        let mut tokens = self.tokens.iter();
+        tokens.any(|token| value_of(token, key).is_some())
     }
 }

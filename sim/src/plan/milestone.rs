@@ -3,7 +3,7 @@
 
 use afterimage_engine::{Event, Role};
 
-use super::words::Word;
+use super::words::{Word, one_of};
 use crate::member::interned;
 use crate::trace::TraceEvent;
 
@@ -100,21 +100,21 @@ impl Word for MessageKind {
     }
 }
 
-/// The milestones whose name is a single word.
-const NAMES: [(Milestone, &str); 13] = [
-    (Milestone::Leads, "leads"),
-    (Milestone::Up, "up"),
-    (Milestone::Refuses, "refuses"),
-    (Milestone::Dies, "dies"),
-    (Milestone::Appends, "appends"),
-    (Milestone::Durable, "durable"),
-    (Milestone::Truncates, "truncates"),
-    (Milestone::Commits, "commits"),
-    (Milestone::Votes, "votes"),
-    (Milestone::Saves, "saves"),
-    (Milestone::Installs, "installs"),
-    (Milestone::Purges, "purges"),
-    (Milestone::Stalls, "stalls"),
+/// The milestones whose text is the name of their variant, in lower case.
+const SIMPLE: [Milestone; 13] = [
+    Milestone::Leads,
+    Milestone::Up,
+    Milestone::Refuses,
+    Milestone::Dies,
+    Milestone::Appends,
+    Milestone::Durable,
+    Milestone::Truncates,
+    Milestone::Commits,
+    Milestone::Votes,
+    Milestone::Saves,
+    Milestone::Installs,
+    Milestone::Purges,
+    Milestone::Stalls,
 ];
 
 impl Word for Milestone {
@@ -122,10 +122,7 @@ impl Word for Milestone {
         match self {
             Milestone::Sends(kind) => format!("sends:{}", kind.name()),
             Milestone::Receives(kind) => format!("receives:{}", kind.name()),
-            milestone => {
-                let named = NAMES.iter().find(|(known, _)| known == milestone);
-                named.expect("all others are in the list").1.to_owned()
-            }
+            simple => format!("{simple:?}").to_lowercase(),
         }
     }
     fn read(text: &str) -> Result<Self, String> {
@@ -135,11 +132,7 @@ impl Word for Milestone {
         if let Some(kind) = text.strip_prefix("receives:") {
             return MessageKind::read(kind).map(Milestone::Receives);
         }
-        let known = NAMES.iter().find(|(_, name)| *name == text);
-        known.map(|(milestone, _)| *milestone).ok_or_else(|| {
-            let names: Vec<&str> = NAMES.iter().map(|(_, name)| *name).collect();
-            format!("one of {} sends:MESSAGE receives:MESSAGE", names.join(" "))
-        })
+        one_of(&SIMPLE, text).map_err(|allowed| allowed + " sends:MESSAGE receives:MESSAGE")
     }
 }
 
@@ -149,16 +142,9 @@ mod tests {
 
     #[test]
     fn each_milestone_can_be_read_back() {
-        let messages = ["append", "Vote", "vote-reply"]
-            .map(MessageKind)
-            .into_iter();
-        let of_messages =
-            messages.flat_map(|kind| [Milestone::Sends(kind), Milestone::Receives(kind)]);
-        for milestone in NAMES
-            .iter()
-            .map(|(milestone, _)| *milestone)
-            .chain(of_messages)
-        {
+        let kinds = ["append", "Vote", "vote-reply"].map(MessageKind);
+        let (sends, receives) = (kinds.map(Milestone::Sends), kinds.map(Milestone::Receives));
+        for milestone in SIMPLE.into_iter().chain(sends).chain(receives) {
             assert_eq!(Milestone::read(&milestone.print()), Ok(milestone));
         }
         assert!(Milestone::read("sends:").is_err() && Milestone::read("sleeps").is_err());

@@ -12,6 +12,7 @@ mod edit;
 mod fields;
 mod kinds;
 mod milestone;
+mod problem;
 mod sections;
 mod words;
 
@@ -20,13 +21,16 @@ mod tests;
 
 pub use generate::{UnknownScenario, generate};
 pub use milestone::{MessageKind, Milestone};
+pub use problem::{PlanError, Problem};
 pub use seed_file::SeedFile;
-pub use text::{PlanError, Problem};
 
 use afterimage_engine::{Index, NodeId, Phase, Term};
 
 use crate::disk::{CrashPoint, CrashTrigger, Damage, FailTrigger, Keep, Pattern, Profile};
 use crate::rng::Ratio;
+
+/// The version of the text form that is written, and the newest that is read.
+const VERSION: u32 = 1;
 
 /// The scenario whose steps drive one store directly: all of them are
 /// [`Action::Store`], and no other scenario has such steps.
@@ -34,7 +38,7 @@ pub const STORE: &str = "store";
 
 /// A run, fully described: replaying it draws no fault from a random stream.
 /// Latencies and the faults of single messages follow from `seed` by hashing.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
     pub scenario: String,
     pub seed: u64,
@@ -396,6 +400,13 @@ pub struct StoreEntry {
     pub bytes: u64,
 }
 
+impl StoreEntry {
+    /// Whether this entry can come right after that one in a log.
+    pub(crate) fn follows(&self, before: &StoreEntry) -> bool {
+        self.index == before.index.next() && self.term >= before.term
+    }
+}
+
 /// One side of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Side {
@@ -409,4 +420,15 @@ pub enum Side {
     /// No set of members: two halves can't hear each other, but this member hears all and is heard
     /// by all.
     Bridge(NodeId),
+}
+
+impl Side {
+    /// The members that it names by their ids.
+    pub(crate) fn named(&self) -> &[NodeId] {
+        match self {
+            Side::Nodes(ids) => ids,
+            Side::Bridge(id) => std::slice::from_ref(id),
+            Side::Leader | Side::LeaderMinority | Side::Ring => &[],
+        }
+    }
 }

@@ -49,54 +49,12 @@ use std::str::FromStr;
 
 use super::actions::{cluster_actions, store_actions};
 use super::fields;
-use super::words::quote;
-use super::{Action, Cluster, Disk, Net, Plan, STORE, Step, Workload};
+use super::problem::{PlanError, Problem, quote};
+use super::words::HOUR_MS;
+use super::{Action, Cluster, Plan, STORE, Step, VERSION};
 
-/// The version of the text form that is written, and the newest that is read.
-const VERSION: u32 = 1;
-const HOUR_MS: u64 = 3_600_000;
 const SCENARIO_BYTES_MAX: usize = 64;
-const SECTIONS: &str = "scenario, seed, cluster, net, disk, workload";
-
-/// Why a text is not a plan.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {problem}")]
-pub struct PlanError {
-    /// Counted from 1.
-    pub line: usize,
-    pub problem: Problem,
-}
-
-/// What is wrong with a line. Quoted parts of the text are short and on one line.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
-    #[error("expected `plan {VERSION}`, found {found}")]
-    Header { found: String },
-    #[error("plan version {found}, this build knows up to {VERSION}")]
-    Version { found: u32 },
-    #[error("unknown {what} {found}; known: {known}")]
-    Unknown {
-        what: &'static str,
-        found: String,
-        known: String,
-    },
-    #[error("{what} is missing")]
-    Missing { what: &'static str },
-    #[error("{what} is {found}; allowed: {allowed}")]
-    Invalid {
-        what: String,
-        found: String,
-        allowed: String,
-    },
-    #[error("{found} is either a word of its own or KEY=VALUE, once")]
-    Misshapen { found: String },
-    #[error("{what} was given before")]
-    Duplicate { what: String },
-    #[error("section `{what}` after the first step; sections come first")]
-    Misplaced { what: &'static str },
-    #[error("a control character")]
-    Control,
-}
+const SECTIONS: [&str; 6] = ["scenario", "seed", "cluster", "net", "disk", "workload"];
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -145,18 +103,12 @@ impl FromStr for Plan {
     /// Reads a plan. Never panics, and uses memory only in proportion to the text.
     fn from_str(text: &str) -> Result<Plan, PlanError> {
         let mut parser = Parser::default();
-        let mut last = 1;
+        let in_line = |line| move |problem| PlanError { line, problem };
         for (number, line) in (1..).zip(text.lines()) {
-            last = number;
-            parser.line(line).map_err(|problem| PlanError {
-                line: number,
-                problem,
-            })?;
+            parser.line(line).map_err(in_line(number))?;
         }
-        parser.finish().map_err(|problem| PlanError {
-            line: last,
-            problem,
-        })
+        let last_line = text.lines().count().max(1);
+        parser.finish().map_err(in_line(last_line))
     }
 }
 
@@ -175,14 +127,10 @@ fn without_comment(line: &str) -> &str {
 #[derive(Default)]
 struct Parser {
     version_read: bool,
-    scenario: Option<String>,
-    seed: Option<u64>,
-    cluster: Option<Cluster>,
-    net: Option<Net>,
-    disk: Option<Disk>,
-    workload: Option<Workload>,
-    steps: Vec<Step>,
-    ids: BTreeSet<u32>,
+    /// The plan so far. Sections that were not read have their defaults.
+    plan: Plan,
+    sections_read: BTreeSet<&'static str>,
+    step_ids: BTreeSet<u32>,
 }
 
 impl Parser {
@@ -199,40 +147,29 @@ impl Parser {
             self.version_read = true;
             return read_version(first, rest);
         }
-        match first {
-            "scenario" => {
-                let scenario = read_scenario(only_word("scenario", rest)?)?;
-                self.section(|p| &mut p.scenario, "scenario", scenario)
-            }
-            "seed" => {
-                let seed = read_seed(only_word("seed", rest)?)?;
-                self.section(|p| &mut p.seed, "seed", seed)
-            }
-            "cluster" => {
-                let cluster = read_section::<Cluster>(rest)?;
-                check_cluster(&cluster)?;
-                self.section(|p| &mut p.cluster, "cluster", cluster)
-            }
-            "net" => self.section(|p| &mut p.net, "net", read_section(rest)?),
-            "disk" => self.section(|p| &mut p.disk, "disk", read_section(rest)?),
-            "workload" => self.section(|p| &mut p.workload, "workload", read_section(rest)?),
-            _ => self.step(first, rest),
+        match SECTIONS.into_iter().find(|section| *section == first) {
+            Some(section) => self.section(section, rest),
+            None => self.step(first, rest),
         }
     }
 
-    fn section<T>(
-        &mut self,
-        slot: impl Fn(&mut Self) -> &mut Option<T>,
-        what: &'static str,
-        value: T,
-    ) -> Result<(), Problem> {
-        if !self.steps.is_empty() {
-            return Err(Problem::Misplaced { what });
+    fn section(&mut self, name: &'static str, rest: &[&str]) -> Result<(), Problem> {
+        let plan = &mut self.plan;
+        match name {
+            "scenario" => plan.scenario = read_scenario(only_word(name, rest)?)?,
+            "seed" => plan.seed = read_seed(only_word(name, rest)?)?,
+            "cluster" => plan.cluster = read_cluster(rest)?,
+            "net" => fields::read(&mut plan.net, rest)?,
+            "disk" => fields::read(&mut plan.disk, rest)?,
+            "workload" => fields::read(&mut plan.workload, rest)?,
+            _ => unreachable!("{name} is not one of the sections"),
         }
-        if slot(self).replace(value).is_some() {
-            return Err(Problem::Duplicate {
-                what: format!("section `{what}`"),
-            });
+        if !plan.steps.is_empty() {
+            return Err(Problem::Misplaced { what: name });
+        }
+        if !self.sections_read.insert(name) {
+            let what = format!("section `{name}`");
+            return Err(Problem::Duplicate { what });
         }
         Ok(())
     }
@@ -244,12 +181,13 @@ impl Parser {
             .ok_or_else(|| Problem::Unknown {
                 what: "section or step",
                 found: quote(first),
-                known: format!("{SECTIONS}, and steps such as `s1`"),
+                known: SECTIONS.join(", ") + ", and steps such as `s1`",
             })?;
-        let scenario = self.scenario.as_ref().ok_or(Problem::Missing {
-            what: "`scenario`, which comes before the first step,",
-        })?;
-        let on_store = scenario == STORE;
+        if !self.sections_read.contains("scenario") {
+            let what = "`scenario`, which comes before the first step,";
+            return Err(Problem::Missing { what });
+        }
+        let on_store = self.plan.scenario == STORE;
         let (at_ms, rest) = match rest.split_first() {
             Some((token, rest)) if token.starts_with('@') => (read_time(token, on_store)?, rest),
             _ => (0, rest),
@@ -271,16 +209,13 @@ impl Parser {
             });
         };
         fields::read(&mut action, fields)?;
-        match &self.cluster {
-            Some(cluster) => action.check(cluster)?,
-            None => action.check(&Cluster::default())?,
-        }
-        if !self.ids.insert(id) {
+        action.check(&self.plan.cluster)?;
+        if !self.step_ids.insert(id) {
             return Err(Problem::Duplicate {
                 what: format!("step `s{id}`"),
             });
         }
-        self.steps.push(Step { id, at_ms, action });
+        self.plan.steps.push(Step { id, at_ms, action });
         Ok(())
     }
 
@@ -290,17 +225,11 @@ impl Parser {
                 found: "nothing".to_string(),
             });
         }
-        Ok(Plan {
-            scenario: self.scenario.ok_or(Problem::Missing {
-                what: "section `scenario`",
-            })?,
-            seed: self.seed.unwrap_or(0),
-            cluster: self.cluster.unwrap_or_default(),
-            net: self.net.unwrap_or_default(),
-            disk: self.disk.unwrap_or_default(),
-            workload: self.workload.unwrap_or_default(),
-            steps: self.steps,
-        })
+        if !self.sections_read.contains("scenario") {
+            let what = "section `scenario`";
+            return Err(Problem::Missing { what });
+        }
+        Ok(self.plan)
     }
 }
 
@@ -322,22 +251,15 @@ fn only_word<'a>(what: &'static str, rest: &[&'a str]) -> Result<&'a str, Proble
     match rest {
         [] => Err(Problem::Missing { what }),
         [word] => Ok(word),
-        more => Err(Problem::Invalid {
-            what: what.to_string(),
-            found: quote(&more.join(" ")),
-            allowed: "one word".to_string(),
-        }),
+        more => Err(Problem::invalid(what, &more.join(" "), "one word")),
     }
 }
 
 fn read_scenario(text: &str) -> Result<String, Problem> {
     let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
     if text.len() > SCENARIO_BYTES_MAX || !text.chars().all(allowed) {
-        return Err(Problem::Invalid {
-            what: "scenario".to_string(),
-            found: quote(text),
-            allowed: format!("up to {SCENARIO_BYTES_MAX} of a-z, 0-9, - and _"),
-        });
+        let allowed = format!("up to {SCENARIO_BYTES_MAX} of a-z, 0-9, - and _");
+        return Err(Problem::invalid("scenario", text, allowed));
     }
     Ok(text.to_string())
 }
@@ -347,36 +269,22 @@ fn read_seed(text: &str) -> Result<u64, Problem> {
         Some(digits) => u64::from_str_radix(digits, 16),
         None => text.parse(),
     };
-    number.map_err(|_| Problem::Invalid {
-        what: "seed".to_string(),
-        found: quote(text),
-        allowed: "a decimal or 0x number of 64 bits".to_string(),
-    })
+    number.map_err(|_| Problem::invalid("seed", text, "a decimal or 0x number of 64 bits"))
 }
 
-fn read_section<S: fields::Line + Default>(tokens: &[&str]) -> Result<S, Problem> {
-    let mut section = S::default();
-    fields::read(&mut section, tokens)?;
-    Ok(section)
-}
-
-fn check_cluster(cluster: &Cluster) -> Result<(), Problem> {
+fn read_cluster(tokens: &[&str]) -> Result<Cluster, Problem> {
+    let mut cluster = Cluster::default();
+    fields::read(&mut cluster, tokens)?;
     if cluster.heartbeat_ticks < cluster.election_ticks {
-        return Ok(());
+        return Ok(cluster);
     }
-    Err(Problem::Invalid {
-        what: "heartbeat_ticks".to_string(),
-        found: quote(&cluster.heartbeat_ticks.to_string()),
-        allowed: format!("fewer than election_ticks, {}", cluster.election_ticks),
-    })
+    let found = cluster.heartbeat_ticks.to_string();
+    let allowed = format!("fewer than election_ticks, {}", cluster.election_ticks);
+    Err(Problem::invalid("heartbeat_ticks", &found, allowed))
 }
 
 fn read_time(token: &str, on_store: bool) -> Result<u64, Problem> {
-    let invalid = |allowed: String| Problem::Invalid {
-        what: "time".to_string(),
-        found: quote(token),
-        allowed,
-    };
+    let invalid = |allowed: String| Problem::invalid("time", token, allowed);
     if on_store {
         let allowed = format!("none, the steps of `{STORE}` just follow one another");
         return Err(invalid(allowed));

@@ -1,9 +1,12 @@
 //! The text form of single values in a plan, such as `n2`, `1/100` or `leader`. None contains a
 //! space.
 
+use std::fmt::Display;
+use std::str::FromStr;
+
 use afterimage_engine::{Index, NodeId, Phase, Term};
 
-use super::{Heal, Moment, Side, StoreEntry, Target};
+use super::{Moment, Side, StoreEntry, Target};
 use crate::disk::{CrashPoint, FaultKind, Keep, Pattern, Profile};
 use crate::rng::Ratio;
 
@@ -16,6 +19,12 @@ pub(super) const POSITION_MAX: u64 = 1 << 40;
 /// The maximum size of a snapshot, and of a batch of entries. A run may hold this much in memory
 /// many times over.
 pub(super) const DATA_BYTES_MAX: u64 = 1 << 20;
+/// The maximum space that a full disk has left.
+pub(super) const SPACE_BYTES_MAX: u64 = 1 << 30;
+/// The maximum of every time and duration.
+pub(super) const HOUR_MS: u64 = 3_600_000;
+/// The maximum number of operations or events that a step waits for.
+pub(super) const NTH_MAX: u64 = 1_000_000;
 
 /// A value that is one word of text.
 pub(super) trait Word: Sized {
@@ -24,59 +33,47 @@ pub(super) trait Word: Sized {
     fn read(text: &str) -> Result<Self, String>;
 }
 
-/// Quotes `text` for an error message: on one line, and shortened.
-pub(super) fn quote(text: &str) -> String {
-    const CHARS: usize = 40;
-    let mut quoted: String = text.chars().take(CHARS).collect();
-    if quoted.len() < text.len() {
-        quoted.push_str("...");
+/// Reads a word of a fixed list.
+pub(super) fn one_of<T: Word + Clone>(choices: &[T], text: &str) -> Result<T, String> {
+    let names: Vec<String> = choices.iter().map(Word::print).collect();
+    match names.iter().position(|name| name == text) {
+        Some(place) => Ok(choices[place].clone()),
+        None => Err(format!("one of {}", names.join(" "))),
     }
-    format!("`{}`", quoted.escape_debug())
 }
 
-impl Word for Pattern {
+/// A word that is written by `Display` and read by `FromStr`.
+trait Plain: Display + FromStr {
+    /// The error of [`Word::read`].
+    const ALLOWED: &str;
+}
+
+impl<T: Plain> Word for T {
     fn print(&self) -> String {
         self.to_string()
     }
     fn read(text: &str) -> Result<Self, String> {
-        text.parse()
-            .map_err(|_| "an operation such as write, sync:log-*, rename:snapshot or *".to_string())
+        let value = text.parse().ok().filter(|_| !text.is_empty());
+        value.ok_or_else(|| T::ALLOWED.to_string())
     }
+}
+
+impl Plain for Pattern {
+    const ALLOWED: &str = "an operation such as write, sync:log-*, rename:snapshot or *";
 }
 
 /// The name of a file, or a pattern of names.
-impl Word for String {
-    fn print(&self) -> String {
-        self.clone()
-    }
-    fn read(text: &str) -> Result<Self, String> {
-        if !text.is_empty() {
-            Ok(text.to_owned())
-        } else {
-            Err("a name such as hardstate or log-*".to_string())
-        }
-    }
+impl Plain for String {
+    const ALLOWED: &str = "a name such as hardstate or log-*";
 }
 
-/// The number of a sector or a bit.
-impl Word for u32 {
-    fn print(&self) -> String {
-        self.to_string()
-    }
-    fn read(text: &str) -> Result<Self, String> {
-        text.parse()
-            .map_err(|_| format!("a number from 0 to {}", u32::MAX))
-    }
+/// The number of a sector, a bit or a step.
+impl Plain for u32 {
+    const ALLOWED: &str = "a number from 0 to 4294967295";
 }
 
-impl Word for Keep {
-    fn print(&self) -> String {
-        self.to_string()
-    }
-    fn read(text: &str) -> Result<Self, String> {
-        text.parse()
-            .map_err(|_| "none, or fates as a power cut reports them".to_string())
-    }
+impl Plain for Keep {
+    const ALLOWED: &str = "none, or fates as a power cut reports them";
 }
 
 impl Word for Profile {
@@ -88,14 +85,8 @@ impl Word for Profile {
     }
 }
 
-impl Word for Ratio {
-    fn print(&self) -> String {
-        self.to_string()
-    }
-    fn read(text: &str) -> Result<Self, String> {
-        text.parse()
-            .map_err(|_| "a ratio from 0/1 to 1/1, such as 1/100".to_string())
-    }
+impl Plain for Ratio {
+    const ALLOWED: &str = "a ratio from 0/1 to 1/1, such as 1/100";
 }
 
 impl Word for NodeId {
@@ -148,11 +139,8 @@ impl Word for Side {
         }
     }
     fn read(text: &str) -> Result<Self, String> {
-        match text {
-            "leader" => return Ok(Side::Leader),
-            "leader-minority" => return Ok(Side::LeaderMinority),
-            "ring" => return Ok(Side::Ring),
-            _ => {}
+        if let Ok(side) = one_of(&[Side::Leader, Side::LeaderMinority, Side::Ring], text) {
+            return Ok(side);
         }
         if let Some(Ok(id)) = text.strip_prefix("bridge.").map(NodeId::read) {
             return Ok(Side::Bridge(id));
@@ -170,26 +158,18 @@ impl Word for Side {
     }
 }
 
-/// A word of a fixed list.
-macro_rules! choice {
-    ($type:ident: $($variant:ident = $name:literal),*) => {
-        impl Word for $type {
-            fn print(&self) -> String {
-                match self { $($type::$variant => $name),* }.to_string()
-            }
-            fn read(text: &str) -> Result<Self, String> {
-                match text {
-                    $($name => Ok($type::$variant),)*
-                    _ => Err(["one of", $($name),*].join(" ")),
-                }
-            }
-        }
-    };
+impl Plain for CrashPoint {
+    const ALLOWED: &str = "one of before mid after";
 }
-choice!(Heal: All = "all", Core = "core", Nobody = "nobody");
-choice!(CrashPoint: Before = "before", Mid = "mid", After = "after");
-choice!(FaultKind: Eio = "eio", Enospc = "enospc", Short = "short", Erofs = "erofs",
-    EioDone = "eio-done", Lost = "lost", Misdirected = "misdirected");
+
+impl Word for FaultKind {
+    fn print(&self) -> String {
+        self.to_string()
+    }
+    fn read(text: &str) -> Result<Self, String> {
+        one_of(FaultKind::ALL, text)
+    }
+}
 
 impl Word for Moment {
     fn print(&self) -> String {
@@ -200,17 +180,9 @@ impl Word for Moment {
         }
     }
     fn read(text: &str) -> Result<Self, String> {
-        match text {
-            "recovery" => Ok(Moment::Recovery),
-            "new-term" => Ok(Moment::NewTerm),
-            phase => {
-                let known = PHASES.iter().find(|known| known.name() == phase);
-                known.map(|known| Moment::Phase(*known)).ok_or_else(|| {
-                    let names: Vec<&str> = PHASES.iter().map(|phase| phase.name()).collect();
-                    format!("one of recovery new-term {}", names.join(" "))
-                })
-            }
-        }
+        let mut moments = vec![Moment::Recovery, Moment::NewTerm];
+        moments.extend(PHASES.map(Moment::Phase));
+        one_of(&moments, text)
     }
 }
 
@@ -232,26 +204,20 @@ impl Word for StoreEntry {
         format!("{}/{}:{}", self.term, self.index, self.bytes)
     }
     fn read(text: &str) -> Result<Self, String> {
-        let parts = text.split_once('/').and_then(|(term, rest)| {
+        let number = |text: &str, min, max| text.parse().ok().filter(|n| (min..=max).contains(n));
+        let entry = text.split_once('/').and_then(|(term, rest)| {
             let (index, bytes) = rest.split_once(':')?;
-            Some((term.parse().ok()?, index.parse().ok()?, bytes.parse().ok()?))
+            Some(StoreEntry {
+                term: Term(number(term, 1, POSITION_MAX)?),
+                index: Index(number(index, 1, POSITION_MAX)?),
+                bytes: number(bytes, 0, DATA_BYTES_MAX)?,
+            })
         });
-        parts
-            .filter(|(term, index, bytes)| {
-                (1..=POSITION_MAX).contains(term)
-                    && (1..=POSITION_MAX).contains(index)
-                    && *bytes <= DATA_BYTES_MAX
-            })
-            .map(|(term, index, bytes)| StoreEntry {
-                term: Term(term),
-                index: Index(index),
-                bytes,
-            })
-            .ok_or_else(|| {
-                format!(
-                    "TERM/INDEX:BYTES such as 1/7:100, \
-                     positions from 1 to {POSITION_MAX}, bytes up to {DATA_BYTES_MAX}"
-                )
-            })
+        entry.ok_or_else(|| {
+            format!(
+                "TERM/INDEX:BYTES such as 1/7:100, \
+                 positions from 1 to {POSITION_MAX}, bytes up to {DATA_BYTES_MAX}"
+            )
+        })
     }
 }

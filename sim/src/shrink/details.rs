@@ -17,7 +17,7 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
             candidates.push(plan);
         };
         for (place, quantity) in step.action.quantities().into_iter().enumerate() {
-            for lower in lower_number(quantity.value, quantity.least) {
+            for lower in lower_number(quantity.value, quantity.min) {
                 simpler(&|action| action.lower(place, lower));
             }
         }
