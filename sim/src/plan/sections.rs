@@ -1,16 +1,53 @@
-//! The sections of a plan's text (`cluster`, `net`, `disk`, `workload`): their keys, defaults and
-//! bounds.
+//! The settings of a plan, in four sections (`cluster`, `net`, `disk`, `workload`). For each: its
+//! fields, their defaults, and their keys and bounds in the text of a plan.
 //!
 //! Never change a default: a key at its default is not written, so existing plans would change. A
 //! new default needs a new version of the format.
 
 use super::fields::{Line, Visit};
 use super::words::{DATA_BYTES_MAX, HOUR_MS, NODES_MAX, SPARES_MAX, Word, one_of};
-use super::{Cluster, Disk, Heal, Net, Workload};
 use crate::disk::Profile;
 use crate::rng::Ratio;
 
 const MINUTE_US: u64 = 60_000_000;
+
+/// The members and their settings. Fields without a comment are options of the engine's store or of
+/// its Raft.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cluster {
+    /// Members at the beginning, named n1, n2, ...
+    pub nodes: u32,
+    /// The number of additional machines that are ready to join. Their names follow those of the
+    /// members. Each starts when it is added for the first time.
+    pub spares: u32,
+    /// The time between two ticks. Raft counts its timeouts in ticks.
+    pub tick_ms: u32,
+    pub election_ticks: u32,
+    pub heartbeat_ticks: u32,
+    pub segment_bytes: u64,
+    pub chunk_bytes: u64,
+    pub cache_bytes: u64,
+    /// How many entries before the snapshot's end a purge leaves.
+    pub trailing_entries: u64,
+    /// Entries between two commit hints; 0: none.
+    pub commit_hint_every: u64,
+    /// Data that one store may leave unsynced, in bytes. Replicas sync all they write.
+    pub unsynced_bytes: u64,
+    /// The space held back to recover from a full disk, in bytes; 0: none.
+    pub reserve_bytes: u64,
+    pub append_bytes_max: u64,
+    pub inflight_max: u32,
+    /// Entries applied between two snapshots.
+    pub snapshot_every: u64,
+    /// The simulated time until the faults end.
+    pub duration_ms: u64,
+    /// How long the cluster may take to converge after the faults have ended.
+    pub converge_ms: u64,
+    pub heal: Heal,
+    /// The clock of each member, and with it all its timeouts, runs faster or slower than simulated
+    /// time by up to this share.
+    pub drift: Ratio,
+}
 
 impl Default for Cluster {
     fn default() -> Self {
@@ -64,6 +101,19 @@ impl Line for Cluster {
     }
 }
 
+/// The members that are healed when the faults end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Heal {
+    #[default]
+    All,
+    /// A quorum of voters that can't spare any of them, and the links among them. The other members
+    /// stay as they are: down, cut off, paused, full, or with a crash to come.
+    Core,
+    /// No member is healed, and the cluster need not converge. This is for faults that may leave
+    /// too few members to go on.
+    Nobody,
+}
+
 impl Word for Heal {
     fn print(&self) -> String {
         format!("{self:?}").to_lowercase()
@@ -71,6 +121,25 @@ impl Word for Heal {
     fn read(text: &str) -> Result<Self, String> {
         one_of(&[Heal::All, Heal::Core, Heal::Nobody], text)
     }
+}
+
+/// The network between the members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Net {
+    pub latency_us_min: u64,
+    pub latency_us_max: u64,
+    pub loss: Ratio,
+    pub duplicate: Ratio,
+    /// The share of messages that take up to `reorder_us_max` longer.
+    pub reorder: Ratio,
+    pub reorder_us_max: u64,
+    /// The share of messages that arrive with a wrong checksum, and are dropped.
+    pub corrupt: Ratio,
+    /// Each link is slower than `latency_us` by a factor of its own, up to this one. The two
+    /// directions have different factors.
+    pub uneven: u64,
+    /// The bandwidth of a link, in bytes per millisecond; 0: no limit.
+    pub bandwidth: u64,
 }
 
 impl Default for Net {
@@ -103,6 +172,24 @@ impl Line for Net {
     }
 }
 
+/// The disk of each member. `op_us` is the duration of any file operation but a sync.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Disk {
+    pub op_us_min: u64,
+    pub op_us_max: u64,
+    pub sync_us_min: u64,
+    pub sync_us_max: u64,
+    /// The share of reads and writes that stop short.
+    pub short: Ratio,
+    /// The share of file operations that take up to `stall_us_max` longer.
+    pub stall: Ratio,
+    pub stall_us_max: u64,
+    /// How the filesystem may behave at a power cut.
+    pub profile: Profile,
+    /// Files can be written through, bypassing the cache.
+    pub direct: bool,
+}
+
 impl Default for Disk {
     fn default() -> Self {
         Disk {
@@ -131,6 +218,23 @@ impl Line for Disk {
         v.key("profile", &mut self.profile);
         v.flag("direct", &mut self.direct);
     }
+}
+
+/// What the clients do: gets and puts of a key-value store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Workload {
+    pub clients: u32,
+    /// The number of additional clients that only read.
+    pub readers: u32,
+    pub keys: u32,
+    /// The maximum number of padding bytes in a put.
+    pub value_bytes_max: u32,
+    /// The share of gets.
+    pub reads: Ratio,
+    /// The maximum time between an answer and the next request.
+    pub think_ms_max: u64,
+    /// A client repeats its request after this time without an answer.
+    pub timeout_ms: u64,
 }
 
 impl Default for Workload {

@@ -26,9 +26,9 @@
 //! ```
 //!
 //! `scenario` is the only section that is required. If a key is left out, it has the default of
-//! `sections.rs` or, in a step, of `actions.rs`. Sections come before steps. A target is a member
-//! (`n2`), the `leader`, or `follower.0` and so on, at the moment when the step is carried out.
-//! Times are in milliseconds if no unit is named.
+//! `sections.rs` or, in a step, of `action_text.rs` or `store_op_text.rs`. Sections come before
+//! steps. A target is a member (`n2`), the `leader`, or `follower.0` and so on, at the moment when
+//! the step is carried out. Times are in milliseconds if no unit is named.
 //!
 //! A plan of the scenario `store` drives one store, step by step:
 //!
@@ -47,9 +47,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-use super::actions::{cluster_actions, store_actions};
+use super::action_text::cluster_actions;
 use super::fields;
 use super::problem::{PlanError, Problem, quote};
+use super::store_op_text::store_actions;
 use super::words::HOUR_MS;
 use super::{Action, Cluster, Plan, STORE, Step, VERSION};
 

@@ -1,0 +1,196 @@
+//! What a step of a plan does to a cluster. `world/nemesis.rs` carries it out, and `action_text.rs`
+//! has its text form.
+
+use afterimage_engine::{NodeId, Phase};
+
+use super::milestone::{MessageKind, Milestone};
+use super::store_op::StoreOp;
+use crate::disk::{CrashPoint, Damage, FailTrigger, Keep, Pattern};
+
+/// A fault, a request of an operator, or a wait. `for_ms` is how long it lasts, and `down_ms` the
+/// time until the target starts again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    /// Cuts the links between `side` and the other members, or only those from `side` to them.
+    /// Messages in flight are lost too.
+    Partition {
+        side: Side,
+        one_way: bool,
+        for_ms: u64,
+        /// The links are restored after this time, then cut again, and so on; 0: they stay cut.
+        flap_ms: u64,
+    },
+    /// Cuts the power at a file operation: the `nth` that matches from now on, or at once if `nth`
+    /// is 0. The name `?` stands for one kind of file that the members have used so far, drawn by
+    /// hash(seed, step id). With `during`, the crash waits for that moment.
+    ///
+    /// Crashes that wait for a recovery form a queue at their node, and each boot takes the oldest.
+    /// So two of them also cut the power in the recovery from the first. Of all others, a node has
+    /// at most one that waits for a moment and one that counts operations: a newer one replaces it.
+    Crash {
+        target: Target,
+        pattern: Pattern,
+        nth: u64,
+        point: CrashPoint,
+        during: Option<Moment>,
+        down_ms: u64,
+        /// The unsynced changes that survive; `None`: they are chosen by hash(seed, step id).
+        keep: Option<Keep>,
+    },
+    /// Kills the process. The disk's cache survives.
+    Kill { target: Target, down_ms: u64 },
+    /// A file operation of the target fails.
+    Fail {
+        target: Target,
+        trigger: FailTrigger,
+    },
+    /// The disk of the target has only `bytes` bytes left, for a while.
+    Full {
+        target: Target,
+        bytes: u64,
+        for_ms: u64,
+    },
+    /// Drops the target's cached pages that count as clean but differ from its disk.
+    Evict { target: Target },
+    /// A durable sector of the target goes bad. Details that the plan leaves open are chosen by
+    /// hash(seed, step id), and written back.
+    Damage { target: Target, damage: Damage },
+    /// Disk operations of the target take `factor` times as long, for a while.
+    Slow {
+        target: Target,
+        factor: u64,
+        for_ms: u64,
+    },
+    /// Messages of one kind from `from` (to `to`, or to any member) are lost. Messages in flight
+    /// still arrive.
+    Lose {
+        from: Side,
+        to: Option<Side>,
+        kind: MessageKind,
+        for_ms: u64,
+    },
+    /// Ends the partition, the loss or the fault of a disk that a step began.
+    Mend { step: u32 },
+    /// The steps after this one wait until the target has done `until`, `nth` times from now on,
+    /// but no longer than `within_ms`. The times of those steps do not include the wait.
+    Await {
+        target: Target,
+        until: Milestone,
+        nth: u64,
+        within_ms: u64,
+    },
+    /// The faults end now, not after `duration_ms`.
+    Heal,
+    /// The target's machine is paused. After that, it handles the events that came meanwhile.
+    Pause { target: Target, for_ms: u64 },
+    /// The wall clock of the target jumps, and is not corrected. Its timers are not affected.
+    Jump {
+        target: Target,
+        by_ms: u64,
+        back: bool,
+    },
+    /// An operator asks any member that leads, again and again, until the request is done or
+    /// `for_ms` is over. Other requests may go on at the same time.
+    Ask {
+        ask: Ask,
+        target: Target,
+        /// Once the target is removed, it is stopped for good.
+        stop: bool,
+        for_ms: u64,
+    },
+    /// The target's disk is lost, and the target with it: only a new member can take its place. Not
+    /// done if too few healthy voters would be left.
+    LoseDisk { target: Target },
+    /// An action of a plan for one store.
+    Store(StoreOp),
+}
+
+impl Action {
+    /// The target of the step, if it aims at one node.
+    pub fn target(&self) -> Option<Target> {
+        self.clone().target_mut().copied()
+    }
+
+    /// Like [`Action::target`], but mutable.
+    pub fn target_mut(&mut self) -> Option<&mut Target> {
+        match self {
+            Action::Crash { target, .. }
+            | Action::Kill { target, .. }
+            | Action::Fail { target, .. }
+            | Action::Full { target, .. }
+            | Action::Evict { target }
+            | Action::Damage { target, .. }
+            | Action::Slow { target, .. }
+            | Action::Pause { target, .. }
+            | Action::Jump { target, .. }
+            | Action::Ask { target, .. }
+            | Action::Await { target, .. }
+            | Action::LoseDisk { target } => Some(target),
+            Action::Partition { .. }
+            | Action::Lose { .. }
+            | Action::Mend { .. }
+            | Action::Heal
+            | Action::Store(_) => None,
+        }
+    }
+}
+
+/// The node that a fault aims at. When the step is carried out, `Node` replaces the other variants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    Node(NodeId),
+    Leader,
+    /// The n-th (from 0) of the nodes that should run and are not the leader, in order of their ids
+    /// (modulo their number).
+    Follower(u32),
+}
+
+/// One side of a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Side {
+    Nodes(Vec<NodeId>),
+    /// The leader alone.
+    Leader,
+    /// The leader and as many followers as keep it in a minority.
+    LeaderMinority,
+    /// No set of members: each member hears only its two neighbours.
+    Ring,
+    /// No set of members: two halves can't hear each other, but this member hears all and is heard
+    /// by all.
+    Bridge(NodeId),
+}
+
+impl Side {
+    /// The members that it names by their ids.
+    pub(crate) fn named(&self) -> &[NodeId] {
+        match self {
+            Side::Nodes(ids) => ids,
+            Side::Bridge(id) => std::slice::from_ref(id),
+            Side::Leader | Side::LeaderMinority | Side::Ring => &[],
+        }
+    }
+}
+
+/// The moment from which [`Action::Crash`] counts operations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Moment {
+    /// From the next boot on. If the recovery has fewer operations, the crash comes after it.
+    Recovery,
+    /// The target's term rises, for example when a leader that was cut off hears of its successor.
+    NewTerm,
+    /// From the second operation of this phase of the engine on. If the phase ends before the
+    /// crash, counting starts again in the next such phase.
+    Phase(Phase),
+}
+
+/// What an operator asks of a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ask {
+    AddLearner,
+    /// A learner becomes a voter, once it has caught up.
+    Promote,
+    /// Not done if too few healthy voters would be left.
+    Remove,
+    /// The target takes over the leadership.
+    Transfer,
+}

@@ -1,0 +1,249 @@
+//! The text form of the steps for a cluster: for each its name, its defaults, and its fields with
+//! their bounds.
+
+use afterimage_engine::NodeId;
+
+use super::fields::{Line, Visit};
+use super::problem::Problem;
+use super::store_op_text::{check_entries, damage_in, damage_name, next_sync_fails};
+use super::words::{HOUR_MS, NTH_MAX, SPACE_BYTES_MAX, Word};
+use super::{Action, Ask, Cluster, MessageKind, Milestone, Side, StoreOp, Target};
+use crate::disk::{CrashPoint, DamageKind, Pattern};
+
+impl Action {
+    /// The step's name in text. Some names stand for two actions, and the plan's scenario decides
+    /// which.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Action::Partition { .. } => "partition",
+            Action::Crash { .. } => "crash",
+            Action::Kill { .. } => "kill",
+            Action::Fail { .. } => "fail",
+            Action::Full { .. } => "full",
+            Action::Evict { .. } => "evict",
+            Action::Slow { .. } => "slow",
+            Action::Lose { .. } => "lose",
+            Action::Mend { .. } => "mend",
+            Action::Await { .. } => "await",
+            Action::Heal => "heal",
+            Action::Damage { damage, .. } => damage_name(damage),
+            Action::Ask { ask, .. } => match ask {
+                Ask::AddLearner => "add_learner",
+                Ask::Promote => "promote",
+                Ask::Remove => "remove",
+                Ask::Transfer => "transfer",
+            },
+            Action::LoseDisk { .. } => "lose_disk",
+            Action::Pause { .. } => "pause",
+            Action::Jump { .. } => "jump",
+            Action::Store(op) => op.name(),
+        }
+    }
+
+    /// Checks what the bounds of single fields can't express, for example that a target exists in
+    /// this cluster.
+    pub(super) fn check(&self, cluster: &Cluster) -> Result<(), Problem> {
+        let machines = u64::from(cluster.nodes + cluster.spares);
+        let must_exist = |what: &str, text: String, ids: &[NodeId]| {
+            if ids.iter().all(|id| id.0 <= machines) {
+                return Ok(());
+            }
+            let allowed = format!("members n1 to n{machines}, as many as `cluster` says");
+            Err(Problem::invalid(what, &text, allowed))
+        };
+        match self {
+            Action::Partition { side, .. } => must_exist("side", side.print(), side.named()),
+            Action::Lose { from, to, .. } => std::iter::once(from).chain(to).try_for_each(|side| {
+                if matches!(side, Side::Ring | Side::Bridge(_)) {
+                    return Err(Problem::invalid("side", &side.print(), "a set of members"));
+                }
+                must_exist("side", side.print(), side.named())
+            }),
+            Action::Store(StoreOp::Append { entries, .. }) => check_entries(entries),
+            _ => match self.target() {
+                Some(Target::Node(id)) => must_exist("target", id.print(), &[id]),
+                _ => Ok(()),
+            },
+        }
+    }
+}
+
+/// Each action of a cluster's plan, with the defaults of its keys.
+pub(super) fn cluster_actions() -> Vec<Action> {
+    let target = Target::Leader;
+    vec![
+        Action::Partition {
+            side: Side::Leader,
+            one_way: false,
+            for_ms: 1000,
+            flap_ms: 0,
+        },
+        Action::Crash {
+            target,
+            pattern: Pattern::any(),
+            nth: 0,
+            point: CrashPoint::Before,
+            during: None,
+            down_ms: 500,
+            keep: None,
+        },
+        Action::Kill {
+            target,
+            down_ms: 200,
+        },
+        Action::Fail {
+            target,
+            trigger: next_sync_fails(),
+        },
+        Action::Full {
+            target,
+            bytes: 0,
+            for_ms: 1000,
+        },
+        Action::Evict { target },
+        Action::Slow {
+            target,
+            factor: 10,
+            for_ms: 1000,
+        },
+        Action::Damage {
+            target,
+            damage: damage_in("*", DamageKind::Rot),
+        },
+        Action::Damage {
+            target,
+            damage: damage_in("*", DamageKind::Unreadable),
+        },
+        Action::Lose {
+            from: Side::Leader,
+            to: None,
+            kind: MessageKind::APPEND,
+            for_ms: HOUR_MS,
+        },
+        Action::Mend { step: 0 },
+        Action::Await {
+            target,
+            until: Milestone::Leads,
+            nth: 1,
+            within_ms: 5000,
+        },
+        Action::Heal,
+        Action::Pause {
+            target,
+            for_ms: 500,
+        },
+        Action::Jump {
+            target,
+            by_ms: 1000,
+            back: false,
+        },
+        ask(Ask::AddLearner),
+        ask(Ask::Promote),
+        ask(Ask::Remove),
+        ask(Ask::Transfer),
+        Action::LoseDisk { target },
+    ]
+}
+
+fn ask(ask: Ask) -> Action {
+    Action::Ask {
+        ask,
+        target: Target::Leader,
+        stop: false,
+        for_ms: 3000,
+    }
+}
+
+impl Line for Action {
+    fn visit(&mut self, v: &mut impl Visit) {
+        if let Some(target) = self.target_mut() {
+            v.word("target", target);
+        }
+        match self {
+            Action::Partition {
+                side,
+                one_way,
+                for_ms,
+                flap_ms,
+            } => {
+                v.word("side", side);
+                v.flag("one_way", one_way);
+                v.number("for", for_ms, 0..=HOUR_MS);
+                // Written only if it is not 0.
+                if *flap_ms > 0 || v.has_key("flap") {
+                    v.number("flap", flap_ms, 0..=HOUR_MS);
+                }
+            }
+            Action::Crash {
+                pattern,
+                nth,
+                point,
+                during,
+                down_ms,
+                keep,
+                ..
+            } => {
+                v.option("during", during);
+                if v.has_key("op") {
+                    // If an operation is named, the default is its first occurrence, not "at once".
+                    *nth = 1;
+                }
+                v.key("op", pattern);
+                v.number("nth", nth, 0..=NTH_MAX);
+                v.key("point", point);
+                v.number("down", down_ms, 0..=HOUR_MS);
+                v.option("keep", keep);
+            }
+            Action::Kill { down_ms, .. } => v.number("down", down_ms, 0..=HOUR_MS),
+            Action::Fail { trigger, .. } => trigger.visit(v),
+            Action::Full { bytes, for_ms, .. } => {
+                v.number("bytes", bytes, 0..=SPACE_BYTES_MAX);
+                v.number("for", for_ms, 0..=HOUR_MS);
+            }
+            Action::Damage { damage, .. } => damage.visit(v),
+            Action::Slow { factor, for_ms, .. } => {
+                v.number("factor", factor, 1..=1_000_000);
+                v.number("for", for_ms, 0..=HOUR_MS);
+            }
+            Action::Lose {
+                from,
+                to,
+                kind,
+                for_ms,
+            } => {
+                v.word("side", from);
+                v.option("to", to);
+                v.require("kind");
+                v.key("kind", kind);
+                v.number("for", for_ms, 0..=HOUR_MS);
+            }
+            Action::Mend { step } => v.word("step", step),
+            Action::Await {
+                until,
+                nth,
+                within_ms,
+                ..
+            } => {
+                v.require("until");
+                v.key("until", until);
+                v.number("nth", nth, 1..=NTH_MAX);
+                v.number("within", within_ms, 1..=HOUR_MS);
+            }
+            Action::Ask {
+                ask, stop, for_ms, ..
+            } => {
+                if *ask == Ask::Remove {
+                    v.flag("stop", stop);
+                }
+                v.number("for", for_ms, 0..=HOUR_MS);
+            }
+            Action::Pause { for_ms, .. } => v.number("for", for_ms, 0..=HOUR_MS),
+            Action::Jump { by_ms, back, .. } => {
+                v.flag("back", back);
+                v.number("by", by_ms, 0..=HOUR_MS);
+            }
+            Action::Evict { .. } | Action::LoseDisk { .. } | Action::Heal => {}
+            Action::Store(op) => op.visit(v),
+        }
+    }
+}
