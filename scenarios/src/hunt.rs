@@ -55,7 +55,7 @@ pub fn by_exploring(
     for depth in 1..=DEPTH {
         for scenario in explore::SCENARIOS {
             let bounds = Bounds {
-                level: Level::Torn.min(scenario.level_max),
+                level: Level::Torn.min(scenario.level_max()),
                 depth,
                 jobs: cli::jobs(args.jobs),
                 violations: 1,

@@ -201,13 +201,8 @@ pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
             true,
         ),
     ];
-    scenarios.extend(
-        STORIES
-            .iter()
-            .map(|story| scenario(story.name, &story.about(), false)),
-    );
-    let workloads = explore::SCENARIOS.iter();
-    scenarios.extend(workloads.map(|workload| scenario(workload.name, &workload.about(), false)));
+    let by_hand = STORIES.iter().chain(explore::SCENARIOS);
+    scenarios.extend(by_hand.map(|plan| scenario(plan.name, &plan.about(), false)));
     scenarios
 });
 

@@ -27,7 +27,7 @@ fn told(explored: &Explored) -> String {
 fn survives(level: Level, depth: u32) -> Vec<(&'static str, Counts)> {
     let survived = SCENARIOS.iter().map(|scenario| {
         let bounds = Bounds {
-            level: level.min(scenario.level_max),
+            level: level.min(scenario.level_max()),
             depth,
             jobs: JOBS,
             violations: 1,

@@ -2,38 +2,13 @@
 //! folder `scenarios`.
 
 use super::Level;
-use crate::plan::Plan;
+use crate::plan::{NamedPlan, named_plans};
 
-#[derive(Debug, Clone, Copy)]
-pub struct Scenario {
-    pub name: &'static str,
-    /// The text of the plan. Its first lines say what it is about.
-    text: &'static str,
-    /// Higher levels would take too long, because too many writes are pending.
-    pub level_max: Level,
-}
-
-macro_rules! scenarios {
-    ($($name:literal $(up to $level:ident)?),* $(,)?) => {
-        &[$(Scenario {
-            name: $name,
-            text: include_str!(concat!("scenarios/", $name, ".plan")),
-            level_max: level!($($level)?),
-        }),*]
-    };
-}
-
-macro_rules! level {
-    () => {
-        Level::All
-    };
-    ($level:ident) => {
-        Level::$level
-    };
-}
+/// A workload.
+pub type Scenario = NamedPlan;
 
 /// In the order in which they are explored when none is named.
-pub const SCENARIOS: &[Scenario] = scenarios![
+pub const SCENARIOS: &[Scenario] = named_plans![in "scenarios":
     "append",
     "group",
     "roll",
@@ -55,7 +30,7 @@ pub const SCENARIOS: &[Scenario] = scenarios![
     "failed-sync",
     "reuse",
     "standard",
-    "replica-life" up to TwoFlips,
+    "replica-life",
 ];
 
 /// The scenario with this name.
@@ -64,16 +39,12 @@ pub fn find(name: &str) -> Option<&'static Scenario> {
 }
 
 impl Scenario {
-    pub fn plan(&self) -> Plan {
-        match self.text.parse() {
-            Ok(plan) => plan,
-            Err(e) => unreachable!("{}: {e}", self.name),
+    /// The highest level at which to explore this workload.
+    pub fn level_max(&self) -> Level {
+        match self.name {
+            // Higher levels would take too long, because too many writes are pending.
+            "replica-life" => Level::TwoFlips,
+            _ => Level::All,
         }
-    }
-
-    /// What the scenario is about, in one line.
-    pub fn about(&self) -> String {
-        let lines = self.text.lines().map_while(|line| line.strip_prefix("# "));
-        lines.collect::<Vec<_>>().join(" ")
     }
 }

@@ -4,25 +4,9 @@
 //! A story has the same course with any seed: the seed only decides the latencies and what the
 //! clients do. The tests check this. A skipped step means that the story did not go as planned.
 
-use crate::plan::Plan;
+use crate::plan::{NamedPlan, named_plans};
 
-#[derive(Debug, Clone, Copy)]
-pub struct Story {
-    pub name: &'static str,
-    /// The text of the plan. Its first lines say what it is about.
-    text: &'static str,
-}
-
-macro_rules! stories {
-    ($($name:literal),* $(,)?) => {
-        &[$(Story {
-            name: $name,
-            text: include_str!(concat!($name, ".plan")),
-        }),*]
-    };
-}
-
-pub const STORIES: &[Story] = stories![
+pub const STORIES: &[NamedPlan] = named_plans![in ".":
     "figure-8",
     "deposed-leader",
     "missed-purge",
@@ -35,22 +19,6 @@ pub const STORIES: &[Story] = stories![
 ];
 
 /// The story with this name.
-pub fn find(name: &str) -> Option<&'static Story> {
+pub fn find(name: &str) -> Option<&'static NamedPlan> {
     STORIES.iter().find(|story| story.name == name)
-}
-
-impl Story {
-    /// The plan, as written.
-    pub fn plan(&self) -> Plan {
-        match self.text.parse() {
-            Ok(plan) => plan,
-            Err(e) => unreachable!("{}: {e}", self.name),
-        }
-    }
-
-    /// What the story is about: the comment at the beginning of its plan.
-    pub fn about(&self) -> String {
-        let lines = self.text.lines().map_while(|line| line.strip_prefix("# "));
-        lines.collect::<Vec<_>>().join(" ")
-    }
 }
