@@ -1,8 +1,11 @@
 //! Turns a series of crashes that broke a rule into a plan that can be replayed.
+//!
+//! A *run* is the life of one process. The first one does the workload. Each later one recovers
+//! from a crash, as in `recovery_run.rs`.
 
-use crate::disk::{CrashPoint, CrashTrigger, Pattern};
+use crate::disk::{CrashPoint, Pattern};
 use crate::explore::{End, Place};
-use crate::plan::{Action, Plan, Step, StoreEntry, StoreOp};
+use crate::plan::{Plan, StoreEntry, StoreOp};
 
 use super::recovery_run::{APPEND, OPEN};
 
@@ -16,9 +19,9 @@ pub(super) fn plan_of(
     crashes: &[(Place, End)],
     appended: &[Option<StoreEntry>],
 ) -> Plan {
-    let mut workload_ops: Vec<StoreOp> = workload.steps.iter().filter_map(store_op).collect();
+    let mut workload_ops: Vec<StoreOp> = workload.store_ops().cloned().collect();
     if crashes.is_empty() {
-        return with_steps(workload, workload_ops);
+        return workload.clone().with_store_ops(workload_ops);
     }
     let is_fault = |op: &StoreOp| matches!(op, StoreOp::Fail(_) | StoreOp::Full { .. });
     let has_faults = workload_ops.iter().any(is_fault);
@@ -47,7 +50,7 @@ pub(super) fn plan_of(
     if opens_implicitly && matches!(ops.first(), Some(StoreOp::Restart)) {
         ops.remove(0);
     }
-    with_steps(workload, ops)
+    workload.clone().with_store_ops(ops)
 }
 
 /// What a run after a crash does.
@@ -61,8 +64,8 @@ fn recovery_ops(appended: Option<StoreEntry>) -> Vec<StoreOp> {
     ops
 }
 
-/// Adds the operations of a run up to its crash, and the crash. `part` is the operation during which
-/// the crash comes.
+/// Adds the operations of a run up to its crash, and the crash. The crash comes during
+/// `run[part]`.
 fn push_until_crash(
     ops: &mut Vec<StoreOp>,
     run: &[StoreOp],
@@ -76,13 +79,8 @@ fn push_until_crash(
     let pattern = Pattern::any();
     match (end, during) {
         (End::Cut(keep), Some(op)) => {
-            let trigger = CrashTrigger {
-                pattern,
-                nth: place.nth,
-                point: CrashPoint::Before,
-            };
             let keep = Some(keep.clone());
-            ops.push(StoreOp::Crash { trigger, keep });
+            ops.push(StoreOp::crash(pattern, place.nth, CrashPoint::Before, keep));
             ops.push(op.clone());
         }
         (End::Cut(keep), None) => ops.push(StoreOp::Cut {
@@ -95,25 +93,5 @@ fn push_until_crash(
             ops.push(op.clone());
         }
         (End::Kill, _) => ops.push(StoreOp::Kill),
-    }
-}
-
-fn store_op(step: &Step) -> Option<StoreOp> {
-    match &step.action {
-        Action::Store(op) => Some(op.clone()),
-        _ => None,
-    }
-}
-
-/// The workload's plan with these steps instead of its own.
-fn with_steps(workload: &Plan, ops: Vec<StoreOp>) -> Plan {
-    let steps = (1..).zip(ops).map(|(id, op)| Step {
-        id,
-        at_ms: 0,
-        action: Action::Store(op),
-    });
-    Plan {
-        steps: steps.collect(),
-        ..workload.clone()
     }
 }

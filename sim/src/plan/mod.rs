@@ -57,6 +57,27 @@ pub struct Plan {
     pub steps: Vec<Step>,
 }
 
+impl Plan {
+    /// The steps of a plan for one store.
+    pub(crate) fn store_ops(&self) -> impl Iterator<Item = &StoreOp> {
+        self.steps.iter().filter_map(|step| match &step.action {
+            Action::Store(op) => Some(op),
+            _ => None,
+        })
+    }
+
+    /// This plan for one store with other steps, numbered from 1.
+    pub(crate) fn with_store_ops(mut self, ops: Vec<StoreOp>) -> Plan {
+        let step = |(id, op)| Step {
+            id,
+            at_ms: 0,
+            action: Action::Store(op),
+        };
+        self.steps = (1..).zip(ops).map(step).collect();
+        self
+    }
+}
+
 /// One step. The id is stable: deleting other steps does not change it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {

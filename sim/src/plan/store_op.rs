@@ -3,7 +3,7 @@
 
 use afterimage_engine::{Index, NodeId, Term};
 
-use crate::disk::{CrashTrigger, Damage, FailTrigger, Keep, Pattern};
+use crate::disk::{CrashPoint, CrashTrigger, Damage, FailTrigger, Keep, Pattern};
 
 /// An operation on one store that has no other users. Like every step, it can be given in any
 /// state: an operation that does not apply (an append after a gap, a kill of a process that is
@@ -102,6 +102,18 @@ pub enum StoreOp {
     Damage(Damage),
     /// Reads everything back, and lets the checkers judge it.
     Check,
+}
+
+impl StoreOp {
+    /// A power cut at this point of the next step's `nth` operation that matches.
+    pub(crate) fn crash(pattern: Pattern, nth: u64, point: CrashPoint, keep: Option<Keep>) -> Self {
+        let trigger = CrashTrigger {
+            pattern,
+            nth,
+            point,
+        };
+        StoreOp::Crash { trigger, keep }
+    }
 }
 
 /// An entry to append: `term/index:bytes` in text. Its data follows from these three numbers.

@@ -7,9 +7,7 @@ use super::fields::{Line, Visit};
 use super::problem::Problem;
 use super::words::{DATA_BYTES_MAX, NTH_MAX, POSITION_MAX, SPACE_BYTES_MAX, Word};
 use super::{Action, StoreEntry, StoreOp};
-use crate::disk::{
-    CrashPoint, CrashTrigger, Damage, DamageKind, FailTrigger, FaultKind, OpKind, Pattern,
-};
+use crate::disk::{CrashPoint, Damage, DamageKind, FailTrigger, FaultKind, OpKind, Pattern};
 
 impl StoreOp {
     pub(super) fn name(&self) -> &'static str {
@@ -74,14 +72,7 @@ pub(super) fn store_actions() -> Vec<Action> {
         StoreOp::Clean { background: false },
         StoreOp::Prepare { background: false },
         StoreOp::Wait,
-        StoreOp::Crash {
-            trigger: CrashTrigger {
-                pattern: Pattern::any(),
-                nth: 1,
-                point: CrashPoint::Before,
-            },
-            keep: None,
-        },
+        StoreOp::crash(Pattern::any(), 1, CrashPoint::Before, None),
         StoreOp::Cut { keep: None },
         StoreOp::Kill,
         StoreOp::KillAt {

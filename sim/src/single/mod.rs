@@ -82,17 +82,10 @@ pub(crate) fn store_options(plan: &Plan) -> Options {
 
 /// Whether the plan opens the store with a `restart`. Only faults can come before that.
 fn opens_store(plan: &Plan) -> bool {
-    let first_without_faults = plan.steps.iter().find_map(|step| match &step.action {
-        Action::Store(
-            StoreOp::Crash { .. }
-            | StoreOp::KillAt { .. }
-            | StoreOp::Fail(_)
-            | StoreOp::Full { .. },
-        ) => None,
-        Action::Store(op) => Some(op),
-        _ => None,
-    });
-    matches!(first_without_faults, Some(StoreOp::Restart))
+    use StoreOp::{Crash, Fail, Full, KillAt, Restart};
+    let is_fault =
+        |op: &StoreOp| matches!(op, Crash { .. } | KillAt { .. } | Fail(_) | Full { .. });
+    plan.store_ops().find(|op| !is_fault(op)) == Some(&Restart)
 }
 
 struct Single {

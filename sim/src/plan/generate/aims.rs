@@ -7,14 +7,15 @@
 //! `hardstate`, `snapshot`, and the temporary files that become them (`segment-*.tmp`,
 //! `hardstate-*.tmp`, `snapshot-*.tmp`).
 
-use crate::disk::{FaultKind, OpKind, Pattern};
+use crate::disk::{FailTrigger, FaultKind, OpKind, Pattern};
 use crate::plan::StoreOp;
+use crate::rng::SimRng;
 
 /// The operations to aim at. The `nth` of them is hit, and `nth_max` is the largest that is drawn.
 pub(super) struct Aim {
     pub(super) kind: Option<OpKind>,
     name: &'static str,
-    pub(super) nth_max: u64,
+    nth_max: u64,
 }
 
 impl Aim {
@@ -24,9 +25,23 @@ impl Aim {
             name: self.name.to_string(),
         }
     }
+
+    /// Draws which of the matching operations is hit.
+    pub(super) fn nth(&self, rng: &mut SimRng) -> u64 {
+        rng.between(1, self.nth_max)
+    }
+
+    /// Makes the `nth` of the matching operations fail.
+    pub(super) fn failure(&self, nth: u64, fault: FaultKind) -> FailTrigger {
+        FailTrigger {
+            pattern: self.pattern(),
+            nth,
+            fault,
+        }
+    }
 }
 
-const fn aim(kind: OpKind, name: &'static str, nth_max: u64) -> Aim {
+pub(super) const fn aim(kind: OpKind, name: &'static str, nth_max: u64) -> Aim {
     Aim {
         kind: Some(kind),
         name,
@@ -34,7 +49,16 @@ const fn aim(kind: OpKind, name: &'static str, nth_max: u64) -> Aim {
     }
 }
 
-pub(super) const ANY: Aim = any(60);
+/// Any operation on any file.
+const fn any_op(nth_max: u64) -> Aim {
+    Aim {
+        kind: None,
+        name: "*",
+        nth_max,
+    }
+}
+
+pub(super) const ANY_OP: Aim = any_op(60);
 
 /// An operation on one kind of file, drawn from those that the members have used. Rare ones are hit
 /// as often as frequent ones.
@@ -53,14 +77,14 @@ pub(super) const WORK: &[Aim] = &[
     drawn(None, 8),
     drawn(None, 1),
     drawn(None, 1),
-    ANY,
+    ANY_OP,
 ];
 
 /// Only the next operation of the drawn kind.
 pub(super) const RARE: &[Aim] = &[drawn(None, 1)];
 
 /// Where power cuts land while a member opens its files.
-pub(super) const OPENING: &[Aim] = &[any(12), drawn(None, 3), drawn(None, 1)];
+pub(super) const OPENING: &[Aim] = &[any_op(12), drawn(None, 3), drawn(None, 1)];
 
 /// Syncs that fail.
 pub(super) const SYNCS: &[Aim] = &[
@@ -87,19 +111,11 @@ pub(super) const FAILURES: &[(Aim, FaultKind)] = &[
     (aim(OpKind::Read, "*", 5), FaultKind::Short),
 ];
 
-const fn any(nth_max: u64) -> Aim {
-    Aim {
-        kind: None,
-        name: "*",
-        nth_max,
-    }
-}
-
 // What each step does to the files of the engine's store.
 
 /// Most recoveries have about 10 operations.
 pub(super) const RECOVERY: &[Aim] = &[
-    any(12),
+    any_op(12),
     aim(OpKind::Write, "segment-*", 2),
     aim(OpKind::Rename, "log-*", 1),
     aim(OpKind::SyncDir, "*", 3),
@@ -113,14 +129,14 @@ const APPEND: &[Aim] = &[
     aim(OpKind::Sync, "*", 1),
     aim(OpKind::Rename, "log-*", 1),
     aim(OpKind::SyncDir, "*", 1),
-    any(2),
-    any(5),
+    any_op(2),
+    any_op(5),
 ];
 /// A sync covers several segments and their names.
 const SYNC: &[Aim] = &[
     aim(OpKind::Sync, "*", 3),
     aim(OpKind::SyncDir, "*", 1),
-    any(4),
+    any_op(4),
 ];
 const HARD_STATE: &[Aim] = &[
     aim(OpKind::Write, "hardstate", 1),
@@ -131,17 +147,17 @@ const SNAPSHOT: &[Aim] = &[
     aim(OpKind::Sync, "snapshot-*", 1),
     aim(OpKind::Rename, "snapshot", 1),
     aim(OpKind::SyncDir, "*", 1),
-    any(8),
+    any_op(8),
 ];
 const CLEAN: &[Aim] = &[
     aim(OpKind::Unlink, "*", 3),
     aim(OpKind::SyncDir, "*", 1),
-    any(4),
+    any_op(4),
 ];
-const OTHER: &[Aim] = &[any(3)];
+const OTHER: &[Aim] = &[any_op(3)];
 
 /// Where faults land in a step of a plan for one store.
-pub(super) fn of_work(op: &StoreOp) -> &'static [Aim] {
+pub(super) fn aims_in(op: &StoreOp) -> &'static [Aim] {
     match op {
         StoreOp::Append { .. } | StoreOp::Truncate { .. } => APPEND,
         StoreOp::Sync => SYNC,

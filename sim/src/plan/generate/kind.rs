@@ -55,6 +55,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
+    /// Kinds that half of the seeds have.
     pub(super) const COMMON: [Kind; 14] = [
         Kind::Partition,
         Kind::Crash,
@@ -73,6 +74,8 @@ impl Kind {
     ];
     /// Kinds that only one seed in this many has.
     pub(super) const RARE: [(Kind, u32); 2] = [(Kind::ReadOnly, 4), (Kind::Decay, 8)];
+    /// Kinds that only the scenarios `swarm` and `storm-5` have.
+    pub(super) const EXOTIC: [Kind; 4] = [Kind::Shape, Kind::Flap, Kind::Pause, Kind::Jump];
     /// Kinds of scenarios with spares; each is on in three seeds out of four.
     pub(super) const OF_MEMBERS: [Kind; 3] = [Kind::Membership, Kind::Handover, Kind::LostDisk];
     /// Kinds that have an effect whatever the workload does. Every seed has one of them, so that
@@ -151,7 +154,7 @@ impl Kind {
 /// The kinds that a seed has with this number of members. Those in `more` are possible in addition
 /// to the common ones.
 pub(super) fn kinds(seed: u64, members: u32, more: &[Kind]) -> Vec<Kind> {
-    let mut kinds = enabled(&mut SimRng::new(seed, "plan/kinds"), members);
+    let mut kinds = common_kinds(&mut SimRng::new(seed, "plan/kinds"), members);
     for (kind, one_in) in Kind::RARE {
         let mut rng = kind.own_stream(seed);
         kinds.extend(rng.chance(ratio(1, one_in)).then_some(kind));
@@ -163,12 +166,9 @@ pub(super) fn kinds(seed: u64, members: u32, more: &[Kind]) -> Vec<Kind> {
     kinds
 }
 
-fn enabled(rng: &mut SimRng, members: u32) -> Vec<Kind> {
-    let on = Kind::COMMON.map(|kind| (kind, rng.chance(ratio(1, 2))));
-    let mut kinds: Vec<Kind> = on
-        .into_iter()
-        .filter_map(|(kind, on)| (on && kind.fits(members)).then_some(kind))
-        .collect();
+fn common_kinds(rng: &mut SimRng, members: u32) -> Vec<Kind> {
+    let mut kinds = Kind::COMMON.to_vec();
+    kinds.retain(|kind| rng.chance(ratio(1, 2)) && kind.fits(members));
     if !kinds.iter().any(|kind| Kind::CERTAIN.contains(kind)) {
         let mut certain = Kind::CERTAIN.to_vec();
         certain.retain(|kind| kind.fits(members));

@@ -6,11 +6,11 @@
 
 use afterimage_engine::NodeId;
 
-use super::faults::FaultGenerator;
+use super::generator::FaultGenerator;
 use super::ratio;
 use crate::plan::{Action, Ask, Side, Target};
 
-impl FaultGenerator<'_> {
+impl FaultGenerator {
     pub(super) fn membership(&mut self, at_ms: u64) {
         match self.rng.below(6) {
             0 | 1 => {
@@ -30,16 +30,13 @@ impl FaultGenerator<'_> {
         }
         if self.rng.chance(ratio(1, 3)) {
             let at_ms = at_ms + self.rng.below(60);
-            let partition = Action::Partition {
-                side: match self.rng.below(3) {
-                    0 => Side::LeaderMinority,
-                    _ => Side::Leader,
-                },
-                one_way: self.rng.chance(ratio(1, 6)),
-                for_ms: self.rng.between(300, 2500),
-                flap_ms: 0,
+            let side = match self.rng.below(3) {
+                0 => Side::LeaderMinority,
+                _ => Side::Leader,
             };
-            self.push(at_ms, partition);
+            let one_way = self.rng.chance(ratio(1, 6));
+            let for_ms = self.rng.between(300, 2500);
+            self.cut_off(at_ms, side, one_way, for_ms);
         }
     }
 
@@ -75,15 +72,15 @@ impl FaultGenerator<'_> {
         }
     }
 
-    /// A spare joins, or any machine if there is no spare left. Returns a time at which it may have
-    /// caught up.
+    /// A spare (a machine that was never a member) joins, or any machine if no spare is left.
+    /// Returns a time at which it may have caught up.
     fn add_spare(&mut self, at_ms: u64) -> u64 {
-        if *self.last_spare == self.machines {
+        if self.last_spare == self.machines {
             let target = self.any_machine();
             return self.add(at_ms, target);
         }
-        *self.last_spare += 1;
-        self.add(at_ms, Target::Node(NodeId(*self.last_spare)))
+        self.last_spare += 1;
+        self.add(at_ms, Target::Node(NodeId(self.last_spare)))
     }
 
     fn add(&mut self, at_ms: u64, target: Target) -> u64 {

@@ -4,9 +4,10 @@
 //! Random selections of faults find more bugs (see `swarm.rs`). But they rarely combine as many
 //! kinds as this scenario does. It also serves to measure how long a seed takes.
 
-use super::faults::{self, FaultOptions, Focus};
+use super::generator::Focus;
 use super::kind::Kind;
-use super::{draw_cluster, draw_direct, draw_disk, draw_net, draw_workload, ratio};
+use super::settings::{draw_cluster, draw_disk, draw_net, draw_workload, thousandths};
+use super::{faults, ratio};
 use crate::plan::{Cluster, Disk, Heal, Net, Plan, Workload};
 use crate::rng::{Ratio, SimRng};
 
@@ -16,16 +17,6 @@ pub const STORM: &str = "storm-5";
 /// Each kind is rarer here than in scenarios where half of the kinds are off. Otherwise no member
 /// would lead long enough to have data to lose.
 const GAP: Ratio = ratio(3, 1);
-
-/// The kinds that are not in [`Kind::COMMON`], except [`Kind::OF_MEMBERS`].
-const MORE: [Kind; 6] = [
-    Kind::ReadOnly,
-    Kind::Decay,
-    Kind::Shape,
-    Kind::Flap,
-    Kind::Pause,
-    Kind::Jump,
-];
 
 pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     let stream = |concern: &str| SimRng::new(seed, &format!("storm/{concern}"));
@@ -39,18 +30,14 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
         commit_hint_every: *stream("commit-hint").pick(&[0, 5, 40]),
         ..draw_cluster(&mut stream("cluster"), 5)
     };
-    let options = FaultOptions {
-        gap: GAP,
-        focus: Focus::None,
-        unbounded,
-    };
-    let kinds: Vec<Kind> = Kind::COMMON.into_iter().chain(MORE).collect();
-    let steps = faults::draw(seed, &cluster, &kinds, options);
+    let rare = Kind::RARE.map(|(kind, _)| kind);
+    let kinds = [&Kind::COMMON[..], &rare, &Kind::EXOTIC].concat();
+    let steps = faults::draw(seed, &cluster, &kinds, GAP, Focus::None);
     Plan {
         scenario: STORM.to_string(),
         seed,
         net: net(&mut stream("net")),
-        disk: disk(&mut stream("disk"), draw_direct(seed)),
+        disk: disk(seed, &mut stream("disk")),
         workload: workload(&mut stream("workload")),
         steps,
         cluster,
@@ -58,26 +45,22 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
 }
 
 fn net(rng: &mut SimRng) -> Net {
-    let mut thousandths = |most| ratio(rng.between(1, most) as u32, 1000);
-    let [loss, duplicate, reorder] = [thousandths(30), thousandths(30), thousandths(60)];
-    let corrupt = thousandths(10);
     Net {
-        loss,
-        duplicate,
-        reorder,
-        corrupt,
+        loss: thousandths(rng, 30),
+        duplicate: thousandths(rng, 30),
+        reorder: thousandths(rng, 60),
+        corrupt: thousandths(rng, 10),
         uneven: rng.between(1, 3),
         bandwidth: *rng.pick(&[0, 500]),
         ..draw_net(rng)
     }
 }
 
-fn disk(rng: &mut SimRng, direct: bool) -> Disk {
+fn disk(seed: u64, rng: &mut SimRng) -> Disk {
     Disk {
         short: ratio(1, *rng.pick(&[200, 1000])),
         stall: ratio(1, *rng.pick(&[300, 1000])),
-        direct,
-        ..draw_disk(rng)
+        ..draw_disk(seed, rng)
     }
 }
 

@@ -6,27 +6,21 @@
 
 use afterimage_engine::NodeId;
 
-use super::faults::{self, FaultGenerator, FaultOptions, Focus};
+use super::generator::Focus;
 use super::kind::Kind;
-use super::{
-    SWARM, draw_cluster, draw_direct, draw_disk, draw_net, draw_sometimes, draw_workload, ratio,
+use super::settings::{
+    draw_cluster, draw_disk, draw_net, draw_workload, thousandths, with_store_options,
 };
-use crate::plan::{Action, Cluster, Disk, Heal, Net, Plan, Side, Step, Target, Workload};
+use super::{SWARM, faults, ratio};
+use crate::plan::{Action, Cluster, Heal, Net, Plan, Step, Target, Workload};
 use crate::rng::{Ratio, SimRng};
 
 /// The number of entries between two snapshots. No run has as many, so there are no snapshots.
 const NO_SNAPSHOTS: u64 = 10_000;
-/// Kinds that only this scenario and `storm.rs` have.
-const OWN: [Kind; 4] = [Kind::Shape, Kind::Flap, Kind::Pause, Kind::Jump];
 
 pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     let stream = |concern: &str| SimRng::new(seed, &format!("swarm/{concern}"));
-    let mut cluster = Cluster {
-        trailing_entries: draw_sometimes(seed, "plan/trail", &[1, 20, 300]),
-        commit_hint_every: draw_sometimes(seed, "plan/commit-hint", &[1, 5, 40]),
-        reserve_bytes: draw_sometimes(seed, "plan/reserve", &[1 << 15, 1 << 20]),
-        ..cluster(&mut stream("cluster"))
-    };
+    let mut cluster = with_store_options(seed, cluster(&mut stream("cluster")));
     let kinds = kinds(seed, &mut stream("kinds"), &cluster, unbounded);
     if !kinds.iter().any(|kind| Kind::OF_MEMBERS.contains(kind)) {
         cluster.spares = 0;
@@ -34,17 +28,14 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     if unbounded {
         cluster.heal = Heal::Nobody;
     }
-    let options = options(&mut stream("manner"), &cluster, unbounded);
-    let mut steps = faults::draw(seed, &cluster, &kinds, options);
+    let (gap, focus) = gap_and_focus(&mut stream("manner"), u64::from(cluster.nodes));
+    let mut steps = faults::draw(seed, &cluster, &kinds, gap, focus);
     add_a_kill(&mut stream("kill"), &cluster, &mut steps);
     Plan {
         scenario: SWARM.to_string(),
         seed,
         net: net(&mut stream("net")),
-        disk: Disk {
-            direct: draw_direct(seed),
-            ..draw_disk(&mut stream("disk"))
-        },
+        disk: draw_disk(seed, &mut stream("disk")),
         workload: workload(&mut stream("workload")),
         steps,
         cluster,
@@ -67,7 +58,7 @@ fn cluster(rng: &mut SimRng) -> Cluster {
         },
         drift: match rng.below(4) {
             0 => ratio(*rng.pick(&[1, 5, 15]), 100),
-            _ => ratio(0, 1),
+            _ => Ratio::NEVER,
         },
         ..drawn
     };
@@ -86,9 +77,9 @@ fn net(rng: &mut SimRng) -> Net {
     let [corrupts, is_uneven, is_narrow] = [one_in(4), one_in(4), one_in(6)];
     Net {
         corrupt: if corrupts {
-            ratio(rng.between(1, 30) as u32, 1000)
+            thousandths(rng, 30)
         } else {
-            ratio(0, 1)
+            Ratio::NEVER
         },
         uneven: if is_uneven { rng.between(2, 6) } else { 1 },
         // From a link that a busy moment fills to one that only a snapshot fills.
@@ -118,7 +109,7 @@ fn workload(rng: &mut SimRng) -> Workload {
 fn kinds(seed: u64, rng: &mut SimRng, cluster: &Cluster, unbounded: bool) -> Vec<Kind> {
     let odds = *rng.pick(&[ratio(1, 8), ratio(1, 4), ratio(1, 2), ratio(3, 4)]);
     let rare = Kind::RARE.map(|(kind, _)| kind);
-    let all = Kind::COMMON.into_iter().chain(rare).chain(OWN);
+    let all = Kind::COMMON.into_iter().chain(rare).chain(Kind::EXOTIC);
     let all = all.chain(Kind::OF_MEMBERS);
     let mut kinds: Vec<Kind> = all
         .filter(|kind| kind.own_stream(seed).chance(odds))
@@ -146,84 +137,17 @@ fn add_a_kill(rng: &mut SimRng, cluster: &Cluster, steps: &mut Vec<Step>) {
     steps.insert(place, step);
 }
 
-fn options(rng: &mut SimRng, cluster: &Cluster, unbounded: bool) -> FaultOptions {
-    let nodes = u64::from(cluster.nodes);
-    FaultOptions {
-        gap: *rng.pick(&[
-            ratio(1, 2),
-            ratio(1, 1),
-            ratio(1, 1),
-            ratio(2, 1),
-            ratio(4, 1),
-        ]),
-        focus: match rng.below(8) {
-            0 => Focus::Leader,
-            1 => Focus::Followers,
-            2 => Focus::Quorum {
-                first: rng.below(nodes),
-            },
-            3 => Focus::Node(NodeId(rng.between(1, nodes))),
-            _ => Focus::None,
+/// How far apart the faults are, and which members they hit: see [`faults::draw`].
+fn gap_and_focus(rng: &mut SimRng, nodes: u64) -> (Ratio, Focus) {
+    let gap = ratio(*rng.pick(&[1, 2, 2, 4, 8]), 2);
+    let focus = match rng.below(8) {
+        0 => Focus::Leader,
+        1 => Focus::Followers,
+        2 => Focus::Quorum {
+            first: rng.below(nodes),
         },
-        unbounded,
-    }
-}
-
-impl FaultGenerator<'_> {
-    pub(super) fn shape(&mut self, at_ms: u64) {
-        let side = match self.rng.below(2) {
-            0 => Side::Ring,
-            _ => Side::Bridge(NodeId(self.rng.between(1, self.nodes))),
-        };
-        let for_ms = self.rng.between(500, 4000);
-        let action = Action::Partition {
-            side,
-            one_way: false,
-            for_ms,
-            flap_ms: 0,
-        };
-        self.push(at_ms, action);
-    }
-
-    /// A partition that comes and goes. It changes about as often as members hold elections, so that
-    /// elections fail.
-    pub(super) fn flap(&mut self, at_ms: u64) {
-        let side = match self.rng.below(4) {
-            0 => Side::Leader,
-            1 => Side::Ring,
-            _ => self.random_side(),
-        };
-        let one_way = side != Side::Ring && self.rng.chance(ratio(1, 3));
-        let for_ms = self.rng.between(1000, 5000);
-        let action = Action::Partition {
-            side,
-            one_way,
-            for_ms,
-            flap_ms: self.rng.between(20, 600),
-        };
-        self.push(at_ms, action);
-    }
-
-    /// The pause is shorter than an election timeout, about as long, or much longer.
-    pub(super) fn pause(&mut self, at_ms: u64) {
-        let target = self.target();
-        let for_ms = match self.rng.below(3) {
-            0 => self.rng.between(10, 150),
-            1 => self.rng.between(150, 800),
-            _ => self.rng.between(800, 4000),
-        };
-        self.push(at_ms, Action::Pause { target, for_ms });
-    }
-
-    pub(super) fn jump(&mut self, at_ms: u64) {
-        let target = self.target();
-        let by_ms = *self.rng.pick(&[1, 50, 1000, 60_000, 3_600_000]);
-        let back = self.rng.chance(ratio(1, 2));
-        let action = Action::Jump {
-            target,
-            by_ms,
-            back,
-        };
-        self.push(at_ms, action);
-    }
+        3 => Focus::Node(NodeId(rng.between(1, nodes))),
+        _ => Focus::None,
+    };
+    (gap, focus)
 }

@@ -1,9 +1,8 @@
 //! Plans for the workloads of `explore`: the same steps, with a few crashes at random places. So a
 //! workload that has too many crash points to try them all can be sampled.
 
-use crate::disk::{CrashPoint, CrashTrigger, Pattern};
-use crate::explore::Scenario;
-use crate::plan::{Action, Plan, Step, StoreOp};
+use crate::disk::{CrashPoint, Pattern};
+use crate::plan::{NamedPlan, Plan, StoreOp};
 use crate::rng::SimRng;
 
 /// A crash comes at one of the first operations of a step: at most this one. If the step has fewer,
@@ -12,18 +11,14 @@ const OPERATIONS_MAX: u64 = 12;
 
 /// The workload with up to three crashes, and a power cut at its end. A crash may come in the
 /// recovery from another.
-pub(super) fn draw(workload: &Scenario, seed: u64) -> Plan {
+pub(super) fn draw(workload: &NamedPlan, seed: u64) -> Plan {
     let mut rng = SimRng::new(seed, "plan/crashes");
     let workload = workload.plan();
-    let ops = workload.steps.iter().filter_map(|step| match &step.action {
-        Action::Store(op) => Some(op.clone()),
-        _ => None,
-    });
-    let mut ops: Vec<StoreOp> = ops.collect();
+    let mut ops: Vec<StoreOp> = workload.store_ops().cloned().collect();
     for _ in 0..rng.between(1, 3) {
-        let at = rng.below(ops.len() as u64 + 1) as usize;
-        let after = ops.split_off((at + 1).min(ops.len()));
-        let interrupted = ops.split_off(at);
+        let step_index = rng.below(ops.len() as u64 + 1) as usize;
+        let after = ops.split_off((step_index + 1).min(ops.len()));
+        let interrupted = ops.split_off(step_index);
         // At the end of the workload there is no step to interrupt.
         ops.push(draw_crash(&mut rng, interrupted.is_empty()));
         ops.extend(interrupted);
@@ -33,16 +28,7 @@ pub(super) fn draw(workload: &Scenario, seed: u64) -> Plan {
     // Without `keep`, the run draws which pending writes survive.
     let cut = StoreOp::Cut { keep: None };
     ops.extend([StoreOp::Heal, cut, StoreOp::Restart, StoreOp::Check]);
-    let steps = (1..).zip(ops).map(|(id, op)| Step {
-        id,
-        at_ms: 0,
-        action: Action::Store(op),
-    });
-    Plan {
-        seed,
-        steps: steps.collect(),
-        ..workload
-    }
+    Plan { seed, ..workload }.with_store_ops(ops)
 }
 
 /// A power cut or a kill, either at once or during the next step.
@@ -60,12 +46,5 @@ fn draw_crash(rng: &mut SimRng, at_once: bool) -> StoreOp {
     if kills {
         return StoreOp::KillAt { pattern, nth };
     }
-    StoreOp::Crash {
-        trigger: CrashTrigger {
-            pattern,
-            nth,
-            point: *rng.pick(&[CrashPoint::Before, CrashPoint::Mid, CrashPoint::After]),
-        },
-        keep: None,
-    }
+    StoreOp::crash(pattern, nth, *rng.pick(&CrashPoint::ALL), None)
 }

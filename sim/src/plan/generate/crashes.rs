@@ -1,0 +1,161 @@
+//! Draws the power cuts and kills in a cluster. `faults.rs` calls one of these methods for each,
+//! and [`Kind`](super::kind::Kind) says what they are for.
+//!
+//! Many power cuts aim at certain file operations, because cuts at random times rarely hit the
+//! moments that protocols get wrong.
+
+use afterimage_engine::NodeId;
+
+use super::aims::{ANY_OP, Aim, OPENING, RARE, WORK};
+use super::generator::FaultGenerator;
+use super::ratio;
+use crate::disk::CrashPoint;
+use crate::plan::{Action, Moment, Side, Target};
+
+impl FaultGenerator {
+    pub(super) fn single_crash(&mut self, at_ms: u64, aims: &[Aim]) {
+        let target = self.target();
+        let down_ms = self.down_ms();
+        self.crash(at_ms, target, aims, None, down_ms);
+    }
+
+    pub(super) fn kill(&mut self, at_ms: u64) {
+        let target = self.target();
+        let down_ms = self.down_ms();
+        self.push(at_ms, Action::Kill { target, down_ms });
+    }
+
+    /// Cuts the power during the first open of an empty store. What it leaves must not make later
+    /// opens fail.
+    pub(super) fn crash_first_open(&mut self) {
+        let target = self.any_machine();
+        let down_ms = self.down_ms();
+        self.crash(0, target, OPENING, Some(Moment::Recovery), down_ms);
+    }
+
+    pub(super) fn recovery_crash(&mut self, at_ms: u64) {
+        let target = self.any_machine();
+        let down_ms = self.rng.between(20, 300);
+        self.crash(at_ms, target, WORK, None, down_ms);
+        for _ in 0..self.rng.between(1, 2) {
+            let down_ms = self.rng.between(20, 300);
+            self.crash(at_ms, target, OPENING, Some(Moment::Recovery), down_ms);
+        }
+    }
+
+    /// Cuts the power of all machines, at one moment or each within its next few operations.
+    pub(super) fn power_loss(&mut self, at_ms: u64) {
+        let at_once = self.rng.chance(ratio(1, 2));
+        for n in 1..=self.machines {
+            let target = Target::Node(NodeId(n));
+            let down_ms = self.rng.between(50, 600);
+            let trigger = if at_once {
+                (0, CrashPoint::Before)
+            } else {
+                (self.rng.between(1, 4), self.point())
+            };
+            self.push(at_ms, crash(target, &ANY_OP, trigger, None, down_ms));
+        }
+    }
+
+    pub(super) fn kill_then_cut(&mut self, at_ms: u64) {
+        let target = self.any_machine();
+        let down_ms = self.rng.between(10, 300);
+        let again_ms = self.rng.between(20, 500);
+        self.push(at_ms, Action::Kill { target, down_ms });
+        if self.rng.chance(ratio(1, 2)) {
+            self.crash(at_ms, target, OPENING, Some(Moment::Recovery), again_ms);
+        } else {
+            let at_ms = at_ms + down_ms + self.rng.between(5, 150);
+            let nth = self.rng.below(6);
+            let point = self.point();
+            self.push(at_ms, crash(target, &ANY_OP, (nth, point), None, again_ms));
+        }
+    }
+
+    /// Cuts a leader off, and often its power when it hears of its successor. Both steps begin at
+    /// the same time, so they hit the same leader.
+    pub(super) fn deposed(&mut self, at_ms: u64) {
+        let for_ms = self.rng.between(500, 2500);
+        // If one way, the leader still hears the others, but they do not hear it.
+        let one_way = self.rng.chance(ratio(1, 4));
+        self.cut_off(at_ms, Side::Leader, one_way, for_ms);
+        if self.rng.chance(ratio(2, 3)) {
+            let trigger = (self.rng.between(1, 10), self.point());
+            let down_ms = self.down_ms();
+            let during = Some(Moment::NewTerm);
+            self.push(
+                at_ms,
+                crash(Target::Leader, &ANY_OP, trigger, during, down_ms),
+            );
+        }
+    }
+
+    pub(super) fn churn(&mut self, mut at_ms: u64) {
+        for _ in 0..self.rng.between(3, 8) {
+            let down_ms = self.rng.between(20, 1500);
+            let target = Target::Leader;
+            if self.rng.chance(ratio(1, 2)) {
+                let trigger = (self.rng.below(8), self.point());
+                self.push(at_ms, crash(target, &ANY_OP, trigger, None, down_ms));
+            } else {
+                self.push(at_ms, Action::Kill { target, down_ms });
+            }
+            at_ms += self.rng.between(100, 700);
+        }
+    }
+
+    pub(super) fn absence(&mut self, at_ms: u64) {
+        let target = self.any_machine();
+        let down_ms = self.rng.between(2000, 5000);
+        self.push(at_ms, Action::Kill { target, down_ms });
+        if self.rng.chance(ratio(2, 3)) {
+            let at_ms = at_ms + down_ms + self.rng.between(5, 40);
+            let down_ms = self.rng.between(20, 500);
+            self.crash(at_ms, target, RARE, None, down_ms);
+        }
+    }
+
+    /// A power cut that waits for no file operation.
+    pub(super) fn cut_power(&mut self, at_ms: u64, target: Target, down_ms: u64) {
+        let at_once = (0, CrashPoint::Before);
+        self.push(at_ms, crash(target, &ANY_OP, at_once, None, down_ms));
+    }
+
+    /// A power cut at one of `aims`.
+    pub(super) fn crash(
+        &mut self,
+        at_ms: u64,
+        target: Target,
+        aims: &[Aim],
+        during: Option<Moment>,
+        down_ms: u64,
+    ) {
+        let aim = self.rng.pick(aims);
+        let trigger = (aim.nth(&mut self.rng), self.point());
+        self.push(at_ms, crash(target, aim, trigger, during, down_ms));
+    }
+
+    fn point(&mut self) -> CrashPoint {
+        *self.rng.pick(&CrashPoint::ALL)
+    }
+}
+
+/// `(nth, point)` is the moment of the power cut.
+fn crash(
+    target: Target,
+    aim: &Aim,
+    (nth, point): (u64, CrashPoint),
+    during: Option<Moment>,
+    down_ms: u64,
+) -> Action {
+    Action::Crash {
+        target,
+        pattern: aim.pattern(),
+        nth,
+        point,
+        during,
+        down_ms,
+        keep: None,
+    }
+}

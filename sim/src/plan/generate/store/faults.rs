@@ -1,0 +1,232 @@
+//! Draws the faults in a plan for one store. Most take several steps: one arms the fault, the next
+//! is the work that it interrupts, and then the store is opened again.
+
+use super::work::{Effect, StoreGenerator};
+use crate::disk::{CrashPoint, DamageKind, FailTrigger, FaultKind, OpKind, Pattern};
+use crate::plan::StoreOp;
+use crate::plan::generate::aims::{ANY_OP, Aim, RECOVERY, aim, aims_in};
+use crate::plan::generate::ratio;
+use crate::plan::store_op_text::damage_in;
+
+/// The kinds of faults that a seed's plan may have. Each seed has about half of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// The power is cut at an operation of some work.
+    Crash,
+    /// The power is cut between two steps.
+    Cut,
+    /// The process dies at an operation; then the power may be cut.
+    Kill,
+    /// A sync fails.
+    FailedSync,
+    /// Another operation fails, or is only partly done.
+    FailedOp,
+    Full,
+}
+
+pub(super) const FAULTS: [Fault; 6] = [
+    Fault::Crash,
+    Fault::Cut,
+    Fault::Kill,
+    Fault::FailedSync,
+    Fault::FailedOp,
+    Fault::Full,
+];
+
+impl StoreGenerator {
+    pub(super) fn fault(&mut self, fault: Fault) {
+        match fault {
+            Fault::Crash => {
+                let (op, effect) = match self.rng.below(6) {
+                    0 if self.can_save() => self.save_and_clean(),
+                    _ => self.draw_work(),
+                };
+                self.arm_crash(aims_in(&op));
+                self.push(op.clone());
+                self.reopen();
+                self.apply_uncertain(op, effect);
+            }
+            Fault::Cut => {
+                if self.unsynced_rng.is_some() {
+                    // There are several segments, and the power cut loses some of them.
+                    self.appends(2, 5);
+                }
+                self.push(StoreOp::Cut { keep: None });
+                self.reopen();
+            }
+            Fault::Kill => {
+                let (op, effect) = self.draw_work();
+                self.arm_kill(aims_in(&op));
+                self.push(op.clone());
+                self.reopen();
+                self.sometimes_cut();
+                self.apply_uncertain(op, effect);
+            }
+            Fault::FailedSync => {
+                let (op, effect) = self.draw_work();
+                let is_sync = |aim: &&Aim| matches!(aim.kind, Some(OpKind::Sync | OpKind::SyncDir));
+                let syncs: Vec<&Aim> = aims_in(&op).iter().filter(is_sync).collect();
+                let sync = if syncs.is_empty() {
+                    &ANY_OP
+                } else {
+                    *self.rng.pick(&syncs)
+                };
+                let fault = match self.rng.below(4) {
+                    0 => FaultKind::Enospc,
+                    1 => FaultKind::Erofs,
+                    _ => FaultKind::Eio,
+                };
+                self.fail(op, effect, sync.failure(1, fault));
+            }
+            Fault::FailedOp => {
+                let (op, effect) = self.draw_work();
+                let mut failing = self.rng.pick(aims_in(&op));
+                let nth = failing.nth(&mut self.rng);
+                let read = aim(OpKind::Read, "*", nth);
+                if self.rng.chance(ratio(1, 6)) {
+                    failing = &read;
+                }
+                let faults = [
+                    FaultKind::Eio,
+                    FaultKind::EioDone,
+                    FaultKind::Enospc,
+                    FaultKind::Short,
+                ];
+                let fault = *self.rng.pick(&faults);
+                self.fail(op, effect, failing.failure(nth, fault));
+            }
+            Fault::Full => self.full(),
+        }
+    }
+
+    /// A file operation of this step fails, or a later one if the step has no such operation. The
+    /// store is then opened again, without a reboot if possible.
+    fn fail(&mut self, op: StoreOp, effect: Effect, trigger: FailTrigger) {
+        let fault = trigger.fault;
+        self.push(StoreOp::Fail(trigger));
+        self.push(op.clone());
+        self.new_term();
+        // These apply only if the store survived the failure.
+        if self.rng.chance(ratio(1, 3)) {
+            let from = self.last + 1;
+            self.appends(1, 3);
+            self.forget_from(from);
+        }
+        if self.rng.chance(ratio(1, 2)) {
+            self.push(StoreOp::Evict);
+        }
+        if fault == FaultKind::Erofs {
+            // Only a reboot makes the filesystem writable again.
+            self.push(StoreOp::Cut { keep: None });
+        }
+        self.reopen();
+        // The failure may have waited for that open, and prevented it.
+        self.push(StoreOp::Restart);
+        self.sometimes_cut();
+        self.apply_uncertain(op, effect);
+    }
+
+    /// The disk goes bad, and the store reads the damaged part.
+    pub(super) fn decay(&mut self) {
+        // Damage in the middle of the log must be reported. At its end, it looks like a torn write.
+        self.appends(0, 4);
+        let op = if self.rng.chance(ratio(1, 4)) {
+            self.bad_sync()
+        } else {
+            self.damage()
+        };
+        self.push(op);
+        // The store does not notice the damage yet, because the cache has the data.
+        (0..self.rng.below(4)).for_each(|_| self.work());
+        match self.rng.below(3) {
+            0 => self.push(StoreOp::Evict),
+            1 => {
+                self.push(StoreOp::Evict);
+                self.reopen();
+            }
+            _ => {
+                self.push(StoreOp::Cut { keep: None });
+                self.reopen();
+            }
+        }
+        self.push(StoreOp::Check);
+    }
+
+    /// A sync that reports success, but does not write the data.
+    fn bad_sync(&mut self) -> StoreOp {
+        let names = ["log-*", "segment-*", "hardstate", "snapshot-*"];
+        let name = *self.rng.pick(&names);
+        let sync = aim(OpKind::Sync, name, 2);
+        let nth = sync.nth(&mut self.rng);
+        let fault = *self.rng.pick(&[FaultKind::Lost, FaultKind::Misdirected]);
+        StoreOp::Fail(sync.failure(nth, fault))
+    }
+
+    fn damage(&mut self) -> StoreOp {
+        let kinds = [DamageKind::Rot, DamageKind::Rot, DamageKind::Unreadable];
+        let files = ["log-*", "log-*", "log-*", "hardstate", "snapshot", "*"];
+        let (kind, file) = (*self.rng.pick(&kinds), *self.rng.pick(&files));
+        StoreOp::Damage(damage_in(file, kind))
+    }
+
+    fn sometimes_cut(&mut self) {
+        if self.rng.chance(ratio(1, 2)) {
+            self.push(StoreOp::Cut { keep: None });
+            self.reopen();
+        }
+    }
+
+    fn full(&mut self) {
+        let bytes = *self.rng.pick(&[0, 512, 1024, 4096, 16_384]);
+        self.push(StoreOp::Full { bytes });
+        for _ in 0..self.rng.between(1, 4) {
+            let (op, effect) = self.draw_work();
+            // After an uncertain install, the next steps need it to be repeated. That would fail too.
+            if !matches!(op, StoreOp::Install { .. }) {
+                self.push(op.clone());
+                self.apply_uncertain(op, effect);
+            }
+        }
+        let crash = self.rng.chance(ratio(1, 3));
+        if crash {
+            // The disk is still full, so this open may fail.
+            self.push(StoreOp::Cut { keep: None });
+            self.push(StoreOp::Restart);
+        }
+        self.push(StoreOp::Space);
+        if crash {
+            self.reopen();
+        }
+    }
+
+    fn aim(&mut self, aims: &[Aim]) -> (Pattern, u64) {
+        let aim = self.rng.pick(aims);
+        (aim.pattern(), aim.nth(&mut self.rng))
+    }
+
+    /// Cuts the power within the next step, at one of `aims`.
+    pub(super) fn arm_crash(&mut self, aims: &[Aim]) {
+        let (pattern, nth) = self.aim(aims);
+        let point = *self.rng.pick(&CrashPoint::ALL);
+        self.push(StoreOp::crash(pattern, nth, point, None));
+    }
+
+    /// Kills the process within the next step, after one of `aims`.
+    fn arm_kill(&mut self, aims: &[Aim]) {
+        let (pattern, nth) = self.aim(aims);
+        self.push(StoreOp::KillAt { pattern, nth });
+    }
+
+    /// Opens the store. Sometimes the power is cut during the open, and again during the next one.
+    pub(super) fn reopen(&mut self) {
+        self.forget_unsynced();
+        while self.rng.chance(ratio(1, 4)) {
+            match self.rng.below(4) {
+                0 => self.arm_kill(RECOVERY),
+                _ => self.arm_crash(RECOVERY),
+            }
+            self.push(StoreOp::Restart);
+        }
+        self.push(StoreOp::Restart);
+    }
+}

@@ -1,0 +1,379 @@
+//! Draws the work in a plan for one store: what a replica would append, truncate, save and install.
+//!
+//! The generator keeps track of what the store must hold, so that its steps apply. After a fault
+//! there may be two possibilities. Then it draws steps that apply to both: for example, a new
+//! leader replaces entries that may or may not be there.
+
+use std::collections::BTreeMap;
+
+use afterimage_engine::{Index, NodeId, Term};
+
+use crate::plan::generate::ratio;
+use crate::plan::{Plan, StoreEntry, StoreOp};
+use crate::rng::{SimRng, hash};
+
+/// A reader begins at most this many entries before the last applied one.
+const READ_BEHIND: u64 = 12;
+
+pub(super) struct StoreGenerator {
+    seed: u64,
+    pub rng: SimRng,
+    pub steps: Vec<StoreOp>,
+    /// The maximum size of an entry's data.
+    bytes_max: u64,
+    /// The cleaner runs at one opportunity in this many.
+    clean_every: u64,
+    /// The term of the leader whose entries come next. There is a new one whenever it is uncertain
+    /// what the log holds, so that different entries never have the same index and term.
+    term: u64,
+    /// The terms of the entries that are certainly there, by index.
+    terms: BTreeMap<u64, u64>,
+    /// The last index that is certainly there, in the log or the snapshot, while the store stays
+    /// open.
+    pub last: u64,
+    /// The last index that is certainly there even after the store was closed.
+    synced: u64,
+    /// The last applied index. Applied entries are never replaced.
+    applied: u64,
+    /// The term of the last hard state.
+    vote_term: u64,
+    // The options of a seed have streams of their own, so that they do not change the other steps.
+    /// For a store that saves the committed index.
+    commit_rng: Option<SimRng>,
+    /// For a plan that reads the log.
+    read_rng: Option<SimRng>,
+    /// For a plan that does not sync each append.
+    pub unsynced_rng: Option<SimRng>,
+    /// For a disk with direct I/O, which the log uses only in preallocated space.
+    prepare_rng: Option<SimRng>,
+}
+
+/// What a step changes if it is not interrupted.
+pub(super) enum Effect {
+    Nothing,
+    /// The log now ends with these entries, which begin at `from`.
+    Log {
+        from: u64,
+        /// The index and the term of each.
+        entries: Vec<(u64, u64)>,
+        /// These and all entries before them are durable.
+        synced: bool,
+    },
+    /// The whole log is durable.
+    Synced,
+    Applied(u64),
+    /// A leader's snapshot was installed. `keeps`: the log after it stays.
+    Installed {
+        last: u64,
+        keeps: bool,
+    },
+}
+
+impl StoreGenerator {
+    /// For an empty store with the settings of `plan`. `unsynced`: not every append is synced.
+    pub fn new(plan: &Plan, rng: SimRng, bytes_max: u64, clean_every: u64, unsynced: bool) -> Self {
+        let stream = |concern: &str| SimRng::new(plan.seed, &format!("plan/store/{concern}"));
+        let mut reads = stream("read");
+        StoreGenerator {
+            seed: plan.seed,
+            rng,
+            steps: Vec::new(),
+            bytes_max,
+            clean_every,
+            term: 2,
+            terms: BTreeMap::new(),
+            last: 0,
+            synced: 0,
+            applied: 0,
+            vote_term: 0,
+            commit_rng: (plan.cluster.commit_hint_every > 0).then(|| stream("commit")),
+            read_rng: reads.chance(ratio(1, 2)).then_some(reads),
+            unsynced_rng: unsynced.then(|| stream("unsynced")),
+            prepare_rng: plan.disk.direct.then(|| stream("prepare")),
+        }
+    }
+
+    pub(super) fn push(&mut self, op: StoreOp) {
+        self.steps.push(op);
+    }
+
+    /// Terms are even. That leaves an odd term between any two, for [`StoreGenerator::replace`].
+    pub(super) fn new_term(&mut self) {
+        self.term += 2;
+    }
+
+    /// Syncs the log before work that depends on all of it.
+    fn sync_all(&mut self) {
+        if self.synced < self.last {
+            self.synced = self.last;
+            self.push(StoreOp::Sync);
+        }
+    }
+
+    /// Adds work that no fault interrupts.
+    pub(super) fn work(&mut self) {
+        let (op, effect) = self.draw_work();
+        let saves_in_background = matches!(op, StoreOp::Save { background, .. } if background);
+        self.push(op);
+        self.apply(effect);
+        // This shows whether the cleaner relies on a snapshot before it is durable.
+        if saves_in_background && self.rng.chance(ratio(1, 2)) {
+            self.push(StoreOp::Clean { background: true });
+        }
+        self.commit();
+        self.read();
+        self.prepare();
+    }
+
+    fn prepare(&mut self) {
+        if let Some(rng) = &mut self.prepare_rng
+            && rng.chance(ratio(1, 3))
+        {
+            self.push(StoreOp::Prepare { background: false });
+        }
+    }
+
+    /// Reads around the entries that the next purge removes. If they are purged already, the step
+    /// does not apply.
+    fn read(&mut self) {
+        if let Some(rng) = &mut self.read_rng
+            && self.last > 0
+            && rng.chance(ratio(1, 6))
+        {
+            let oldest = self.applied.saturating_sub(READ_BEHIND).max(1);
+            let from = Index(rng.between(oldest, self.last));
+            let background = rng.chance(ratio(3, 4));
+            self.push(StoreOp::Read { from, background });
+        }
+    }
+
+    /// Entries that are certainly there may be committed, and are then applied.
+    fn commit(&mut self) {
+        if let Some(rng) = &mut self.commit_rng
+            && self.synced > self.applied
+            && rng.chance(ratio(1, 3))
+        {
+            let upto = rng.between(self.applied + 1, self.synced);
+            self.applied = upto;
+            self.push(StoreOp::Commit { upto: Index(upto) });
+        }
+    }
+
+    /// Updates what the store must hold after a step that was carried out.
+    fn apply(&mut self, effect: Effect) {
+        match effect {
+            Effect::Nothing => {}
+            Effect::Log {
+                from,
+                entries,
+                synced,
+            } => {
+                // An append that replaces entries is always synced.
+                let synced = synced || from <= self.last;
+                self.terms.split_off(&from);
+                self.last = entries.last().map_or(from - 1, |(index, _)| *index);
+                self.terms.extend(entries);
+                if synced {
+                    self.synced = self.last;
+                }
+            }
+            Effect::Synced => self.synced = self.last,
+            Effect::Applied(upto) => self.applied = self.applied.max(upto),
+            Effect::Installed { last, keeps } => {
+                if !keeps {
+                    self.terms.clear();
+                    self.last = last;
+                }
+                self.synced = self.last;
+                self.applied = self.applied.max(last);
+            }
+        }
+    }
+
+    /// The log may or may not have the entries from here on.
+    pub(super) fn forget_from(&mut self, from: u64) {
+        self.terms.split_off(&from);
+        self.last = self.last.min(from - 1);
+        self.synced = self.synced.min(self.last);
+    }
+
+    /// The store was closed. Some of the unsynced entries may be there, or none.
+    pub(super) fn forget_unsynced(&mut self) {
+        if self.synced < self.last {
+            self.forget_from(self.synced + 1);
+            self.new_term();
+        }
+    }
+
+    /// The step may have been carried out or not. The next steps must apply to both cases.
+    pub(super) fn apply_uncertain(&mut self, op: StoreOp, effect: Effect) {
+        match effect {
+            Effect::Nothing | Effect::Synced => {}
+            Effect::Log { from, .. } => self.forget_from(from),
+            Effect::Applied(upto) => self.applied = self.applied.max(upto),
+            // The install is repeated. If it was already done, this changes nothing.
+            Effect::Installed { .. } => {
+                self.push(op);
+                self.apply(effect);
+            }
+        }
+        self.new_term();
+    }
+
+    /// Draws the next work. The caller adds the step, and applies its effect.
+    pub(super) fn draw_work(&mut self) -> (StoreOp, Effect) {
+        assert!(self.applied <= self.last, "an applied entry is missing");
+        match self.rng.below(32) {
+            0..12 => self.append(),
+            12..15 => self.replace(),
+            15 if self.last > self.applied => {
+                let from = self.rng.between(self.applied + 1, self.last);
+                self.new_term();
+                let effect = Effect::Log {
+                    from,
+                    entries: Vec::new(),
+                    synced: true,
+                };
+                (StoreOp::Truncate { from: Index(from) }, effect)
+            }
+            16..19 => self.hard_state(),
+            19..22 if self.can_save() => self.save(),
+            22..25 => self.install(),
+            27 if self.synced < self.last => (StoreOp::Sync, Effect::Synced),
+            25..28 if self.rng.below(self.clean_every) == 0 => {
+                let background = self.rng.chance(ratio(1, 4));
+                (StoreOp::Clean { background }, Effect::Nothing)
+            }
+            28 => {
+                let background = self.rng.chance(ratio(1, 4));
+                (StoreOp::Prepare { background }, Effect::Nothing)
+            }
+            29 => (StoreOp::Wait, Effect::Nothing),
+            30 => (StoreOp::Check, Effect::Nothing),
+            _ => self.append(),
+        }
+    }
+
+    fn append(&mut self) -> (StoreOp, Effect) {
+        if self.rng.chance(ratio(1, 8)) {
+            self.new_term();
+        }
+        self.append_from(self.last + 1, self.term)
+    }
+
+    /// Appends several times, one after the other.
+    pub(super) fn appends(&mut self, count_min: u64, count_max: u64) {
+        for _ in 0..self.rng.between(count_min, count_max) {
+            let (op, effect) = self.append();
+            self.push(op);
+            self.apply(effect);
+        }
+    }
+
+    /// A new leader replaces the end of the log, by entries of its own term or of an earlier leader.
+    /// Those can be of an older term than the entries that they replace, if these were never on a
+    /// quorum.
+    fn replace(&mut self) -> (StoreOp, Effect) {
+        self.new_term();
+        let depth = self.rng.between(0, (self.last - self.applied).min(12));
+        let from = self.last + 1 - depth;
+        let before = match from {
+            1 => Some(0),
+            from => self.terms.get(&(from - 1)).copied(),
+        };
+        let replaced = self.terms.get(&from).copied().filter(|term| term % 2 == 0);
+        match (before, replaced) {
+            (Some(before), Some(replaced)) if before < replaced && self.rng.chance(ratio(1, 2)) => {
+                self.append_from(from, replaced - 1)
+            }
+            _ => self.append_from(from, self.term),
+        }
+    }
+
+    fn append_from(&mut self, from: u64, term: u64) -> (StoreOp, Effect) {
+        let count = *self.rng.pick(&[1, 1, 2, 3, 6]);
+        let ids: Vec<(u64, u64)> = (from..from + count).map(|i| (i, term)).collect();
+        let entries = ids
+            .iter()
+            .map(|&(index, term)| StoreEntry {
+                term: Term(term),
+                index: Index(index),
+                bytes: hash(&[self.seed, term, index]) % (self.bytes_max + 1),
+            })
+            .collect();
+        let unsynced_rng = self.unsynced_rng.as_mut();
+        let unsynced = unsynced_rng.is_some_and(|rng| rng.chance(ratio(5, 6)));
+        let effect = Effect::Log {
+            from,
+            entries: ids,
+            synced: !unsynced,
+        };
+        (StoreOp::Append { entries, unsynced }, effect)
+    }
+
+    fn hard_state(&mut self) -> (StoreOp, Effect) {
+        self.vote_term = (self.vote_term + self.rng.between(1, 2)).max(self.term);
+        let vote = self.rng.chance(ratio(2, 3));
+        let vote = vote.then(|| NodeId(self.rng.between(1, 3)));
+        let term = Term(self.vote_term);
+        (StoreOp::HardState { term, vote }, Effect::Nothing)
+    }
+
+    fn state_bytes(&mut self) -> u64 {
+        let bytes_max = *self.rng.pick(&[0, 100, 1500, 6000]);
+        self.rng.between(0, bytes_max)
+    }
+
+    pub(super) fn can_save(&self) -> bool {
+        self.last > self.applied && !self.terms.is_empty()
+    }
+
+    /// A purge, after or during the save of the snapshot that it waits for.
+    pub(super) fn save_and_clean(&mut self) -> (StoreOp, Effect) {
+        let (save, effect) = self.save();
+        self.push(save);
+        self.apply(effect);
+        (StoreOp::Clean { background: false }, Effect::Nothing)
+    }
+
+    fn save(&mut self) -> (StoreOp, Effect) {
+        self.sync_all();
+        let upto = self.rng.between(self.applied + 1, self.last);
+        let op = StoreOp::Save {
+            upto: Index(upto),
+            bytes: self.state_bytes(),
+            background: self.rng.chance(ratio(1, 2)),
+        };
+        (op, Effect::Applied(upto))
+    }
+
+    fn install(&mut self) -> (StoreOp, Effect) {
+        let inside = self.last > self.applied && self.rng.chance(ratio(2, 3));
+        if inside {
+            self.sync_all();
+        }
+        let last = if inside {
+            self.rng.between(self.applied + 1, self.last)
+        } else {
+            // After the end of the log, with a gap or without.
+            self.last + self.rng.between(1, 10)
+        };
+        // The log after the snapshot stays only if the log has the snapshot's last entry.
+        let own_term = self.terms.get(&last).copied();
+        let keeps = own_term.is_some() && self.rng.chance(ratio(1, 2));
+        let term = match own_term {
+            Some(own_term) if keeps => own_term,
+            _ => {
+                self.new_term();
+                self.term
+            }
+        };
+        let op = StoreOp::Install {
+            last: Index(last),
+            term: Term(term),
+            bytes: self.state_bytes(),
+            background: false,
+        };
+        (op, Effect::Installed { last, keeps })
+    }
+}
