@@ -1,33 +1,19 @@
 //! Decides what is to blame for an error: the plan's faults, a bad disk, or the member itself.
 
+use std::error::Error;
 use std::io;
 
 use afterimage_engine::Error as EngineError;
 
 use crate::disk::{is_injected, is_power_lost};
-
-/// Whether a fault of the plan caused this error of the engine.
-pub(crate) fn is_excused(error: &EngineError) -> bool {
-    match error {
-        EngineError::Io { source, .. } => is_injected(source) || is_power_lost(source),
-        // The failed operation that poisoned the store was reported where it happened.
-        EngineError::Poisoned => true,
-        _ => false,
-    }
-}
-
-/// Whether the engine reports that its files are corrupt: such an error names the file and the
-/// offset.
-pub(crate) fn is_corruption(error: &EngineError) -> bool {
-    matches!(error, EngineError::Corrupt { .. })
-}
+use crate::trace::{Complaint, TraceEvent};
 
 /// What is to blame for the error with which a member gave up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Blame {
     /// A fault of the plan.
     Fault,
-    /// Damaged files. The member named the place.
+    /// Damaged files. The member named the file and the offset.
     Decay,
     /// The member itself: this is a bug.
     Member,
@@ -35,17 +21,35 @@ pub(crate) enum Blame {
 
 impl Blame {
     /// Looks through the error and its sources, from the outermost on, for one that shows it.
-    pub fn of(error: &(dyn std::error::Error + 'static)) -> Blame {
-        if let Some(engine) = error.downcast_ref::<EngineError>() {
-            return match engine {
-                engine if is_excused(engine) => Blame::Fault,
-                engine if is_corruption(engine) => Blame::Decay,
-                _ => Blame::Member,
-            };
+    pub fn of(error: &(dyn Error + 'static)) -> Blame {
+        let is_fault = |io: &io::Error| is_injected(io) || is_power_lost(io);
+        match error.downcast_ref::<EngineError>() {
+            Some(EngineError::Io { source, .. }) if is_fault(source) => Blame::Fault,
+            // The failed operation that poisoned the store was reported where it happened.
+            Some(EngineError::Poisoned) => Blame::Fault,
+            Some(EngineError::Corrupt { .. }) => Blame::Decay,
+            Some(_) => Blame::Member,
+            None if error.downcast_ref().is_some_and(is_fault) => Blame::Fault,
+            None => error.source().map_or(Blame::Member, Blame::of),
         }
-        match error.downcast_ref::<io::Error>() {
-            Some(io) if is_injected(io) || is_power_lost(io) => Blame::Fault,
-            _ => error.source().map_or(Blame::Member, Blame::of),
-        }
+    }
+}
+
+/// The event of a process that ended with this error.
+pub(crate) fn died(error: &(dyn Error + 'static)) -> TraceEvent {
+    let blame = Blame::of(error);
+    TraceEvent::Died {
+        error: Complaint::of(error),
+        excused: blame == Blame::Fault,
+        corrupt: blame == Blame::Decay,
+    }
+}
+
+/// The event of an open that failed with this error.
+pub(crate) fn open_failed(error: &(dyn Error + 'static), blame: Blame) -> TraceEvent {
+    TraceEvent::OpenFailed {
+        error: Complaint::of(error),
+        excused: blame == Blame::Fault,
+        corrupt: blame == Blame::Decay,
     }
 }

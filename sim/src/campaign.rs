@@ -168,10 +168,7 @@ impl Campaign {
         Runner {
             protocol: Protocol::of::<M>(),
             jobs: self.jobs,
-            options: RunOptions {
-                mutant,
-                ..RunOptions::default()
-            },
+            options: RunOptions::with_mutant(mutant),
         }
     }
 
@@ -196,10 +193,7 @@ impl Runner {
     }
 
     fn trace(&self, plan: &Plan, detail: Detail) -> String {
-        let options = RunOptions {
-            trace: Some(detail),
-            ..self.options
-        };
+        let options = self.options.traced(detail);
         self.protocol.run(plan, options).trace.unwrap_or_default()
     }
 

@@ -5,7 +5,6 @@ use afterimage_engine::raft::LogView;
 use afterimage_engine::store::Store;
 use afterimage_engine::{Entry, Error, Index};
 
-use crate::blame::is_corruption;
 use crate::trace::{Complaint, Contents};
 
 /// The number of bytes that are read at once.
@@ -28,20 +27,22 @@ impl Contents {
         // The snapshot is read even if the log can't be, because the checkers judge both.
         let log = read_log(store, &mut contents);
         let snapshot = read_snapshot(store, &mut contents);
-        for read in [log, snapshot] {
-            match read {
-                Ok(()) => {}
-                Err(e @ Error::Io { .. }) => return Err(e),
-                // Only one problem is reported.
-                Err(e) if contents.unreadable.is_none() => {
-                    contents.corrupt = is_corruption(&e);
-                    contents.unreadable = Some(Complaint::of(&e));
-                }
-                Err(_) => {}
-            }
-        }
+        log.or_else(|e| contents.note_unreadable(e))?;
+        snapshot.or_else(|e| contents.note_unreadable(e))?;
         contents.check_last_term(store)?;
         Ok(contents)
+    }
+
+    /// Notes the error of a read, if it is the first. A failed file operation is returned instead.
+    fn note_unreadable(&mut self, error: Error) -> Result<(), Error> {
+        if matches!(error, Error::Io { .. }) {
+            return Err(error);
+        }
+        if self.unreadable.is_none() {
+            self.corrupt = matches!(error, Error::Corrupt { .. });
+            self.unreadable = Some(Complaint::of(&error));
+        }
+        Ok(())
     }
 
     /// The store must report the right term for its last entry, because votes depend on it: the
@@ -78,12 +79,7 @@ impl Contents {
         while let Some(first) = expected.first() {
             let entries = match store.entries(first.index, piece) {
                 Ok(entries) => entries,
-                Err(e @ Error::Io { .. }) => return Err(e),
-                Err(e) => {
-                    self.corrupt = is_corruption(&e);
-                    self.unreadable = Some(Complaint::of(&e));
-                    return Ok(());
-                }
+                Err(e) => return self.note_unreadable(e),
             };
             let bytes: usize = entries.iter().map(|e| e.data.len()).sum();
             let same = entries
@@ -110,9 +106,7 @@ fn read_log(store: &Store, contents: &mut Contents) -> Result<(), Error> {
     while next <= contents.last_index {
         let entries = store.entries(next, READ_BYTES)?;
         next = next + entries.len() as u64;
-        contents
-            .entries
-            .extend(entries.iter().map(|entry| entry.id()));
+        contents.entries.extend(entries.iter().map(Entry::id));
     }
     Ok(())
 }

@@ -95,8 +95,8 @@ impl Recorder {
 
     /// Adds what happened on the copy of a disk on which a recovery was tried. The next record has
     /// the result.
-    pub fn add_probe_events(&mut self, events: Option<Vec<TraceEvent>>) {
-        if let (Some(walkthrough), Some(events)) = (&mut self.walkthrough, events) {
+    pub fn add_probe_events(&mut self, events: Vec<TraceEvent>) {
+        if let Some(walkthrough) = &mut self.walkthrough {
             walkthrough.on_a_copy(events);
         }
     }

@@ -10,7 +10,8 @@ use afterimage_engine::{Event, Host};
 use crate::disk::{Fates, SimFs};
 use crate::env::SimEnv;
 use crate::member::Error;
-use crate::mutants::{FsBug, wrap};
+use crate::mutants::{MutantInfo, wrap};
+use crate::recorder::Recorder;
 use crate::rng::Ratio;
 use crate::trace::{Complaint, Contents, TraceEvent};
 
@@ -21,7 +22,7 @@ const STEPS_MAX: u64 = 40;
 pub(crate) struct RecoveryProbe {
     /// The copy, from before the open.
     pub disk: SimFs,
-    pub bug: Option<FsBug>,
+    pub mutant: Option<&'static MutantInfo>,
     /// Whether the disk has no pending writes. Otherwise a power cut in the middle could lose some,
     /// and the answers would differ.
     pub settled: bool,
@@ -31,35 +32,27 @@ pub(crate) struct RecoveryProbe {
 
 impl RecoveryProbe {
     /// Recovers on the copy, and cuts its power: in the middle if the disk was settled, and at the
-    /// end if not. Then recovers again, and returns that result. `events` gets what happened on the
-    /// copy.
-    pub fn reopen<F>(
+    /// end if not. Then recovers again, and returns the event with that result. The caller records
+    /// it next: `recorder` only gets the file operations that led to it.
+    pub fn reopen(
         self,
-        events: Option<&mut Vec<TraceEvent>>,
-        recover: impl Fn(Host) -> F,
-    ) -> Result<Contents, Complaint>
-    where
-        F: Future<Output = Result<Contents, Error>>,
-    {
-        self.disk.record_ops(events.is_some());
-        let mut until_cut = Vec::new();
-        let contents = self.recover_twice(&mut until_cut, recover);
-        if let Some(events) = events {
-            let after_cut = self.disk.take_ops().into_iter().map(TraceEvent::Disk);
-            *events = until_cut;
-            events.extend(after_cut);
-        }
-        contents
+        recorder: &mut Recorder,
+        recover: impl AsyncFn(Host) -> Result<Contents, Error>,
+    ) -> TraceEvent {
+        self.disk.record_ops(recorder.has_walkthrough());
+        let mut events = Vec::new();
+        let contents = self.recover_twice(&mut events, recover);
+        events.extend(self.disk.take_ops().into_iter().map(TraceEvent::Disk));
+        recorder.add_probe_events(events);
+        TraceEvent::Reopened { contents }
     }
 
-    fn recover_twice<F>(
+    /// `until_cut` gets the file operations of the first recovery, and the power cut.
+    fn recover_twice(
         &self,
         until_cut: &mut Vec<TraceEvent>,
-        recover: impl Fn(Host) -> F,
-    ) -> Result<Contents, Complaint>
-    where
-        F: Future<Output = Result<Contents, Error>>,
-    {
+        recover: impl AsyncFn(Host) -> Result<Contents, Error>,
+    ) -> Result<Contents, Complaint> {
         let RecoveryProbe { disk, draw, .. } = self;
         disk.disarm_crash();
         disk.disarm_fails();
@@ -68,7 +61,7 @@ impl RecoveryProbe {
         let begin = |attempt: u64| {
             let env = Arc::new(SimEnv::new(*draw, &format!("twin {attempt}")));
             let host = Host {
-                fs: wrap(disk.boot(), self.bug),
+                fs: wrap(disk.boot(), self.mutant),
                 env: env.clone(),
             };
             (env, recover(host))

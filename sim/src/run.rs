@@ -71,6 +71,20 @@ pub enum Detail {
 }
 
 impl RunOptions {
+    /// The default options, with this bug planted.
+    pub fn with_mutant(mutant: Option<&'static MutantInfo>) -> Self {
+        RunOptions {
+            mutant,
+            ..RunOptions::default()
+        }
+    }
+
+    /// These options, and the trace is kept as text.
+    pub fn traced(mut self, detail: Detail) -> Self {
+        self.trace = Some(detail);
+        self
+    }
+
     /// The style of the trace. `story` is the usual style for this kind of plan.
     pub(crate) fn style(&self, story: Style) -> Style {
         match self.trace {

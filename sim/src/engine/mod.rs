@@ -16,7 +16,7 @@ use crate::plan::Cluster;
 use crate::trace::Contents;
 
 /// Where a node keeps its files.
-const DIR: &str = "/raft";
+pub(crate) const DIR: &str = "/raft";
 
 pub struct Engine(Node<Kv>);
 
@@ -42,19 +42,12 @@ impl Member for Engine {
 
     async fn open(start: Start) -> Result<Self, Error> {
         let config = config(&start);
-        let mut job = Node::open(start.host, Path::new(DIR), config, Kv::new());
-        loop {
-            if let Some(opened) = job.step() {
-                let (node, _report) = opened?;
-                return Ok(Engine(node));
-            }
-            yield_now().await;
-        }
+        let (node, _report) = Node::open(start.host, Path::new(DIR), config, Kv::new()).await?;
+        Ok(Engine(node))
     }
 
     async fn recover(start: Start) -> Result<Contents, Error> {
-        let options = config(&start).store;
-        recover(start.host, Path::new(DIR), options).await
+        recover(start.host, store_options(&start.cluster)).await
     }
 
     fn handle(&mut self, input: Input<Message>, out: &mut Out<Message>) -> Result<(), Error> {
@@ -105,8 +98,8 @@ impl Member for Engine {
 }
 
 /// The contents of a store after its recovery.
-pub(crate) async fn recover(host: Host, dir: &Path, options: Options) -> Result<Contents, Error> {
-    let (store, _) = Store::open(host, dir, options).await?;
+pub(crate) async fn recover(host: Host, options: Options) -> Result<Contents, Error> {
+    let (store, _) = Store::open(host, Path::new(DIR), options).await?;
     // The caller can cut the power here, after the recovery and before everything is read.
     yield_now().await;
     Ok(Contents::read(&store)?)

@@ -31,10 +31,7 @@ pub fn explained(
     level: Level,
     jobs: usize,
 ) -> io::Result<(Recording, Explained)> {
-    let options = RunOptions {
-        mutant,
-        ..RunOptions::default()
-    };
+    let options = RunOptions::with_mutant(mutant);
     let (moments, recording) = single::recorded_moments(workload, &options);
     let store = StoreUnderTest {
         options: single::store_options(workload),

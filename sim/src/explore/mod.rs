@@ -15,7 +15,6 @@ use afterimage_engine::store::Options;
 use crate::disk::SimFs;
 use crate::mutants::MutantInfo;
 use crate::plan::{Plan, StoreEntry};
-use crate::report::RunReport;
 use crate::run::RunOptions;
 use crate::single;
 use crate::verdict::{Verdict, Violation};
@@ -104,10 +103,7 @@ pub fn explore(
     watch: &mut dyn FnMut(&Counts) -> bool,
 ) -> Explored {
     assert_eq!(workload.scenario, crate::plan::STORE, "not for one store");
-    let options = RunOptions {
-        mutant,
-        ..RunOptions::default()
-    };
+    let options = RunOptions::with_mutant(mutant);
     let (moments, report) = single::moments(workload, &options);
     if let Some(violation) = &report.violation {
         // The workload broke the rule by itself, without an added crash.
@@ -154,12 +150,7 @@ fn crash_points(moments: Vec<single::Moment>) -> Vec<Point<Promised>> {
             None => Place::end(moment.step + 1),
         };
         let promised = Promised::new(moment.checkers, Arc::default());
-        points.push(Point {
-            place,
-            disk: moment.disk,
-            key: promised.fingerprint,
-            promised,
-        });
+        points.push(promised.into_point(place, moment.disk));
     }
     points
 }
@@ -173,7 +164,7 @@ fn counterexample(
     appended: &[Option<StoreEntry>],
 ) -> Counterexample {
     let plan = replay::plan_of(workload, &crashes, appended);
-    let report: RunReport = single::run(&plan, options);
+    let report = single::run(&plan, options);
     let mut unbroken = None;
     if let Some((_, before)) = crashes.split_last()
         && before.iter().all(|(_, end)| *end == End::Kill)

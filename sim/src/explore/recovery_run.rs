@@ -8,24 +8,23 @@ use std::sync::Arc;
 
 use afterimage_engine::fs::Fs;
 use afterimage_engine::store::{Batch, Options, Store, Ticket};
-use afterimage_engine::{Error, Host, Index, Job, Step, Term};
+use afterimage_engine::{Error, Host, Index, Step, Term};
 
 use super::StoreUnderTest;
-use crate::blame::{is_corruption, is_excused};
+use crate::blame::{self, Blame};
 use crate::check::Checkers;
 use crate::disk::{CrashReport, SimFs};
+use crate::engine::DIR;
 use crate::env::SimEnv;
 use crate::explore::{End, Place, Point, RecoveryRun};
 use crate::mutants::wrap;
 use crate::panics;
 use crate::plan::StoreEntry;
 use crate::rng::hash;
-use crate::single::{DIR, NODE, entry};
-use crate::trace::{Complaint, Contents, Record, TraceEvent};
+use crate::single::{NODE, STEPS_MAX, entry};
+use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::{Invariant, Violation};
 
-/// A task that still has work after this many steps is in an endless loop.
-const STEPS_MAX: u32 = 100_000;
 /// The size of the entry that is appended after a recovery. It is shorter than most entries of a
 /// workload, so that it ends in the middle of older data.
 const ENTRY_BYTES: u64 = 8;
@@ -38,6 +37,7 @@ pub(super) const APPEND: usize = 1;
 #[derive(Clone)]
 pub(super) struct Promised {
     pub checkers: Arc<Checkers>,
+    /// A hash of the promises.
     pub fingerprint: u64,
     pub appended: Appended,
 }
@@ -54,6 +54,16 @@ impl Promised {
             appended,
         }
     }
+
+    /// A place at which a crash could come, with these promises and this state of the disk.
+    pub fn into_point(self, place: Place, disk: SimFs) -> Point<Promised> {
+        Point {
+            place,
+            disk,
+            key: self.fingerprint,
+            promised: self,
+        }
+    }
 }
 
 /// A broken rule, and what the runs up to then appended.
@@ -62,7 +72,8 @@ pub(super) struct Broken {
     pub appended: Vec<Option<StoreEntry>>,
 }
 
-/// Runs the store once after a crash. `end` is how the run before it ended.
+/// Runs the store once after a crash. `end` is how the run before it ended. `points_wanted`:
+/// the search will go on from the crash points of this run.
 pub(super) fn recover(
     subject: &StoreUnderTest,
     disk: &SimFs,
@@ -121,23 +132,21 @@ impl Run<'_> {
         })?;
         self.record(TraceEvent::Boot { incarnation: 1 })?;
         self.disk.capture(self.points_wanted);
-        let bug = subject.mutant.and_then(|mutant| mutant.fs_bug());
-        let fs = wrap(self.disk.boot(), bug);
+        let fs = wrap(self.disk.boot(), subject.mutant);
         let (store, contents) = self.open(fs, subject.options.clone(), end)?;
         self.append(&store, &contents)?;
         let contents = Contents::read(&store).map_err(|e| failed("reading back", &e))?;
         self.record(TraceEvent::Read(contents))?;
-        self.add_end_point();
+        if let Some(promised) = self.promised() {
+            let place = Place::end(APPEND + 1);
+            self.points
+                .push(promised.into_point(place, self.disk.fork()));
+        }
         Ok(())
     }
 
     fn record(&mut self, what: TraceEvent) -> Checked {
-        let record = Record {
-            time_us: 0,
-            node: Some(NODE),
-            what,
-        };
-        match self.checkers.record(&record) {
+        match self.checkers.record(&record_of(what)) {
             Some(violation) => Err(violation.clone()),
             None => Ok(()),
         }
@@ -146,14 +155,11 @@ impl Run<'_> {
     fn open(&mut self, fs: Arc<dyn Fs>, options: Options, end: &End) -> Checked<(Store, Contents)> {
         let env = self.env.clone();
         let mut job = Store::open(Host { fs, env }, Path::new(DIR), options);
-        let store = match finish(&mut job)? {
+        let opened = (0..STEPS_MAX).find_map(|_| job.step());
+        let store = match opened.ok_or_else(|| endless("the open never ends"))? {
             Ok((store, _)) => store,
             Err(e) => {
-                self.record(TraceEvent::OpenFailed {
-                    error: Complaint::of(&e),
-                    excused: is_excused(&e),
-                    corrupt: is_corruption(&e),
-                })?;
+                self.record(blame::open_failed(&e, Blame::of(&e)))?;
                 return Err(failed("the open", &e));
             }
         };
@@ -165,11 +171,7 @@ impl Run<'_> {
             // If the power is cut during this open, the next one must recover the same contents.
             if matches!(end, End::Cut(_)) {
                 let contents = Ok(contents.clone());
-                checkers.record(&Record {
-                    time_us: 0,
-                    node: Some(NODE),
-                    what: TraceEvent::Reopened { contents },
-                });
+                checkers.record(&record_of(TraceEvent::Reopened { contents }));
             }
             self.take_points(&Promised::new(checkers, self.appended.clone()));
         }
@@ -233,35 +235,19 @@ impl Run<'_> {
     fn take_points(&mut self, promised: &Promised) {
         for capture in self.disk.take_captures() {
             self.nth += 1;
-            self.points.push(Point {
-                place: Place::of(self.part, self.nth, &capture),
-                disk: capture.disk,
-                key: promised.fingerprint,
-                promised: promised.clone(),
-            });
+            let place = Place::of(self.part, self.nth, &capture);
+            let point = promised.clone().into_point(place, capture.disk);
+            self.points.push(point);
         }
-    }
-
-    fn add_end_point(&mut self) {
-        let Some(promised) = self.promised() else {
-            return;
-        };
-        self.points.push(Point {
-            place: Place::end(APPEND + 1),
-            disk: self.disk.fork(),
-            key: promised.fingerprint,
-            promised,
-        });
     }
 }
 
-fn finish<T>(job: &mut Job<T>) -> Checked<T> {
-    for _ in 0..STEPS_MAX {
-        if let Some(result) = job.step() {
-            return Ok(result);
-        }
+fn record_of(what: TraceEvent) -> Record {
+    Record {
+        time_us: 0,
+        node: Some(NODE),
+        what,
     }
-    Err(endless("the open never ends"))
 }
 
 /// The store must acknowledge the append. The checkers only compare what a store has with what it

@@ -146,29 +146,13 @@ impl MutantInfo {
             _ => None,
         }
     }
-
-    /// The filesystem's part of the bug, if it has one.
-    pub fn fs_bug(&self) -> Option<FsBug> {
-        match self.plant {
-            Plant::Fs(bug) | Plant::Both(_, bug) => Some(bug),
-            Plant::Rule(_) | Plant::Operator(_) | Plant::Member => None,
-        }
-    }
-
-    /// The operator's part of the bug, if it has one.
-    pub fn operator_bug(&self) -> Option<OperatorBug> {
-        match self.plant {
-            Plant::Operator(bug) => Some(bug),
-            _ => None,
-        }
-    }
 }
 
-/// The filesystem with this bug, if any.
-pub fn wrap(fs: Arc<dyn Fs>, bug: Option<FsBug>) -> Arc<dyn Fs> {
-    match bug {
-        Some(bug) => Arc::new(fs::Buggy::new(fs, bug)),
-        None => fs,
+/// The filesystem with the mutant's [`FsBug`], if it has one.
+pub fn wrap(fs: Arc<dyn Fs>, mutant: Option<&MutantInfo>) -> Arc<dyn Fs> {
+    match mutant.map(|mutant| mutant.plant) {
+        Some(Plant::Fs(bug) | Plant::Both(_, bug)) => Arc::new(fs::Buggy::new(fs, bug)),
+        _ => fs,
     }
 }
 
@@ -214,11 +198,7 @@ mod tests {
         let wrong: Vec<&str> = quick
             .filter(|bug| {
                 let plan = generate(bug.scenario, bug.seeds).unwrap();
-                let mutant = Some(*bug);
-                let options = RunOptions {
-                    mutant,
-                    ..RunOptions::default()
-                };
+                let options = RunOptions::with_mutant(Some(*bug));
                 !matches!(run_fresh(&plan, options).verdict, Verdict::Fail(_))
             })
             .map(|bug| bug.name)

@@ -106,6 +106,24 @@ pub enum Action {
 }
 
 impl Action {
+    /// What survives this step's power cut, if it has one and the plan says so.
+    pub(crate) fn keep(&self) -> Option<&Keep> {
+        match self {
+            Action::Crash { keep, .. }
+            | Action::Store(StoreOp::Crash { keep, .. } | StoreOp::Cut { keep }) => keep.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Sets [`Action::keep`]. A step that cuts no power stays as it is.
+    pub(crate) fn set_keep(&mut self, new: Option<Keep>) {
+        if let Action::Crash { keep, .. }
+        | Action::Store(StoreOp::Crash { keep, .. } | StoreOp::Cut { keep }) = self
+        {
+            *keep = new;
+        }
+    }
+
     /// The target of the step, if it aims at one node.
     pub fn target(&self) -> Option<Target> {
         self.clone().target_mut().copied()

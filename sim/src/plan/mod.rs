@@ -36,6 +36,11 @@ pub use sections::{Cluster, Disk, Heal, Net, Workload};
 pub use seed_file::SeedFile;
 pub use store_op::{StoreEntry, StoreOp};
 
+use afterimage_engine::NodeId;
+
+use crate::disk::{Fates, SimFs};
+use crate::rng::hash;
+
 /// The version of the text form that is written, and the newest that is read.
 const VERSION: u32 = 1;
 
@@ -58,6 +63,28 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The empty disk of a node.
+    pub(crate) fn new_disk(&self, node: NodeId) -> SimFs {
+        let disk = SimFs::with_profile(hash(&[self.seed, node.0]), self.disk.profile);
+        disk.record_ops(true);
+        disk.short_io(self.disk.short);
+        disk.direct_io(self.disk.direct);
+        disk
+    }
+
+    /// The random number that decides what this step leaves open. Other steps do not change it.
+    pub(crate) fn draw_for(&self, step_index: usize) -> u64 {
+        hash(&[self.seed, u64::from(self.steps[step_index].id)])
+    }
+
+    /// Which unsynced changes survive the power cut of this step.
+    pub(crate) fn fates(&self, step_index: usize) -> Fates {
+        match self.steps[step_index].action.keep() {
+            Some(keep) => Fates::Explicit(keep.clone()),
+            None => Fates::Random(self.draw_for(step_index)),
+        }
+    }
+
     /// The steps of a plan for one store.
     pub(crate) fn store_ops(&self) -> impl Iterator<Item = &StoreOp> {
         self.steps.iter().filter_map(|step| match &step.action {

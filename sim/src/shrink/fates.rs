@@ -1,7 +1,7 @@
-//! Shrinks power cuts: fewer of the pending writes and name changes survive them.
+//! Shrinks power cuts: fewer of the unsynced writes and name changes survive them. Whether such a
+//! change is kept or lost is its *fate*. A step's `keep` lists those that are kept.
 
-use crate::disk::Keep;
-use crate::plan::{Action, Plan, StoreOp};
+use crate::plan::{Action, Plan};
 use crate::report::RunReport;
 
 /// For each power cut, candidates that keep nothing, all but one half, all but one quarter, and so
@@ -10,7 +10,7 @@ pub(super) fn fewer_kept(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for (at, step) in plan.steps.iter().enumerate() {
-        let Some(keep) = keep(&step.action) else {
+        let Some(keep) = step.action.keep() else {
             continue;
         };
         let units: Vec<_> = keep.units().collect();
@@ -20,9 +20,7 @@ pub(super) fn fewer_kept(failed: &RunReport) -> Vec<Plan> {
                 let (before, after) = (&units[..number * chunk], number * chunk + lost.len());
                 let kept = before.iter().chain(&units[after..]).copied();
                 let mut fewer = plan.clone();
-                if let Some(keep) = keep_mut(&mut fewer.steps[at].action) {
-                    *keep = kept.collect();
-                }
+                fewer.steps[at].action.set_keep(Some(kept.collect()));
                 candidates.push(fewer);
             }
             chunk /= 2;
@@ -36,32 +34,12 @@ pub(super) fn fewer_kept(failed: &RunReport) -> Vec<Plan> {
 pub(super) fn without_fates(plan: &Plan) -> Plan {
     let mut other = plan.clone();
     for step in &mut other.steps {
-        if let Action::Crash { keep, .. }
-        | Action::Store(StoreOp::Crash { keep, .. } | StoreOp::Cut { keep }) = &mut step.action
-        {
-            *keep = None;
-        }
+        step.action.set_keep(None);
     }
     other
 }
 
 /// What the kept units add to the size of the plan.
 pub(super) fn weight(action: &Action) -> u64 {
-    keep(action).map_or(0, |keep| keep.units().count() as u64)
-}
-
-fn keep(action: &Action) -> Option<&Keep> {
-    match action {
-        Action::Crash { keep, .. } => keep.as_ref(),
-        Action::Store(StoreOp::Crash { keep, .. } | StoreOp::Cut { keep }) => keep.as_ref(),
-        _ => None,
-    }
-}
-
-fn keep_mut(action: &mut Action) -> Option<&mut Keep> {
-    match action {
-        Action::Crash { keep, .. } => keep.as_mut(),
-        Action::Store(StoreOp::Crash { keep, .. } | StoreOp::Cut { keep }) => keep.as_mut(),
-        _ => None,
-    }
+    action.keep().map_or(0, |keep| keep.units().count() as u64)
 }

@@ -7,14 +7,13 @@ use afterimage_engine::{Error, Host, Job};
 
 use super::open_store::OpenStore;
 use super::{DIR, STEPS_MAX, Single, store_options};
-use crate::blame::{is_corruption, is_excused};
-use crate::disk::{Fates, Keep, OpRecord, Pattern};
+use crate::blame::{self, Blame};
+use crate::disk::{OpRecord, Pattern};
 use crate::engine::recover;
-use crate::plan::{Action, StoreOp};
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
 use crate::run::Detail;
-use crate::trace::{Complaint, Contents, TraceEvent};
+use crate::trace::{Contents, TraceEvent};
 
 /// A kill that comes after a certain file operation.
 pub(super) struct ArmedKill {
@@ -42,14 +41,13 @@ impl Single {
         self.recorder.add_line("open");
         self.open();
         if self.up.is_some() && self.options.trace != Some(Detail::Everything) {
-            let last = self.last_op;
-            self.recorder.replace_text(
-                mark,
-                &format!("open                 a new store, .1 to .{last}"),
-            );
+            let line = format!("open                 a new store, .1 to .{}", self.last_op);
+            self.recorder.replace_text(mark, &line);
         }
     }
 
+    /// Starts a process, which opens the store and reads it back. The same recovery is then tried
+    /// on a copy of the disk, with a power cut.
     pub(super) fn open(&mut self) {
         self.incarnation += 1;
         self.found_disk_full = false;
@@ -57,16 +55,16 @@ impl Single {
         self.gave_up = false;
         let reserved = self.reserved.take();
         let incarnation = self.incarnation;
-        let bug = self.options.mutant.and_then(|mutant| mutant.fs_bug());
+        let mutant = self.options.mutant;
         let options = store_options(&self.plan);
         let probe = RecoveryProbe {
             disk: self.disk.fork(),
-            bug,
+            mutant,
             settled: std::mem::take(&mut self.settled),
             draw: hash(&[self.plan.seed, incarnation, self.ops]),
         };
         let host = Host {
-            fs: crate::mutants::wrap(self.boot(), bug),
+            fs: crate::mutants::wrap(self.boot(), mutant),
             env: self.env.clone(),
         };
         self.record(TraceEvent::Boot { incarnation });
@@ -77,47 +75,46 @@ impl Single {
             Ok((store, report)) => (store, report.commit_hint),
             Err(e) => {
                 if reserved.is_some() && e.is_no_space() {
-                    self.recorder.fail_expectation(
-                        super::NODE,
-                        format!("a store that held space back does not open: {e}"),
-                    );
+                    self.expectation_failed(format!(
+                        "a store that held space back does not open: {e}"
+                    ));
                 }
-                self.record(TraceEvent::OpenFailed {
-                    error: Complaint::of(&e),
-                    excused: is_excused(&e),
-                    corrupt: is_corruption(&e),
-                });
+                self.record(blame::open_failed(&e, Blame::of(&e)));
                 self.disk.kill();
                 return;
             }
         };
         if hint > self.committed {
             let told = self.committed;
-            self.recorder.fail_expectation(
-                super::NODE,
-                format!("the commit hint is {hint}, it was told {told}"),
-            );
+            self.expectation_failed(format!("the commit hint is {hint}, it was told {told}"));
         }
         let contents = Contents::read(&store);
+        self.up = Some(OpenStore::new(store, hint));
+        if self.record_contents(contents, TraceEvent::Up) {
+            let reopened = probe.reopen(&mut self.recorder, |host| recover(host, options.clone()));
+            self.record(reopened);
+        }
+    }
+
+    /// Records what was read back from the store, as this `event`. If the read failed or found
+    /// corruption, the process ends. Returns whether it goes on.
+    pub(super) fn record_contents(
+        &mut self,
+        read: Result<Contents, Error>,
+        event: fn(Contents) -> TraceEvent,
+    ) -> bool {
         self.take_records();
-        match contents {
+        match read {
             Ok(contents) => {
-                self.up = Some(OpenStore::new(store, hint));
                 let died = TraceEvent::died_of(&contents);
-                self.record(TraceEvent::Up(contents));
+                self.record(event(contents));
                 if let Some(died) = died {
                     self.end_process(died);
-                    return;
                 }
-                let mut records = self.recorder.has_walkthrough().then(Vec::new);
-                let contents = probe.reopen(records.as_mut(), |host| {
-                    recover(host, Path::new(DIR), options.clone())
-                });
-                self.recorder.add_probe_events(records);
-                self.record(TraceEvent::Reopened { contents });
             }
             Err(e) => self.died(&e),
         }
+        self.up.is_some()
     }
 
     /// Runs a job to its end; `None` if the power was cut or the process was killed.
@@ -135,8 +132,7 @@ impl Single {
                 return result;
             }
         }
-        self.recorder
-            .fail(Some(super::NODE), "the open never ends".to_owned());
+        self.fail("the open never ends".to_owned());
         None
     }
 
@@ -155,11 +151,7 @@ impl Single {
             let Some((step_index, _)) = self.armed_crash.take() else {
                 unreachable!("a crash fires only if it was armed");
             };
-            let keep = match &self.plan.steps[step_index].action {
-                Action::Store(StoreOp::Crash { keep, .. }) => keep.clone(),
-                _ => None,
-            };
-            self.cut_power(step_index, keep);
+            self.cut_power(step_index);
             return true;
         }
         let kill = self.armed_kill.take_if(|kill| kill.left == 0);
@@ -170,34 +162,21 @@ impl Single {
     }
 
     pub(super) fn died(&mut self, error: &Error) {
-        self.end_process(TraceEvent::Died {
-            error: Complaint::of(error),
-            excused: is_excused(error),
-            corrupt: is_corruption(error),
-        });
+        self.end_process(blame::died(error));
     }
 
-    pub(super) fn end_process(&mut self, why: TraceEvent) {
+    fn end_process(&mut self, why: TraceEvent) {
         self.up = None;
         self.disk.kill();
         self.record(why);
     }
 
-    /// `keep` says which pending writes survive. Without it they are drawn. Either way, the plan's
-    /// step gets them for the replay.
-    pub(super) fn cut_power(&mut self, step_index: usize, keep: Option<Keep>) {
+    /// Cuts the power for this step, and writes into the step what survived, for the replay.
+    pub(super) fn cut_power(&mut self, step_index: usize) {
         self.up = None;
-        let id = u64::from(self.plan.steps[step_index].id);
-        let fates = match keep {
-            Some(keep) => Fates::Explicit(keep),
-            None => Fates::Random(hash(&[self.plan.seed, id])),
-        };
-        let report = self.disk.power_cut(&fates);
-        if let Action::Store(StoreOp::Crash { keep, .. } | StoreOp::Cut { keep }) =
-            &mut self.plan.steps[step_index].action
-        {
-            *keep = Some(report.keep.clone());
-        }
+        let report = self.disk.power_cut(&self.plan.fates(step_index));
+        let action = &mut self.plan.steps[step_index].action;
+        action.set_keep(Some(report.keep.clone()));
         self.settled = true;
         self.record(TraceEvent::PowerCut(report));
     }

@@ -5,11 +5,11 @@
 //! The store works only during steps, so that the plan decides the order of its file operations.
 
 mod data;
+mod expectations;
 mod lifecycle;
 mod moment;
 mod open_store;
 mod operate;
-mod outcome;
 mod tasks;
 
 use std::sync::Arc;
@@ -17,18 +17,17 @@ use std::sync::Arc;
 use afterimage_engine::fs::Fs;
 use afterimage_engine::rule::Broken;
 use afterimage_engine::store::Options;
-use afterimage_engine::{Event, Index, NodeId};
+use afterimage_engine::{Index, NodeId};
 
 use crate::check::Checkers;
 use crate::disk::{CrashTrigger, SimFs};
-use crate::engine;
+use crate::engine::{self, DIR};
 use crate::env::SimEnv;
 use crate::panics;
 use crate::plan::{Action, Plan, StoreOp};
 use crate::recorder::Recorder;
 use crate::recording::Tape;
 use crate::report::RunReport;
-use crate::rng::hash;
 use crate::run::RunOptions;
 use crate::trace::{Record, Style, TraceEvent};
 pub(crate) use data::entry;
@@ -37,26 +36,10 @@ pub(crate) use moment::{Moment, moments, recorded_moments};
 use open_store::OpenStore;
 
 pub(crate) const NODE: NodeId = NodeId(1);
-pub(crate) const DIR: &str = "/raft";
 /// The number of bytes that are read at once: so few that most reads return part of the log.
 const READ_BYTES: usize = 700;
 /// A task that still has work after this many steps is in an endless loop.
-const STEPS_MAX: u32 = 100_000;
-
-/// The promise that the engine makes with an event, in words. Most events make none.
-fn promise(event: &Event) -> Option<String> {
-    Some(match event {
-        Event::Durable { index } => format!("entries up to {index} are durable"),
-        Event::Truncated { from } => format!("entries from {from} on are gone"),
-        Event::HardStateDurable { hard_state } => {
-            format!("the vote in term {} is durable", hard_state.term)
-        }
-        Event::SnapshotSaved { meta } | Event::SnapshotInstalled { meta, .. } => {
-            format!("a snapshot up to {} is durable", meta.last_index)
-        }
-        _ => return None,
-    })
-}
+pub(crate) const STEPS_MAX: u32 = 100_000;
 
 /// Carries out a plan for one store.
 pub fn run(plan: &Plan, options: &RunOptions) -> RunReport {
@@ -64,9 +47,7 @@ pub fn run(plan: &Plan, options: &RunOptions) -> RunReport {
     // A panic is a failure like any other: the trace must show what led to it.
     if let Err(panic) = panics::caught(|| single.carry_out_all()) {
         single.take_records();
-        single
-            .recorder
-            .fail(Some(NODE), format!("the run panicked: {panic}"));
+        single.fail(format!("the run panicked: {panic}"));
     }
     single.report()
 }
@@ -80,7 +61,7 @@ pub(crate) fn store_options(plan: &Plan) -> Options {
     }
 }
 
-/// Whether the plan opens the store with a `restart`. Only faults can come before that.
+/// Whether the first open is a step of the plan, a `restart`. Only faults can come before that.
 fn opens_store(plan: &Plan) -> bool {
     use StoreOp::{Crash, Fail, Full, KillAt, Restart};
     let is_fault =
@@ -88,13 +69,16 @@ fn opens_store(plan: &Plan) -> bool {
     plan.store_ops().find(|op| !is_fault(op)) == Some(&Restart)
 }
 
+/// The state of one run.
 struct Single {
-    /// The plan. Fates that it leaves open are drawn at the power cut and written back.
+    /// The plan. What it leaves open is drawn on the way and written back, for the replay.
     plan: Plan,
     options: RunOptions,
     disk: SimFs,
     env: Arc<SimEnv>,
+    /// Counts the opens.
     incarnation: u64,
+    /// `None` while the process is down.
     up: Option<OpenStore>,
     /// The highest committed index that the store was told.
     committed: Index,
@@ -132,9 +116,8 @@ struct Single {
     _broken: Option<Broken>,
 }
 
-#[derive(Default)]
+/// A tape is a filesystem that writes down its operations and passes them on to the disk.
 enum TapeState {
-    #[default]
     Off,
     BeginsWithOpen,
     On(Tape),
@@ -142,14 +125,10 @@ enum TapeState {
 
 impl Single {
     fn new(plan: &Plan, options: &RunOptions) -> Self {
-        let disk = SimFs::with_profile(hash(&[plan.seed, 1]), plan.disk.profile);
-        disk.record_ops(true);
-        disk.short_io(plan.disk.short);
-        disk.direct_io(plan.disk.direct);
         Single {
             plan: plan.clone(),
             options: *options,
-            disk,
+            disk: plan.new_disk(NODE),
             env: Arc::new(SimEnv::new(plan.seed, "env")),
             incarnation: 0,
             up: None,
@@ -186,7 +165,7 @@ impl Single {
 
     pub(super) fn record(&mut self, what: TraceEvent) {
         if let (TapeState::On(_), TraceEvent::Engine(event)) = (&self.tape, &what) {
-            self.promises.extend(promise(event));
+            self.promises.extend(moment::promise(event));
         }
         self.recorder.record(&Record {
             time_us: self.ops,
@@ -270,6 +249,11 @@ impl Single {
             let id = self.plan.steps[step_index].id;
             self.skip(id, "no such operation in the next step");
         }
+    }
+
+    /// Ends the run with a panic or an endless loop.
+    fn fail(&mut self, detail: String) {
+        self.recorder.fail(Some(NODE), detail);
     }
 
     fn skip(&mut self, id: u32, why: &str) {

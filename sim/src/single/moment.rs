@@ -1,6 +1,8 @@
 //! Collects the moments of a run at which a crash could come. An exploration then tries a crash at
 //! each of them.
 
+use afterimage_engine::Event;
+
 use super::{Single, TapeState};
 use crate::check::Checkers;
 use crate::disk::{Capture, SimFs};
@@ -13,7 +15,7 @@ use crate::run::RunOptions;
 pub(crate) struct Moment {
     /// The place of the step in the plan, counted from 1. 0 is the first open, if it is no step.
     pub step: usize,
-    /// `None`: the end of the plan.
+    /// The file operation that comes next. `None`: the end of the plan.
     pub capture: Option<Capture>,
     pub disk: SimFs,
     pub checkers: Checkers,
@@ -58,6 +60,7 @@ impl Single {
         moments
     }
 
+    /// Adds a moment for each file operation since the last call.
     pub(super) fn take_moments(&mut self) {
         let Some(moments) = &mut self.moments else {
             return;
@@ -72,4 +75,19 @@ impl Single {
             });
         }
     }
+}
+
+/// The promise that the engine makes with an event, in words. Most events make none.
+pub(super) fn promise(event: &Event) -> Option<String> {
+    Some(match event {
+        Event::Durable { index } => format!("entries up to {index} are durable"),
+        Event::Truncated { from } => format!("entries from {from} on are gone"),
+        Event::HardStateDurable { hard_state } => {
+            format!("the vote in term {} is durable", hard_state.term)
+        }
+        Event::SnapshotSaved { meta } | Event::SnapshotInstalled { meta, .. } => {
+            format!("a snapshot up to {} is durable", meta.last_index)
+        }
+        _ => return None,
+    })
 }

@@ -6,12 +6,11 @@ use afterimage_engine::store::{Batch, Install, Store};
 use afterimage_engine::{Error, HardState, Index, Term};
 
 use super::data::{State, entry, meta};
+use super::expectations::Expected;
 use super::open_store::{OpenStore, Task};
-use super::outcome::Expected;
 use super::{NODE, READ_BYTES, Single};
 use crate::disk::Damage;
 use crate::plan::{Action, StoreEntry, StoreOp};
-use crate::rng::hash;
 use crate::trace::{Contents, TraceEvent};
 
 /// The error is the reason why the step is skipped.
@@ -73,7 +72,7 @@ impl Single {
             StoreOp::Crash { .. } | StoreOp::KillAt { .. } => {
                 unreachable!("handled by the caller")
             }
-            StoreOp::Cut { keep } => self.cut_power(step_index, keep),
+            StoreOp::Cut { .. } => self.cut_power(step_index),
             StoreOp::Kill => {
                 self.require_up()?;
                 self.kill();
@@ -153,7 +152,7 @@ impl Single {
 
     fn damage(&mut self, step_index: usize, damage: &Damage) -> StepResult {
         let id = self.plan.steps[step_index].id;
-        let draw = hash(&[self.plan.seed, u64::from(id)]);
+        let draw = self.plan.draw_for(step_index);
         let damage = self.disk.damage(damage, draw).ok_or("nothing to harm")?;
         let kind = damage.kind.observed();
         self.record(TraceEvent::Fault { kind });
@@ -167,12 +166,17 @@ impl Single {
         self.up.as_mut().ok_or("the store is not open")
     }
 
-    /// Only entries that are not applied may be replaced.
-    fn require_replaceable(&mut self, from: Index) -> StepResult {
+    fn require_no_install(&mut self) -> Result<&mut OpenStore, &'static str> {
         let up = self.require_up()?;
         if up.install.is_some() {
             return Err("an install is under way");
         }
+        Ok(up)
+    }
+
+    /// Only entries that are not applied may be replaced.
+    fn require_replaceable(&mut self, from: Index) -> StepResult {
+        let up = self.require_no_install()?;
         if from <= up.applied {
             return Err("it was applied");
         }
@@ -201,12 +205,9 @@ impl Single {
         Ok(())
     }
 
-    pub(super) fn hard_state(&mut self, next: HardState) -> StepResult {
-        let up = self.require_up()?;
+    fn hard_state(&mut self, next: HardState) -> StepResult {
+        let up = self.require_no_install()?;
         let now = up.store.hard_state();
-        if up.install.is_some() {
-            return Err("an install is under way");
-        }
         if next.term < now.term
             || (next.term == now.term && now.vote.is_some() && next.vote != now.vote)
         {
@@ -261,7 +262,7 @@ impl Single {
         Ok(())
     }
 
-    pub(super) fn read(&mut self, from: Index) -> StepResult {
+    fn read(&mut self, from: Index) -> StepResult {
         let up = self.require_up()?;
         if up.reader.is_some() {
             return Err("a reader is at work");
@@ -274,10 +275,7 @@ impl Single {
 
     /// Entries that are not durable here can be committed, because other members may have them.
     fn commit(&mut self, upto: Index) -> StepResult {
-        let up = self.require_up()?;
-        if up.install.is_some() {
-            return Err("an install is under way");
-        }
+        let up = self.require_no_install()?;
         if upto > up.store.last_index() {
             return Err("not in the log");
         }
@@ -289,10 +287,7 @@ impl Single {
     }
 
     fn install(&mut self, last: Index, term: Term, bytes: u64) -> StepResult {
-        let up = self.require_up()?;
-        if up.install.is_some() {
-            return Err("an install is under way");
-        }
+        let up = self.require_no_install()?;
         if up.is_stalled() {
             return Err("batches wait for space");
         }
@@ -314,22 +309,8 @@ impl Single {
         let contents = Contents::read(store);
         let contents =
             contents.and_then(|mut c| c.compare_in_pieces(store, READ_BYTES).map(|()| c));
-        self.take_records();
-        let contents = match contents {
-            Ok(contents) => contents,
-            Err(e) => {
-                self.died(&e);
-                return Ok(());
-            }
-        };
-        let (first, last) = (contents.first_index, contents.last_index);
-        let died = TraceEvent::died_of(&contents);
-        self.record(TraceEvent::Read(contents));
-        if let Some(died) = died {
-            self.end_process(died);
-            return Ok(());
-        }
-        if self.recorder.violation().is_none() {
+        let (first, last) = (store.first_index(), store.last_index());
+        if self.record_contents(contents, TraceEvent::Read) && self.recorder.violation().is_none() {
             let durable = self.recorder.model().node(NODE).store.durable_index();
             self.say_result("ok", &format!("acked-durable       acked up to {durable}"));
             self.say_result("ok", "no-resurrection");

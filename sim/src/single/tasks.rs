@@ -8,7 +8,7 @@ use afterimage_engine::Step;
 
 use super::open_store::Task;
 use super::{STEPS_MAX, Single};
-use crate::blame::is_excused;
+use crate::blame::Blame;
 use crate::trace::TraceEvent;
 
 impl Single {
@@ -29,8 +29,7 @@ impl Single {
                 Some(Step::Idle | Step::Stalled) | None => return,
             };
         }
-        self.recorder
-            .fail(Some(super::NODE), format!("{task:?} never ends"));
+        self.fail(format!("{task:?} never ends"));
     }
 
     /// Runs the background tasks until they have nothing more to do.
@@ -40,8 +39,7 @@ impl Single {
                 return;
             }
         }
-        self.recorder
-            .fail(Some(super::NODE), "the background never ends".into());
+        self.fail("the background never ends".into());
     }
 
     /// Runs one step of each background task. Returns whether any of them did something.
@@ -95,7 +93,7 @@ impl Single {
         };
         self.expect_to_wait(task, &error);
         let is_poisoned = self.up.as_ref().is_some_and(|up| up.store.is_poisoned());
-        if is_poisoned || !is_excused(&error) {
+        if is_poisoned || Blame::of(&error) != Blame::Fault {
             self.died(&error);
             return None;
         }

@@ -68,9 +68,8 @@ impl<M: Member> World<M> {
             member.slow_steps.clear();
             if member.disk.is_read_only() {
                 // Only a reboot makes the filesystem writable again. The trace shows it as a kill.
-                self.stop_process(id);
+                self.end_process(id, TraceEvent::Killed);
                 self.member(id).disk.power_cut(&Fates::Lose);
-                self.record(Some(id), TraceEvent::Killed);
             }
             if self.member(id).state == ProcessState::Down {
                 self.boot_in(id, 0);

@@ -8,15 +8,15 @@ use afterimage_engine::{Host, NodeId};
 use super::machine::{Duty, Machine, ProcessState};
 use super::process::{Command, Process};
 use super::{SimEvent, World};
-use crate::blame::Blame;
-use crate::disk::{Fates, SimFs};
+use crate::blame::{self, Blame};
+use crate::disk::Fates;
 use crate::env::SimEnv;
-use crate::member::{Error, Member, Status};
+use crate::member::{Error, Member, Start, Status};
 use crate::plan::{Action, Plan};
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
 use crate::run::Mercy;
-use crate::trace::{Complaint, TraceEvent};
+use crate::trace::TraceEvent;
 
 /// The time from the end of a process that died by itself to its next start.
 const RESTART_US: u64 = 50_000;
@@ -30,7 +30,7 @@ const PROBE_EVERY: u64 = 3;
 pub(super) fn new_machine<M>(plan: &Plan, id: NodeId) -> Machine<M> {
     Machine {
         id,
-        disk: new_disk(plan, id),
+        disk: plan.new_disk(id),
         env: Arc::new(SimEnv::new(hash(&[plan.seed, id.0]), "env")),
         process: Process::Off,
         incarnation: 0,
@@ -60,15 +60,6 @@ pub(super) fn new_machine<M>(plan: &Plan, id: NodeId) -> Machine<M> {
     }
 }
 
-/// The empty disk of a machine.
-pub(super) fn new_disk(plan: &Plan, id: NodeId) -> SimFs {
-    let disk = SimFs::with_profile(hash(&[plan.seed, id.0]), plan.disk.profile);
-    disk.record_ops(true);
-    disk.short_io(plan.disk.short);
-    disk.direct_io(plan.disk.direct);
-    disk
-}
-
 /// The length of a tick of this member's clock, which may run faster or slower than simulated time.
 fn tick_us(plan: &Plan, id: NodeId) -> u64 {
     let tick_us = u64::from(plan.cluster.tick_ms) * 1000;
@@ -93,7 +84,7 @@ impl<M: Member> World<M> {
         if member.state != ProcessState::Down || member.duty != Duty::Active {
             return;
         }
-        let bug = self.options.mutant.and_then(|mutant| mutant.fs_bug());
+        let mutant = self.options.mutant;
         let seed = self.plan.seed;
         let now_us = self.now_us;
         let honest_cache = self.options.mercy == Some(Mercy::HonestCache);
@@ -111,7 +102,12 @@ impl<M: Member> World<M> {
         let probes =
             incarnation > 1 && draw.is_multiple_of(PROBE_EVERY) && !member.disk.is_read_only();
         let copy = probes.then(|| member.disk.fork());
-        let fs = member.disk.boot();
+        let settled = std::mem::take(&mut member.settled);
+        let host = Host {
+            fs: crate::mutants::wrap(member.disk.boot(), mutant),
+            env: member.env.clone(),
+        };
+        let start = self.start(node, host);
         if !self.is_healed()
             && let Some(step_index) = self.member(node).recovery_crashes.pop_front()
         {
@@ -123,23 +119,17 @@ impl<M: Member> World<M> {
         if let Some(disk) = copy {
             let probe = RecoveryProbe {
                 disk,
-                bug,
-                settled: self.member(node).settled,
+                mutant,
+                settled,
                 draw: draw / PROBE_EVERY,
             };
-            let mut records = self.recorder.has_walkthrough().then(Vec::new);
-            let contents =
-                probe.reopen(records.as_mut(), |host| M::recover(self.start(node, host)));
-            self.recorder.add_probe_events(records);
-            self.record(Some(node), TraceEvent::Reopened { contents });
+            let start_on = |host| Start {
+                host,
+                ..start.clone()
+            };
+            let reopened = probe.reopen(&mut self.recorder, |host| M::recover(start_on(host)));
+            self.record(Some(node), reopened);
         }
-        let member = self.member(node);
-        member.settled = false;
-        let host = Host {
-            fs: crate::mutants::wrap(fs, bug),
-            env: member.env.clone(),
-        };
-        let start = self.start(node, host);
         let outcome = self.call(node, Command::Boot(Box::new(start)));
         if let Some(panic) = outcome.panic {
             self.recorder
@@ -159,25 +149,7 @@ impl<M: Member> World<M> {
             return;
         }
         if let Some(error) = outcome.error.take() {
-            self.take_records(node);
-            let blame = Blame::of(&*error);
-            // An open may fail if cached data was dropped meanwhile, but must not report corruption.
-            let was_misled = self.member(node).cache_misled_open && blame == Blame::Member;
-            let corrupt = blame == Blame::Decay;
-            let what = TraceEvent::OpenFailed {
-                error: Complaint::of(&*error),
-                excused: blame == Blame::Fault || was_misled,
-                corrupt,
-            };
-            self.record(Some(node), what);
-            self.stop_process(node);
-            if corrupt {
-                return; // The next open would fail in the same way: the disk must be replaced.
-            }
-            let member = self.member(node);
-            member.failed_opens += 1;
-            let wait_us = RESTART_US * u64::from(member.failed_opens);
-            self.boot_in(node, wait_us.min(RESTART_US_MAX));
+            self.open_failed(node, &error);
             return;
         }
         if !opened {
@@ -204,8 +176,7 @@ impl<M: Member> World<M> {
         let died = TraceEvent::died_of(&contents);
         self.record(Some(node), TraceEvent::Up(contents));
         if let Some(died) = died {
-            self.record(Some(node), died);
-            self.stop_process(node);
+            self.end_process(node, died);
             return;
         }
         let tick = SimEvent::Tick { node, incarnation };
@@ -215,26 +186,38 @@ impl<M: Member> World<M> {
         self.after_call(node, outcome, None);
     }
 
+    /// Ends the process. It is started again later, unless its files are damaged.
+    fn open_failed(&mut self, node: NodeId, error: &Error) {
+        self.take_records(node);
+        let blame = match Blame::of(&**error) {
+            // An open may fail if cached data was dropped meanwhile, but must not report corruption.
+            Blame::Member if self.member(node).cache_misled_open => Blame::Fault,
+            blame => blame,
+        };
+        self.end_process(node, blame::open_failed(&**error, blame));
+        if blame == Blame::Decay {
+            return; // The next open would fail in the same way: the disk must be replaced.
+        }
+        let member = self.member(node);
+        member.failed_opens += 1;
+        let wait_us = RESTART_US * u64::from(member.failed_opens);
+        self.boot_in(node, wait_us.min(RESTART_US_MAX));
+    }
+
     /// The process ended by itself, for example after a failed sync or a failed read. The disk's
     /// cache survives, and the process is started again.
     pub(super) fn died(&mut self, node: NodeId, error: &Error) {
-        let blame = Blame::of(&**error);
-        let what = TraceEvent::Died {
-            error: Complaint::of(&**error),
-            excused: blame == Blame::Fault,
-            corrupt: blame == Blame::Decay,
-        };
-        self.record(Some(node), what);
-        self.stop_process(node);
+        self.end_process(node, blame::died(&**error));
         self.boot_in(node, RESTART_US);
     }
 
     /// Cuts the power of a member, or finishes the cut if an armed one has already fired.
     /// `step_index` is the step of the plan that asked for it.
     pub(super) fn cut_power(&mut self, node: NodeId, step_index: Option<usize>) {
-        let fates = match self.options.mercy {
-            Some(Mercy::NothingLost) => Fates::KeepAll,
-            _ => self.fates(node, step_index),
+        let fates = match step_index {
+            _ if self.options.mercy == Some(Mercy::NothingLost) => Fates::KeepAll,
+            Some(step_index) => self.plan.fates(step_index),
+            None => Fates::Random(hash(&[self.plan.seed, node.0, self.now_us])),
         };
         self.stop_process(node);
         let member = self.member(node);
@@ -256,6 +239,12 @@ impl<M: Member> World<M> {
         }
         self.record(Some(node), TraceEvent::PowerCut(report));
         self.boot_in(node, down_ms * 1000);
+    }
+
+    /// Stops the process, and records why.
+    pub(super) fn end_process(&mut self, node: NodeId, why: TraceEvent) {
+        self.stop_process(node);
+        self.record(Some(node), why);
     }
 
     /// Kills the process and drops all that it holds. The disk's cache survives.

@@ -11,10 +11,9 @@ use afterimage_engine::{Event, NodeId};
 use super::machine::{Duty, ProcessState};
 use super::net::Link;
 use super::{SimEvent, World};
-use crate::disk::{CrashTrigger, Damage, Fates};
+use crate::disk::{CrashTrigger, Damage};
 use crate::member::Member;
 use crate::plan::{Action, Heal, MessageKind, Moment, Side, Target};
-use crate::rng::hash;
 use crate::trace::TraceEvent;
 
 /// What is to be done some time after a step began.
@@ -194,8 +193,7 @@ impl<M: Member> World<M> {
         if self.member(node).state == ProcessState::Down {
             return format!("skip: n{node} is down");
         }
-        self.stop_process(node);
-        self.record(Some(node), TraceEvent::Killed);
+        self.end_process(node, TraceEvent::Killed);
         self.boot_in(node, down_ms * MS);
         format!("n{node}: killed")
     }
@@ -254,10 +252,9 @@ impl<M: Member> World<M> {
 
     /// Chooses the file operation that the step aims at, if the plan left it open.
     fn choose_operation(&mut self, step_index: usize) {
-        let step = &mut self.plan.steps[step_index];
-        let draw = hash(&[self.plan.seed, u64::from(step.id)]);
+        let draw = self.plan.draw_for(step_index);
         let observed_seconds = self.now_us * self.members.len() as u64 / 1_000_000;
-        let (opening, pattern, nth) = match &mut step.action {
+        let (opening, pattern, nth) = match &mut self.plan.steps[step_index].action {
             Action::Crash {
                 pattern,
                 nth,
@@ -304,7 +301,7 @@ impl<M: Member> World<M> {
     }
 
     fn damage(&mut self, step_index: usize, node: NodeId, damage: &Damage) -> String {
-        let draw = hash(&[self.plan.seed, u64::from(self.plan.steps[step_index].id)]);
+        let draw = self.plan.draw_for(step_index);
         // A cluster that must converge needs a quorum of good disks. The plan leaves one if the
         // members are fixed. With spares they change, so it is checked here.
         let must_converge = self.plan.cluster.heal != Heal::Nobody;
@@ -455,19 +452,6 @@ impl<M: Member> World<M> {
             && member.armed_crash.is_none()
         {
             self.arm_crash(node, step_index);
-        }
-    }
-
-    /// Decides which pending writes survive a power cut.
-    pub(super) fn fates(&self, node: NodeId, step_index: Option<usize>) -> Fates {
-        let Some(step) = step_index.map(|index| &self.plan.steps[index]) else {
-            return Fates::Random(hash(&[self.plan.seed, node.0, self.now_us]));
-        };
-        match &step.action {
-            Action::Crash {
-                keep: Some(keep), ..
-            } => Fates::Explicit(keep.clone()),
-            _ => Fates::Random(hash(&[self.plan.seed, u64::from(step.id)])),
         }
     }
 }

@@ -8,14 +8,13 @@
 use afterimage_engine::NodeId;
 use afterimage_engine::raft::{Change, Refused};
 
-use super::lifecycle;
 use super::machine::{Duty, ProcessState};
 use super::nemesis::TOO_FEW;
 use super::process::Command;
 use super::{SimEvent, World};
 use crate::check::DISK_LOST;
 use crate::member::{Member, Operate};
-use crate::mutants::OperatorBug;
+use crate::mutants::{OperatorBug, Plant};
 use crate::plan::{Action, Ask};
 use crate::rng::hash;
 use crate::trace::TraceEvent;
@@ -186,8 +185,7 @@ impl<M: Member> World<M> {
             return Attempt::Failed;
         }
         if self.member(node).state != ProcessState::Down {
-            self.stop_process(node);
-            self.record(Some(node), TraceEvent::Killed);
+            self.end_process(node, TraceEvent::Killed);
         }
         self.member(node).duty = Duty::Retired;
         Attempt::Over(format!(
@@ -204,13 +202,12 @@ impl<M: Member> World<M> {
         if !self.may_lose(node) {
             return format!("skip: {TOO_FEW} without n{node}");
         }
-        self.stop_process(node);
+        self.end_process(node, TraceEvent::Killed);
         self.member(node).duty = Duty::Retired;
-        self.record(Some(node), TraceEvent::Killed);
         self.record(Some(node), TraceEvent::Fault { kind: DISK_LOST });
-        let bug = self.options.mutant.and_then(|mutant| mutant.operator_bug());
-        if bug == Some(OperatorBug::ReusesIdentity) {
-            let disk = lifecycle::new_disk(&self.plan, node);
+        let plant = self.options.mutant.map(|mutant| mutant.plant);
+        if let Some(Plant::Operator(OperatorBug::ReusesIdentity)) = plant {
+            let disk = self.plan.new_disk(node);
             let member = self.member(node);
             member.duty = Duty::Active;
             member.disk = disk;

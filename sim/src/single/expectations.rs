@@ -2,6 +2,9 @@
 //!
 //! The checkers in `check` only compare what a store has with what it promised. They would accept a
 //! store that promises nothing, or does nothing.
+//!
+//! A *ticket* is the number that the store gives each batch. The *reserve* is disk space that the
+//! store holds back, so that it can still save a snapshot when the disk is full.
 
 use std::path::Path;
 
@@ -219,8 +222,12 @@ impl Single {
 
     fn report_problem(&mut self, problem: Option<String>) {
         if let Some(problem) = problem {
-            self.recorder.fail_expectation(NODE, problem);
+            self.expectation_failed(problem);
         }
+    }
+
+    pub(super) fn expectation_failed(&mut self, problem: String) {
+        self.recorder.fail_expectation(NODE, problem);
     }
 
     /// On a full disk a task must wait for space, not fail. It may fail only after a sync or a
@@ -250,7 +257,7 @@ impl Single {
             Task::Save => "a snapshot is given up, although space is held back for it",
             _ => "the log fails where it could wait for space",
         };
-        self.report_problem(Some(format!("{what}: {error}")));
+        self.expectation_failed(format!("{what}: {error}"));
     }
 
     /// Called for each file operation. Failures excuse a store that later leaves work undone.
