@@ -18,12 +18,14 @@ mod recorder;
 mod recovery_probe;
 pub mod report;
 pub mod run;
+mod scenario;
 pub mod shrink;
 pub mod single;
 pub mod stories;
 pub mod trace;
 pub mod verdict;
 pub mod walkthrough;
+mod watchdog;
 pub mod world;
 
 pub use afterimage_disk::{disk, fs, rng};

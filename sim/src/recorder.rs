@@ -1,15 +1,13 @@
 //! Passes every record of a run (an event with its time and node) to its consumers: the digest, the
 //! checkers, the counters, and the text of the trace. At the end it makes the report.
 
-use std::collections::BTreeMap;
-
 use afterimage_engine::{Event, NodeId, Role};
 
 use crate::check::{Checkers, Model};
 use crate::disk::OpOutcome;
 use crate::plan::{Plan, STORE, Step};
 use crate::report::RunReport;
-use crate::run::RunOptions;
+use crate::run::{Detail, RunOptions};
 use crate::trace::text::line;
 use crate::trace::{Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
 use crate::verdict::{Invariant, Verdict, Violation};
@@ -17,19 +15,17 @@ use crate::walkthrough::{About, Walkthrough};
 
 pub(crate) struct Recorder {
     digest: Digest,
-    events: u64,
-    messages: u64,
-    crashes: u64,
-    kills: u64,
-    elections: u64,
-    client_ops: u64,
-    faults: BTreeMap<&'static str, u64>,
+    /// The counters so far. [`Recorder::into_report`] fills in the rest.
+    report: RunReport,
+    /// Counts rare situations.
     sometimes: Sometimes,
+    /// Keeps the highest values, such as the longest log.
     watermarks: Watermarks,
     checkers: Checkers,
     /// A violation that was seen outside the checkers, such as a panic or an endless run.
     own_violation: Option<Violation>,
     text: Option<String>,
+    /// The events as data, to explain a failure.
     walkthrough: Option<Walkthrough>,
     last_message_number: u64,
     style: Style,
@@ -37,30 +33,27 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub fn new(options: &RunOptions, story: Style, checkers: Checkers) -> Self {
+    pub fn new(options: &RunOptions, usual_style: Style, checkers: Checkers) -> Self {
         Recorder {
             digest: Digest::new(),
-            events: 0,
-            messages: 0,
-            crashes: 0,
-            kills: 0,
-            elections: 0,
-            client_ops: 0,
-            faults: BTreeMap::new(),
+            report: RunReport::empty(Plan::default(), Verdict::Vacuous),
             sometimes: Sometimes::new(),
             watermarks: Watermarks::new(),
             checkers,
             own_violation: None,
             text: options.trace.is_some().then(String::new),
-            walkthrough: (options.trace.is_some()).then(|| Walkthrough::new(story.time)),
+            walkthrough: (options.trace.is_some()).then(|| Walkthrough::new(usual_style.time)),
             last_message_number: 0,
-            style: options.style(story),
+            style: match options.trace {
+                Some(Detail::Everything) => Style::FULL,
+                _ => usual_style,
+            },
             history: options.history.then(History::new),
         }
     }
 
     pub fn record(&mut self, record: &Record) {
-        self.events += 1;
+        self.report.events += 1;
         self.digest.record(record);
         self.count(&record.what);
         self.sometimes.record(record);
@@ -146,8 +139,9 @@ impl Recorder {
         self.add_line(line);
     }
 
+    /// Counts a fault that had an effect.
     pub fn fault(&mut self, kind: &'static str) {
-        *self.faults.entry(kind).or_default() += 1;
+        *self.report.faults.entry(kind).or_default() += 1;
     }
 
     /// Notes a value of something that no record shows. The report has the highest one.
@@ -182,58 +176,53 @@ impl Recorder {
         let violation = self.own_violation.or(self.checkers.finish());
         let verdict = match &violation {
             Some(violation) => Verdict::Fail(violation.invariant),
-            None if self.faults.is_empty() => Verdict::Vacuous,
+            None if self.report.faults.is_empty() => Verdict::Vacuous,
             None => Verdict::Pass,
         };
         RunReport {
             verdict,
             violation,
             digest: self.digest.value(),
-            events: self.events,
             simulated_us,
             fs_ops,
-            messages: self.messages,
-            crashes: self.crashes,
-            kills: self.kills,
-            elections: self.elections,
-            client_ops: self.client_ops,
-            kinds: resolved.kinds(&self.faults),
-            faults: self.faults,
+            kinds: resolved.kinds(&self.report.faults),
             sometimes: (self.sometimes).counts_with_spots(resolved.scenario == STORE),
             watermarks: self.watermarks.highest().clone(),
             resolved,
             trace: self.text,
             walkthrough: self.walkthrough,
             history: self.history.map(History::finish),
+            ..self.report
         }
     }
 
     fn count(&mut self, what: &TraceEvent) {
         match what {
-            TraceEvent::Sent(_) => self.messages += 1,
+            TraceEvent::Sent(_) => self.report.messages += 1,
             TraceEvent::PowerCut(report) => {
-                self.crashes += 1;
+                self.report.crashes += 1;
                 // A power cut without any pending effects tested nothing.
                 if report.lost > 0 || report.kept > 0 {
                     self.fault("power-cut");
                 }
             }
             TraceEvent::Killed => {
-                self.kills += 1;
+                self.report.kills += 1;
                 self.fault("kill");
             }
-            TraceEvent::Reply { .. } => self.client_ops += 1,
-            TraceEvent::Leads { .. } => self.elections += 1,
+            TraceEvent::Reply { .. } => self.report.client_ops += 1,
+            TraceEvent::Leads { .. } => self.report.elections += 1,
             TraceEvent::Engine(Event::RoleChanged { role, .. }) => {
-                self.elections += u64::from(*role == Role::Leader);
+                self.report.elections += u64::from(*role == Role::Leader);
             }
             TraceEvent::Fault { kind } => self.fault(kind),
-            TraceEvent::Dropped {
-                why: "partition", ..
-            } => self.fault("partition"),
-            TraceEvent::Dropped { why: "loss", .. } => self.fault("net-loss"),
-            TraceEvent::Dropped { why: "corrupt", .. } => self.fault("net-corrupt"),
-            TraceEvent::Dropped { why: "queue", .. } => self.fault("net-queue"),
+            TraceEvent::Dropped { why, .. } => match *why {
+                "partition" => self.fault("partition"),
+                "loss" => self.fault("net-loss"),
+                "corrupt" => self.fault("net-corrupt"),
+                "queue" => self.fault("net-queue"),
+                _ => {}
+            },
             TraceEvent::Disk(op) => {
                 if let OpOutcome::Injected(fault) = op.outcome {
                     self.fault(fault.observed());

@@ -33,7 +33,7 @@ pub struct RunReport {
     pub kinds: BTreeMap<&'static str, bool>,
     /// The highest values that were reached, by label.
     pub watermarks: BTreeMap<&'static str, u64>,
-    /// The plan as it was carried out: targets named, fates explicit.
+    /// The plan as it was carried out: with its targets, and what each power cut kept.
     pub resolved: Plan,
     /// The trace as text, if asked for.
     pub trace: Option<String>,
@@ -41,4 +41,31 @@ pub struct RunReport {
     pub walkthrough: Option<Walkthrough>,
     /// The history of the clients, if asked for.
     pub history: Option<History>,
+}
+
+impl RunReport {
+    /// A report in which nothing is counted.
+    pub(crate) fn empty(resolved: Plan, verdict: Verdict) -> Self {
+        RunReport {
+            verdict,
+            violation: None,
+            digest: 0,
+            events: 0,
+            simulated_us: 0,
+            fs_ops: 0,
+            messages: 0,
+            crashes: 0,
+            kills: 0,
+            elections: 0,
+            client_ops: 0,
+            faults: BTreeMap::new(),
+            sometimes: BTreeMap::new(),
+            kinds: BTreeMap::new(),
+            watermarks: BTreeMap::new(),
+            resolved,
+            trace: None,
+            walkthrough: None,
+            history: None,
+        }
+    }
 }

@@ -1,8 +1,9 @@
-//! The known bugs: those that can be planted, and those that this design cannot have.
+//! The known bugs that can be planted: one table, in the order in which the command line lists
+//! them. [`MutantInfo`] explains the fields.
 
 use afterimage_engine::rule::Rule;
 
-use super::{FsBug, Impossible, MutantInfo, OperatorBug, Plant};
+use super::{FsBug, MutantInfo, OperatorBug, Plant};
 use crate::plan::STORE;
 
 // The scenarios in which the bugs show.
@@ -829,50 +830,5 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         plant: Plant::Rule(Rule::ReadersHoldTheCleanerBack),
         scenario: STORE,
         seeds: 70,
-    },
-];
-
-pub(super) const IMPOSSIBLE: &[Impossible] = &[
-    Impossible {
-        name: "hard-state-purged",
-        rows: &[17],
-        source: "etcd #1839",
-        what: "the hard state is not carried into the new segment, and the purge deletes its only copy",
-        why: "no segment holds the hard state: it has a file of its own, which gets its name once and \
-              is never unlinked, since the engine unlinks nothing but *.tmp and log-*.seg",
-    },
-    Impossible {
-        name: "index-file-behind-log",
-        rows: &[24],
-        source: "NATS #7100",
-        what: "a truncation changes the log and its index file in the wrong order",
-        why: "there is no index file: the index of a segment is in memory, built from its records, \
-              and a truncation is one rename of one new file, so it has no second change to order",
-    },
-    Impossible {
-        name: "hard-state-before-snapshot",
-        rows: &[30],
-        source: "etcd #10219",
-        what: "a hard state that speaks of a received snapshot is saved before the snapshot",
-        why: "the hard state is a term and a vote; it has no commit index and names no snapshot or \
-              entry, so whichever of the two a crash leaves alone is complete without the other",
-    },
-    Impossible {
-        name: "save-forgets-generation",
-        rows: &[],
-        source: "this engine: the snapshot of an install says which segments are dead",
-        what: "a save after a discarding install does not say it again, and the dead segments count",
-        why: "a save covers only what is durable, so behind the install there is a segment whose name \
-              is durable; the cleaner leaves the last such one, and it hides what a dead one has from \
-              its base on; what is left below continues nothing, and the snapshot covers that gap",
-    },
-    Impossible {
-        name: "lease-read-with-skewed-clocks",
-        rows: &[],
-        source: "Raft thesis, 6.4.1",
-        what: "a leader whose clock is slow serves reads from a lease that has run out",
-        why: "no read rests on a clock: each waits for a round of heartbeats that a quorum answers; \
-              the lease that a live leader has in elections only delays votes, and any vote that \
-              is given goes by term and log alone",
     },
 ];

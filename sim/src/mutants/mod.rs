@@ -6,12 +6,14 @@
 
 mod catalogue;
 mod fs;
+mod impossible;
 
 use std::sync::Arc;
 
 use afterimage_engine::fs::Fs;
 use afterimage_engine::rule::{Broken, Rule};
 
+pub use self::impossible::Impossible;
 use crate::protocol;
 
 /// One planted bug.
@@ -32,18 +34,6 @@ pub struct MutantInfo {
     pub scenario: &'static str,
     /// This many seeds of the scenario, from 1 on, find the bug; 0 if no such number is known.
     pub seeds: u64,
-}
-
-/// A bug that cannot be planted, because this design has no place for it.
-#[derive(Debug, Clone, Copy)]
-pub struct Impossible {
-    pub name: &'static str,
-    /// See [`MutantInfo::rows`].
-    pub rows: &'static [u8],
-    pub source: &'static str,
-    pub what: &'static str,
-    /// Why this design cannot have the bug.
-    pub why: &'static str,
 }
 
 /// How a bug is planted.
@@ -113,7 +103,7 @@ pub fn catalogue() -> impl Iterator<Item = &'static MutantInfo> + Clone {
 pub fn impossible() -> &'static [Impossible] {
     match protocol::custom() {
         Some(_) => &[],
-        None => catalogue::IMPOSSIBLE,
+        None => impossible::IMPOSSIBLE,
     }
 }
 

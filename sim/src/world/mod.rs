@@ -36,12 +36,12 @@ use crate::check::Checkers;
 use crate::disk::{self, OpRecord};
 use crate::member::{Input, Member, Output, Start};
 use crate::plan::{Moment, Plan};
-use crate::protocol::watched;
 use crate::recorder::Recorder;
 use crate::report::RunReport;
 use crate::rng::hash;
 use crate::run::RunOptions;
 use crate::trace::{Record, Style, TraceEvent};
+use crate::watchdog::watched;
 
 /// After this many events, a run must be in an endless loop, and is stopped.
 const EVENTS_MAX: u64 = 20_000_000;

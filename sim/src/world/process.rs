@@ -30,7 +30,7 @@ pub(super) enum Command<M: Member> {
 }
 
 impl<M: Member> Command<M> {
-    /// The index in [`NAMES`](crate::protocol::NAMES) of the member's function that this calls.
+    /// The index in [`NAMES`](crate::watchdog::NAMES) of the member's function that this calls.
     pub fn name_index(&self) -> usize {
         match self {
             Command::Boot(_) | Command::BootStep => 0,
