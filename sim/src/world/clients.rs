@@ -3,7 +3,7 @@
 //! is applied at most once.
 
 use afterimage_engine::NodeId;
-use afterimage_engine::node::{Reply, Request, RequestKind};
+use afterimage_engine::node::{Reply, Request};
 
 use super::{SimEvent, World};
 use crate::kv;
@@ -20,8 +20,8 @@ const REFUSED_US: u64 = 20_000;
 /// The time until a client repeats a request whose outcome the member does not know.
 const UNKNOWN_US: u64 = 10_000;
 
-/// An event at one client. It is ignored if the client has moved on from that `sequence` or
-/// `attempt`.
+/// An event at one client. It is ignored if the client has moved on from that attempt, or from the
+/// operation with that `sequence`.
 #[derive(Debug)]
 pub(super) enum ClientEvent {
     /// The client begins its next operation.
@@ -29,15 +29,8 @@ pub(super) enum ClientEvent {
     /// The client sends its current operation again.
     Retry,
     /// The request reaches a member.
-    Arrive {
-        node: NodeId,
-        sequence: u64,
-        attempt: u64,
-    },
-    Timeout {
-        sequence: u64,
-        attempt: u64,
-    },
+    Arrive(NodeId, Attempt),
+    Timeout(Attempt),
     Reply {
         node: NodeId,
         sequence: u64,
@@ -45,13 +38,17 @@ pub(super) enum ClientEvent {
     },
 }
 
+/// Counts how often a client has sent a request, repetitions included.
+type Attempt = u64;
+
 #[derive(Debug)]
 pub(super) struct Client {
     pub id: u64,
     /// Counts its operations.
     pub sequence: u64,
     /// The operation that waits for its answer.
-    pub outstanding: Option<Outstanding>,
+    pub outstanding: Option<Request>,
+    attempt: Attempt,
     /// The member that gave the last answer, or that was last named as the leader.
     pub leader: Option<NodeId>,
     /// Whether it never writes.
@@ -60,20 +57,13 @@ pub(super) struct Client {
     puts: u64,
 }
 
-#[derive(Debug, Clone)]
-pub(super) struct Outstanding {
-    pub kind: RequestKind,
-    pub body: Vec<u8>,
-    /// Counts how often it was sent. Requests and timeouts of earlier attempts are ignored.
-    pub attempt: u64,
-}
-
 impl Client {
     pub fn new(seed: u64, id: u64, is_reader: bool) -> Self {
         Client {
             id,
             sequence: 0,
             outstanding: None,
+            attempt: 0,
             leader: None,
             is_reader,
             rng: SimRng::new(hash(&[seed, id]), "client"),
@@ -113,20 +103,11 @@ impl Client {
         }
     }
 
-    /// Whether this attempt of this operation is the current one.
-    fn is_at(&self, sequence: u64, attempt: u64) -> bool {
-        let current = self.outstanding.as_ref().map(|o| o.attempt);
-        self.sequence == sequence && current == Some(attempt)
-    }
-
-    pub fn request(&self) -> Option<Request> {
-        let outstanding = self.outstanding.as_ref()?;
-        Some(Request {
-            client: self.id,
-            sequence: self.sequence,
-            kind: outstanding.kind,
-            body: outstanding.body.clone(),
-        })
+    /// The request that waits for its answer, if this attempt is the latest.
+    fn request_of(&self, attempt: Attempt) -> Option<&Request> {
+        self.outstanding
+            .as_ref()
+            .filter(|_| self.attempt == attempt)
     }
 }
 
@@ -140,26 +121,20 @@ impl<M: Member> World<M> {
                 }
             }
             ClientEvent::Retry => self.attempt(index),
-            ClientEvent::Arrive {
-                node,
-                sequence,
-                attempt,
-            } => {
-                let client = &self.clients[index];
-                if client.is_at(sequence, attempt)
-                    && let Some(request) = client.request()
-                    && self.member(node).is_up()
+            ClientEvent::Arrive(node, attempt) => {
+                if let Some(request) = self.clients[index].request_of(attempt).cloned()
+                    && self.machine(node).is_up()
                 {
                     self.handle(node, Input::Request(request));
                 }
             }
-            ClientEvent::Timeout { sequence, attempt } => {
+            ClientEvent::Timeout(attempt) => {
                 // The time limit to converge must not depend on luck: a client might choose
                 // members that stay down, again and again. So once the faults are over, it is told
                 // the leader.
                 let leader = self.leader().filter(|_| self.is_healed());
                 let client = &mut self.clients[index];
-                if client.is_at(sequence, attempt) {
+                if client.request_of(attempt).is_some() {
                     client.leader = leader;
                     self.attempt(index);
                 }
@@ -176,10 +151,11 @@ impl<M: Member> World<M> {
         let (kind, body) = kv::encode(&operation, padding);
         let client = &mut self.clients[index];
         client.sequence += 1;
-        client.outstanding = Some(Outstanding {
+        client.outstanding = Some(Request {
+            client: client.id,
+            sequence: client.sequence,
             kind,
             body,
-            attempt: 0,
         });
         let invoke = TraceEvent::Invoke {
             client: client.id,
@@ -193,25 +169,18 @@ impl<M: Member> World<M> {
 
     /// Sends the outstanding operation, for the first time or again.
     fn attempt(&mut self, index: usize) {
-        let machines = self.machines();
+        let machines = self.machines.len() as u64;
         let client = &mut self.clients[index];
         let node = client.target(machines);
-        let sequence = client.sequence;
-        let Some(outstanding) = &mut client.outstanding else {
+        if client.outstanding.is_none() {
             return;
-        };
-        outstanding.attempt += 1;
-        let attempt = outstanding.attempt;
-        let arrive = ClientEvent::Arrive {
-            node,
-            sequence,
-            attempt,
-        };
-        let timeout = ClientEvent::Timeout { sequence, attempt };
+        }
+        client.attempt += 1;
+        let arrive = ClientEvent::Arrive(node, client.attempt);
+        let timeout = ClientEvent::Timeout(client.attempt);
         let timeout_us = self.plan.workload.timeout_ms.max(1) * 1000;
         for (delay_us, event) in [(CLIENT_LATENCY_US, arrive), (timeout_us, timeout)] {
-            let event = SimEvent::Client { index, event };
-            self.queue.push(self.now_us + delay_us, event);
+            self.queue_in(delay_us, SimEvent::Client { index, event });
         }
     }
 
@@ -223,8 +192,7 @@ impl<M: Member> World<M> {
             reply,
         };
         let index = client as usize - 1;
-        let time_us = self.now_us + CLIENT_LATENCY_US;
-        self.queue.push(time_us, SimEvent::Client { index, event });
+        self.queue_in(CLIENT_LATENCY_US, SimEvent::Client { index, event });
     }
 
     fn receive_reply(&mut self, index: usize, node: NodeId, sequence: u64, reply: Reply) {
@@ -253,7 +221,6 @@ impl<M: Member> World<M> {
             self.recorder.annotate(About::AnsweredBy(node));
             self.record(None, done);
         }
-        let event = SimEvent::Client { index, event };
-        self.queue.push(self.now_us + delay_us, event);
+        self.queue_in(delay_us, SimEvent::Client { index, event });
     }
 }

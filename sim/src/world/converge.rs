@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use afterimage_engine::NodeId;
 
 use super::clients::Client;
-use super::machine::{Duty, Machine, ProcessState};
+use super::machine::{Duty, Machine};
 use super::net::Link;
 use super::process::Command;
 use super::{SimEvent, World};
 use crate::disk::Fates;
 use crate::member::Member;
 use crate::plan::Heal;
-use crate::rng::{Ratio, hash};
+use crate::rng::hash;
 use crate::trace::TraceEvent;
 
 /// The time between two checks of the cluster.
@@ -35,10 +35,7 @@ impl<M: Member> World<M> {
     /// Heals the members, or those of the core.
     fn heal(&mut self) {
         self.healed_us = Some(self.now_us);
-        let core = match self.plan.cluster.heal {
-            Heal::Core => Some(self.choose_core()),
-            _ => None,
-        };
+        let core = (self.plan.cluster.heal == Heal::Core).then(|| self.choose_core());
         self.core.clone_from(&core);
         let is_healed = |id: &NodeId| core.as_ref().is_none_or(|core| core.contains(id));
         self.net
@@ -47,31 +44,22 @@ impl<M: Member> World<M> {
         if let Some(core) = &core {
             self.net.sever(self.links_to_sever(core));
         }
-        for id in (1..=self.machines()).map(NodeId) {
+        for id in self.ids() {
             if !self.is_in_core(id) {
                 self.leave_unhealed(id);
                 continue;
             }
-            let member = self.member(id);
-            if member.duty != Duty::Active {
+            let machine = self.machine(id);
+            if machine.duty != Duty::Active {
                 continue;
             }
-            member.paused_until_us = 0;
-            member.disk.disarm_crash();
-            member.disk.disarm_fails();
-            member.disk.limit_space(None);
-            member.disk.short_io(Ratio::default());
-            member.armed_crash = None;
-            member.recovery_crashes.clear();
-            member.waiting_crash = None;
-            member.full_steps.clear();
-            member.slow_steps.clear();
-            if member.disk.is_read_only() {
+            machine.end_faults();
+            if machine.disk.is_read_only() {
                 // Only a reboot makes the filesystem writable again. The trace shows it as a kill.
                 self.end_process(id, TraceEvent::Killed);
-                self.member(id).disk.power_cut(&Fates::Lose);
+                self.machine(id).disk.power_cut(&Fates::Lose);
             }
-            if self.member(id).state == ProcessState::Down {
+            if self.machine(id).is_down() {
                 self.boot_in(id, 0);
             }
         }
@@ -82,8 +70,7 @@ impl<M: Member> World<M> {
         let (operation, padding) = (client.put(0), 0);
         self.clients.push(client);
         self.invoke(self.clients.len() - 1, operation, padding);
-        self.queue
-            .push(self.now_us + CHECK_EVERY_US, SimEvent::CheckConverged);
+        self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);
     }
 
     /// Ends the run if the cluster has converged or the time is over, and looks again later if not.
@@ -94,19 +81,18 @@ impl<M: Member> World<M> {
         let since_us = self.now_us - healed_us;
         let has_converged = self.has_converged();
         if !has_converged && since_us < self.plan.cluster.converge_ms * 1000 {
-            self.queue
-                .push(self.now_us + CHECK_EVERY_US, SimEvent::CheckConverged);
+            self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);
             return;
         }
         // `None` tells the checkers that it has not converged in time.
         let within_us = has_converged.then_some(since_us);
         self.record(None, TraceEvent::Converged { within_us });
-        for id in (1..=self.machines()).map(NodeId) {
-            if !self.member(id).is_up() {
+        for id in self.ids() {
+            if !self.machine(id).is_up() {
                 continue;
             }
             let outcome = self.call(id, Command::Status);
-            let state = self.member(id).process.digest();
+            let state = self.machine(id).process.digest();
             let Some((status, state)) = outcome.status.zip(state) else {
                 continue;
             };
@@ -130,8 +116,7 @@ impl<M: Member> World<M> {
     /// Chooses a minimal quorum: the members with good disks, less those that it can do without.
     fn choose_core(&self) -> Vec<NodeId> {
         let model = self.recorder.model();
-        let usable = self.members.iter().filter(|m| m.duty == Duty::Active);
-        let mut core: Vec<NodeId> = usable.map(|m| m.id).collect();
+        let mut core: Vec<NodeId> = self.active().collect();
         core.retain(|id| model.is_healthy(*id));
         let mut candidates = core.clone();
         candidates.sort_by_key(|id| hash(&[self.plan.seed, id.0]));
@@ -150,8 +135,7 @@ impl<M: Member> World<M> {
     /// hear a leader outside it. They keep that leader, and the one member never catches up (Howard
     /// and Abraham, "Raft does not guarantee liveness in the face of network faults", 2020).
     fn links_to_sever(&self, core: &[NodeId]) -> BTreeSet<Link> {
-        let outside = self.members.iter().map(|m| m.id);
-        let outside = outside.filter(|id| !core.contains(id));
+        let outside = self.ids().into_iter().filter(|id| !core.contains(id));
         let links = |id: NodeId| {
             core.iter()
                 .flat_map(move |&inner| [(id, inner), (inner, id)])
@@ -163,12 +147,12 @@ impl<M: Member> World<M> {
     /// If the member is down it stays down, and if it is paused it stays paused.
     fn leave_unhealed(&mut self, id: NodeId) {
         let now_us = self.now_us;
-        let member = self.member(id);
-        if member.state == ProcessState::Down {
-            member.duty = Duty::Retired;
+        let machine = self.machine(id);
+        if machine.is_down() {
+            machine.duty = Duty::Retired;
         }
-        if member.paused_until_us > now_us {
-            member.paused_until_us = u64::MAX;
+        if machine.paused_until_us > now_us {
+            machine.paused_until_us = u64::MAX;
         }
     }
 
@@ -189,14 +173,14 @@ impl<M: Member> World<M> {
         }
         // A member with a bad disk need not come up again, nor stay up.
         let must_agree = |id| model.is_member(id) && model.is_healthy(id) && self.is_in_core(id);
-        let status = self.members[leader.0 as usize - 1].status;
+        let status = self.machines[leader.0 as usize - 1].status;
         let agrees = |m: &Machine<M>| {
             m.is_up()
                 && m.status.term == status.term
                 && m.status.applied == status.commit
                 && m.status.leader == (m.id == leader)
         };
-        let mut members = self.members.iter().filter(|m| must_agree(m.id));
+        let mut members = self.machines.iter().filter(|m| must_agree(m.id));
         members.all(agrees)
     }
 }

@@ -10,7 +10,8 @@ use super::process::{Process, TASKS_MAX};
 use crate::disk::SimFs;
 use crate::env::SimEnv;
 use crate::member::Status;
-use crate::plan::Moment;
+use crate::plan::{Moment, Plan};
+use crate::rng::{Ratio, hash};
 
 pub(super) struct Machine<M> {
     pub id: NodeId,
@@ -32,7 +33,7 @@ pub(super) struct Machine<M> {
     pub armed_crash: Option<usize>,
     /// Steps whose power cut is armed at a boot, one at each of the next boots.
     pub recovery_crashes: VecDeque<usize>,
-    /// The step whose power cut is armed at this moment.
+    /// The step whose power cut will be armed when this moment comes.
     pub waiting_crash: Option<(usize, Moment)>,
     /// The ids of the `full` steps in force. The disk has space again when the last one ends.
     pub full_steps: BTreeSet<u32>,
@@ -74,6 +75,43 @@ pub(super) enum ProcessState {
 }
 
 impl<M> Machine<M> {
+    pub fn new(plan: &Plan, id: NodeId) -> Self {
+        Machine {
+            id,
+            disk: plan.new_disk(id),
+            env: Arc::new(SimEnv::new(hash(&[plan.seed, id.0]), "env")),
+            process: Process::Off,
+            incarnation: 0,
+            heard: BTreeMap::new(),
+            state: ProcessState::Down,
+            duty: if id.0 <= u64::from(plan.cluster.nodes) {
+                Duty::Active
+            } else {
+                Duty::Spare
+            },
+            status: Status::default(),
+            shows_log: false,
+            due: Default::default(),
+            armed_crash: None,
+            recovery_crashes: VecDeque::new(),
+            waiting_crash: None,
+            full_steps: BTreeSet::new(),
+            slow_steps: BTreeMap::new(),
+            paused_until_us: 0,
+            pause_recorded: true,
+            busy_until_us: 0,
+            tick_us: tick_us(plan, id),
+            clock_ahead_ms: 0,
+            failed_opens: 0,
+            cache_misled_open: false,
+            settled: true,
+        }
+    }
+
+    pub fn is_down(&self) -> bool {
+        self.state == ProcessState::Down
+    }
+
     pub fn is_up(&self) -> bool {
         self.state == ProcessState::Up
     }
@@ -83,21 +121,39 @@ impl<M> Machine<M> {
         self.slow_steps.values().copied().max().unwrap_or(1)
     }
 
-    /// Ends a `slow` step, if it is in force.
-    pub fn restore_speed(&mut self, step_id: u32) -> bool {
-        self.slow_steps.remove(&step_id).is_some()
-    }
-
-    /// Ends a `full` step, if it is in force.
-    pub fn free_space(&mut self, step_id: u32) -> bool {
-        let ended = self.full_steps.remove(&step_id);
-        if ended && self.full_steps.is_empty() {
+    /// Ends a `full` or a `slow` step. Returns whether it was in force.
+    pub fn mend(&mut self, step_id: u32) -> bool {
+        let was_full = self.full_steps.remove(&step_id);
+        if was_full && self.full_steps.is_empty() {
             self.disk.limit_space(None);
         }
-        ended
+        was_full || self.slow_steps.remove(&step_id).is_some()
+    }
+
+    /// Ends the faults that are in force, and drops those that are armed.
+    pub fn end_faults(&mut self) {
+        self.paused_until_us = 0;
+        self.disk.disarm_crash();
+        self.disk.disarm_fails();
+        self.disk.limit_space(None);
+        self.disk.short_io(Ratio::default());
+        self.armed_crash = None;
+        self.recovery_crashes.clear();
+        self.waiting_crash = None;
+        self.full_steps.clear();
+        self.slow_steps.clear();
     }
 
     pub fn leads(&self) -> bool {
         self.is_up() && self.status.leader
     }
+}
+
+/// The length of a tick of this member's clock, which may run faster or slower than simulated time.
+fn tick_us(plan: &Plan, id: NodeId) -> u64 {
+    let tick_us = u64::from(plan.cluster.tick_ms) * 1000;
+    let drift = plan.cluster.drift;
+    let drift_us_max = tick_us * u64::from(drift.numerator) / u64::from(drift.denominator);
+    let draw = hash(&[plan.seed, id.0, u64::from_le_bytes(*b"drift\0\0\0")]);
+    (tick_us - drift_us_max + draw % (2 * drift_us_max + 1)).max(1)
 }

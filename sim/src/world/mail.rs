@@ -20,6 +20,7 @@ pub(super) struct Mail<W> {
     message: Arc<W>,
     /// Counts the messages of the run.
     number: u64,
+    /// The sender's incarnation: how often it had booted.
     from_incarnation: u64,
     /// The receiver's incarnation, as far as the sender knew it.
     to_incarnation: Option<u64>,
@@ -40,12 +41,10 @@ impl<M: Member> World<M> {
         self.record(Some(from), TraceEvent::Sent(sent));
         // Also drawn if the link is cut, so that a cut does not change the fates of later messages.
         let fate = self.net.send(self.now_us, (from, to), message.bytes());
-        if self.net.is_cut(from, to) {
-            self.lost(number, (from, to), kind, "partition");
-            return;
-        }
-        if self.net.loses(from, to, kind) {
-            self.lost(number, (from, to), kind, "loss");
+        let is_cut = self.net.is_cut(from, to);
+        if is_cut || self.net.loses(from, to, kind) {
+            let why = if is_cut { "partition" } else { "loss" };
+            self.lost(number, (from, to), kind, why);
             return;
         }
         if let Some(why) = fate.dropped {
@@ -63,8 +62,7 @@ impl<M: Member> World<M> {
         let Some(delay) = fate.delay_us else {
             return;
         };
-        let now_us = self.now_us;
-        let sender = self.member(from);
+        let sender = self.machine(from);
         let from_incarnation = sender.incarnation;
         let to_incarnation = sender.heard.get(&to).copied();
         for delay in [Some(delay), fate.again_us].into_iter().flatten() {
@@ -76,7 +74,7 @@ impl<M: Member> World<M> {
                 from_incarnation,
                 to_incarnation,
             };
-            self.queue.push(now_us + delay, SimEvent::Deliver(mail));
+            self.queue_in(delay, SimEvent::Deliver(mail));
         }
     }
 
@@ -85,13 +83,13 @@ impl<M: Member> World<M> {
             from, to, message, ..
         } = mail;
         let kind = message.kind();
-        let incarnation = self.member(to).incarnation;
+        let incarnation = self.machine(to).incarnation;
         let is_for_earlier = mail
             .to_incarnation
             .is_some_and(|known| known != incarnation);
         let why = if self.net.is_cut(from, to) {
             Some("partition")
-        } else if !self.member(to).is_up() {
+        } else if !self.machine(to).is_up() {
             Some("down")
         } else if is_for_earlier && self.options.mercy == Some(Mercy::NoOldAnswers) {
             Some("old")
@@ -102,7 +100,7 @@ impl<M: Member> World<M> {
             self.lost(mail.number, (from, to), kind, why);
             return;
         }
-        self.member(to).heard.insert(from, mail.from_incarnation);
+        self.machine(to).heard.insert(from, mail.from_incarnation);
         let claim = self.claim(from, to, &message);
         self.recorder.annotate(About::Message(mail.number));
         self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
@@ -125,7 +123,7 @@ impl<M: Member> World<M> {
     /// The claim that a message makes, for the checkers. There is none if the sender shows no log
     /// to compare it with.
     fn claim(&self, from: NodeId, to: NodeId, message: &M::Message) -> Claim {
-        if self.members[from.0 as usize - 1].shows_log {
+        if self.machines[from.0 as usize - 1].shows_log {
             message.claim(from, to)
         } else {
             Claim::Nothing

@@ -9,7 +9,7 @@ use afterimage_engine::NodeId;
 use crate::plan::{MessageKind, Net};
 use crate::rng::{Ratio, hash};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct SimNet {
     seed: u64,
     net: Net,
@@ -70,22 +70,18 @@ impl SimNet {
         SimNet {
             seed,
             net,
-            sent: BTreeMap::new(),
-            cuts: BTreeMap::new(),
-            losses: BTreeMap::new(),
-            severed: BTreeSet::new(),
-            busy_until_us: BTreeMap::new(),
+            ..SimNet::default()
         }
     }
 
     /// From here on, no message is lost, duplicated or held back. The links of current partitions
     /// for which `stays_cut` is true are cut until the end of the run.
     pub fn heal(&mut self, stays_cut: impl Fn(&Link) -> bool) {
-        self.net.loss = Ratio::default();
-        self.net.duplicate = Ratio::default();
-        self.net.reorder = Ratio::default();
+        self.net.loss = Ratio::NEVER;
+        self.net.duplicate = Ratio::NEVER;
+        self.net.reorder = Ratio::NEVER;
         self.losses.clear();
-        self.net.corrupt = Ratio::default();
+        self.net.corrupt = Ratio::NEVER;
         self.net.bandwidth = 0;
         // No member can lead over links that take longer than an election timeout.
         self.net.uneven = 1;
@@ -204,24 +200,15 @@ mod tests {
 
     const LINK: Link = (NodeId(1), NodeId(2));
 
-    fn plain() -> Net {
-        Net {
-            latency_us_min: 100,
-            latency_us_max: 100,
-            ..Net::default()
-        }
+    /// A network with a latency of 100 microseconds, and these further settings.
+    fn network(settings: &str) -> SimNet {
+        let plan = format!("plan 1\nscenario raft-3\nnet latency_us=100..100 {settings}");
+        SimNet::new(1, plan.parse::<crate::plan::Plan>().unwrap().net)
     }
 
     #[test]
     fn a_narrow_link_delays_messages_and_drops_what_exceeds_its_backlog() {
-        let bandwidth = 128;
-        let mut net = SimNet::new(
-            1,
-            Net {
-                bandwidth,
-                ..plain()
-            },
-        );
+        let mut net = network("bandwidth=128");
         // Each message takes two milliseconds.
         let sent = |net: &mut SimNet, now_us| net.send(now_us, LINK, 256).delay_us;
         assert_eq!(sent(&mut net, 0), Some(2100));
@@ -236,24 +223,14 @@ mod tests {
 
     #[test]
     fn a_corrupt_message_is_dropped() {
-        let corrupt = Ratio {
-            numerator: 1,
-            denominator: 1,
-        };
-        let mut net = SimNet::new(1, Net { corrupt, ..plain() });
+        let mut net = network("corrupt=1/1");
         let fate = net.send(0, LINK, 1);
         assert_eq!((fate.dropped, fate.delay_us), (Some("corrupt"), None));
     }
 
     #[test]
     fn each_uneven_link_is_slower_by_a_factor_of_its_own() {
-        let mut net = SimNet::new(
-            1,
-            Net {
-                uneven: 5,
-                ..plain()
-            },
-        );
+        let mut net = network("uneven=5");
         let mut delays = BTreeSet::new();
         for from in 1..=7 {
             let link = (NodeId(from), NodeId(9));
@@ -267,7 +244,7 @@ mod tests {
     #[test]
     fn a_cut_can_be_suspended_and_can_outlast_the_faults() {
         let (a, b, c) = (NodeId(1), NodeId(2), NodeId(3));
-        let mut net = SimNet::new(1, plain());
+        let mut net = network("");
         net.cut(7, BTreeSet::from([(a, b)]));
         net.cut(8, BTreeSet::from([(b, c)]));
         assert!(net.is_cut(a, b) && !net.is_cut(b, a) && net.is_cut(b, c));

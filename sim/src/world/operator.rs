@@ -31,7 +31,7 @@ pub(super) struct PendingAdmin {
     step_index: usize,
     ask: Ask,
     node: NodeId,
-    until_us: u64,
+    deadline_us: u64,
     attempts: u64,
     /// Whether a leader has agreed to do it.
     agreed: bool,
@@ -52,22 +52,22 @@ impl<M: Member> World<M> {
         let Action::Ask { for_ms, .. } = self.plan.steps[step_index].action else {
             unreachable!("the step is an ask");
         };
-        let member = self.member(node);
-        if member.duty == Duty::Retired && ask != Ask::Remove {
+        let machine = self.machine(node);
+        if machine.duty == Duty::Retired && ask != Ask::Remove {
             return format!("skip: n{node} is gone");
         }
-        if member.duty == Duty::Spare {
+        if machine.duty == Duty::Spare {
             if ask != Ask::AddLearner {
                 return format!("skip: n{node} was never added");
             }
-            member.duty = Duty::Active;
+            machine.duty = Duty::Active;
             self.boot_in(node, 0);
         }
         let pending = PendingAdmin {
             step_index,
             ask,
             node,
-            until_us: self.now_us + for_ms * 1000,
+            deadline_us: self.now_us + for_ms * 1000,
             attempts: 0,
             agreed: false,
         };
@@ -98,7 +98,7 @@ impl<M: Member> World<M> {
                 let kind = pending.ask.observed();
                 self.record(None, TraceEvent::Fault { kind });
             }
-            Attempt::Failed if self.now_us >= pending.until_us => {
+            Attempt::Failed if self.now_us >= pending.deadline_us => {
                 let note = "given up".to_owned();
                 self.record(None, TraceEvent::Step { id, note });
                 return;
@@ -109,16 +109,15 @@ impl<M: Member> World<M> {
         if pending.agreed && pending.ask == Ask::Transfer {
             return;
         }
-        self.queue
-            .push(self.now_us + RETRY_US, SimEvent::Admin(pending));
+        self.queue_in(RETRY_US, SimEvent::Admin(pending));
     }
 
     fn ask_a_leader(&mut self, pending: &PendingAdmin) -> Attempt {
         let node = pending.node;
-        if self.member(node).duty == Duty::Retired && pending.ask != Ask::Remove {
+        if self.machine(node).duty == Duty::Retired && pending.ask != Ask::Remove {
             return Attempt::Over(format!("given up: n{node} is gone"));
         }
-        let leaders = self.members.iter().filter(|m| m.leads());
+        let leaders = self.machines.iter().filter(|m| m.leads());
         let leaders: Vec<NodeId> = leaders.map(|m| m.id).collect();
         if leaders.is_empty() {
             return Attempt::Failed;
@@ -179,15 +178,15 @@ impl<M: Member> World<M> {
             return made(leader);
         }
         let model = self.recorder.model();
-        let mut others = self.members.iter().filter(|m| m.id != node);
+        let mut others = self.machines.iter().filter(|m| m.id != node);
         // What a booting node believes is not known yet.
         if others.any(|m| m.state == ProcessState::Booting || model.believes(m.id, node)) {
             return Attempt::Failed;
         }
-        if self.member(node).state != ProcessState::Down {
+        if !self.machine(node).is_down() {
             self.end_process(node, TraceEvent::Killed);
         }
-        self.member(node).duty = Duty::Retired;
+        self.machine(node).duty = Duty::Retired;
         Attempt::Over(format!(
             "n{leader} says that it is done; n{node} is stopped"
         ))
@@ -196,22 +195,22 @@ impl<M: Member> World<M> {
     /// Takes the node's disk away. The node must never come back under its id, because it has
     /// forgotten what it acknowledged and voted.
     pub(super) fn lose_disk(&mut self, node: NodeId) -> String {
-        if self.member(node).duty != Duty::Active {
+        if self.machine(node).duty != Duty::Active {
             return format!("skip: n{node} does not run");
         }
         if !self.may_lose(node) {
             return format!("skip: {TOO_FEW} without n{node}");
         }
         self.end_process(node, TraceEvent::Killed);
-        self.member(node).duty = Duty::Retired;
+        self.machine(node).duty = Duty::Retired;
         self.record(Some(node), TraceEvent::Fault { kind: DISK_LOST });
         let plant = self.options.mutant.map(|mutant| mutant.plant);
         if let Some(Plant::Operator(OperatorBug::ReusesIdentity)) = plant {
             let disk = self.plan.new_disk(node);
-            let member = self.member(node);
-            member.duty = Duty::Active;
-            member.disk = disk;
-            member.recovery_crashes.clear();
+            let machine = self.machine(node);
+            machine.duty = Duty::Active;
+            machine.disk = disk;
+            machine.recovery_crashes.clear();
             self.boot_in(node, REPLACED_US);
         }
         format!("n{node}: its disk is gone")

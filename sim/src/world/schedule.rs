@@ -11,7 +11,7 @@ use crate::plan::{Action, Milestone};
 use crate::trace::TraceEvent;
 
 #[derive(Debug, Default)]
-pub(super) struct Story {
+pub(super) struct Schedule {
     /// How long `await` steps have waited so far. All later steps are delayed by this time.
     waited_us: u64,
     awaited: Option<Awaited>,
@@ -22,7 +22,7 @@ struct Awaited {
     /// The place of the `await` step in the plan.
     step_index: usize,
     node: NodeId,
-    until: Milestone,
+    milestone: Milestone,
     /// How many more times it must happen.
     left: u64,
     since_us: u64,
@@ -30,9 +30,9 @@ struct Awaited {
 
 impl<M: Member> World<M> {
     /// Puts steps into the queue: from this one up to the next `await`.
-    pub(super) fn schedule(&mut self, from: usize) {
+    pub(super) fn queue_steps(&mut self, from: usize) {
         for (step_index, step) in self.plan.steps.iter().enumerate().skip(from) {
-            let time_us = step.at_ms * 1000 + self.story.waited_us;
+            let time_us = step.at_ms * 1000 + self.schedule.waited_us;
             self.queue
                 .push(time_us.max(self.now_us), SimEvent::Step(step_index));
             if matches!(step.action, Action::Await { .. }) {
@@ -53,23 +53,23 @@ impl<M: Member> World<M> {
             unreachable!("only an await waits");
         };
         let Some(node) = node else {
-            self.schedule(step_index + 1);
+            self.queue_steps(step_index + 1);
             return "skip: no such target now".to_owned();
         };
-        let member = self.member(node);
+        let machine = self.machine(node);
         let holds_already = match until {
-            Milestone::Leads => member.leads(),
-            Milestone::Up => member.is_up(),
+            Milestone::Leads => machine.leads(),
+            Milestone::Up => machine.is_up(),
             _ => false,
         };
         if holds_already && nth == 1 {
-            self.schedule(step_index + 1);
+            self.queue_steps(step_index + 1);
             return format!("n{node}: so it is");
         }
-        self.story.awaited = Some(Awaited {
+        self.schedule.awaited = Some(Awaited {
             step_index,
             node,
-            until,
+            milestone: until,
             left: nth,
             since_us: self.now_us,
         });
@@ -80,10 +80,10 @@ impl<M: Member> World<M> {
 
     /// Ends the wait if this event is the awaited one.
     pub(super) fn watch_milestone(&mut self, node: Option<NodeId>, what: &TraceEvent) {
-        let Some(awaited) = &mut self.story.awaited else {
+        let Some(awaited) = &mut self.schedule.awaited else {
             return;
         };
-        if node != Some(awaited.node) || !awaited.until.matches(what) {
+        if node != Some(awaited.node) || !awaited.milestone.matches(what) {
             return;
         }
         awaited.left -= 1;
@@ -94,7 +94,7 @@ impl<M: Member> World<M> {
 
     /// Ends the wait of this step if it still waits: the event has not come in time.
     pub(super) fn give_up_waiting(&mut self, step_id: u32) {
-        if let Some(awaited) = &self.story.awaited
+        if let Some(awaited) = &self.schedule.awaited
             && self.plan.steps[awaited.step_index].id == step_id
         {
             let note = format!("skip: n{} did not", awaited.node);
@@ -104,9 +104,9 @@ impl<M: Member> World<M> {
     }
 
     fn end_wait(&mut self) {
-        if let Some(awaited) = self.story.awaited.take() {
-            self.story.waited_us += self.now_us - awaited.since_us;
-            self.schedule(awaited.step_index + 1);
+        if let Some(awaited) = self.schedule.awaited.take() {
+            self.schedule.waited_us += self.now_us - awaited.since_us;
+            self.queue_steps(awaited.step_index + 1);
         }
     }
 }

@@ -1,0 +1,182 @@
+//! Calls the process of a member, and handles what follows: its file operations take time, its
+//! messages and answers leave, and its background tasks get their next turn.
+
+use std::mem;
+
+use afterimage_engine::{NodeId, Term};
+
+use super::World;
+use super::process::{Command, Outcome};
+use crate::disk;
+use crate::member::{Input, Member, Output};
+use crate::plan::Moment;
+use crate::rng::hash;
+use crate::trace::TraceEvent;
+use crate::watchdog::watched;
+
+/// The time from when a background task gets work to its first step.
+pub(super) const WAKE_US: u64 = 2;
+/// The time until a task that found the disk full tries again.
+const STALLED_US: u64 = 20_000;
+
+/// Something that a running process does later.
+#[derive(Debug)]
+pub(super) enum ProcessEvent<W> {
+    Tick,
+    /// It continues to open its store.
+    BootStep,
+    /// This background task does its next file operation.
+    TaskStep(usize),
+    /// The file operations of a call are done, so its outputs can leave. Only members without
+    /// background tasks wait for this.
+    SendOutputs(Vec<Output<W>>),
+}
+
+impl<M: Member> World<M> {
+    pub(super) fn resume(&mut self, node: NodeId, event: ProcessEvent<M::Message>) {
+        match event {
+            ProcessEvent::Tick => {
+                let tick_us = self.machine(node).tick_us;
+                self.queue_for(node, tick_us, ProcessEvent::Tick);
+                self.handle(node, Input::Tick);
+            }
+            ProcessEvent::BootStep => self.boot_step(node),
+            ProcessEvent::TaskStep(task) => {
+                self.machine(node).due[task] = false;
+                let outcome = self.call(node, Command::Step(task));
+                self.after_call(node, outcome, Some(task));
+            }
+            ProcessEvent::SendOutputs(outputs) => self.send_outputs(node, outputs),
+        }
+    }
+
+    pub(super) fn call(&mut self, node: NodeId, command: Command<M>) -> Outcome<M> {
+        let now_us = self.now_us;
+        let machine = self.machine(node);
+        machine.env.set_now(now_us, machine.clock_ahead_ms);
+        watched(node, command.name_index(), || machine.process.call(command))
+    }
+
+    pub(super) fn handle(&mut self, node: NodeId, input: Input<M::Message>) {
+        let outcome = self.call(node, Command::Handle(input));
+        self.after_call(node, outcome, None);
+    }
+
+    /// Handles everything that follows from a call of a process: its end, its outputs, and the next
+    /// steps of its background tasks. `ran` is the task whose step the call was.
+    pub(super) fn after_call(&mut self, node: NodeId, outcome: Outcome<M>, ran: Option<usize>) {
+        let took_us = self.take_records(node);
+        if self.machine(node).disk.crash_fired() {
+            // What the process did and sent after the power cut is lost, including a panic.
+            let step_index = self.machine(node).armed_crash.take();
+            self.cut_power(node, step_index);
+            return;
+        }
+        if let Some(panic) = outcome.panic {
+            self.recorder
+                .fail(Some(node), format!("n{node} panicked: {panic}"));
+            return;
+        }
+        if let Some(error) = outcome.error {
+            self.died(node, &error);
+            return;
+        }
+        if M::TASKS > 0 {
+            self.send_outputs(node, outcome.outputs);
+        } else {
+            // The call took as long as its file operations.
+            let done_us = self.now_us + took_us;
+            let machine = self.machine(node);
+            let done_us = done_us.max(machine.busy_until_us);
+            machine.busy_until_us = done_us;
+            let send = ProcessEvent::SendOutputs(outcome.outputs);
+            self.queue_for(node, done_us - self.now_us, send);
+        }
+        let Some(status) = outcome.status else {
+            return; // still opening
+        };
+        let before = mem::replace(&mut self.machine(node).status, status);
+        // The first status after a boot restores a term that the member knew before.
+        if status.term > before.term && before.term > Term(0) {
+            self.arm_waiting_crash(node, Moment::NewTerm);
+        }
+        // A member that shows its log records its role by itself.
+        let led_before = before.leader && before.term == status.term;
+        if status.leader && !led_before && !self.machine(node).shows_log {
+            let term = status.term;
+            self.record(Some(node), TraceEvent::Leads { term });
+        }
+        for task in 0..M::TASKS {
+            let machine = self.machine(node);
+            if !outcome.has_work[task] || machine.due[task] {
+                continue;
+            }
+            machine.due[task] = true;
+            let delay_us = match ran {
+                Some(ran) if ran == task && outcome.is_stalled => STALLED_US,
+                Some(ran) if ran == task => took_us,
+                _ => WAKE_US,
+            };
+            self.queue_for(node, delay_us, ProcessEvent::TaskStep(task));
+        }
+    }
+
+    fn send_outputs(&mut self, node: NodeId, outputs: Vec<Output<M::Message>>) {
+        for output in outputs {
+            match output {
+                Output::Send { to, message } => self.send(node, to, message),
+                Output::Reply {
+                    client,
+                    sequence,
+                    reply,
+                } => self.send_reply(node, client, sequence, reply),
+            }
+        }
+    }
+
+    /// Records what the process and its disk did. Returns how long the file operations took, in
+    /// microseconds.
+    pub(super) fn take_records(&mut self, node: NodeId) -> u64 {
+        let (mut events, mut ops) = mem::take(&mut self.buffers);
+        let machine = self.machine(node);
+        machine.env.swap_events(&mut events);
+        machine.disk.swap_ops(&mut ops);
+        // Without a log to compare them with, the checkers can't judge events.
+        if machine.is_up() && !machine.shows_log {
+            events.clear();
+        }
+        let op_count = machine.disk.op_count();
+        let slow_factor = machine.slow_factor();
+        let opening = !machine.is_up();
+        for event in events.drain(..) {
+            self.watch_phase(node, &event);
+            self.record(Some(node), TraceEvent::Engine(event));
+        }
+        let timing = &self.plan.disk;
+        let (mut took_us, mut stalled_us) = (0, 0);
+        let n = ops.len() as u64;
+        for (i, op) in ops.iter().enumerate() {
+            let is_sync = matches!(op.kind, disk::OpKind::Sync | disk::OpKind::SyncDir);
+            let (low, high) = if is_sync {
+                (timing.sync_us_min, timing.sync_us_max)
+            } else {
+                (timing.op_us_min, timing.op_us_max)
+            };
+            let op_number = op_count - n + i as u64;
+            let draw = |what| hash(&[self.plan.seed, node.0, op_number, what]);
+            took_us += low + draw(0) % (high.saturating_sub(low) + 1);
+            if !timing.stall.is_never() && !self.is_healed() && timing.stall.holds(draw(1)) {
+                stalled_us += draw(2) % (timing.stall_us_max + 1);
+                self.recorder.fault("disk-stall");
+            }
+        }
+        self.fs_ops += n;
+        for op in ops.drain(..) {
+            self.op_stats.count(opening, &op);
+            self.record(Some(node), TraceEvent::Disk(op));
+        }
+        self.buffers = (events, ops);
+        // A slow disk does not prolong stalls: one of many seconds would outlast the faults.
+        took_us.max(WAKE_US) * slow_factor + stalled_us
+    }
+}

@@ -1,0 +1,135 @@
+//! Carries out the `crash` steps of a plan, which cut a machine's power.
+//!
+//! Most do not cut it at once. They are *armed*: the disk counts file operations, and *fires* the
+//! cut at the chosen one. A step with `during` first *waits* for that moment, and is armed then.
+
+use afterimage_engine::{Event, NodeId};
+
+use super::World;
+use crate::disk::{CrashTrigger, Fates};
+use crate::member::Member;
+use crate::plan::{Action, Moment};
+use crate::rng::hash;
+use crate::run::Mercy;
+use crate::trace::TraceEvent;
+
+/// The downtime after a power cut that no step of the plan asked for.
+const DOWN_MS: u64 = 500;
+
+impl<M: Member> World<M> {
+    /// Cuts a member's power now, at its `nth` matching file operation, or at one that comes
+    /// `during` a later moment. Returns the step's note for the trace.
+    pub(super) fn crash(
+        &mut self,
+        step_index: usize,
+        node: NodeId,
+        nth: u64,
+        during: Option<Moment>,
+    ) -> String {
+        let machine = self.machine(node);
+        match during {
+            Some(Moment::Recovery) => {
+                machine.recovery_crashes.push_back(step_index);
+                format!("n{node}: power cut in a recovery")
+            }
+            Some(moment) => {
+                machine.waiting_crash = Some((step_index, moment));
+                match moment {
+                    Moment::Phase(phase) => format!("n{node}: power cut in a {}", phase.name()),
+                    _ => format!("n{node}: power cut in a new term"),
+                }
+            }
+            None if machine.is_down() => format!("skip: n{node} is down"),
+            None if nth == 0 => {
+                self.cut_power(node, Some(step_index));
+                format!("n{node}: power cut")
+            }
+            None => {
+                self.arm_crash(node, step_index);
+                format!("n{node}: power cut armed")
+            }
+        }
+    }
+
+    /// From now on, the disk counts operations up to the one at which this step cuts the power.
+    pub(super) fn arm_crash(&mut self, node: NodeId, step_index: usize) {
+        let Action::Crash {
+            pattern,
+            nth,
+            point,
+            ..
+        } = &self.plan.steps[step_index].action
+        else {
+            unreachable!("only a crash cuts the power");
+        };
+        let trigger = CrashTrigger {
+            pattern: pattern.clone(),
+            nth: (*nth).max(1),
+            point: *point,
+        };
+        let machine = self.machine(node);
+        machine.armed_crash = Some(step_index);
+        machine.disk.arm_crash(trigger);
+    }
+
+    /// A power cut that waits for a phase is armed when the phase begins, and disarmed if the phase
+    /// ends before the cut.
+    pub(super) fn watch_phase(&mut self, node: NodeId, event: &Event) {
+        match event {
+            Event::Begin(phase) => self.arm_waiting_crash(node, Moment::Phase(*phase)),
+            Event::End(phase) => {
+                let machine = self.machine(node);
+                if let Some((step_index, Moment::Phase(awaited))) = machine.waiting_crash
+                    && awaited == *phase
+                    && machine.armed_crash == Some(step_index)
+                    && !machine.disk.crash_fired()
+                {
+                    machine.disk.disarm_crash();
+                    machine.armed_crash = None;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Arms the power cut that waits for this moment.
+    pub(super) fn arm_waiting_crash(&mut self, node: NodeId, moment: Moment) {
+        let machine = self.machine(node);
+        if let Some((step_index, awaited)) = machine.waiting_crash
+            && awaited == moment
+            && machine.armed_crash.is_none()
+        {
+            self.arm_crash(node, step_index);
+        }
+    }
+
+    /// Cuts the power of a member, or finishes the cut if an armed one has already fired.
+    /// `step_index` is the step of the plan that asked for it.
+    pub(super) fn cut_power(&mut self, node: NodeId, step_index: Option<usize>) {
+        let fates = match step_index {
+            _ if self.options.mercy == Some(Mercy::NothingLost) => Fates::KeepAll,
+            Some(step_index) => self.plan.fates(step_index),
+            None => Fates::Random(hash(&[self.plan.seed, node.0, self.now_us])),
+        };
+        self.stop_process(node);
+        let machine = self.machine(node);
+        let report = machine.disk.power_cut(&fates);
+        machine
+            .waiting_crash
+            .take_if(|(waiting, _)| Some(*waiting) == step_index);
+        machine.settled = true;
+        let mut down_ms = DOWN_MS;
+        if let Some(index) = step_index
+            && let Action::Crash {
+                keep,
+                down_ms: planned_ms,
+                ..
+            } = &mut self.plan.steps[index].action
+        {
+            *keep = Some(report.keep.clone());
+            down_ms = *planned_ms;
+        }
+        self.record(Some(node), TraceEvent::PowerCut(report));
+        self.boot_in(node, down_ms * 1000);
+    }
+}
