@@ -1,7 +1,7 @@
 //! Shrinks single steps: lower numbers, no flags, and power cuts before an operation instead of in
 //! it or after it.
 
-use super::load::lower as lower_number;
+use super::candidate::{edited, lower_values};
 use crate::disk::CrashPoint;
 use crate::plan::{Action, Plan, StoreOp};
 use crate::report::RunReport;
@@ -10,14 +10,12 @@ use crate::report::RunReport;
 pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
-    for (at, step) in plan.steps.iter().enumerate() {
+    for (position, step) in plan.steps.iter().enumerate() {
         let mut simpler = |edit: &dyn Fn(&mut Action)| {
-            let mut plan = plan.clone();
-            edit(&mut plan.steps[at].action);
-            candidates.push(plan);
+            candidates.push(edited(plan, |plan| edit(&mut plan.steps[position].action)));
         };
         for (place, quantity) in step.action.quantities().into_iter().enumerate() {
-            for lower in lower_number(quantity.value, quantity.min) {
+            for lower in lower_values(quantity.value, quantity.min) {
                 simpler(&|action| action.lower(place, lower));
             }
         }

@@ -9,7 +9,7 @@ use crate::report::RunReport;
 pub(super) fn fewer_kept(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
-    for (at, step) in plan.steps.iter().enumerate() {
+    for (position, step) in plan.steps.iter().enumerate() {
         let Some(keep) = step.action.keep() else {
             continue;
         };
@@ -20,7 +20,7 @@ pub(super) fn fewer_kept(failed: &RunReport) -> Vec<Plan> {
                 let (before, after) = (&units[..number * chunk], number * chunk + lost.len());
                 let kept = before.iter().chain(&units[after..]).copied();
                 let mut fewer = plan.clone();
-                fewer.steps[at].action.set_keep(Some(kept.collect()));
+                fewer.steps[position].action.set_keep(Some(kept.collect()));
                 candidates.push(fewer);
             }
             chunk /= 2;

@@ -4,6 +4,7 @@
 
 use afterimage_engine::{Index, Term};
 
+use super::candidate::lower_values;
 use crate::plan::{Action, Plan, Step, StoreEntry, StoreOp};
 use crate::report::RunReport;
 
@@ -11,17 +12,15 @@ use crate::report::RunReport;
 pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
-    for at in (0..plan.steps.len()).rev() {
-        candidates.extend(without(plan, at));
-        candidates.extend(joined(plan, at));
+    for position in (0..plan.steps.len()).rev() {
+        candidates.extend(without(plan, position));
+        candidates.extend(joined(plan, position));
     }
-    for at in (0..plan.steps.len()).rev() {
-        let entries = entries(&plan.steps[at]).map_or(0, <[_]>::len);
-        candidates.extend(
-            (0..entries)
-                .rev()
-                .map(|entry| without_entry(plan, at, entry)),
-        );
+    for position in (0..plan.steps.len()).rev() {
+        let entries = entries(&plan.steps[position]).map_or(0, <[_]>::len);
+        for entry in (0..entries).rev() {
+            candidates.push(without_entry(plan, position, entry));
+        }
     }
     candidates
 }
@@ -30,7 +29,7 @@ pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
 pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = vec![with_few_terms(plan)];
-    for (at, step) in plan.steps.iter().enumerate() {
+    for (position, step) in plan.steps.iter().enumerate() {
         let indexes = step_indexes(&mut step.clone())
             .into_iter()
             .map(|i| i.0)
@@ -40,15 +39,15 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
         };
         for by in [first - 1, first / 2, 1] {
             let mut lower = plan.clone();
-            lower_indexes(&mut lower.steps[at..], first - by, by);
+            lower_indexes(&mut lower.steps[position..], first - by, by);
             candidates.push(lower);
         }
     }
-    for (at, step) in plan.steps.iter().enumerate() {
-        for (entry, now) in entries(step).unwrap_or_default().iter().enumerate() {
-            for bytes in super::load::lower(now.bytes, 0) {
+    for (position, step) in plan.steps.iter().enumerate() {
+        for (entry, original) in entries(step).unwrap_or_default().iter().enumerate() {
+            for bytes in lower_values(original.bytes, 0) {
                 let mut less = plan.clone();
-                if let Some(entries) = entries_mut(&mut less.steps[at]) {
+                if let Some(entries) = entries_mut(&mut less.steps[position]) {
                     entries[entry].bytes = bytes;
                 }
                 candidates.push(less);
@@ -59,17 +58,21 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
 }
 
 /// The plan without this step. The next append begins where this one began.
-fn without(plan: &Plan, at: usize) -> Option<Plan> {
-    let first = match &plan.steps[at].action {
+fn without(plan: &Plan, position: usize) -> Option<Plan> {
+    let first = match &plan.steps[position].action {
         Action::Store(StoreOp::Append { entries, .. }) => entries.first()?.index.0,
-        Action::Store(StoreOp::Install { .. }) => end_of_log(&plan.steps[..at]) + 1,
+        Action::Store(StoreOp::Install { .. }) => end_of_log(&plan.steps[..position]) + 1,
         _ => return None,
     };
-    let later = plan.steps[at + 1..].iter().find_map(entries);
+    let later = plan.steps[position + 1..].iter().find_map(entries);
     let next = later.and_then(<[_]>::first)?.index.0;
     let mut fewer = plan.clone();
-    fewer.steps.remove(at);
-    lower_indexes(&mut fewer.steps[at..], first, next.checked_sub(first)?);
+    fewer.steps.remove(position);
+    lower_indexes(
+        &mut fewer.steps[position..],
+        first,
+        next.checked_sub(first)?,
+    );
     Some(fewer)
 }
 
@@ -84,30 +87,32 @@ fn end_of_log(steps: &[Step]) -> u64 {
 }
 
 /// The plan with this append and the next step joined, if the next one continues it.
-fn joined(plan: &Plan, at: usize) -> Option<Plan> {
-    let (end, next) = (entries(&plan.steps[at])?.last()?, plan.steps.get(at + 1)?);
+fn joined(plan: &Plan, position: usize) -> Option<Plan> {
+    let (end, next) = (
+        entries(&plan.steps[position])?.last()?,
+        plan.steps.get(position + 1)?,
+    );
     let more = entries(next)?;
-    let follows = |first: &StoreEntry| first.index == end.index.next() && first.term >= end.term;
-    if !more.first().is_some_and(follows) {
+    if !more.first()?.follows(end) {
         return None;
     }
     let mut fewer = plan.clone();
-    fewer.steps.remove(at + 1);
-    entries_mut(&mut fewer.steps[at])?.extend(more);
+    fewer.steps.remove(position + 1);
+    entries_mut(&mut fewer.steps[position])?.extend(more);
     Some(fewer)
 }
 
 /// The plan without one entry of an append. If it was the only one, the step is left out too.
-fn without_entry(plan: &Plan, at: usize, entry: usize) -> Plan {
+fn without_entry(plan: &Plan, position: usize, entry: usize) -> Plan {
     let mut fewer = plan.clone();
-    let Some(entries) = entries_mut(&mut fewer.steps[at]) else {
+    let Some(entries) = entries_mut(&mut fewer.steps[position]) else {
         return fewer;
     };
     let removed = entries.remove(entry).index.0;
     let is_empty = entries.is_empty();
-    lower_indexes(&mut fewer.steps[at..], removed, 1);
+    lower_indexes(&mut fewer.steps[position..], removed, 1);
     if is_empty {
-        fewer.steps.remove(at);
+        fewer.steps.remove(position);
     }
     fewer
 }

@@ -48,14 +48,11 @@ fn without_spare(plan: &Plan, removed: NodeId) -> Plan {
 }
 
 fn steps_naming(plan: &Plan, id: NodeId) -> usize {
-    let names = |step: &&Step| match (&step.action, step.action.target()) {
-        (_, Some(target)) => target == Target::Node(id),
-        (Action::Partition { side, .. } | Action::Lose { from: side, .. }, _) => match side {
-            Side::Nodes(nodes) => nodes.contains(&id),
-            Side::Bridge(bridge) => *bridge == id,
-            Side::Leader | Side::LeaderMinority | Side::Ring => false,
-        },
-        _ => false,
+    let names = |step: &&Step| match &step.action {
+        Action::Partition { side, .. } | Action::Lose { from: side, .. } => {
+            side.named().contains(&id)
+        }
+        action => action.target() == Some(Target::Node(id)),
     };
     plan.steps.iter().filter(names).count()
 }
@@ -82,22 +79,12 @@ fn renumbered(plan: &Plan, remaining: impl Iterator<Item = NodeId>) -> Plan {
 /// Gives the nodes in this action their new ids. Returns whether the action still makes sense
 /// without the removed nodes.
 fn renumber(action: &mut Action, new_ids: &BTreeMap<NodeId, NodeId>) -> bool {
-    let renumber_all = |nodes: &mut Vec<NodeId>| {
-        *nodes = (nodes.iter())
-            .filter_map(|id| new_ids.get(id).copied())
-            .collect();
-    };
-    let renumber_one = |id: &mut NodeId| match new_ids.get(id) {
-        Some(new) => {
-            *id = *new;
-            true
-        }
-        None => false,
-    };
+    // Returns whether the node remains.
+    let renumber_one = |id: &mut NodeId| new_ids.get(id).map(|new| *id = *new).is_some();
     match action {
         Action::Partition { side, .. } => match side {
             Side::Nodes(nodes) => {
-                renumber_all(nodes);
+                nodes.retain_mut(renumber_one);
                 // Both sides of the partition need a node.
                 (1..new_ids.len()).contains(&nodes.len())
             }
@@ -108,7 +95,7 @@ fn renumber(action: &mut Action, new_ids: &BTreeMap<NodeId, NodeId>) -> bool {
             let mut makes_sense = true;
             for side in std::iter::once(from).chain(to) {
                 if let Side::Nodes(nodes) = side {
-                    renumber_all(nodes);
+                    nodes.retain_mut(renumber_one);
                     makes_sense &= !nodes.is_empty();
                 }
             }

@@ -9,11 +9,12 @@
 //! Nothing here draws random numbers or reads the time, so the result depends only on the plan and
 //! on the caller's answers.
 
+mod candidate;
 mod details;
 mod fates;
-mod load;
 mod log;
 mod members;
+mod settings;
 mod size;
 mod steps;
 mod time;
@@ -106,8 +107,8 @@ const WAYS: &[Way] = &[
     Way::Each(members::fewer),
     Way::Chunks(steps::fewer),
     Way::Each(log::shorter),
-    Way::Each(load::default_settings),
-    Way::Each(load::fewer_clients),
+    Way::Each(settings::default_settings),
+    Way::Each(settings::fewer_clients),
     Way::Each(log::lower),
     Way::Each(details::lower),
     Way::Each(fates::fewer_kept),
@@ -167,6 +168,7 @@ impl Search<'_> {
         }
     }
 
+    /// Goes through the candidates once, and takes each that still fails.
     fn sweep(&mut self, candidates: impl Fn(&RunReport) -> Vec<Plan>) -> ControlFlow<End, bool> {
         let (mut from, mut smaller) = (0, false);
         while let Some(index) = self.replace_plan(&candidates(&self.report), from)? {

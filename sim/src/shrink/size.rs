@@ -1,6 +1,5 @@
 //! The size of a plan. Shrinking accepts only plans of a smaller size.
 
-use super::load::CLIENTS;
 use crate::plan::{Action, Plan, StoreEntry, StoreOp};
 
 /// Sizes are compared field by field, in this order.
@@ -16,7 +15,7 @@ pub(super) struct Size {
 
 /// Settings that are lowered instead of being reset to their defaults. They count in `nodes` and
 /// `weight`.
-pub(super) const COUNTED: &[&str] = &["nodes", "spares", "duration_ms", CLIENTS[0], CLIENTS[1]];
+pub(super) const COUNTED: &[&str] = &["nodes", "spares", "duration_ms", "clients", "readers"];
 
 impl Size {
     pub fn of(plan: &Plan) -> Size {

@@ -1,6 +1,7 @@
 //! Shrinks the times in a plan for a cluster: when its steps begin, and how long the faults last.
 //! Plans for one store have no times.
 
+use super::candidate::edited;
 use crate::plan::{Plan, STORE};
 use crate::report::RunReport;
 
@@ -29,7 +30,7 @@ pub(super) fn after_the_violation(failed: &RunReport) -> Vec<Plan> {
     candidates
 }
 
-/// The plan with faults that last longer than up to the violation.
+/// The plan whose faults end well after the time of the violation.
 pub(super) fn longer(failed: &RunReport) -> Plan {
     let mut plan = failed.resolved.clone();
     if plan.scenario != STORE {
@@ -43,21 +44,21 @@ pub(super) fn sooner(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     let mut before = 0;
-    for (at, step) in plan.steps.iter().enumerate() {
+    for (position, step) in plan.steps.iter().enumerate() {
         let gap = step.at_ms.saturating_sub(before);
         before = step.at_ms.max(before);
         let half = if gap > GAP_MS_MIN { gap / 2 } else { gap };
         for less in [gap, half] {
-            candidates.push(earlier(plan, at, less));
+            candidates.push(earlier(plan, position, less));
         }
     }
     candidates
 }
 
 /// The plan in which the steps from this one on come earlier by `less_ms`.
-fn earlier(plan: &Plan, at: usize, less_ms: u64) -> Plan {
+fn earlier(plan: &Plan, position: usize, less_ms: u64) -> Plan {
     let mut earlier = plan.clone();
-    for step in &mut earlier.steps[at..] {
+    for step in &mut earlier.steps[position..] {
         step.at_ms = step.at_ms.saturating_sub(less_ms);
     }
     earlier
@@ -70,12 +71,9 @@ pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
         return Vec::new();
     }
     let right_after = failed.simulated_us / 1000 + 1;
-    [right_after, plan.cluster.duration_ms / 2]
-        .into_iter()
-        .map(|duration_ms| {
-            let mut shorter = plan.clone();
-            shorter.cluster.duration_ms = duration_ms;
-            shorter
-        })
-        .collect()
+    let ending_at = |ms| edited(plan, |shorter| shorter.cluster.duration_ms = ms);
+    vec![
+        ending_at(right_after),
+        ending_at(plan.cluster.duration_ms / 2),
+    ]
 }

@@ -1,0 +1,37 @@
+//! Shrinks the settings of a plan to their defaults, and the number of clients.
+
+use super::candidate::{edited, lower_values};
+use crate::plan::{Plan, STORE};
+use crate::report::RunReport;
+
+/// Candidates with all settings at their defaults, then with those of one section, then with a
+/// single one. The disk's profile stays, because the user chose that filesystem.
+pub(super) fn default_settings(failed: &RunReport) -> Vec<Plan> {
+    let plan = &failed.resolved;
+    let mut except = super::size::COUNTED.to_vec();
+    except.push("profile");
+    let settings = plan.settings(&except);
+    let sections = settings.chunk_by(|a, b| a.section == b.section);
+    let groups = std::iter::once(&settings[..]).chain(sections);
+    groups
+        .chain(settings.chunks(1))
+        .map(|group| edited(plan, |simpler| simpler.reset(group)))
+        .collect()
+}
+
+/// Candidates with no client, with half of them, and with one less.
+pub(super) fn fewer_clients(failed: &RunReport) -> Vec<Plan> {
+    let plan = &failed.resolved;
+    let (clients, readers) = (plan.workload.clients, plan.workload.readers);
+    let mut candidates = Vec::new();
+    if plan.scenario == STORE {
+        return candidates;
+    }
+    for n in lower_values(clients.into(), 0) {
+        candidates.push(edited(plan, |fewer| fewer.workload.clients = n as u32));
+    }
+    for n in lower_values(readers.into(), 0) {
+        candidates.push(edited(plan, |fewer| fewer.workload.readers = n as u32));
+    }
+    candidates
+}
