@@ -78,6 +78,21 @@ impl Fields<'_> {
     fn u64(&mut self) -> u64 {
         u64::from_le_bytes(self.take())
     }
+
+    /// Takes a key and its slot, if all their bytes are there.
+    fn slot(&mut self) -> Option<(u32, Slot)> {
+        let (header, rest) = self.0.split_at_checked(SLOT_HEADER)?;
+        let mut header = Fields(header);
+        let (key, version, value) = (header.u32(), header.u64(), header.u64());
+        let (padding, rest) = rest.split_at_checked(header.u32() as usize)?;
+        self.0 = rest;
+        let slot = Slot {
+            version,
+            value,
+            padding: padding.into(),
+        };
+        Some((key, slot))
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -86,6 +101,7 @@ pub struct Kv {
     restoring: Restoring,
 }
 
+/// What is stored for one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Slot {
     version: u64,
@@ -97,11 +113,10 @@ struct Slot {
 /// The progress of a restore from a snapshot, which comes in pieces of any size.
 #[derive(Debug, Clone, Default)]
 struct Restoring {
-    /// The bytes of the current item.
-    item: Vec<u8>,
+    /// The bytes after the last complete slot.
+    unread: Vec<u8>,
     /// The number of slots that are still to come, once the count is known.
     left: Option<u64>,
-    digest: Option<u64>,
     /// The first error, because [`StateMachine::restore`] can't return one.
     error: Option<String>,
 }
@@ -121,46 +136,26 @@ impl Kv {
         hash.digest()
     }
 
-    /// Takes the item in [`Restoring::item`], if it is complete.
-    fn end_item(&mut self) -> Result<(), String> {
-        let restoring = &mut self.restoring;
-        let mut fields = Fields(&restoring.item);
-        match restoring.left {
-            None => restoring.left = Some(fields.u64()),
-            Some(0) => restoring.digest = Some(fields.u64()),
-            Some(left) => {
-                let key = fields.u32();
-                let slot = Slot {
-                    version: fields.u64(),
-                    value: fields.u64(),
-                    padding: fields.0[4..].into(),
-                };
-                if let Some((&last, _)) = self.slots.last_key_value()
-                    && last >= key
-                {
-                    return Err(format!("key {key} comes after key {last}"));
-                }
-                self.slots.insert(key, slot);
-                restoring.left = Some(left - 1);
-            }
+    /// Restores the slots that this piece of a snapshot completes.
+    fn take_piece(&mut self, piece: &[u8]) -> Result<(), String> {
+        let Restoring { unread, left, .. } = &mut self.restoring;
+        unread.extend_from_slice(piece);
+        let mut fields = Fields(unread);
+        if left.is_none() && fields.0.len() >= size_of::<u64>() {
+            *left = Some(fields.u64());
         }
-        restoring.item.clear();
-        Ok(())
-    }
-
-    fn take_piece(&mut self, mut piece: &[u8]) -> Result<(), String> {
-        while !piece.is_empty() {
-            let Some(needed) = self.restoring.item_len() else {
-                return Err("there is more after the end".into());
-            };
-            let missing = needed - self.restoring.item.len();
-            let (taken, rest) = piece.split_at(missing.min(piece.len()));
-            self.restoring.item.extend_from_slice(taken);
-            piece = rest;
-            if taken.len() == missing && self.restoring.item_len() == Some(needed) {
-                self.end_item()?;
+        while let Some(left @ 1..) = left
+            && let Some((key, slot)) = fields.slot()
+        {
+            if let Some((&last, _)) = self.slots.last_key_value()
+                && last >= key
+            {
+                return Err(format!("key {key} comes after key {last}"));
             }
+            self.slots.insert(key, slot);
+            *left -= 1;
         }
+        unread.drain(..unread.len() - fields.0.len());
         Ok(())
     }
 }
@@ -174,21 +169,6 @@ impl Slot {
         header[12..20].copy_from_slice(&self.value.to_le_bytes());
         header[20..].copy_from_slice(&padding.to_le_bytes());
         header
-    }
-}
-
-impl Restoring {
-    /// The length of the current item, as far as it is known; `None` after the last one.
-    fn item_len(&self) -> Option<usize> {
-        match (self.left, self.digest) {
-            (None, _) | (Some(0), None) => Some(8),
-            (Some(0), Some(_)) => None,
-            (Some(_), _) if self.item.len() < SLOT_HEADER => Some(SLOT_HEADER),
-            (Some(_), _) => {
-                let padding = Fields(&self.item[SLOT_HEADER - 4..]).u32();
-                Some(SLOT_HEADER + padding as usize)
-            }
-        }
     }
 }
 
@@ -239,12 +219,11 @@ impl StateMachine for Kv {
         if let Some(error) = restoring.error {
             return Err(error);
         }
-        match restoring.digest {
-            None => Err("the key-value state is cut off".into()),
-            Some(digest) if digest != self.digest() => {
-                Err("the key-value state is not what was saved".into())
-            }
-            Some(_) => Ok(()),
+        match (restoring.left, restoring.unread.split_first_chunk()) {
+            (Some(0), Some((digest, []))) if *digest == self.digest().to_le_bytes() => Ok(()),
+            (Some(0), Some((_, []))) => Err("the key-value state is not what was saved".into()),
+            (Some(0), Some(_)) => Err("there is more after the end".into()),
+            _ => Err("the key-value state is cut off".into()),
         }
     }
 }

@@ -77,7 +77,7 @@ impl Buggy {
                 }
             }
             FsBug::UnlinkHidden => {
-                let Some(new) = Segment::of(to) else {
+                let Some(new) = Segment::parse(to) else {
                     return Ok(());
                 };
                 let hides = |old: &Segment| old.base > new.base && old.generation < new.generation;
@@ -94,8 +94,8 @@ impl Buggy {
     fn segments_beside(&self, path: &Path) -> io::Result<Vec<Segment>> {
         let dir = path.parent().unwrap_or(Path::new(""));
         let names = self.fs.list(dir)?;
-        let of = |name: &OsString| Segment::of(&dir.join(name));
-        let mut segments: Vec<Segment> = names.iter().filter_map(of).collect();
+        let parse = |name: &OsString| Segment::parse(&dir.join(name));
+        let mut segments: Vec<Segment> = names.iter().filter_map(parse).collect();
         segments.sort_by_key(|segment| segment.generation);
         Ok(segments)
     }
@@ -105,7 +105,7 @@ impl Buggy {
         let mut names = self.fs.list(dir)?;
         names.sort_unstable();
         let mut pool = names.iter().map(|name| dir.join(name));
-        Ok(pool.find(|path| starts_with(path, POOL)))
+        Ok(pool.find(|path| matches(&format!("{POOL}*"), path)))
     }
 }
 
@@ -117,7 +117,8 @@ fn accept_missing(unlinked: io::Result<()>) -> io::Result<()> {
     }
 }
 
-/// The base and the generation in a segment's name.
+/// A file of the engine's log. Its name has the `base`, where in the log it begins, and the
+/// `generation`, which is higher for newer files.
 struct Segment {
     path: PathBuf,
     base: u64,
@@ -125,7 +126,7 @@ struct Segment {
 }
 
 impl Segment {
-    fn of(path: &Path) -> Option<Segment> {
+    fn parse(path: &Path) -> Option<Segment> {
         let name = path.file_name()?.to_str()?;
         let (base, generation) = name
             .strip_prefix("log-")?
@@ -139,26 +140,16 @@ impl Segment {
     }
 }
 
-fn starts_with(path: &Path, start: &str) -> bool {
-    let name = path.file_name().and_then(|name| name.to_str());
-    name.is_some_and(|name| name.starts_with(start))
-}
-
 /// Whether `path` is a temporary file that is to become a `name`.
 fn becomes(name: &str, path: &Path) -> bool {
-    starts_with(path, &format!("{name}-"))
+    matches(&format!("{name}-*"), path)
 }
 
+/// Whether the file's name matches. In `pattern`, `*` stands for any characters.
 fn matches(pattern: &str, path: &Path) -> bool {
-    path.file_name()
-        .and_then(|name| name.to_str())
-        .is_some_and(|name| {
-            let pattern = Pattern {
-                kind: None,
-                name: pattern.to_owned(),
-            };
-            pattern.matches(OpKind::Sync, name) // any kind matches
-        })
+    let (kind, name) = (None, pattern.to_owned());
+    // A pattern without a kind ignores the operation.
+    Pattern { kind, name }.matches(OpKind::Sync, &path.to_string_lossy())
 }
 
 impl Fs for Buggy {
@@ -199,7 +190,7 @@ impl Fs for Buggy {
         Ok(())
     }
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        match (self.bug, Segment::of(path)) {
+        match (self.bug, Segment::parse(path)) {
             (FsBug::Recycle, Some(old)) => {
                 let name = format!("{POOL}{:016x}", old.generation);
                 self.fs.rename(path, &path.with_file_name(name))
