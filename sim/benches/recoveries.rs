@@ -1,10 +1,9 @@
-//! How many recoveries a second on one core: build the image that a crash left,
-//! open the engine on it, read it back, judge. `cargo bench -p afterimage-sim`.
+//! Measures recoveries a second on one core: `cargo bench -p afterimage-sim`. A recovery builds an
+//! *image* (the disk that a crash left), opens the engine on it, reads it back and checks it.
 //!
-//! The images are those of a log of ten entries in two segments with a snapshot,
-//! well below 64 KiB. Each row leaves one more step out, so that the differences
-//! say where the time goes. A figure is the best of many short rounds: the
-//! others had the processor taken away.
+//! The images are those of a log of ten entries in two segments with a snapshot, well below 64 KiB.
+//! Each row adds one step, so that the differences show where the time goes. A figure is the best
+//! of many short rounds, because other processes disturb the rest.
 
 #![allow(clippy::disallowed_methods)] // A benchmark reads the clock.
 
@@ -15,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use afterimage_engine::host::CountingEnv;
-use afterimage_engine::store::{Batch, Options, SnapshotSource, Store};
+use afterimage_engine::store::{Batch, Options, Store};
 use afterimage_engine::{Entry, Event, Host, Index, Membership, NodeId, SnapshotMeta, Step, Term};
 use afterimage_sim::check::Checkers;
 use afterimage_sim::disk::{Capture, CrashReport, Fates, Keep, SimFs};
@@ -28,10 +27,10 @@ const DIR: &str = "/raft";
 const NODE: NodeId = NodeId(1);
 const ENTRIES: u64 = 10;
 const ROUNDS: usize = 60;
-/// Fates drawn at each crash point.
-const FATES: u64 = 30;
+/// The number of images drawn at each crash point.
+const IMAGES_PER_POINT: u64 = 30;
 
-/// No two temporary files have one name.
+/// Gives each open other random numbers, so that its temporary files have new names.
 static OPENS: AtomicU64 = AtomicU64::new(1);
 
 fn open(disk: &SimFs) -> Store {
@@ -51,7 +50,7 @@ fn open(disk: &SimFs) -> Store {
     store
 }
 
-/// One image, as a choice among what was pending at a moment.
+/// The disk at a crash point, and the unsynced changes that survive the crash.
 struct Image<'a> {
     capture: &'a Capture,
     keep: Keep,
@@ -87,7 +86,7 @@ fn workload() -> Vec<Capture> {
         last_term: Term(1),
         membership: Membership::of([NODE]),
     };
-    let state = Box::new(Pages(3));
+    let state = Box::new(std::io::Cursor::new(vec![9; 3 * 4096]));
     store
         .save_snapshot(meta, state)
         .run()
@@ -97,18 +96,7 @@ fn workload() -> Vec<Capture> {
     disk.take_captures()
 }
 
-/// So many pages of state.
-struct Pages(usize);
-
-impl SnapshotSource for Pages {
-    fn read(&mut self, out: &mut Vec<u8>, _: usize) -> bool {
-        out.resize(out.len() + 4096, 9);
-        self.0 -= 1;
-        self.0 > 0
-    }
-}
-
-/// Judges who saw the workload, as far as these images need it.
+/// Checkers that have seen the workload, as far as these images need it.
 fn checkers() -> Checkers {
     let mut checkers = Checkers::of_a_store();
     let appended = Event::Appended {
@@ -147,7 +135,7 @@ fn agree(checkers: &mut Checkers, records: impl IntoIterator<Item = TraceEvent>)
     })
 }
 
-/// Microseconds of one, in the best round.
+/// Microseconds for one image, in the best round.
 fn best(images: &[Image<'_>], work: impl Fn(&Image<'_>)) -> f64 {
     let round = || {
         let start = Instant::now();
@@ -162,7 +150,7 @@ fn main() {
     let images: Vec<Image<'_>> = captures
         .iter()
         .flat_map(|capture| {
-            (0..FATES).map(move |seed| {
+            (0..IMAGES_PER_POINT).map(move |seed| {
                 let report = capture.disk.fork().power_cut(&Fates::Random(seed));
                 Image {
                     capture,
@@ -172,24 +160,15 @@ fn main() {
         })
         .collect();
     println!("{} images at {} crash points", images.len(), captures.len());
-    let row = |what: &str, us: f64| println!("{what:<28}{us:>8.2} us{:>10.0} /s", 1e6 / us);
-    row(
-        "fork",
-        best(&images, |i| drop(black_box(i.capture.disk.fork()))),
-    );
-    row(
-        "build the image",
-        best(&images, |i| drop(black_box(i.build()))),
-    );
-    row(
-        "and open",
-        best(&images, |i| drop(black_box(open(&i.build())))),
-    );
+    let row = |what: &str, work: &dyn Fn(&Image<'_>)| {
+        let us = best(&images, work);
+        println!("{what:<28}{us:>8.2} us{:>10.0} /s", 1e6 / us);
+    };
+    row("fork", &|i| drop(black_box(i.capture.disk.fork())));
+    row("build the image", &|i| drop(black_box(i.build())));
+    row("and open", &|i| drop(black_box(open(&i.build()))));
     let read = |i: &Image<'_>| Contents::read(&open(&i.build())).expect("no fault is injected");
-    row("and read back", best(&images, |i| drop(black_box(read(i)))));
+    row("and read back", &|i| drop(black_box(read(i))));
     let checkers = checkers();
-    row(
-        "and judge",
-        best(&images, |i| assert!(judged(&checkers, read(i)))),
-    );
+    row("and judge", &|i| assert!(judged(&checkers, read(i))));
 }

@@ -1,5 +1,5 @@
-//! Every crash point of the named workloads, with every state up to level 3 and
-//! two crashes in a row: the engine loses nothing, and planted bugs are found.
+//! Cuts the power at every file operation of the named workloads, also twice in a row and with torn
+//! writes: the engine loses nothing, and planted bugs are found.
 
 use afterimage_sim::explore::{Bounds, Counts, Explored, Level, SCENARIOS, explore, find};
 use afterimage_sim::mutants;
@@ -10,7 +10,7 @@ use afterimage_sim::verdict::Verdict;
 
 const JOBS: usize = 2;
 
-fn told(explored: &Explored) -> String {
+fn describe(explored: &Explored) -> String {
     let violations = explored.violations.iter().map(|found| {
         format!(
             "{:?} at {}\nreplayed: {}\n{}\n",
@@ -23,7 +23,7 @@ fn told(explored: &Explored) -> String {
     violations.collect()
 }
 
-/// What comes of every workload, up to this level and so many crashes in a row.
+/// Explores every workload at this level, with `depth` crashes in a row. Returns the counts.
 fn survives(level: Level, depth: u32) -> Vec<(&'static str, Counts)> {
     let survived = SCENARIOS.iter().map(|scenario| {
         let bounds = Bounds {
@@ -38,7 +38,7 @@ fn survives(level: Level, depth: u32) -> Vec<(&'static str, Counts)> {
             explored.violations.is_empty(),
             "{}: {}",
             scenario.name,
-            told(&explored)
+            describe(&explored)
         );
         assert!(explored.complete, "{}", scenario.name);
         (scenario.name, explored.counts)
@@ -72,8 +72,8 @@ fn the_engine_survives_every_crash_of_every_workload() {
     );
 }
 
-/// A part of the above that takes a second: what a change of the engine breaks,
-/// it mostly breaks here (`just cargo-mutants`).
+/// A part of the above that takes a second. It catches most wrong changes of the engine, which
+/// keeps `just cargo-mutants` fast.
 #[test]
 fn the_engine_survives_one_crash_of_every_workload() {
     for (name, counts) in survives(Level::TwoFlips, 1) {
@@ -81,10 +81,10 @@ fn the_engine_survives_one_crash_of_every_workload() {
     }
 }
 
-/// A planted bug is found in this workload, as a break of this rule, and the
-/// plan that comes of it shows the same by itself.
+/// The planted bug breaks this invariant in this workload, and so does a replay of the plan that
+/// the exploration returns.
 #[track_caller]
-fn bites(scenario: &str, mutant: &str, depth: u32, invariant: &str) {
+fn finds(scenario: &str, mutant: &str, depth: u32, invariant: &str) {
     let mutant = mutants::find(mutant).expect("a mutant");
     let bounds = Bounds {
         depth,
@@ -96,7 +96,7 @@ fn bites(scenario: &str, mutant: &str, depth: u32, invariant: &str) {
     let found = explored.violations.first().expect("it is found");
     let verdict = Verdict::Fail(found.violation.invariant);
     assert_eq!(verdict.to_string(), format!("fail({invariant})"));
-    assert_eq!(found.replayed, verdict, "{}", told(&explored));
+    assert_eq!(found.replayed, verdict, "{}", describe(&explored));
 
     // Through a file, as the command line does it.
     let file = SeedFile {
@@ -108,34 +108,26 @@ fn bites(scenario: &str, mutant: &str, depth: u32, invariant: &str) {
         plan: found.plan.clone(),
     };
     let read = SeedFile::parse(&file.to_string()).expect("a seed file");
-    let run = |mutant| {
-        let options = RunOptions {
-            mutant,
-            trace: None,
-            history: false,
-            mercy: None,
-        };
-        single::run(&read.plan, &options).verdict
-    };
+    let run = |mutant| single::run(&read.plan, &RunOptions::with_mutant(mutant)).verdict;
     assert_eq!(run(Some(mutant)), verdict);
-    // Where the mutant had something pending, the engine may have nothing.
+    // Without the bug, the power cut may find nothing unsynced. The run is vacuous then.
     assert!(matches!(run(None), Verdict::Pass | Verdict::Vacuous));
 }
 
 #[test]
 fn a_directory_that_is_not_synced_loses_a_segment() {
-    bites("roll", "segment-name-not-synced", 1, "acked-durable");
+    finds("roll", "segment-name-not-synced", 1, "acked-durable");
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn a_commit_hint_ahead_of_what_is_durable_is_found() {
-    bites("commit-hint", "hint-ahead", 1, "recovery-available");
+    finds("commit-hint", "hint-ahead", 1, "recovery-available");
 }
 
 #[test]
 fn a_snapshot_renamed_before_its_sync_is_found() {
-    bites(
+    finds(
         "snapshot",
         "snapshot-renamed-before-sync",
         1,
@@ -145,32 +137,32 @@ fn a_snapshot_renamed_before_its_sync_is_found() {
 
 #[test]
 fn an_append_without_a_sync_is_found() {
-    bites("append", "ack-before-sync", 1, "acked-durable");
+    finds("append", "ack-before-sync", 1, "acked-durable");
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn a_failed_sync_that_is_believed_is_found() {
-    bites("failed-sync", "believe-second-sync", 1, "acked-durable");
+    finds("failed-sync", "believe-second-sync", 1, "acked-durable");
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn a_torn_record_that_is_accepted_is_found() {
-    bites("append", "accept-torn-record", 1, "no-resurrection");
+    finds("append", "accept-torn-record", 1, "no-resurrection");
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn an_old_log_that_outlives_an_install_is_found() {
-    bites("install-gap", "install-keeps-old-log", 1, "no-resurrection");
+    finds("install-gap", "install-keeps-old-log", 1, "no-resurrection");
 }
 
 /// It takes a kill and then a power cut.
 #[cfg(feature = "mutants")]
 #[test]
 fn a_recovery_that_trusts_the_cache_is_found() {
-    bites("append", "recover-without-copy", 2, "acked-durable");
+    finds("append", "recover-without-copy", 2, "acked-durable");
 }
 
 #[test]
@@ -183,7 +175,7 @@ fn an_exploration_does_not_depend_on_its_jobs() {
         };
         let mutant = mutant.map(|name| mutants::find(name).expect("a mutant"));
         let explored = explore(&plan, mutant, bounds, &mut |_| true);
-        (explored.counts, told(&explored))
+        (explored.counts, describe(&explored))
     };
     assert_eq!(run(None, 1), run(None, 3));
     let mutant = Some("segment-name-not-synced");
@@ -194,10 +186,10 @@ fn an_exploration_does_not_depend_on_its_jobs() {
 #[test]
 fn an_exploration_can_be_stopped() {
     let plan = find("roll").expect("a scenario").plan();
-    let mut looks = 0;
+    let mut calls = 0;
     let explored = explore(&plan, None, Bounds::default(), &mut |_| {
-        looks += 1;
-        looks < 3
+        calls += 1;
+        calls < 3
     });
     assert!(!explored.complete);
     assert!(explored.counts.recoveries > 0);

@@ -1,5 +1,5 @@
-//! The engine's own workloads, explained: without a planted bug there is nothing to say;
-//! a bug that leaves out a sync is explained with that sync.
+//! Runs the search for missing syncs on the engine's workloads. Without a planted bug it finds
+//! nothing. For a bug that leaves out a sync, it names the file or directory of that sync.
 
 use afterimage_disk::explain::Report;
 use afterimage_sim::explore::{Level, SCENARIOS, explained};
@@ -33,7 +33,7 @@ fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
             violations: 1,
             ..Bounds::default()
         };
-        // It may take a kill first: then what the next process does is explained.
+        // Some bugs need a kill before the power cut. The exploration finds such a plan.
         let explored = explore(&plan, Some(planted), bounds, &mut |_| true);
         let found = explored.violations.first().expect("it is found");
         let plan = found.unbroken.as_ref().expect("one power cut");

@@ -1,9 +1,10 @@
-//! The plan that a run writes back replays it: nothing is left to chance.
+//! A run writes its random choices back into its plan. This *resolved* plan must replay the same
+//! run.
 
 use afterimage_sim::plan::{Action, Plan, generate};
 use afterimage_sim::run::{RunOptions, run_fresh};
 
-/// The steps of the plan that cut somebody's power.
+/// The number of steps that say what their power cut kept.
 fn cuts(plan: &Plan) -> usize {
     let fates = plan.steps.iter().filter_map(|step| match &step.action {
         Action::Crash { keep, .. } => keep.as_ref(),

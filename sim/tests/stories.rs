@@ -1,6 +1,8 @@
-//! The stories of a cluster: each comes out the same with every seed, its beats
-//! come in their order, and its trace is a snapshot, without the small talk.
-//! And the bug that each was told for fails it.
+//! Tests the stories: plans for a cluster that are written by hand (`src/stories`).
+//!
+//! With every seed, a story passes and its trace has the expected lines in their order. The trace
+//! of one seed is kept as a snapshot, without the routine events. And each story fails with the
+//! planted bug that it was written for.
 
 use afterimage_sim::mutants;
 use afterimage_sim::report::RunReport;
@@ -15,46 +17,36 @@ const SEEDS: std::ops::RangeInclusive<u64> = 1..=12;
 /// beginning, without time and the number of a file operation.
 enum Expected {
     Then(&'static str),
-    /// Not between the beats around it.
+    /// No such line comes between the `Then` before this and the one after it.
     Not(&'static str),
 }
 use Expected::{Not, Then};
 
-/// What its snapshot shows.
-struct Shown {
-    /// Of these members alone.
-    members: &'static [&'static str],
-    /// File operations on names that contain this.
-    files: Option<&'static str>,
-}
-
 /// A trace's line without its time, as single words: `n1 write log-1.1 @0+8`.
 fn words(line: &str) -> String {
     let words = line.split_whitespace().skip(1);
-    let is_number = |word: &&str| {
+    let is_no_op_number = |word: &&str| {
         word.strip_prefix('.')
             .is_none_or(|n| n.parse::<u64>().is_err())
     };
-    words.filter(is_number).collect::<Vec<_>>().join(" ")
+    words.filter(is_no_op_number).collect::<Vec<_>>().join(" ")
 }
 
-fn told(name: &str, seed: u64, mutant: Option<&str>) -> RunReport {
+fn run(name: &str, seed: u64, mutant: Option<&str>) -> RunReport {
     let mut plan = stories::find(name).expect("a story").plan();
     assert_eq!(plan.scenario, name);
     plan.seed = seed;
-    let options = RunOptions {
-        mutant: mutant.map(|name| mutants::find(name).expect("a mutant")),
-        trace: Some(Detail::Story),
-        history: false,
-        mercy: None,
-    };
+    let mutant = mutant.map(|name| mutants::find(name).expect("a mutant"));
+    let options = RunOptions::with_mutant(mutant).traced(Detail::Story);
     run_fresh(&plan, options)
 }
 
+/// The snapshot shows only these `members`, and only operations on files whose name contains
+/// `files`.
 #[track_caller]
-fn check(name: &str, beats: &[Expected], shown: &Shown) {
+fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str>) {
     for seed in SEEDS {
-        let report = told(name, seed, None);
+        let report = run(name, seed, None);
         let trace = report.trace.as_deref().expect("asked for");
         assert_eq!(
             report.verdict,
@@ -62,20 +54,20 @@ fn check(name: &str, beats: &[Expected], shown: &Shown) {
             "{name} {seed}: {:?}",
             report.violation
         );
-        follow(trace, beats).unwrap_or_else(|what| panic!("{name}, seed {seed}: {what}"));
+        check_order(trace, expected).unwrap_or_else(|what| panic!("{name}, seed {seed}: {what}"));
     }
-    let report = told(name, 1, None);
+    let report = run(name, 1, None);
     let again = run_fresh(&report.resolved, RunOptions::default());
     assert_eq!(again.digest, report.digest, "{name} replays differently");
-    let trace = shorten(&report.trace.expect("asked for"), shown);
+    let trace = shorten(&report.trace.expect("asked for"), members, files);
     let mut settings = insta::Settings::clone_current();
     settings.set_prepend_module_to_snapshot(false);
     settings.set_omit_expression(true);
     settings.bind(|| insta::assert_snapshot!(name, trace));
 }
 
-/// Whether nothing was skipped and all beats come in their order.
-fn follow(trace: &str, beats: &[Expected]) -> Result<(), String> {
+/// Whether nothing was skipped and the expected lines come in their order.
+fn check_order(trace: &str, expected: &[Expected]) -> Result<(), String> {
     let mut lines = trace.lines().map(words);
     if let Some(line) = lines
         .clone()
@@ -84,8 +76,8 @@ fn follow(trace: &str, beats: &[Expected]) -> Result<(), String> {
         return Err(line);
     }
     let mut never = Vec::new();
-    for beat in beats {
-        let awaited = match beat {
+    for expectation in expected {
+        let awaited = match expectation {
             Not(what) => {
                 never.push(*what);
                 continue;
@@ -106,8 +98,8 @@ fn follow(trace: &str, beats: &[Expected]) -> Result<(), String> {
     Ok(())
 }
 
-/// What of every run is alike, and says nothing about this one.
-const SMALL_TALK: [&str; 11] = [
+/// Events that are alike in every run, and are left out of the snapshot.
+const ROUTINE_EVENTS: [&str; 11] = [
     "receive",
     "apply",
     "drop",
@@ -120,20 +112,20 @@ const SMALL_TALK: [&str; 11] = [
     "recovered",
     "vote",
 ];
-const SMALL_MESSAGES: [&str; 4] = ["heartbeat", "heartbeat-reply", "pre-vote", "pre-vote-reply"];
+const ROUTINE_MESSAGES: [&str; 4] = ["heartbeat", "heartbeat-reply", "pre-vote", "pre-vote-reply"];
 
-fn shorten(trace: &str, shown: &Shown) -> String {
+fn shorten(trace: &str, members: &[&str], files: Option<&str>) -> String {
     let mut kept = String::new();
-    let mut follows = false;
+    let mut shows = false;
     for line in trace.lines() {
-        // The fates of a power cut have no time.
+        // These lines say what a power cut kept and lost. They are shown if the cut is.
         let is_fate = line.starts_with("                  ");
-        follows = if is_fate {
-            follows
+        shows = if is_fate {
+            shows
         } else {
-            is_told(line, shown)
+            is_shown(line, members, files)
         };
-        if follows {
+        if shows {
             kept.push_str(line);
             kept.push('\n');
         }
@@ -141,280 +133,234 @@ fn shorten(trace: &str, shown: &Shown) -> String {
     kept
 }
 
-fn is_told(line: &str, shown: &Shown) -> bool {
+fn is_shown(line: &str, members: &[&str], files: Option<&str>) -> bool {
     let line_words = words(line);
     let mut words = line_words.split(' ');
     let first = words.next().unwrap_or_default();
-    let Some(node) = first
-        .strip_prefix('n')
-        .filter(|id| id.parse::<u64>().is_ok())
-    else {
-        return !SMALL_TALK.contains(&first);
-    };
+    let is_member = first.starts_with('n') && first[1..].parse::<u64>().is_ok();
+    if !is_member {
+        return !ROUTINE_EVENTS.contains(&first);
+    }
     let verb = words.next().unwrap_or_default();
     let is_file = line
         .split_whitespace()
         .nth(2)
         .is_some_and(|n| n.starts_with('.'));
-    if !shown.members.iter().any(|id| id[1..] == *node) {
+    if !members.contains(&first) {
         return false;
     }
     if is_file {
-        let named = shown.files.is_some_and(|name| line.contains(name));
+        let named = files.is_some_and(|name| line.contains(name));
         return named || line.contains("CRASH") || line.contains("FAULT");
     }
-    let small = verb == "send"
+    let is_routine = verb == "send"
         && words
             .nth(1)
-            .is_some_and(|kind| SMALL_MESSAGES.contains(&kind));
-    !small && !SMALL_TALK.contains(&verb)
+            .is_some_and(|kind| ROUTINE_MESSAGES.contains(&kind));
+    !is_routine && !ROUTINE_EVENTS.contains(&verb)
 }
 
 #[test]
 fn figure_8() {
-    check(
-        "figure-8",
-        &[
-            // (a)
-            Then("n1 role leader term=1"),
-            Then("step s5 n1: cut off"),
-            Then("n1 durable"),
-            Then("n1 CRASH"),
-            // (b)
-            Then("n5 role leader term=2"),
-            Then("step s11 n5: cut off"),
-            Then("n5 durable"),
-            Then("n5 CRASH"),
-            // (c) n3 and n4 have the entry of term 1 on their disks, and n1 knows.
-            Then("n1 role leader term=3"),
-            Not("n1 commit"),
-            Then("n3 durable"),
-            Not("n1 commit"),
-            Then("n1 receive n3 append-accepted"),
-            Not("n1 commit"),
-            Then("n4 durable"),
-            Not("n1 commit"),
-            Then("n1 receive n4 append-accepted"),
-            Not("n1 commit"),
-            Then("step s25 n1: cut off"),
-            // (d)
-            Then("n5 role leader term=4"),
-            Then("n4 truncated"),
-        ],
-        &Shown {
-            members: &["n1", "n3", "n4", "n5"],
-            files: None,
-        },
-    );
+    let expected = [
+        // (a)
+        Then("n1 role leader term=1"),
+        Then("step s5 n1: cut off"),
+        Then("n1 durable"),
+        Then("n1 CRASH"),
+        // (b)
+        Then("n5 role leader term=2"),
+        Then("step s11 n5: cut off"),
+        Then("n5 durable"),
+        Then("n5 CRASH"),
+        // (c) n3 and n4 have the entry of term 1 on their disks, and n1 knows.
+        Then("n1 role leader term=3"),
+        Not("n1 commit"),
+        Then("n3 durable"),
+        Not("n1 commit"),
+        Then("n1 receive n3 append-accepted"),
+        Not("n1 commit"),
+        Then("n4 durable"),
+        Not("n1 commit"),
+        Then("n1 receive n4 append-accepted"),
+        Not("n1 commit"),
+        Then("step s25 n1: cut off"),
+        // (d)
+        Then("n5 role leader term=4"),
+        Then("n4 truncated"),
+    ];
+    check("figure-8", &expected, &["n1", "n3", "n4", "n5"], None);
 }
 
 #[test]
 fn deposed_leader() {
-    check(
-        "deposed-leader",
-        &[
-            Then("n1 role leader term=1"),
-            Then("step s4 n1: cut off"),
-            Then("n1 durable"),
-            Then("n2 role leader term=2"),
-            Then("n2 commit"),
-            Then("step s10"),
-            Not("n1 commit"),
-            Then("n1 append 2/"),
-            Then("n1 commit"),
-            Then("n1 truncated"),
-        ],
-        &Shown {
-            members: &["n1", "n2"],
-            files: None,
-        },
-    );
+    let expected = [
+        Then("n1 role leader term=1"),
+        Then("step s4 n1: cut off"),
+        Then("n1 durable"),
+        Then("n2 role leader term=2"),
+        Then("n2 commit"),
+        Then("step s10"),
+        Not("n1 commit"),
+        Then("n1 append 2/"),
+        Then("n1 commit"),
+        Then("n1 truncated"),
+    ];
+    check("deposed-leader", &expected, &["n1", "n2"], None);
 }
 
 #[test]
 fn missed_purge() {
-    check(
-        "missed-purge",
-        &[
-            Then("step s3 n3: cut off"),
-            Then("n1 purged"),
-            Then("n3 receive n1 snapshot"),
-            Then("n3 receive n1 snapshot"),
-            Not("n3 installed"),
-            Then("n3 killed"),
-            Then("n3 up"),
-            Then("n3 receive n1 snapshot"),
-            Then("n3 send n1 snapshot-wanted"),
-            Then("n3 installed"),
-            Then("n3 commit"),
-        ],
-        &Shown {
-            members: &["n3"],
-            files: Some("snapshot"),
-        },
-    );
+    let expected = [
+        Then("step s3 n3: cut off"),
+        Then("n1 purged"),
+        Then("n3 receive n1 snapshot"),
+        Then("n3 receive n1 snapshot"),
+        Not("n3 installed"),
+        Then("n3 killed"),
+        Then("n3 up"),
+        Then("n3 receive n1 snapshot"),
+        Then("n3 send n1 snapshot-wanted"),
+        Then("n3 installed"),
+        Then("n3 commit"),
+    ];
+    check("missed-purge", &expected, &["n3"], Some("snapshot"));
 }
 
 #[test]
 fn leader_crash_before_sync() {
+    let expected = [
+        Then("step s6 n1: power cut armed"),
+        Then("n1 write log-"),
+        Then("n2 durable"),
+        Not("n1 commit"),
+        Then("n1 receive n2 append-accepted"),
+        Not("n1 commit"),
+        // The power is cut between the write and its sync, and data is lost.
+        Not("n1 sync log-"),
+        Then("n1 sync log-1.1 CRASH before"),
+        Then("n1 CRASH lost=3 kept=0"),
+        Then("step s9 n2: cut off"),
+        Then("n3 role leader term=2"),
+        Then("n3 commit"),
+        Then("n2 truncated"),
+    ];
     check(
         "leader-crash-before-sync",
-        &[
-            Then("step s6 n1: power cut armed"),
-            Then("n1 write log-"),
-            Then("n2 durable"),
-            Not("n1 commit"),
-            Then("n1 receive n2 append-accepted"),
-            Not("n1 commit"),
-            // In between of the append and the sync, and it lost something.
-            Not("n1 sync log-"),
-            Then("n1 sync log-1.1 CRASH before"),
-            Then("n1 CRASH lost=3 kept=0"),
-            Then("step s9 n2: cut off"),
-            Then("n3 role leader term=2"),
-            Then("n3 commit"),
-            Then("n2 truncated"),
-        ],
-        &Shown {
-            members: &["n1", "n2", "n3"],
-            files: Some("log-"),
-        },
+        &expected,
+        &["n1", "n2", "n3"],
+        Some("log-"),
     );
 }
 
 #[test]
 fn save_during_transfer() {
+    let expected = [
+        Then("n1 saved snapshot=1/10"),
+        Then("n1 purged"),
+        Then("n1 send n3 snapshot term=1 snapshot=1/10 @0"),
+        Then("n1 send n3 snapshot term=1 snapshot=1/10 @128"),
+        Not("n3 installed"),
+        Then("n1 saved"),
+        Not("n3 installed"),
+        Then("n1 purged"),
+        // The old one to its end, and then the one that is needed.
+        Then("n3 installed snapshot=1/10"),
+        Then("n1 send n3 snapshot term=1"),
+        Then("n3 installed snapshot=1/"),
+    ];
     check(
         "save-during-transfer",
-        &[
-            Then("n1 saved snapshot=1/10"),
-            Then("n1 purged"),
-            Then("n1 send n3 snapshot term=1 snapshot=1/10 @0"),
-            Then("n1 send n3 snapshot term=1 snapshot=1/10 @128"),
-            Not("n3 installed"),
-            Then("n1 saved"),
-            Not("n3 installed"),
-            Then("n1 purged"),
-            // The old one to its end, and then the one that is needed.
-            Then("n3 installed snapshot=1/10"),
-            Then("n1 send n3 snapshot term=1"),
-            Then("n3 installed snapshot=1/"),
-        ],
-        &Shown {
-            members: &["n1", "n3"],
-            files: Some("snapshot"),
-        },
+        &expected,
+        &["n1", "n3"],
+        Some("snapshot"),
     );
 }
 
 #[test]
 fn crash_in_install() {
-    check(
-        "crash-in-install",
-        &[
-            Then("step s3 n3: cut off"),
-            Then("n1 purged"),
-            Not("n3 installed"),
-            Then("n3 create snapshot.tmp CRASH after"),
-            Not("n3 installed"),
-            // Before a write, in the middle of it, and behind the second.
-            Then("n3 CRASH"),
-            Not("n3 installed"),
-            Then("n3 CRASH"),
-            Not("n3 installed"),
-            Then("n3 CRASH"),
-            Not("n3 installed"),
-            Then("n3 CRASH"),
-            Not("n3 installed"),
-            Then("n3 sync snapshot.tmp CRASH before"),
-            Not("n3 installed"),
-            Then("n3 sync snapshot.tmp CRASH after"),
-            Not("n3 installed"),
-            Then("n3 rename snapshot.tmp -> snapshot CRASH before"),
-            Not("n3 installed"),
-            Then("n3 rename snapshot.tmp -> snapshot CRASH after"),
-            Then("n3 installed"),
-            Then("n3 commit"),
-        ],
-        &Shown {
-            members: &["n3"],
-            files: Some("snapshot"),
-        },
-    );
+    let expected = [
+        Then("step s3 n3: cut off"),
+        Then("n1 purged"),
+        Not("n3 installed"),
+        Then("n3 create snapshot.tmp CRASH after"),
+        Not("n3 installed"),
+        // Before a write, in the middle of it, and after the second.
+        Then("n3 CRASH"),
+        Not("n3 installed"),
+        Then("n3 CRASH"),
+        Not("n3 installed"),
+        Then("n3 CRASH"),
+        Not("n3 installed"),
+        Then("n3 CRASH"),
+        Not("n3 installed"),
+        Then("n3 sync snapshot.tmp CRASH before"),
+        Not("n3 installed"),
+        Then("n3 sync snapshot.tmp CRASH after"),
+        Not("n3 installed"),
+        Then("n3 rename snapshot.tmp -> snapshot CRASH before"),
+        Not("n3 installed"),
+        Then("n3 rename snapshot.tmp -> snapshot CRASH after"),
+        Then("n3 installed"),
+        Then("n3 commit"),
+    ];
+    check("crash-in-install", &expected, &["n3"], Some("snapshot"));
 }
 
 #[test]
 fn leader_disk_full() {
-    check(
-        "leader-disk-full",
-        &[
-            Then("step s3 n1: 100 bytes left"),
-            Then("n1 stalled"),
-            Not("n1 durable"),
-            Then("n1 commit"),
-            Then("n1 durable"),
-            Then("n1 CRASH"),
-            Then("n1 up"),
-        ],
-        &Shown {
-            members: &["n1"],
-            files: Some("log-"),
-        },
-    );
+    let expected = [
+        Then("step s3 n1: 100 bytes left"),
+        Then("n1 stalled"),
+        Not("n1 durable"),
+        Then("n1 commit"),
+        Then("n1 durable"),
+        Then("n1 CRASH"),
+        Then("n1 up"),
+    ];
+    check("leader-disk-full", &expected, &["n1"], Some("log-"));
 }
 
 #[test]
 fn late_answer() {
-    check(
-        "late-answer",
-        &[
-            Then("step s6 n2: stands still"),
-            Then("n1 durable"),
-            Then("n3 role leader term=2"),
-            Then("n1 truncated"),
-            Then("n1 role leader term=3"),
-            // Of what is gone.
-            Then("n2 send n1 append-accepted term=1"),
-            Then("n1 receive n2 append-accepted"),
-            Then("n2 truncated"),
-            Then("n2 commit"),
-        ],
-        &Shown {
-            members: &["n2"],
-            files: None,
-        },
-    );
+    let expected = [
+        Then("step s6 n2: stands still"),
+        Then("n1 durable"),
+        Then("n3 role leader term=2"),
+        Then("n1 truncated"),
+        Then("n1 role leader term=3"),
+        // This answer is about entries that n1 has truncated.
+        Then("n2 send n1 append-accepted term=1"),
+        Then("n1 receive n2 append-accepted"),
+        Then("n2 truncated"),
+        Then("n2 commit"),
+    ];
+    check("late-answer", &expected, &["n2"], None);
 }
 
 #[test]
 fn corrupt_follower() {
-    check(
-        "corrupt-follower",
-        &[
-            Then("step s3 n3: rot in log-"),
-            Then("n3 CRASH"),
-            Not("n3 up"),
-            Then("n3 refused"),
-            Not("n3 up"),
-            Then("n1 commit"),
-            Not("n3 up"),
-            Then("converged after"),
-        ],
-        &Shown {
-            members: &["n3"],
-            files: None,
-        },
-    );
+    let expected = [
+        Then("step s3 n3: rot in log-"),
+        Then("n3 CRASH"),
+        Not("n3 up"),
+        Then("n3 refused"),
+        Not("n3 up"),
+        Then("n1 commit"),
+        Not("n3 up"),
+        Then("converged after"),
+    ];
+    check("corrupt-follower", &expected, &["n3"], None);
 }
 
-/// Each fails with the bug that it was told for.
+/// Each fails with the bug that it was written for.
 #[cfg(feature = "mutants")]
 #[test]
 fn each_kills_its_mutant() {
     use afterimage_sim::verdict::Invariant::{self, *};
     // A recovery may be judged on a copy of the disk first, or on the disk.
     const RECOVERY: &[Invariant] = &[RecoveryAvailable, RecoveryIdempotent];
-    let told_for: [(&str, &str, &[Invariant]); 9] = [
+    let written_for: [(&str, &str, &[Invariant]); 9] = [
         ("figure-8", "commit-old-term", &[LeaderCompleteness]),
         (
             "deposed-leader",
@@ -441,17 +387,13 @@ fn each_kills_its_mutant() {
         ),
         ("late-answer", "old-answer-counts", &[StateMachineSafety]),
     ];
-    let names: Vec<&str> = told_for.iter().map(|(story, ..)| *story).collect();
+    let names: Vec<&str> = written_for.iter().map(|(story, ..)| *story).collect();
     for story in stories::STORIES {
-        assert!(
-            names.contains(&story.name),
-            "{} is told for nothing",
-            story.name
-        );
+        assert!(names.contains(&story.name), "{} has no mutant", story.name);
     }
-    for (story, mutant, invariants) in told_for {
+    for (story, mutant, invariants) in written_for {
         for seed in SEEDS {
-            let report = told(story, seed, Some(mutant));
+            let report = run(story, seed, Some(mutant));
             let fails = matches!(report.verdict, Verdict::Fail(rule) if invariants.contains(&rule));
             assert!(
                 fails,

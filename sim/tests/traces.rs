@@ -1,9 +1,9 @@
-//! Crash traces: hand-written plans for one store, each trace a snapshot.
+//! Runs the hand-written plans for one store in `plans/`, and compares each trace with its snapshot
+//! in `snapshots/`.
 //!
-//! A plan of `plans/` is a story in a few steps; its trace in `snapshots/` says
-//! operation by operation how it went, and is reviewed like code: the diff of a
-//! fix is a line of `sync` more, a `lost` less, and FAIL becomes PASS.
-//! The trace of a planted bug shows what the rule is for.
+//! A trace shows every file operation, and is reviewed like code: a fix adds a `sync` line, removes
+//! a `lost` line, and turns FAIL into PASS. The trace with a planted bug shows why a rule is
+//! needed.
 
 use afterimage_sim::mutants;
 use afterimage_sim::plan::{Action, Plan, Step, StoreOp};
@@ -15,22 +15,18 @@ use afterimage_sim::verdict::{Invariant, Verdict};
 #[track_caller]
 fn check(name: &str, text: &str, mutant: Option<&str>, verdict: Verdict) {
     let plan: Plan = text.parse().expect("a plan");
-    let options = RunOptions {
-        mutant: mutant.map(|name| mutants::find(name).expect("a mutant")),
-        trace: Some(Detail::Story),
-        history: false,
-        mercy: None,
-    };
+    let mutant = mutant.map(|name| mutants::find(name).expect("a mutant"));
+    let options = RunOptions::with_mutant(mutant).traced(Detail::Story);
     let report = single::run(&plan, &options);
-    // A story says what every power cut leaves; none is drawn.
-    let is_open = |step: &Step| {
+    // The plan says what every power cut leaves; none is drawn.
+    let lacks_keep = |step: &Step| {
         matches!(
             step.action,
             Action::Store(StoreOp::Crash { keep: None, .. } | StoreOp::Cut { keep: None })
         )
     };
     assert!(
-        !plan.steps.iter().any(is_open),
+        !plan.steps.iter().any(lacks_keep),
         "{name}: a cut without keep"
     );
     let again = single::run(&report.resolved, &options);

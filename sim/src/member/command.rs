@@ -67,8 +67,8 @@ impl Command {
         }
         assert!(self.len() >= HEADER_BYTES, "no client has sent {self:?}");
         let (header, body) = self.split_at(HEADER_BYTES);
-        let number = |at: usize| {
-            let bytes = header[at..at + 8].try_into().expect("eight bytes");
+        let number = |offset: usize| {
+            let bytes = header[offset..offset + 8].try_into().expect("eight bytes");
             u64::from_le_bytes(bytes)
         };
         Some(Request {

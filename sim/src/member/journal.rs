@@ -81,7 +81,7 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
 /// The first record, and the bytes after it. `None` at the end, or if the record is torn.
 fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
-    let number = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|i| header[at + i]));
+    let number = |offset: usize| u32::from_le_bytes([0, 1, 2, 3].map(|i| header[offset + i]));
     let (record, rest) = rest.split_at_checked(number(0) as usize)?;
     (checksum(record) == number(4)).then_some((record, rest))
 }
@@ -119,11 +119,11 @@ mod tests {
         };
         let check = |fs: Arc<dyn Fs>, acked: &[usize]| {
             let (_, found) = Journal::open(&fs, PATH)?;
-            let least = acked.last().copied().unwrap_or(0);
-            if found.len() >= least && records.starts_with(&found) {
+            let synced = acked.last().copied().unwrap_or(0);
+            if found.len() >= synced && records.starts_with(&found) {
                 Ok(())
             } else {
-                Err(format!("{} records, {least} were synced", found.len()).into())
+                Err(format!("{} records, {synced} were synced", found.len()).into())
             }
         };
         let explored = Explore::new().level(Level::All).run(write, check);

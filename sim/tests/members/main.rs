@@ -1,5 +1,5 @@
-//! Protocols of others in the simulated cluster: each in a file, with nothing but the
-//! simulator's interface. Planted bugs show that its checkers look.
+//! Tests the trait `Member` with small protocols that use only the public interface, each in a
+//! file. Their planted bugs show that the checkers work for them.
 
 mod primary_backup;
 mod raft;
@@ -105,7 +105,7 @@ mod ambient {
 
     #[test]
     fn time_and_randomness_of_std_are_those_of_the_run() {
-        // Nobody is answered. If two runs were not alike, that would be said instead.
+        // It answers no client, so it never converges. Runs that differ would be nondeterministic.
         let failure = Campaign::new().seeds(1).run::<Careless>().failure.unwrap();
         let verdict = Verdict::Fail(Invariant::Converges);
         assert_eq!(failure.verdict, verdict, "{failure}");

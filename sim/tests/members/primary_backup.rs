@@ -1,4 +1,5 @@
-//! The first member is the primary for good. It answers when all others have synced.
+//! A protocol without elections as a `Member`: the first member is always the primary. It answers a
+//! client when all backups have synced the request.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +8,13 @@ use afterimage_sim::member::*;
 
 #[derive(Debug, Clone)]
 enum Message {
-    /// Behind the first `at` entries come these; so many are everywhere.
+    /// These entries come after the first `offset`. All members have the first `committed`.
     Log {
-        at: usize,
+        offset: usize,
         entries: Vec<Command>,
-        everywhere: usize,
+        committed: usize,
     },
-    /// The backup has so many.
+    /// The backup has this many entries.
     Have(usize),
 }
 
@@ -29,7 +30,7 @@ struct Replica {
     log: Vec<Command>,
     /// What each backup has, as far as the primary knows.
     backups: BTreeMap<NodeId, usize>,
-    everywhere: usize,
+    committed: usize,
     applied: usize,
     service: Service,
 }
@@ -49,7 +50,7 @@ impl Member for Replica {
             journal,
             log,
             backups: others.map(|id| (*id, 0)).collect(),
-            everywhere: 0,
+            committed: 0,
             applied: 0,
             service: Service::default(),
             start,
@@ -60,13 +61,13 @@ impl Member for Replica {
         let leads = self.start.id == PRIMARY;
         match input {
             Input::Tick if leads => {
-                for (&id, &at) in &self.backups {
-                    let entries = self.log[at..].iter().take(50).cloned().collect();
-                    let everywhere = self.everywhere;
+                for (&id, &offset) in &self.backups {
+                    let entries = self.log[offset..].iter().take(50).cloned().collect();
+                    let committed = self.committed;
                     let log = Message::Log {
-                        at,
+                        offset,
                         entries,
-                        everywhere,
+                        committed,
                     };
                     out.send(id, log);
                 }
@@ -76,26 +77,26 @@ impl Member for Replica {
             Input::Request(request) => out.refuse(&request, Some(PRIMARY)),
             Input::Message { from, message } => match message {
                 Message::Log {
-                    at,
+                    offset,
                     entries,
-                    everywhere,
+                    committed,
                 } => {
-                    if let Some(known) = self.log.len().checked_sub(at) {
+                    if let Some(known) = self.log.len().checked_sub(offset) {
                         for entry in entries.into_iter().skip(known) {
                             self.append(entry)?;
                         }
                     }
-                    self.everywhere = self.everywhere.max(everywhere);
+                    self.committed = self.committed.max(committed);
                     out.send(from, Message::Have(self.log.len()));
                 }
                 Message::Have(count) => {
                     self.backups.insert(from, count);
-                    let least = self.backups.values().copied().min().unwrap_or(0);
-                    self.everywhere = self.everywhere.max(least.min(self.log.len()));
+                    let slowest = self.backups.values().copied().min().unwrap_or(0);
+                    self.committed = self.committed.max(slowest.min(self.log.len()));
                 }
             },
         }
-        while self.applied < self.everywhere.min(self.log.len()) {
+        while self.applied < self.committed.min(self.log.len()) {
             let entry = &self.log[self.applied];
             self.applied += 1;
             let index = Index(self.applied as u64);
@@ -108,7 +109,7 @@ impl Member for Replica {
         Status {
             leader: self.start.id == PRIMARY,
             term: Term(1),
-            commit: Index(self.everywhere as u64),
+            commit: Index(self.committed as u64),
             applied: Index(self.applied as u64),
         }
     }

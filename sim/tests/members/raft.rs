@@ -1,4 +1,5 @@
-//! A Raft in one file, which writes and syncs its journal in each call.
+//! A small Raft as a `Member`, which writes and syncs its journal in each call. It tests that the
+//! checkers of Raft work for an implementation other than the engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,39 +9,40 @@ use serde::{Deserialize, Serialize};
 
 const LAZY: &str = "lazy";
 
+/// `last` and `prev` are the term and the index of an entry.
 #[derive(Debug, Clone)]
-enum Say {
+enum Body {
     Vote {
         last: (u64, u64),
     },
     Voted {
-        yes: bool,
+        granted: bool,
     },
     Append {
         prev: (u64, u64),
         entries: Vec<Entry>,
         commit: u64,
     },
-    /// How far it agrees; or how far it may agree.
+    /// `Ok`: the follower's log matches up to here. `Err`: it matches at most up to here.
     Appended {
         upto: Result<u64, u64>,
     },
 }
 
-/// A message: in this term.
+/// The sender's term, and what it says.
 #[derive(Debug, Clone)]
-struct Message(u64, Say);
+struct Message(u64, Body);
 
 impl Wire for Message {
     fn claim(&self, from: NodeId, to: NodeId) -> Claim {
         let term = Term(self.0);
         match &self.1 {
-            Say::Vote { .. } => Claim::Votes(term, from),
-            Say::Voted { yes: true } => Claim::Votes(term, to),
-            Say::Append { prev, entries, .. } => {
+            Body::Vote { .. } => Claim::Votes(term, from),
+            Body::Voted { granted: true } => Claim::Votes(term, to),
+            Body::Append { prev, entries, .. } => {
                 Claim::Leads(term, Some(Index(prev.1 + entries.len() as u64)))
             }
-            Say::Appended { upto: Ok(upto) } => Claim::Accepts(term, Index(*upto)),
+            Body::Appended { upto: Ok(upto) } => Claim::Accepts(term, Index(*upto)),
             _ => Claim::Answers(term),
         }
     }
@@ -52,22 +54,22 @@ struct Entry {
     data: Command,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 enum Record {
     HardState {
         term: u64,
         vote: Option<u64>,
     },
-    /// Behind so many entries comes this one, in the place of all that was there.
+    /// This entry replaces all after the first `kept`.
     Entry {
-        at: usize,
+        kept: usize,
         term: u64,
         data: Command,
     },
 }
 
-/// With `SEEN`, it tells the checkers of Raft.
-struct Raft<const SEEN: bool> {
+/// With `SHOWS_LOG`, it reports its log and its events to the checkers of Raft.
+struct Raft<const SHOWS_LOG: bool> {
     start: Start,
     journal: Journal<Record>,
     unsaved: Vec<Record>,
@@ -78,15 +80,16 @@ struct Raft<const SEEN: bool> {
     role: Role,
     leader: Option<NodeId>,
     votes: BTreeSet<NodeId>,
-    /// What each has of this leader's log.
+    /// How many entries of this leader's log each follower has.
     known: BTreeMap<NodeId, u64>,
-    patience: u32,
+    /// Until the next heartbeat or election.
+    ticks_left: u32,
     commit: u64,
     applied: u64,
     service: Service,
 }
 
-impl<const SEEN: bool> Member for Raft<SEEN> {
+impl<const SHOWS_LOG: bool> Member for Raft<SHOWS_LOG> {
     const NAME: &'static str = "toy";
     type Message = Message;
     const MUTANTS: &'static [MutantInfo] =
@@ -105,7 +108,7 @@ impl<const SEEN: bool> Member for Raft<SEEN> {
             leader: None,
             votes: BTreeSet::new(),
             known: BTreeMap::new(),
-            patience: 0,
+            ticks_left: 0,
             commit: 0,
             applied: 0,
             service: Service::default(),
@@ -114,7 +117,7 @@ impl<const SEEN: bool> Member for Raft<SEEN> {
         for record in records {
             raft.replay(record);
         }
-        raft.wait();
+        raft.reset_timer();
         Ok(raft)
     }
 
@@ -136,7 +139,7 @@ impl<const SEEN: bool> Member for Raft<SEEN> {
             let out = (self.role == Role::Leader).then_some(&mut *out);
             self.service.apply(Index(self.applied), &entry.data, out);
             let entry = self.entry_id(self.applied);
-            self.tell(|| Event::Applied { entry });
+            self.observe(|| Event::Applied { entry });
         }
         Ok(())
     }
@@ -155,7 +158,7 @@ impl<const SEEN: bool> Member for Raft<SEEN> {
     }
 
     fn contents(&self) -> Result<Option<Contents>, Error> {
-        if !SEEN {
+        if !SHOWS_LOG {
             return Ok(None);
         }
         Ok(Some(Contents {
@@ -170,43 +173,43 @@ impl<const SEEN: bool> Member for Raft<SEEN> {
     }
 }
 
-impl<const SEEN: bool> Raft<SEEN> {
+impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
     fn tick(&mut self, out: &mut Out<Message>) {
-        self.patience = self.patience.saturating_sub(1);
-        if self.patience > 0 {
+        self.ticks_left = self.ticks_left.saturating_sub(1);
+        if self.ticks_left > 0 {
             return;
         }
         if self.role == Role::Leader {
             self.replicate(out);
-            self.patience = self.start.cluster.heartbeat_ticks;
+            self.ticks_left = self.start.cluster.heartbeat_ticks;
             return;
         }
-        self.yield_now(self.term + 1, Role::Candidate, None);
-        self.elect(self.start.id);
+        self.change_role(self.term + 1, Role::Candidate, None);
+        self.vote_for(self.start.id);
         self.votes = BTreeSet::from([self.start.id]);
         let last = self.last();
-        self.send_all(out, Say::Vote { last });
+        self.send_all(out, Body::Vote { last });
     }
 
-    fn message(&mut self, from: NodeId, Message(term, say): Message, out: &mut Out<Message>) {
+    fn message(&mut self, from: NodeId, Message(term, body): Message, out: &mut Out<Message>) {
         if term > self.term {
-            self.yield_now(term, Role::Follower, None);
+            self.change_role(term, Role::Follower, None);
         }
         let current = term == self.term;
-        let answer = match say {
-            Say::Vote { last } => {
+        let answer = match body {
+            Body::Vote { last } => {
                 let free = self.vote.is_none_or(|vote| vote == from);
-                let yes = current && free && last >= self.last();
-                if yes {
-                    self.elect(from);
+                let granted = current && free && last >= self.last();
+                if granted {
+                    self.vote_for(from);
                 }
-                Say::Voted { yes }
+                Body::Voted { granted }
             }
-            Say::Voted { yes } => {
-                if current && yes && self.role == Role::Candidate {
+            Body::Voted { granted } => {
+                if current && granted && self.role == Role::Candidate {
                     self.votes.insert(from);
                     if self.votes.len() * 2 > self.start.members.len() {
-                        self.yield_now(term, Role::Leader, Some(self.start.id));
+                        self.change_role(term, Role::Leader, Some(self.start.id));
                         self.known.clear();
                         self.push(self.log.len(), Command::default(), term);
                         self.replicate(out);
@@ -214,19 +217,19 @@ impl<const SEEN: bool> Raft<SEEN> {
                 }
                 return;
             }
-            Say::Append { .. } if !current => Say::Appended { upto: Err(0) },
-            Say::Append {
+            Body::Append { .. } if !current => Body::Appended { upto: Err(0) },
+            Body::Append {
                 prev,
                 entries,
                 commit,
             } => {
                 if self.leader != Some(from) {
-                    self.yield_now(term, Role::Follower, Some(from));
+                    self.change_role(term, Role::Follower, Some(from));
                 }
-                self.wait();
+                self.reset_timer();
                 if self.term_at(prev.1) != Some(prev.0) {
                     let upto = Err(prev.1.saturating_sub(1).min(self.log.len() as u64));
-                    out.send(from, Message(self.term, Say::Appended { upto }));
+                    out.send(from, Message(self.term, Body::Appended { upto }));
                     return;
                 }
                 let mut upto = prev.1;
@@ -237,14 +240,14 @@ impl<const SEEN: bool> Raft<SEEN> {
                     upto += 1;
                 }
                 self.commit_to(commit.min(upto));
-                Say::Appended { upto: Ok(upto) }
+                Body::Appended { upto: Ok(upto) }
             }
-            Say::Appended { upto } => {
+            Body::Appended { upto } => {
                 if current && self.role == Role::Leader {
                     let known = self.known.entry(from).or_default();
-                    *known = upto.unwrap_or_else(|most| most);
+                    *known = upto.unwrap_or_else(|index| index);
                     if upto.is_ok() {
-                        self.count();
+                        self.advance_commit();
                     } else {
                         self.append_to(from, out);
                     }
@@ -255,15 +258,15 @@ impl<const SEEN: bool> Raft<SEEN> {
         out.send(from, Message(self.term, answer));
     }
 
-    /// What a quorum has is committed, if this term's leader put something there.
-    fn count(&mut self) {
+    /// What a quorum has is committed, if its last entry is of this term.
+    fn advance_commit(&mut self) {
         let mut all: Vec<u64> = self.known.values().copied().collect();
         all.push(self.log.len() as u64);
         all.sort_unstable_by(|a, b| b.cmp(a));
-        if let Some(&most) = all.get(self.start.members.len() / 2)
-            && self.term_at(most) == Some(self.term)
+        if let Some(&index) = all.get(self.start.members.len() / 2)
+            && self.term_at(index) == Some(self.term)
         {
-            self.commit_to(most);
+            self.commit_to(index);
         }
     }
 
@@ -271,7 +274,7 @@ impl<const SEEN: bool> Raft<SEEN> {
         if index > self.commit {
             self.commit = index;
             let (index, term) = (Index(index), Term(self.term));
-            self.tell(|| Event::Committed { index, term });
+            self.observe(|| Event::Committed { index, term });
         }
     }
 
@@ -292,35 +295,29 @@ impl<const SEEN: bool> Raft<SEEN> {
             .take(50)
             .cloned()
             .collect();
-        let commit = self.commit;
-        out.send(
-            to,
-            Message(
-                self.term,
-                Say::Append {
-                    prev,
-                    entries,
-                    commit,
-                },
-            ),
-        );
+        let append = Body::Append {
+            prev,
+            entries,
+            commit: self.commit,
+        };
+        out.send(to, Message(self.term, append));
     }
 
-    fn send_all(&self, out: &mut Out<Message>, say: Say) {
+    fn send_all(&self, out: &mut Out<Message>, body: Body) {
         for &to in self.start.members.iter().filter(|id| **id != self.start.id) {
-            out.send(to, Message(self.term, say.clone()));
+            out.send(to, Message(self.term, body.clone()));
         }
     }
 
-    fn yield_now(&mut self, term: u64, role: Role, leader: Option<NodeId>) {
+    fn change_role(&mut self, term: u64, role: Role, leader: Option<NodeId>) {
         if term > self.term {
             (self.term, self.vote) = (term, None);
             self.note_hard_state();
         }
         (self.role, self.leader) = (role, leader);
-        self.wait();
+        self.reset_timer();
         let term = Term(term);
-        self.tell(|| Event::RoleChanged {
+        self.observe(|| Event::RoleChanged {
             term,
             role,
             leader,
@@ -328,17 +325,17 @@ impl<const SEEN: bool> Raft<SEEN> {
         });
     }
 
-    fn elect(&mut self, whom: NodeId) {
-        self.vote = Some(whom);
+    fn vote_for(&mut self, candidate: NodeId) {
+        self.vote = Some(candidate);
         self.note_hard_state();
-        self.wait();
+        self.reset_timer();
     }
 
-    fn wait(&mut self) {
-        let least = self.start.cluster.election_ticks;
-        self.patience = match self.role {
+    fn reset_timer(&mut self) {
+        let ticks_min = self.start.cluster.election_ticks;
+        self.ticks_left = match self.role {
             Role::Leader => self.start.cluster.heartbeat_ticks,
-            _ => least + self.start.host.env.random() as u32 % least,
+            _ => ticks_min + self.start.host.env.random() as u32 % ticks_min,
         };
     }
 
@@ -358,28 +355,27 @@ impl<const SEEN: bool> Raft<SEEN> {
 
     // --- the journal
 
-    /// Puts an entry behind the first `at`, in the place of all that is there.
-    fn push(&mut self, at: usize, data: Command, term: u64) {
-        let entry = data.clone();
-        self.unsaved.push(Record::Entry { at, term, data });
-        self.log.truncate(at);
-        self.log.push(Entry { term, data: entry });
-        let entries = vec![self.entry_id(at as u64 + 1)];
-        self.tell(|| Event::Appended { entries });
+    /// Replaces all entries after the first `kept` by this one.
+    fn push(&mut self, kept: usize, data: Command, term: u64) {
+        let record = Record::Entry { kept, term, data };
+        self.unsaved.push(record.clone());
+        self.replay(record);
+        let entries = vec![self.entry_id(kept as u64 + 1)];
+        self.observe(|| Event::Appended { entries });
     }
 
     fn note_hard_state(&mut self) {
         let (term, vote) = (self.term, self.vote.map(|id| id.0));
         self.unsaved.push(Record::HardState { term, vote });
         let hard_state = self.hard_state();
-        self.tell(|| Event::HardStateSubmitted { hard_state });
+        self.observe(|| Event::HardStateSubmitted { hard_state });
     }
 
     fn replay(&mut self, record: Record) {
         match record {
             Record::HardState { term, vote } => (self.term, self.vote) = (term, vote.map(NodeId)),
-            Record::Entry { at, term, data } => {
-                self.log.truncate(at);
+            Record::Entry { kept, term, data } => {
+                self.log.truncate(kept);
                 self.log.push(Entry { term, data });
             }
         }
@@ -393,17 +389,17 @@ impl<const SEEN: bool> Raft<SEEN> {
         if sync && std::mem::take(&mut self.unsynced) {
             self.journal.sync()?;
             let hard_state = self.hard_state();
-            self.tell(|| Event::HardStateDurable { hard_state });
+            self.observe(|| Event::HardStateDurable { hard_state });
             let index = Index(self.log.len() as u64);
-            self.tell(|| Event::Durable { index });
+            self.observe(|| Event::Durable { index });
         }
         Ok(())
     }
 
     // --- for the checkers
 
-    fn tell(&self, event: impl FnOnce() -> Event) {
-        if SEEN {
+    fn observe(&self, event: impl FnOnce() -> Event) {
+        if SHOWS_LOG {
             self.start.host.env.observe(event());
         }
     }
@@ -420,15 +416,9 @@ impl<const SEEN: bool> Raft<SEEN> {
         EntryId {
             index: Index(index),
             term: Term(entry.term),
-            fingerprint: fingerprint(&entry.data),
+            fingerprint: crc32fast::hash(&entry.data),
         }
     }
-}
-
-/// FNV-1a.
-fn fingerprint(bytes: &[u8]) -> u32 {
-    let step = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(16_777_619);
-    bytes.iter().fold(2_166_136_261, step)
 }
 
 #[test]
@@ -436,14 +426,13 @@ fn it_survives() {
     Campaign::new().seeds(30).run::<Raft<false>>().assert();
 }
 
-/// One that shows its log, and says what happens to it.
 #[test]
-fn it_survives_before_the_judges_of_raft() {
+fn it_passes_the_checkers_of_raft() {
     Campaign::new().seeds(30).run::<Raft<true>>().assert();
 }
 
 #[test]
-fn the_judges_of_raft_see_a_late_sync_at_once() {
+fn the_checkers_of_raft_see_a_late_sync_at_once() {
     let lazy = Campaign::new().mutant(LAZY);
     let seen = lazy.run::<Raft<true>>().failure.expect("it syncs too late");
     assert_eq!(seen.verdict.to_string(), "fail(persist-before-send)");

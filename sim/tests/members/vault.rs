@@ -1,5 +1,8 @@
-//! Two mistakes that authors make, and the names that a campaign has for them. A front
-//! hands what clients ask for to a vault, and its answers back.
+//! Tests the hints with which a campaign names two common mistakes.
+//!
+//! The protocol has two members. The *front* passes the clients' requests on to the *vault*, which
+//! stores them in a file, and passes the answers back. A *life* of a member lasts from one start to
+//! the next.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -21,24 +24,22 @@ enum Message {
 
 impl Wire for Message {}
 
-struct Safe {
+struct Server {
     start: Start,
     file: Box<dyn File>,
     end: u64,
-    log: u64,
+    commands: u64,
     service: Service,
-    /// Of the last request that the front handed on.
+    /// The number of the last request that the front passed on.
     number: u64,
     /// The clients that wait, by the number of their request.
     waiting: BTreeMap<u64, (u64, u64)>,
 }
 
-/// Numbers its requests from 1 in each life.
 const NUMBERS_AGAIN: &str = "numbers-again";
-/// Takes what it reads for durable.
 const TRUSTS_CACHE: &str = "trusts-cache";
 
-impl Member for Safe {
+impl Member for Server {
     const NAME: &'static str = "vault";
     type Message = Message;
     const MUTANTS: &'static [MutantInfo] = &[
@@ -54,14 +55,14 @@ impl Member for Safe {
             old => Some(old?),
         };
         let mut service = Service::default();
-        let (mut end, mut log) = (0, 0);
+        let (mut end, mut commands) = (0, 0);
         let bytes = old.clone().unwrap_or_default();
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             let Ok(command) = serde_json::from_slice(line) else {
                 break;
             };
-            log += 1;
-            service.apply(Index(log), &command, None::<&mut Out<Message>>);
+            commands += 1;
+            service.apply(Index(commands), &command, None::<&mut Out<Message>>);
             end += line.len();
         }
         let file = if old.is_some() && start.has(TRUSTS_CACHE) {
@@ -78,7 +79,7 @@ impl Member for Safe {
             fs.sync_dir(Path::new("/"))?;
             file
         };
-        Ok(Safe {
+        Ok(Server {
             number: if start.has(NUMBERS_AGAIN) {
                 0
             } else {
@@ -86,7 +87,7 @@ impl Member for Safe {
             },
             file,
             end: end as u64,
-            log,
+            commands,
             service,
             waiting: BTreeMap::new(),
             start,
@@ -112,9 +113,9 @@ impl Member for Safe {
                         self.file.write_all_at(&line, self.end)?;
                         self.file.sync(SyncMode::Data)?;
                         self.end += line.len() as u64;
-                        self.log += 1;
-                        let nobody = None::<&mut Out<Message>>;
-                        self.service.apply(Index(self.log), &command, nobody);
+                        self.commands += 1;
+                        let no_reply = None::<&mut Out<Message>>;
+                        self.service.apply(Index(self.commands), &command, no_reply);
                     }
                     if let Some(reply) = self.service.answer(&command) {
                         out.send(from, Message::Done { number, reply });
@@ -146,18 +147,18 @@ impl Member for Safe {
 #[test]
 fn without_mistakes_nothing_is_lost() {
     let campaign = Campaign::new().members(2).seeds(30);
-    campaign.run::<Safe>().assert();
+    campaign.run::<Server>().assert();
 }
 
 #[test]
 fn trust_in_the_cache_after_a_failed_sync_is_named() {
     let campaign = Campaign::new().members(2).seeds(1000);
-    let failure = campaign.mutant(TRUSTS_CACHE).run::<Safe>().failure;
+    let failure = campaign.mutant(TRUSTS_CACHE).run::<Server>().failure;
     let failure = failure.expect("its cache lies");
     assert_eq!(failure.hint, Some(Mercy::HonestCache.hint()), "{failure}");
 }
 
-/// The front is killed so often that its lives are as long as a question takes.
+/// The front is killed so often that each life is about as long as one round trip.
 #[test]
 fn an_answer_to_an_earlier_life_is_named() {
     let kills = (0..60).map(|n| format!("s{} @{} kill n1 down=5\n", n + 1, 120 + 70 * n));
@@ -169,9 +170,9 @@ fn an_answer_to_an_earlier_life_is_named() {
         )
     };
     let campaign = Campaign::new();
-    (1..=5).for_each(|seed| campaign.replay::<Safe>(&plan(seed)).assert());
+    (1..=5).for_each(|seed| campaign.replay::<Server>(&plan(seed)).assert());
     let campaign = campaign.mutant(NUMBERS_AGAIN);
-    let mut failures = (1..=5).filter_map(|seed| campaign.replay::<Safe>(&plan(seed)).failure);
+    let mut failures = (1..=5).filter_map(|seed| campaign.replay::<Server>(&plan(seed)).failure);
     let failure = failures.next().expect("numbers come again");
     assert_eq!(failure.hint, Some(Mercy::NoOldAnswers.hint()), "{failure}");
 }

@@ -72,15 +72,15 @@ fn some_plans_cut_the_power_of_all_members_at_once() {
             steps.iter().zip(1..).all(|(step, n)| hit(step, n))
         })
     };
-    let with = (0..200)
+    let count = (0..200)
         .filter(|seed| all_at_once(&drawn("raft-3", *seed)))
         .count();
-    assert!((50..=150).contains(&with), "{with} of 200 seeds");
+    assert!((50..=150).contains(&count), "{count} of 200 seeds");
 }
 
 #[test]
 fn disks_go_bad_in_a_minority_only() {
-    let mut with = 0;
+    let mut count = 0;
     for seed in 0..300 {
         for (scenario, minority) in [("raft-3", 1), ("raft-5", 2)] {
             let mut victims = BTreeSet::new();
@@ -93,10 +93,10 @@ fn disks_go_bad_in_a_minority_only() {
                 }
             }
             assert!(victims.len() <= minority, "seed {seed}");
-            with += usize::from(!victims.is_empty());
+            count += usize::from(!victims.is_empty());
         }
     }
-    assert!((40..=120).contains(&with), "{with} of 600 plans");
+    assert!((40..=120).contains(&count), "{count} of 600 plans");
 }
 
 #[test]
@@ -123,23 +123,18 @@ fn only_some_scenarios_change_members() {
             |step: &&Step| matches!(step.action, Action::Ask { .. } | Action::LoseDisk { .. });
         steps.filter(members).count()
     };
-    let mut with = 0;
+    let mut count = 0;
     for seed in 0..100 {
-        assert_eq!(
-            (
-                asks(&drawn("raft-5", seed)),
-                drawn("raft-5", seed).cluster.spares
-            ),
-            (0, 0)
-        );
+        let fixed = drawn("raft-5", seed);
+        assert_eq!((asks(&fixed), fixed.cluster.spares), (0, 0));
         let mut plan = generate("membership-5", seed).unwrap();
         assert!((2..=4).contains(&plan.cluster.spares));
-        with += usize::from(asks(&plan) > 0);
+        count += usize::from(asks(&plan) > 0);
         plan.cluster.spares = 0;
-        assert_eq!(plan.cluster, drawn("raft-5", seed).cluster);
-        assert_eq!(plan.net, drawn("raft-5", seed).net);
+        assert_eq!(plan.cluster, fixed.cluster);
+        assert_eq!(plan.net, fixed.net);
     }
-    assert!(with > 90, "{with} of 100 plans");
+    assert!(count > 90, "{count} of 100 plans");
 }
 
 #[test]

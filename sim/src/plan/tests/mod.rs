@@ -10,10 +10,8 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample;
 
-use super::{Action, Plan, Step, StoreEntry, StoreOp, generate as generate_plan};
-use crate::disk::{
-    CrashPoint, CrashTrigger, Damage, DamageKind, FailTrigger, FaultKind, Keep, Pattern,
-};
+use super::{Plan, StoreEntry, StoreOp, generate as generate_plan};
+use crate::disk::{CrashPoint, Damage, DamageKind, FailTrigger, FaultKind, Keep, Pattern};
 use crate::stories::STORIES;
 
 const SCENARIOS: [&str; 5] = ["raft-3", "raft-5", "membership-5", "swarm", "storm-5"];
@@ -40,7 +38,7 @@ fn keep() -> impl Strategy<Value = Option<Keep>> {
 fn store_op() -> impl Strategy<Value = StoreOp> {
     let position = 1u64..1000;
     let bytes = 0u64..5000;
-    let point = sample::select(vec![CrashPoint::Before, CrashPoint::Mid, CrashPoint::After]);
+    let point = sample::select(CrashPoint::ALL.to_vec());
     let fault = sample::select(FaultKind::ALL.to_vec());
     let entries =
         (position.clone(), vec((0u64..3, bytes.clone()), 1..6)).prop_map(|(first, entries)| {
@@ -82,14 +80,8 @@ fn store_op() -> impl Strategy<Value = StoreOp> {
         ),
         any::<bool>().prop_map(|background| StoreOp::Clean { background }),
         any::<bool>().prop_map(|background| StoreOp::Prepare { background }),
-        (pattern(), 1u64..50, point, keep()).prop_map(|(pattern, nth, point, keep)| {
-            let trigger = CrashTrigger {
-                pattern,
-                nth,
-                point,
-            };
-            StoreOp::Crash { trigger, keep }
-        }),
+        (pattern(), 1u64..50, point, keep())
+            .prop_map(|(pattern, nth, point, keep)| { StoreOp::crash(pattern, nth, point, keep) }),
         keep().prop_map(|keep| StoreOp::Cut { keep }),
         (pattern(), 1u64..50).prop_map(|(pattern, nth)| StoreOp::KillAt { pattern, nth }),
         (pattern(), 1u64..50, fault).prop_map(|(pattern, nth, fault)| {
@@ -136,23 +128,17 @@ fn store_plan() -> impl Strategy<Value = Plan> {
         let mut plan: Plan = "plan 1\nscenario store".parse().unwrap();
         plan.seed = seed;
         plan.cluster.segment_bytes = 1024 + seed % 5000;
-        let step = |(id, op)| Step {
-            id,
-            at_ms: 0,
-            action: Action::Store(op),
-        };
-        plan.steps = (3..).zip(ops).map(step).collect();
-        plan
+        plan.with_store_ops(ops)
     })
 }
 
 fn plan() -> impl Strategy<Value = Plan> {
     prop_oneof![
         (sample::select(SCENARIOS.to_vec()), any::<u64>())
-            .prop_map(|(scenario, seed)| generate_plan(scenario, seed).unwrap()),
+            .prop_map(|(scenario, seed)| drawn(scenario, seed)),
         store_plan(),
         (sample::select(STORIES.to_vec()), any::<u64>())
-            .prop_map(|(story, seed)| generate_plan(story.name, seed).unwrap()),
+            .prop_map(|(story, seed)| drawn(story.name, seed)),
     ]
 }
 

@@ -19,15 +19,19 @@ fn check(text: &str, expected: &str) {
     assert_eq!(canonical(text).trim_end(), expected.trim(), "of:\n{text}");
 }
 
-/// Checks a line, which becomes line 3 of a plan for three members.
+/// Each case is the text of a plan from line 3 on, and then its error after a `!`.
 #[track_caller]
-fn check_line(line: &str, expected: &str) {
-    check(&format!("plan 1\nscenario raft-3\n{line}"), expected);
-}
-
-#[track_caller]
-fn check_store_line(line: &str, expected: &str) {
-    check(&format!("plan 1\nscenario store\n{line}"), expected);
+fn check_refusals(scenario: &str, cases: &str) {
+    let mut lines = vec![];
+    for line in cases.trim().lines().map(str::trim) {
+        if let Some(error) = line.strip_prefix("! ") {
+            let text = std::mem::take(&mut lines).join("\n");
+            check(&format!("plan 1\nscenario {scenario}\n{text}"), error);
+        } else {
+            lines.push(line);
+        }
+    }
+    assert!(lines.is_empty(), "a case without its error");
 }
 
 /// Every accepted text has a canonical form that reads as the same plan.
@@ -39,16 +43,9 @@ fn accepted_means_stable(text: &str) -> Result<(), TestCaseError> {
         }
         Err(e) => {
             let message = e.to_string();
-            prop_assert!(
-                (1..=text.lines().count().max(1)).contains(&e.line),
-                "{}",
-                message
-            );
-            prop_assert!(
-                !message.contains('\n') && message.len() < 600,
-                "{}",
-                message
-            );
+            let lines = 1..=text.lines().count().max(1);
+            prop_assert!(lines.contains(&e.line), "{message}");
+            prop_assert!(!message.contains('\n') && message.len() < 600, "{message}");
         }
     }
     Ok(())
@@ -212,200 +209,141 @@ fn refusals_of_the_header() {
 
 #[test]
 fn refusals_of_sections() {
-    check_line(
-        "cluster nodes=0",
-        "line 3: nodes is `0`; allowed: a number from 1 to 7",
-    );
-    check_line(
-        "cluster nodes=8",
-        "line 3: nodes is `8`; allowed: a number from 1 to 7",
-    );
-    check_line(
-        "cluster nodes=",
-        "line 3: nodes is ``; allowed: a number from 1 to 7",
-    );
-    check_line(
-        "cluster nodes",
-        "line 3: `nodes` is either a word of its own or KEY=VALUE, once",
-    );
-    check_line(
-        "cluster nodes=3 nodes=3",
-        "line 3: key `nodes` was given before",
-    );
-    check_line(
-        "cluster segment_bytes=99999999999",
-        "line 3: segment_bytes is `99999999999`; allowed: a number from 1024 to 67108864",
-    );
-    check_line(
-        "cluster duration_ms=3600001",
-        "line 3: duration_ms is `3600001`; allowed: a number from 0 to 3600000",
-    );
-    check_line(
-        "cluster heartbeat_ticks=15",
-        "line 3: heartbeat_ticks is `15`; allowed: fewer than election_ticks, 15",
-    );
-    check_line(
-        "net loss=1/0",
-        "line 3: loss is `1/0`; allowed: a ratio from 0/1 to 1/1, such as 1/100",
-    );
-    check_line(
-        "net loss=3/2",
-        "line 3: loss is `3/2`; allowed: a ratio from 0/1 to 1/1, such as 1/100",
-    );
-    check_line(
-        "net latency_us=5..1",
-        "line 3: latency_us is `5..1`; allowed: LOW..HIGH, within 0..60000000",
-    );
-    check_line(
-        "disk speed=5",
-        "line 3: unknown key `speed`; known: op_us, sync_us, short, stall, stall_us_max, profile, direct",
-    );
-    check_line("seed", "line 3: seed is missing");
-    check_line(
-        "seed abc",
-        "line 3: seed is `abc`; allowed: a decimal or 0x number of 64 bits",
-    );
-    check_line("seed 1\nseed 1", "line 4: section `seed` was given before");
-    check_line(
-        "s1 evict n1\nnet",
-        "line 4: section `net` after the first step; sections come first",
-    );
-    check_line(
-        "nett",
-        "line 3: unknown section or step `nett`; \
-         known: scenario, seed, cluster, net, disk, workload, and steps such as `s1`",
-    );
-    check_line("net \u{7}", "line 3: a control character");
+    let cases = "
+        cluster nodes=0
+          ! line 3: nodes is `0`; allowed: a number from 1 to 7
+        cluster nodes=8
+          ! line 3: nodes is `8`; allowed: a number from 1 to 7
+        cluster nodes=
+          ! line 3: nodes is ``; allowed: a number from 1 to 7
+        cluster nodes
+          ! line 3: `nodes` is either a word of its own or KEY=VALUE, once
+        cluster nodes=3 nodes=3
+          ! line 3: key `nodes` was given before
+        cluster segment_bytes=99999999999
+          ! line 3: segment_bytes is `99999999999`; allowed: a number from 1024 to 67108864
+        cluster duration_ms=3600001
+          ! line 3: duration_ms is `3600001`; allowed: a number from 0 to 3600000
+        cluster heartbeat_ticks=15
+          ! line 3: heartbeat_ticks is `15`; allowed: fewer than election_ticks, 15
+        net loss=1/0
+          ! line 3: loss is `1/0`; allowed: a ratio from 0/1 to 1/1, such as 1/100
+        net loss=3/2
+          ! line 3: loss is `3/2`; allowed: a ratio from 0/1 to 1/1, such as 1/100
+        net latency_us=5..1
+          ! line 3: latency_us is `5..1`; allowed: LOW..HIGH, within 0..60000000
+        disk speed=5
+          ! line 3: unknown key `speed`; \
+            known: op_us, sync_us, short, stall, stall_us_max, profile, direct
+        seed
+          ! line 3: seed is missing
+        seed abc
+          ! line 3: seed is `abc`; allowed: a decimal or 0x number of 64 bits
+        seed 1
+        seed 1
+          ! line 4: section `seed` was given before
+        s1 evict n1
+        net
+          ! line 4: section `net` after the first step; sections come first
+        nett
+          ! line 3: unknown section or step `nett`; \
+            known: scenario, seed, cluster, net, disk, workload, and steps such as `s1`
+        net \u{7}
+          ! line 3: a control character";
+    check_refusals("raft-3", cases);
     let long = "x".repeat(100);
     let expected = format!(
         "line 3: seed is `{}...`; allowed: a decimal or 0x number of 64 bits",
         "x".repeat(40)
     );
-    check_line(&format!("seed {long}"), &expected);
+    check(&format!("plan 1\nscenario raft-3\nseed {long}"), &expected);
 }
 
 #[test]
 fn refusals_of_steps() {
-    check_line("s1", "line 3: the action is missing");
-    check_line(
-        "s1 explode n1",
-        "line 3: unknown action `explode`; \
-         known: partition, crash, kill, fail, full, evict, slow, rot, unreadable, \
-         lose, mend, await, heal, pause, jump, \
-         add_learner, promote, remove, transfer, lose_disk",
-    );
-    check_line(
-        "s1 append 1/1:8",
-        "line 3: unknown action `append`; \
-         known: partition, crash, kill, fail, full, evict, slow, rot, unreadable, \
-         lose, mend, await, heal, pause, jump, \
-         add_learner, promote, remove, transfer, lose_disk",
-    );
-    check_line("s1 evict", "line 3: target is missing");
-    check_line(
-        "s1 evict n1 n2",
-        "line 3: unknown key `n2`; known: none here",
-    );
-    check_line(
-        "s1 evict nobody",
-        "line 3: target is `nobody`; allowed: a member such as n1, leader, or follower.0",
-    );
-    check_line(
-        "s1 evict n4",
-        "line 3: target is `n4`; allowed: members n1 to n3, as many as `cluster` says",
-    );
-    check_line(
-        "s1 partition n2,n5",
-        "line 3: side is `n2,n5`; allowed: members n1 to n3, as many as `cluster` says",
-    );
-    check_line(
-        "s1 partition n2,n1",
-        "line 3: side is `n2,n1`; \
-         allowed: leader, leader-minority, ring, bridge.n2, \
-         or members in ascending order such as n1,n3",
-    );
-    check_line(
-        "s1 lose n1 to=n4 kind=append",
-        "line 3: side is `n4`; allowed: members n1 to n3, as many as `cluster` says",
-    );
-    check_line("s1 lose n1", "line 3: kind is missing");
-    check_line(
-        "s1 await n1 until=sends:a/b",
-        "line 3: until is `sends:a/b`; allowed: the name of a message, as traces have it: \
-         append, say",
-    );
-    check_line(
-        "s1 crash n1 point=never",
-        "line 3: point is `never`; allowed: one of before mid after",
-    );
-    check_line(
-        "s1 crash n1 op=smash",
-        "line 3: op is `smash`; \
-         allowed: an operation such as write, sync:log-*, rename:snapshot or *",
-    );
-    check_line(
-        "s1 crash n1 keep=everything",
-        "line 3: keep is `everything`; allowed: none, or fates as a power cut reports them",
-    );
-    check_line(
-        "s4 @5 partition n1 one_way=yes",
-        "line 3: `one_way=yes` is either a word of its own or KEY=VALUE, once",
-    );
-    check_line(
-        "s1 @3600001 evict n1",
-        "line 3: time is `@3600001`; allowed: @0 to @3600000, in milliseconds",
-    );
-    check_line(
-        "s1 kill n1 down=3600001",
-        "line 3: down is `3600001`; allowed: a number from 0 to 3600000",
-    );
-    check_line(
-        "s1 evict n1\n\ns1 evict n2",
-        "line 5: step `s1` was given before",
-    );
+    let cases = "
+        s1
+          ! line 3: the action is missing
+        s1 explode n1
+          ! line 3: unknown action `explode`; \
+            known: partition, crash, kill, fail, full, evict, slow, rot, unreadable, \
+            lose, mend, await, heal, pause, jump, \
+            add_learner, promote, remove, transfer, lose_disk
+        s1 append 1/1:8
+          ! line 3: unknown action `append`; \
+            known: partition, crash, kill, fail, full, evict, slow, rot, unreadable, \
+            lose, mend, await, heal, pause, jump, \
+            add_learner, promote, remove, transfer, lose_disk
+        s1 evict
+          ! line 3: target is missing
+        s1 evict n1 n2
+          ! line 3: unknown key `n2`; known: none here
+        s1 evict nobody
+          ! line 3: target is `nobody`; allowed: a member such as n1, leader, or follower.0
+        s1 evict n4
+          ! line 3: target is `n4`; allowed: members n1 to n3, as many as `cluster` says
+        s1 partition n2,n5
+          ! line 3: side is `n2,n5`; allowed: members n1 to n3, as many as `cluster` says
+        s1 partition n2,n1
+          ! line 3: side is `n2,n1`; \
+            allowed: leader, leader-minority, ring, bridge.n2, \
+            or members in ascending order such as n1,n3
+        s1 lose n1 to=n4 kind=append
+          ! line 3: side is `n4`; allowed: members n1 to n3, as many as `cluster` says
+        s1 lose n1
+          ! line 3: kind is missing
+        s1 await n1 until=sends:a/b
+          ! line 3: until is `sends:a/b`; allowed: the name of a message, as traces have it: \
+            append, say
+        s1 crash n1 point=never
+          ! line 3: point is `never`; allowed: one of before mid after
+        s1 crash n1 op=smash
+          ! line 3: op is `smash`; \
+            allowed: an operation such as write, sync:log-*, rename:snapshot or *
+        s1 crash n1 keep=everything
+          ! line 3: keep is `everything`; allowed: none, or fates as a power cut reports them
+        s4 @5 partition n1 one_way=yes
+          ! line 3: `one_way=yes` is either a word of its own or KEY=VALUE, once
+        s1 @3600001 evict n1
+          ! line 3: time is `@3600001`; allowed: @0 to @3600000, in milliseconds
+        s1 kill n1 down=3600001
+          ! line 3: down is `3600001`; allowed: a number from 0 to 3600000
+        s1 evict n1
+
+        s1 evict n2
+          ! line 5: step `s1` was given before";
+    check_refusals("raft-3", cases);
 }
 
 #[test]
 fn refusals_of_store_steps() {
-    check_store_line(
-        "s1 @5 check",
-        "line 3: time is `@5`; allowed: none, the steps of `store` just follow one another",
-    );
-    check_store_line("s1 append", "line 3: entry is missing");
-    check_store_line(
-        "s1 append 1/1:8 1/3:8",
-        "line 3: entry is `1/3:8`; allowed: index 2 in term 1 or later, after 1/1:8",
-    );
-    check_store_line(
-        "s1 append 2/1:8 1/2:8",
-        "line 3: entry is `1/2:8`; allowed: index 2 in term 2 or later, after 2/1:8",
-    );
-    check_store_line(
-        "s1 append 0/1:8",
-        "line 3: entry is `0/1:8`; allowed: TERM/INDEX:BYTES such as 1/7:100, \
-         positions from 1 to 1099511627776, bytes up to 1048576",
-    );
-    check_store_line(
-        "s1 append 1/1:1048576 1/2:1",
-        "line 3: entries is `1048577 bytes`; allowed: up to 1048576 bytes in one step",
-    );
-    check_store_line("s1 truncate", "line 3: from is missing");
-    check_store_line("s1 install last=3", "line 3: term is missing");
-    check_store_line(
-        "s1 crash nth=0",
-        "line 3: nth is `0`; allowed: a number from 1 to 1000000",
-    );
-    check_store_line("s1 evict n1", "line 3: unknown key `n1`; known: none here");
-    check_store_line(
-        "s1 rot file=",
-        "line 3: file is ``; allowed: a name such as hardstate or log-*",
-    );
-    check_store_line(
-        "s1 rot sector=-1",
-        "line 3: sector is `-1`; allowed: a number from 0 to 4294967295",
-    );
-    check_store_line(
-        "s1 unreadable bit=1",
-        "line 3: unknown key `bit`; known: file, sector",
-    );
+    let cases = "
+        s1 @5 check
+          ! line 3: time is `@5`; allowed: none, the steps of `store` just follow one another
+        s1 append
+          ! line 3: entry is missing
+        s1 append 1/1:8 1/3:8
+          ! line 3: entry is `1/3:8`; allowed: index 2 in term 1 or later, after 1/1:8
+        s1 append 2/1:8 1/2:8
+          ! line 3: entry is `1/2:8`; allowed: index 2 in term 2 or later, after 2/1:8
+        s1 append 0/1:8
+          ! line 3: entry is `0/1:8`; allowed: TERM/INDEX:BYTES such as 1/7:100, \
+            positions from 1 to 1099511627776, bytes up to 1048576
+        s1 append 1/1:1048576 1/2:1
+          ! line 3: entries is `1048577 bytes`; allowed: up to 1048576 bytes in one step
+        s1 truncate
+          ! line 3: from is missing
+        s1 install last=3
+          ! line 3: term is missing
+        s1 crash nth=0
+          ! line 3: nth is `0`; allowed: a number from 1 to 1000000
+        s1 evict n1
+          ! line 3: unknown key `n1`; known: none here
+        s1 rot file=
+          ! line 3: file is ``; allowed: a name such as hardstate or log-*
+        s1 rot sector=-1
+          ! line 3: sector is `-1`; allowed: a number from 0 to 4294967295
+        s1 unreadable bit=1
+          ! line 3: unknown key `bit`; known: file, sector";
+    check_refusals("store", cases);
 }

@@ -3,19 +3,21 @@
 use std::collections::BTreeSet;
 
 use super::{BROKEN, report, shrunk};
-use crate::plan::{Action, Plan, StoreOp};
+use crate::plan::{Plan, StoreOp};
 use crate::shrink::{End, Tried, shrink};
 use crate::verdict::Verdict;
 
 /// Shrinks `plan`. A plan fails if `fails` returns true for it.
 #[track_caller]
 fn check(plan: &Plan, fails: impl Fn(&Plan) -> bool, expected: &str) {
-    let verdict = |plan: &Plan| if fails(plan) { BROKEN } else { Verdict::Pass };
-    let smallest = shrunk(report(plan, verdict(plan)), 10_000, |candidate| {
-        report(candidate, verdict(candidate))
-    });
+    let run = |plan: &Plan| report(plan, broken_if(fails(plan)));
+    let smallest = shrunk(run(plan), 10_000, run);
     assert_eq!(smallest.end, End::Minimum);
     assert_eq!(smallest.report.resolved.to_string(), expected);
+}
+
+fn broken_if(fails: bool) -> Verdict {
+    if fails { BROKEN } else { Verdict::Pass }
 }
 
 fn drawn(scenario: &str, seed: u64) -> Plan {
@@ -29,9 +31,9 @@ fn has(plan: &Plan, ids: &[u32]) -> bool {
 
 #[test]
 fn nothing_is_left_of_a_plan_that_always_fails() {
-    let least = "plan 1\nscenario raft-5\nseed 0x3\n\
+    let smallest = "plan 1\nscenario raft-5\nseed 0x3\n\
                  cluster nodes=1 duration_ms=0\nworkload clients=0\n";
-    check(&drawn("raft-5", 3), |_| true, least);
+    check(&drawn("raft-5", 3), |_| true, smallest);
     check(
         &drawn("store", 3),
         |_| true,
@@ -75,17 +77,17 @@ fn a_flag_is_removed_unless_it_is_needed() {
     let plan: Plan = "plan 1\nscenario store\ndisk short=1/9 direct\ns1 check\n"
         .parse()
         .unwrap();
-    let least = "plan 1\nscenario store\nseed 0x0\n";
-    check(&plan, |_| true, least);
+    let smallest = "plan 1\nscenario store\nseed 0x0\n";
+    check(&plan, |_| true, smallest);
     check(
         &plan,
         |plan| plan.disk.direct,
-        &format!("{least}disk direct\n"),
+        &format!("{smallest}disk direct\n"),
     );
     check(
         &plan,
         |plan| plan.disk.short.numerator > 0,
-        &format!("{least}disk short=1/9\n"),
+        &format!("{smallest}disk short=1/9\n"),
     );
 }
 
@@ -109,17 +111,14 @@ fn indexes_are_lowered_when_earlier_entries_are_removed() {
     let reaches = |plan: &Plan| {
         // The log has no gap from the first index on, and contains the saved position.
         let mut last = 0;
-        plan.steps.iter().any(|step| match &step.action {
-            crate::plan::Action::Store(op) => match op {
-                crate::plan::StoreOp::Append { entries, .. } => {
-                    if entries[0].index.0 <= last + 1 {
-                        last = entries.iter().map(|e| e.index.0).max().unwrap_or(0);
-                    }
-                    false
+        plan.store_ops().any(|op| match op {
+            StoreOp::Append { entries, .. } => {
+                if entries[0].index.0 <= last + 1 {
+                    last = entries.iter().map(|e| e.index.0).max().unwrap_or(0);
                 }
-                crate::plan::StoreOp::Save { upto, .. } => upto.0 <= last,
-                _ => false,
-            },
+                false
+            }
+            StoreOp::Save { upto, .. } => upto.0 <= last,
             _ => false,
         })
     };
@@ -137,14 +136,12 @@ fn commits_and_reads_of_the_last_entry_follow_it() {
     let aim_at_the_end = |plan: &Plan| {
         let mut last = None;
         let mut hits = 0;
-        for step in &plan.steps {
-            match &step.action {
-                Action::Store(StoreOp::Append { entries, .. }) => {
+        for op in plan.store_ops() {
+            match op {
+                StoreOp::Append { entries, .. } => {
                     last = entries.last().map(|entry| entry.index);
                 }
-                Action::Store(
-                    StoreOp::Commit { upto: index } | StoreOp::Read { from: index, .. },
-                ) => {
+                StoreOp::Commit { upto: index } | StoreOp::Read { from: index, .. } => {
                     hits += usize::from(last == Some(*index));
                 }
                 _ => {}
@@ -185,17 +182,10 @@ fn each_candidate_is_a_valid_plan_and_none_is_run_again_after_it_passed() {
 #[test]
 fn a_budget_or_a_stop_ends_the_search_with_the_smallest_plan_so_far() {
     let plan = drawn("raft-3", 7);
-    let fails = |plan: &Plan| {
-        if has(plan, &[3]) {
-            BROKEN
-        } else {
-            Verdict::Pass
-        }
-    };
     let mut runs = 0;
     let short = shrunk(report(&plan, BROKEN), 9, |candidate| {
         runs += 1;
-        report(candidate, fails(candidate))
+        report(candidate, broken_if(has(candidate, &[3])))
     });
     assert_eq!((short.end, short.tried, runs), (End::Budget, 9, 9));
     assert!(short.report.resolved.steps.len() < plan.steps.len());

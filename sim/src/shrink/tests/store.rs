@@ -11,11 +11,7 @@ use crate::verdict::Verdict;
 const BUDGET: u64 = 2000;
 
 fn run(plan: &Plan, mutant: &'static MutantInfo) -> RunReport {
-    let options = RunOptions {
-        mutant: Some(mutant),
-        ..RunOptions::default()
-    };
-    crate::single::run(plan, &options)
+    crate::single::run(plan, &RunOptions::with_mutant(Some(mutant)))
 }
 
 /// The run of the first drawn plan that shows the bug.
@@ -84,11 +80,7 @@ fn shrinking_gives_the_same_result_every_time() {
 fn the_smallest_plan_tells_the_story() {
     let mutant = mutants::find("ack-before-sync").unwrap();
     let plan = smallest(mutant).report.resolved;
-    let options = RunOptions {
-        mutant: Some(mutant),
-        trace: Some(Detail::Story),
-        ..RunOptions::default()
-    };
+    let options = RunOptions::with_mutant(Some(mutant)).traced(Detail::Story);
     let trace = crate::single::run(&plan, &options).trace.unwrap();
     insta::assert_snapshot!(format!("{plan}\n{trace}"));
 }
