@@ -30,7 +30,7 @@ impl Protocol {
     /// the protocol, a hyphen and the number of members.
     pub fn members(&self, scenario: &str) -> Option<u32> {
         let members = scenario.strip_prefix(self.name)?.strip_prefix('-')?;
-        members.parse().ok()
+        members.parse().ok().filter(|members| *members > 0)
     }
 }
 
@@ -52,4 +52,17 @@ pub fn set_protocol<M: Member>() {
 /// The protocol that [`set_protocol`] has set; `None`: the engine is tested.
 pub(crate) fn custom() -> Option<&'static Protocol> {
     CUSTOM.get()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::Engine;
+
+    #[test]
+    fn a_scenario_has_at_least_one_member() {
+        let members = |scenario| Protocol::of::<Engine>().members(scenario);
+        assert_eq!(members("raft-1"), Some(1));
+        assert_eq!(members("raft-0"), None);
+    }
 }
