@@ -1,7 +1,6 @@
 //! The data of entries and snapshots. It is computed from their indexes, terms and lengths, so that
 //! a plan need not contain it.
 
-use afterimage_engine::store::SnapshotSource;
 use afterimage_engine::{Entry, Index, Membership, SnapshotMeta, Term};
 
 use super::NODE;
@@ -10,9 +9,8 @@ use crate::rng::hash;
 use crate::trace::TraceEvent;
 
 pub(crate) fn entry(e: &StoreEntry) -> Entry {
-    let word = hash(&[e.term.0, e.index.0]).to_le_bytes();
-    let data = word.iter().copied().cycle().take(e.bytes as usize);
-    Entry::command(e.index, e.term, data.collect::<Vec<u8>>())
+    let data = repeated(hash(&[e.term.0, e.index.0]), e.bytes);
+    Entry::command(e.index, e.term, data)
 }
 
 pub(super) fn meta(last_index: Index, last_term: Term) -> SnapshotMeta {
@@ -23,46 +21,31 @@ pub(super) fn meta(last_index: Index, last_term: Term) -> SnapshotMeta {
     }
 }
 
-/// The data of a snapshot, as a source that the store reads piece by piece: one word, repeated.
-#[derive(Clone)]
-pub(super) struct State {
-    last_index: Index,
-    last_term: Term,
-    word: [u8; 8],
-    /// The number of bytes that are still to be read.
-    left: u64,
+/// The data of a snapshot, and the event that tells the checkers that the store was given it.
+pub(super) fn snapshot(last_index: Index, last_term: Term, bytes: u64) -> (Vec<u8>, TraceEvent) {
+    let data = repeated(hash(&[last_index.0, last_term.0, bytes]), bytes);
+    let given = TraceEvent::SnapshotGiven {
+        last_index,
+        last_term,
+        crc: crc32fast::hash(&data),
+    };
+    (data, given)
 }
 
-impl State {
-    pub fn new(last: Index, term: Term, bytes: u64) -> Self {
-        State {
-            last_index: last,
-            last_term: term,
-            word: hash(&[last.0, term.0, bytes]).to_le_bytes(),
-            left: bytes,
-        }
-    }
-
-    /// The event that the store was given this snapshot, to save or to install it.
-    pub fn given_event(self) -> TraceEvent {
-        TraceEvent::SnapshotGiven {
-            last_index: self.last_index,
-            last_term: self.last_term,
-            crc: crc32fast::hash(&self.into_bytes()),
-        }
-    }
-
-    pub fn into_bytes(self) -> Vec<u8> {
-        let word = self.word.iter().copied();
-        word.cycle().take(self.left as usize).collect()
-    }
+fn repeated(word: u64, bytes: u64) -> Vec<u8> {
+    let endless = word.to_le_bytes().into_iter().cycle();
+    endless.take(bytes as usize).collect()
 }
 
-impl SnapshotSource for State {
-    fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
-        let n = self.left.min(max as u64);
-        out.extend(self.word.iter().cycle().take(n as usize));
-        self.left -= n;
-        self.left > 0
+#[cfg(test)]
+mod tests {
+    use crate::run::RunOptions;
+
+    #[test]
+    fn a_snapshot_has_the_same_data_with_chunks_of_any_size() {
+        let plan = "plan 1\nscenario store\ncluster chunk_bytes=100\n\
+                    s1 append 1/1:8\ns2 save upto=1 bytes=300\ns3 restart\ns4 check";
+        let report = crate::single::run(&plan.parse().unwrap(), &RunOptions::default());
+        assert_eq!(report.violation, None);
     }
 }

@@ -1,11 +1,13 @@
 //! Carries out the steps of a plan for one store. A step that does not apply in the current state,
 //! such as an append after a gap, is skipped.
 
+use std::io::Cursor;
+
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Install, Store};
 use afterimage_engine::{Error, HardState, Index, Term};
 
-use super::data::{State, entry, meta};
+use super::data::{entry, meta, snapshot};
 use super::expectations::Expected;
 use super::open_store::{OpenStore, Task};
 use super::{NODE, READ_BYTES, Single};
@@ -249,16 +251,14 @@ impl Single {
             }
         };
         up.applied = up.applied.max(upto);
-        let state = State::new(upto, last_term, bytes);
         up.save_upto = Some(upto);
         // The store promises space for a snapshot of up to half the reserve.
         let held = up.store.status().reserved_bytes;
         up.save_fits_reserve = reserved == Some(held) && bytes <= held / 2;
-        up.save = Some(
-            up.store
-                .save_snapshot(meta(upto, last_term), Box::new(state.clone())),
-        );
-        self.record(state.given_event());
+        let (data, given) = snapshot(upto, last_term, bytes);
+        let source = Box::new(Cursor::new(data));
+        up.save = Some(up.store.save_snapshot(meta(upto, last_term), source));
+        self.record(given);
         Ok(())
     }
 
@@ -296,10 +296,10 @@ impl Single {
             return Err("it contradicts what was applied");
         }
         let mut install = up.store.install(meta(last, term));
-        let state = State::new(last, term, bytes);
-        install.push(0, state.clone().into_bytes(), true);
+        let (data, given) = snapshot(last, term, bytes);
+        install.push(0, data, true);
         up.install = Some(install);
-        self.record(state.given_event());
+        self.record(given);
         Ok(())
     }
 
