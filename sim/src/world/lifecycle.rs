@@ -120,6 +120,10 @@ impl<M: Member> World<M> {
             return;
         }
         let inspected = self.call(node, Command::Inspect);
+        if inspected.panic.is_some() {
+            self.after_call(node, inspected, None);
+            return;
+        }
         let took_us = self.take_records(node);
         if let Some(error) = inspected.error {
             self.died(node, &error);

@@ -1,6 +1,7 @@
 //! Tests the trait `Member` with small protocols that use only the public interface, each in a
 //! file. Their planted bugs show that the checkers work for them.
 
+mod panics;
 mod primary_backup;
 mod raft;
 mod vault;
