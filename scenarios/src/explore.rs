@@ -54,7 +54,10 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
             break;
         }
         let bounds = Bounds {
-            level: search.level.unwrap_or(Level::Torn).min(scenario.level_max()),
+            level: search
+                .level
+                .unwrap_or(Level::Torn)
+                .min(scenario.level_max()),
             depth: search.depth.unwrap_or(2),
             jobs: cli::jobs(search.jobs),
             shard: search.shard.unwrap_or(Shard::ALL),

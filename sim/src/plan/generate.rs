@@ -71,6 +71,7 @@ pub fn generate_unbounded(scenario: &str, seed: u64) -> Result<Plan, UnknownScen
     draw_by_name(scenario, seed, true)
 }
 
+/// `unbounded`: as for [`generate_unbounded`].
 fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, UnknownScenario> {
     let unknown = || UnknownScenario {
         name: scenario.to_string(),
@@ -133,6 +134,7 @@ fn draw(scenario: &str, seed: u64, nodes: u32, more_kinds: &[Kind], unbounded: b
     }
 }
 
+/// A probability or a factor.
 const fn ratio(numerator: u32, denominator: u32) -> Ratio {
     Ratio {
         numerator,

@@ -26,7 +26,7 @@ impl<M: Member> World<M> {
         self.queue_in(after_us, SimEvent::Boot(node));
     }
 
-    /// Starts the process: a new incarnation opens its store.
+    /// Starts the process: it begins to open its store. Each start is a new *incarnation*.
     pub(super) fn boot(&mut self, node: NodeId) {
         let machine = self.machine(node);
         if !machine.is_down() || machine.duty != Duty::Active {

@@ -1,5 +1,5 @@
 //! One machine of the simulated cluster: its disk, its clock and its process (one member), and the
-//! faults that are in force there.
+//! faults that are in force there. `power_cuts.rs` explains how a power cut is *armed*.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -60,7 +60,7 @@ pub(super) struct Machine<M> {
 /// Whether the machine is meant to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Duty {
-    /// A spare that has not been asked for yet.
+    /// It is not a member, and starts only when an operator adds it.
     Spare,
     Active,
     /// Stopped for good, or its disk is lost.

@@ -14,8 +14,8 @@ use crate::rng::{Ratio, SimRng};
 /// The name of the scenario.
 pub const STORM: &str = "storm-5";
 
-/// Each kind is rarer here than in scenarios where half of the kinds are off. Otherwise no member
-/// would lead long enough to have data to lose.
+/// The time between two faults of a kind, as a multiple of the usual time. With all kinds at their
+/// usual rates, no member would lead long enough to have data to lose.
 const GAP: Ratio = ratio(3, 1);
 
 pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {

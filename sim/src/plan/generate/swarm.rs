@@ -139,6 +139,7 @@ fn add_a_kill(rng: &mut SimRng, cluster: &Cluster, steps: &mut Vec<Step>) {
 
 /// How far apart the faults are, and which members they hit: see [`faults::draw`].
 fn gap_and_focus(rng: &mut SimRng, nodes: u64) -> (Ratio, Focus) {
+    // From half the usual time to four times as long.
     let gap = ratio(*rng.pick(&[1, 2, 2, 4, 8]), 2);
     let focus = match rng.below(8) {
         0 => Focus::Leader,
