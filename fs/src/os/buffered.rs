@@ -11,7 +11,7 @@ use std::sync::Arc;
 use rustix::fs::FallocateFlags;
 use rustix::io::{Errno, retry_on_intr};
 
-use super::at::{At, fs_at};
+use super::dir::{OsDir, forward_to};
 use crate::{Advice, File, Fs, Lock, SyncMode};
 
 /// Like [`OsFs`](super::OsFs), but all writes go through the page cache: an append is a write and
@@ -20,21 +20,8 @@ use crate::{Advice, File, Fs, Lock, SyncMode};
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OsBuffered;
 
-impl OsBuffered {
-    fn at(&self) -> At<'static> {
-        At::cwd(|file| Box::new(OsFile(file)))
-    }
-}
-
 impl Fs for OsBuffered {
-    fs_at!(self => self.at());
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.at().sync_dir(dir)
-    }
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
-        self.at().lock(path)
-    }
+    forward_to!(OsDir::working_dir(|file| Box::new(OsFile(file))));
 }
 
 /// An open file of the operating system.
@@ -135,10 +122,7 @@ mod tests {
     }
 
     fn kind<T>(result: io::Result<T>) -> ErrorKind {
-        match result {
-            Ok(_) => panic!("should have failed"),
-            Err(error) => error.kind(),
-        }
+        result.err().expect("it fails").kind()
     }
 
     fn content(file: &dyn File) -> Vec<u8> {

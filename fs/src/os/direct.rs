@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
-use super::at::{At, fs_at};
 use super::buffered::OsFile;
+use super::dir::{OsDir, forward_to};
 use crate::{Advice, File, Fs, Lock, SyncMode};
 
 /// The address, offset and length of a direct write are multiples of this. No disk in use
@@ -31,21 +31,8 @@ const BLOCK: usize = 4 << 10;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OsFs;
 
-impl OsFs {
-    fn at(&self) -> At<'static> {
-        At::cwd(|file| Box::new(DirectFile::new(file)))
-    }
-}
-
 impl Fs for OsFs {
-    fs_at!(self => self.at());
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.at().sync_dir(dir)
-    }
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
-        self.at().lock(path)
-    }
+    forward_to!(OsDir::working_dir(|file| Box::new(DirectFile::new(file))));
 }
 
 #[derive(Debug)]
@@ -232,10 +219,7 @@ mod tests {
                 match n % 7 {
                     // Some writes go through the page cache, and the next one must see them.
                     0 => file.write_all_at(&bytes, at as u64).unwrap(),
-                    _ => match file.write_through(&bytes, at as u64) {
-                        Some(result) => result.unwrap(),
-                        None => file.write_all_at(&bytes, at as u64).unwrap(),
-                    },
+                    _ => write_through(&*file, &bytes, at),
                 }
                 assert_eq!(OsBuffered.read(path).unwrap(), expected, "after {n}");
                 at += len + usize::from(n % 3);

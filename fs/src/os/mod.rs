@@ -1,7 +1,7 @@
 //! The real disk on Linux, behind the traits of this crate.
 
-mod at;
 mod buffered;
+mod dir;
 mod direct;
 mod lock;
 mod read_only;
