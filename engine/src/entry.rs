@@ -78,6 +78,19 @@ impl Entry {
     }
 }
 
+/// Copies of the first entries: as many as fit in `max_bytes` of data, but at least one.
+pub(crate) fn fitting<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+    max_bytes: usize,
+) -> Vec<Entry> {
+    let mut bytes = 0;
+    let fitting = entries.enumerate().take_while(|(position, entry)| {
+        bytes += entry.data.len();
+        *position == 0 || bytes <= max_bytes
+    });
+    fitting.map(|(_, entry)| entry.clone()).collect()
+}
+
 /// An entry that borrows its data from the buffer it was read into.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryRef<'a> {

@@ -1,11 +1,12 @@
 //! An open file of the store. Its operations are steps of a [`Job`](crate::job::Job).
 
+use std::borrow::Cow;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::pool::{Open, Pool, Pooled};
+use super::pool::{Pool, Pooled};
 use super::{FREED, error};
 use crate::bytes::VERSION;
 use crate::error::{Corruption, Error, Op, Result};
@@ -58,7 +59,7 @@ impl Handle {
     pub fn hold(&self) -> Result<()> {
         match &self.file {
             Source::Always(_) => Ok(()),
-            Source::Pooled(file) => file.hold().map_err(|e| error(Op::Open, &*self.path, e)),
+            Source::Pooled(file) => file.hold().map_err(|e| self.error(Op::Open, e)),
         }
     }
 
@@ -69,14 +70,24 @@ impl Handle {
         }
     }
 
-    fn file(&self) -> Result<Open<'_>> {
+    /// The open file. The pool does not close it while the result exists.
+    fn file(&self) -> Result<Cow<'_, Arc<dyn File>>> {
         match &self.file {
-            Source::Always(file) => Ok(Open::Always(file)),
-            Source::Pooled(file) => match file.get() {
-                Ok(file) => Ok(Open::Pooled(file)),
-                Err(e) => Err(error(Op::Open, &*self.path, e)),
-            },
+            Source::Always(file) => Ok(Cow::Borrowed(file)),
+            Source::Pooled(file) => {
+                Ok(Cow::Owned(file.get().map_err(|e| self.error(Op::Open, e))?))
+            }
         }
+    }
+
+    /// Ends the job's step after an operation that had this result.
+    async fn end_step<T>(&self, op: Op, result: io::Result<T>) -> Result<T> {
+        yield_now().await;
+        result.map_err(|e| self.error(op, e))
+    }
+
+    fn error(&self, op: Op, source: io::Error) -> Error {
+        error(op, &*self.path, source)
     }
 
     /// The error for wrong data at `offset`.
@@ -111,8 +122,7 @@ impl Handle {
 
     pub async fn len(&self) -> Result<u64> {
         let result = self.file()?.len();
-        yield_now().await;
-        result.map_err(|e| error(Op::Len, &*self.path, e))
+        self.end_step(Op::Len, result).await
     }
 
     /// Writes all of `buf`. If the system writes only part of it at a time, each part is a
@@ -122,19 +132,13 @@ impl Handle {
             let result = self.file()?.write_at(buf, offset);
             yield_now().await;
             match result {
-                Ok(0) => {
-                    return Err(error(
-                        Op::Write,
-                        &*self.path,
-                        io::ErrorKind::WriteZero.into(),
-                    ));
-                }
+                Ok(0) => return Err(self.error(Op::Write, io::ErrorKind::WriteZero.into())),
                 Ok(n) => {
                     buf = &buf[n..];
                     offset += n as u64;
                 }
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(error(Op::Write, &*self.path, e)),
+                Err(e) => return Err(self.error(Op::Write, e)),
             }
         }
         Ok(())
@@ -147,8 +151,7 @@ impl Handle {
             Ok(file) => file.write_through(buf, offset)?,
             Err(e) => return Some(Err(e)),
         };
-        yield_now().await;
-        Some(result.map_err(|e| error(Op::Sync, &*self.path, e)))
+        Some(self.end_step(Op::Sync, result).await)
     }
 
     /// Fills `buf` from `offset` on, as far as the file has data.
@@ -161,7 +164,7 @@ impl Handle {
                 Ok(0) => break,
                 Ok(n) => done += n,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(error(Op::Read, &*self.path, e)),
+                Err(e) => return Err(self.error(Op::Read, e)),
             }
         }
         Ok(done)
@@ -177,7 +180,7 @@ impl Handle {
                 Ok(0) => break,
                 Ok(n) => done += n,
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                Err(e) => return Err(error(Op::Read, &*self.path, e)),
+                Err(e) => return Err(self.error(Op::Read, e)),
             }
         }
         Ok(done)
@@ -186,15 +189,13 @@ impl Handle {
     /// Cuts or extends the file: see [`File::set_len`].
     pub async fn set_len(&self, len: u64) -> Result<()> {
         let result = self.file()?.set_len(len);
-        yield_now().await;
-        result.map_err(|e| error(Op::SetLen, &*self.path, e))
+        self.end_step(Op::SetLen, result).await
     }
 
     /// Reserves space: see [`File::allocate`].
     pub async fn allocate(&self, offset: u64, len: u64) -> Result<()> {
         let result = self.file()?.allocate(offset, len);
-        yield_now().await;
-        result.map_err(|e| error(Op::Allocate, &*self.path, e))
+        self.end_step(Op::Allocate, result).await
     }
 
     pub fn advise(&self, advice: Advice, offset: u64, len: u64) {
@@ -212,13 +213,12 @@ impl Handle {
     /// Like [`Handle::len`], but in the caller's step.
     pub fn len_now(&self) -> Result<u64> {
         let len = self.file()?.len();
-        len.map_err(|e| error(Op::Len, &*self.path, e))
+        len.map_err(|e| self.error(Op::Len, e))
     }
 
     pub async fn sync(&self, mode: SyncMode) -> Result<()> {
         let result = self.file()?.sync(mode);
-        yield_now().await;
-        result.map_err(|e| error(Op::Sync, &*self.path, e))
+        self.end_step(Op::Sync, result).await
     }
 
     /// Frees the space of a file whose name was durably removed and that is not in use elsewhere.

@@ -9,7 +9,6 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
-use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -38,23 +37,6 @@ pub(super) struct Pooled {
 impl fmt::Debug for Pooled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.name.fmt(f)
-    }
-}
-
-/// An open file. It stays open at least as long as this exists.
-pub(super) enum Open<'a> {
-    Always(&'a Arc<dyn File>),
-    Pooled(Arc<dyn File>),
-}
-
-impl Deref for Open<'_> {
-    type Target = dyn File;
-
-    fn deref(&self) -> &Self::Target {
-        match self {
-            Open::Always(file) => &***file,
-            Open::Pooled(file) => &**file,
-        }
     }
 }
 

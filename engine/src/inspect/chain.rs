@@ -1,5 +1,6 @@
-//! Checks whether each segment continues the one before it, and whether its records are good. It
-//! reads as an open does, but all records, and judges by the same rules ([`crate::recovery`]).
+//! Checks whether each segment continues the one before it (their *joint*), and whether its records
+//! are good. It reads as an open does, but all records, and judges by the same rules.
+//! [`crate::recovery`] has those, and explains the *floor* and *torn* segments.
 
 use super::look::{Found, SegmentFile};
 use super::problem::{Effect, Problem, ProblemKind};

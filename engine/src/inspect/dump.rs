@@ -1,6 +1,5 @@
 //! Passes on everything that is in a directory, piece by piece, without judging it.
 
-use super::look::SnapshotFile;
 use super::walk::{Piece, Walk};
 use super::{Found, Inspector, SegmentFile};
 use crate::error::{Error, Result};
@@ -152,45 +151,5 @@ impl Inspector {
                 Err(e) => return visit(Item::Unreadable(e)),
             }
         }
-    }
-}
-
-/// A chunk of the snapshot.
-pub(super) struct Chunk {
-    pub number: u64,
-    pub offset: u64,
-    /// Bytes of data.
-    pub len: usize,
-    /// `None`: the CRC is wrong.
-    pub crc: Option<u32>,
-}
-
-impl SnapshotFile {
-    /// Each chunk that begins within the file.
-    pub fn read_chunks(&self) -> impl Iterator<Item = Result<Chunk>> + '_ {
-        let chunks = self.header.chunks();
-        let fits = move |number: &u64| {
-            let begins = chunks.offset(*number);
-            begins.is_some_and(|offset| offset < self.len)
-        };
-        (0..self.header.chunk_count())
-            .take_while(fits)
-            .map(move |number| {
-                let begin = number * chunks.chunk_bytes;
-                let len = chunks.chunk_bytes.min(self.header.data_len - begin) as usize;
-                let offset = chunks.offset(number).unwrap_or(u64::MAX);
-                // Not more than the file has, because the header may be wrong.
-                let mut bytes = vec![0; len.min((self.len - offset) as usize) + 4];
-                let got = self.file.read_now(&mut bytes, offset)?;
-                let crc = bytes.split_off(bytes.len() - 4);
-                let whole = bytes.len() == len && got == len + 4;
-                let right = chunks.crc(number, &bytes);
-                Ok(Chunk {
-                    number,
-                    offset,
-                    len,
-                    crc: (whole && right.to_le_bytes() == crc[..]).then_some(right),
-                })
-            })
     }
 }

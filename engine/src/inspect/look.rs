@@ -1,4 +1,6 @@
-//! Finds out what each file is, by its name and header. No record is read here.
+//! Reads what the other parts of an [`Inspector`] begin with: the slots of the hard state, the
+//! snapshot, and the header of each segment. Bad data is a result here ([`Found`]), not an error.
+//! No record is read here.
 
 use super::{Inspector, is_read_error};
 use crate::bytes::{SECTOR, Sector};
@@ -25,7 +27,7 @@ pub enum Found<T> {
 }
 
 impl<T> Found<T> {
-    fn of(decoded: std::result::Result<Option<T>, u32>) -> Self {
+    fn from_decoded(decoded: std::result::Result<Option<T>, u32>) -> Self {
         match decoded {
             Ok(Some(good)) => Found::Good(good),
             Ok(None) => Found::Bad,
@@ -95,7 +97,8 @@ impl SegmentFile {
         matches!(self.state, SegmentState::Live { .. })
     }
 
-    pub(super) fn until(&self) -> Option<Index> {
+    /// The index from which on the next segment counts instead of this one.
+    pub(super) fn next_base(&self) -> Option<Index> {
         match self.state {
             SegmentState::Live { until } => until,
             _ => None,
@@ -113,6 +116,46 @@ pub(super) struct SnapshotFile {
     pub membership: Option<Membership>,
 }
 
+/// A chunk of the snapshot.
+pub(super) struct Chunk {
+    pub number: u64,
+    pub offset: u64,
+    /// Bytes of data.
+    pub len: usize,
+    /// `None`: the CRC is wrong.
+    pub crc: Option<u32>,
+}
+
+impl SnapshotFile {
+    /// Each chunk that begins within the file.
+    pub fn read_chunks(&self) -> impl Iterator<Item = Result<Chunk>> + '_ {
+        let chunks = self.header.chunks();
+        let fits = move |number: &u64| {
+            let begins = chunks.offset(*number);
+            begins.is_some_and(|offset| offset < self.len)
+        };
+        (0..self.header.chunk_count())
+            .take_while(fits)
+            .map(move |number| {
+                let begin = number * chunks.chunk_bytes;
+                let len = chunks.chunk_bytes.min(self.header.data_len - begin) as usize;
+                let offset = chunks.offset(number).unwrap_or(u64::MAX);
+                // Not more than the file has, because the header may be wrong.
+                let mut bytes = vec![0; len.min((self.len - offset) as usize) + 4];
+                let got = self.file.read_now(&mut bytes, offset)?;
+                let crc = bytes.split_off(bytes.len() - 4);
+                let whole = bytes.len() == len && got == len + 4;
+                let right = chunks.crc(number, &bytes);
+                Ok(Chunk {
+                    number,
+                    offset,
+                    len,
+                    crc: (whole && right.to_le_bytes() == crc[..]).then_some(right),
+                })
+            })
+    }
+}
+
 impl Inspector {
     /// Both slots; `None` if there is no file.
     pub(super) fn slots(&self) -> Result<Option<[Found<Slot>; 2]>> {
@@ -122,7 +165,7 @@ impl Inspector {
         let slot = |number: u64| {
             Found::catch(self.sector(hard_state::NAME, number).map(|sector| {
                 // If the file ends before the slot, the missing bytes are zeros, as in an open.
-                Found::of(Slot::decode(&sector))
+                Found::from_decoded(Slot::decode(&sector))
             }))
         };
         Ok(Some([slot(0)?, slot(1)?]))
@@ -180,7 +223,7 @@ impl Inspector {
             };
             let header = Found::catch(
                 self.sector(name, 0)
-                    .map(|sector| Found::of(SegmentHeader::decode(&sector))),
+                    .map(|sector| Found::from_decoded(SegmentHeader::decode(&sector))),
             )?;
             headers.push(match &header {
                 Found::Good(header) => *header,

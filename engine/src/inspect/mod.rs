@@ -37,10 +37,8 @@ pub use walk::Piece;
 
 use crate::dir::Dir;
 use crate::error::{Error, Op, Result};
-use crate::event::Event;
 use crate::fs::{Fs, Lock};
 use crate::hard_state;
-use crate::host::{Env, Host};
 use crate::job::now;
 use crate::log::segment;
 use crate::recovery::LOCK;
@@ -48,7 +46,7 @@ use crate::snapshot;
 
 /// A directory that is being examined. Its lock is held meanwhile.
 pub struct Inspector {
-    host: Host,
+    fs: Arc<dyn Fs>,
     dir: Dir,
     /// Sorted.
     names: Vec<String>,
@@ -72,7 +70,7 @@ impl Inspector {
         } else {
             None
         };
-        Self::of(fs, dir, lock)
+        Self::with_lock(fs, dir, lock)
     }
 
     /// The same, to carry out a repair: no other process can open the directory until the
@@ -86,18 +84,15 @@ impl Inspector {
         // Checked before a lock file is created in a directory that is not a store's.
         check_is_ours(&dir, &now(dir.list())?)?;
         let lock = now(dir.lock(LOCK))?;
-        Self::of(fs, dir, Some(lock))
+        Self::with_lock(fs, dir, Some(lock))
     }
 
-    fn of(fs: Arc<dyn Fs>, dir: Dir, lock: Option<Box<dyn Lock>>) -> Result<Self> {
+    fn with_lock(fs: Arc<dyn Fs>, dir: Dir, lock: Option<Box<dyn Lock>>) -> Result<Self> {
         // Listed again, because names could change until the lock was held.
         let names = now(dir.list())?;
         check_is_ours(&dir, &names)?;
         Ok(Inspector {
-            host: Host {
-                fs,
-                env: Arc::new(InertEnv),
-            },
+            fs,
             dir,
             names,
             _lock: lock,
@@ -160,17 +155,4 @@ fn is_unfinished(name: &str) -> bool {
 /// Whether the error concerns one file, and not the directory.
 fn is_read_error(error: &Error) -> bool {
     matches!(error, Error::Io { op, .. } if matches!(op, Op::Open | Op::Read | Op::Len))
-}
-
-/// The environment of an inspector, which needs no clock, no entropy and no observer.
-struct InertEnv;
-
-impl Env for InertEnv {
-    fn now_ms(&self) -> i64 {
-        0
-    }
-    fn random(&self) -> u64 {
-        unreachable!("nothing is created")
-    }
-    fn observe(&self, _: Event) {}
 }

@@ -78,7 +78,7 @@ impl ProblemKind {
             ProblemKind::Corrupt(Corruption::Foreign) => {
                 "move the file away, to where it belongs; `repair` does without it"
             }
-            ProblemKind::Corrupt(_) => {
+            ProblemKind::Corrupt(_) | ProblemKind::Record { covered: false, .. } => {
                 "restore the file from a backup, or let `repair` end the log before it and the \
                  leader send the rest again"
             }
@@ -98,10 +98,6 @@ impl ProblemKind {
             }
             ProblemKind::Record { covered: true, .. } => {
                 "let `repair` remove what the snapshot covers anyway"
-            }
-            ProblemKind::Record { covered: false, .. } => {
-                "restore the file from a backup, or let `repair` end the log before it and the \
-                 leader send the rest again"
             }
             ProblemKind::Chunks { .. } | ProblemKind::Sum => {
                 "let the node save a new snapshot, or get one from its leader, before it is \

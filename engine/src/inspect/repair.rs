@@ -272,7 +272,7 @@ impl Inspector {
         for i in live.chain(examined.torn.iter().copied()) {
             let segment = &examined.segments[i];
             // When a segment was begun, everything before it had been written.
-            loss.extend_to(base_of(segment).prev());
+            loss.to = loss.to.max(base_of(segment).prev());
             let Some(header) = segment.good_header(examined.log_id) else {
                 continue;
             };
@@ -282,12 +282,12 @@ impl Inspector {
                 let Piece::Record { header, .. } = piece else {
                     continue;
                 };
-                if segment.until().is_some_and(|until| header.index >= until) {
+                if segment.next_base().is_some_and(|base| header.index >= base) {
                     break;
                 }
                 loss.durable_index = loss.durable_index.max(header.sync_floor);
                 if header.index >= from {
-                    loss.extend_to(header.index);
+                    loss.to = loss.to.max(header.index);
                     loss.records += 1;
                     loss.bytes += header.frame_len() as u64;
                     let (low, high) = loss.terms.unwrap_or((header.term, header.term));
@@ -306,7 +306,7 @@ impl Inspector {
     /// [`Error::Io`] with `AlreadyExists` if there is something under that name. After any other
     /// error, above all a full disk, the copied files are removed again.
     pub fn back_up(&self, to: &Path) -> Result<u64> {
-        let copy = Dir::new(self.host.fs.clone(), to);
+        let copy = Dir::new(self.fs.clone(), to);
         if !now(copy.create())? && !now(copy.list())?.is_empty() {
             return Err(Error::exists(to));
         }
@@ -410,12 +410,6 @@ impl Inspector {
         // The name must be durable before files are removed whose records only this segment
         // hides.
         now(self.dir.sync())
-    }
-}
-
-impl Loss {
-    fn extend_to(&mut self, index: Index) {
-        self.to = self.to.max(index);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Verifies a directory: reads everything in it, and names each problem.
 
-use super::look::{Found, SegmentFile, SegmentState, SnapshotFile};
+use super::look::{Chunk, Found, SegmentFile, SegmentState, SnapshotFile};
 use super::problem::{Effect, Problem, ProblemKind};
 use super::runs::Part;
 use super::{Inspector, is_read_error, is_unfinished};
@@ -90,7 +90,7 @@ impl Inspector {
     }
 
     pub(super) fn examine(&self) -> Result<Examined> {
-        let opens = now(survey(&self.host, &self.dir, &self.names));
+        let opens = now(survey(&self.dir, &self.names));
         let mut problems = self.check_slots()?;
         let log_id = self.log_id()?;
         let (snapshot_end, min_generation) = self.check_snapshot(log_id, &mut problems)?;
@@ -222,13 +222,10 @@ impl Inspector {
                     let what = ProblemKind::Unreadable(e);
                     return Some(self.problem(snapshot::NAME, 0, what, Effect::Lurks));
                 }
+                Ok(Chunk { crc: Some(crc), .. }) => sum.update(&crc.to_le_bytes()),
                 Ok(chunk) => {
-                    if let Some(crc) = chunk.crc {
-                        sum.update(&crc.to_le_bytes());
-                    } else {
-                        first_bad.get_or_insert((chunk.number, chunk.offset));
-                        bad += 1;
-                    }
+                    first_bad.get_or_insert((chunk.number, chunk.offset));
+                    bad += 1;
                 }
             }
         }

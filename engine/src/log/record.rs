@@ -53,14 +53,14 @@ impl RecordHeader {
         frame_len(self.data_len)
     }
 
-    /// The entry that has this header and this data.
-    pub(crate) fn with<'a>(&self, data: &'a [u8]) -> EntryRef<'a> {
+    /// The entry in the frame that begins with this header. The frame must have been verified.
+    pub(crate) fn entry<'a>(&self, frame: &'a [u8]) -> EntryRef<'a> {
         EntryRef {
             index: self.index,
             term: self.term,
             kind: self.kind,
             timestamp_ms: self.timestamp_ms,
-            data,
+            data: &frame[HEADER..HEADER + self.data_len],
         }
     }
 
@@ -74,11 +74,11 @@ impl RecordHeader {
         if header_crc != seed.header_crc(bytes) {
             return None;
         }
-        Self::decode_checked(bytes)
+        Self::decode_fields(bytes)
     }
 
     /// Does not check the header's own CRC: the caller checks a CRC that covers these bytes.
-    fn decode_checked(bytes: &[u8; HEADER]) -> Option<Self> {
+    fn decode_fields(bytes: &[u8; HEADER]) -> Option<Self> {
         let mut get = Get::new(bytes);
         let len = get.u32();
         let [kind, flags] = get.array();
@@ -177,16 +177,6 @@ pub(crate) fn verify(frame: &[u8], seed: &Seed) -> Option<u32> {
     (*found == crc.to_le_bytes()).then_some(crc)
 }
 
-/// The data in a frame that was verified.
-pub(crate) fn data<'a>(header: &RecordHeader, frame: &'a [u8]) -> &'a [u8] {
-    &frame[HEADER..HEADER + header.data_len]
-}
-
-/// The entry in a frame that was verified.
-pub(crate) fn entry(header: &RecordHeader, frame: &[u8]) -> Entry {
-    header.with(data(header, frame)).to_entry()
-}
-
 /// What was found at the start of some bytes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Parsed {
@@ -240,7 +230,7 @@ pub(crate) fn parse_guessing(bytes: &[u8], available: u64, seed: &Seed, guess: I
 /// The record at the start of `bytes`, if it is complete and has this index. Its CRC covers the
 /// header too, so the header's own CRC need not be checked.
 fn whole(bytes: &[u8], available: u64, seed: &Seed, index: Index) -> Option<(RecordHeader, u32)> {
-    let header = RecordHeader::decode_checked(bytes.first_chunk()?)?;
+    let header = RecordHeader::decode_fields(bytes.first_chunk()?)?;
     if header.index != index || header.frame_len() as u64 > available {
         return None;
     }
@@ -255,11 +245,8 @@ mod tests {
 
     fn entry_of(data: Vec<u8>, index: u64, term: u64) -> Entry {
         Entry {
-            index: Index(index),
-            term: Term(term),
-            kind: EntryKind::Command,
             timestamp_ms: 7,
-            data: data.into(),
+            ..Entry::command(Index(index), Term(term), data)
         }
     }
 
@@ -282,7 +269,7 @@ mod tests {
             prop_assert_eq!(header.sync_floor, floor);
             let expected = parse_guessing(&buf, buf.len() as u64, &Seed::new(nonce), e.index);
             prop_assert_eq!(expected, Parsed::Record { header, crc });
-            prop_assert_eq!(entry(&header, &buf), e);
+            prop_assert_eq!(header.entry(&buf).to_entry(), e);
             // It is not valid in another segment, nor when it is cut short.
             prop_assert_eq!(parse(&buf, buf.len() as u64, nonce ^ 1), Parsed::Bad);
             prop_assert_eq!(parse(&buf, buf.len() as u64 - 8, nonce), Parsed::Bad);

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::record::{self, HEADER, Parsed, RecordHeader, Seed};
 use super::segment::{Mark, SegmentHeader, start_mark};
-use crate::entry::Entry;
+use crate::entry::EntryRef;
 use crate::ids::{Index, Term};
 use crate::rule::rule;
 
@@ -38,10 +38,10 @@ pub(crate) enum Scanned {
 
 impl Scan {
     pub fn new(header: &SegmentHeader) -> Self {
-        Scan::at(start_mark(header), header.nonce)
+        Scan::at_mark(start_mark(header), header.nonce)
     }
 
-    pub fn at(next: Mark, nonce: u64) -> Self {
+    pub fn at_mark(next: Mark, nonce: u64) -> Self {
         Scan {
             seed: Seed::new(nonce),
             next,
@@ -63,7 +63,7 @@ impl Scan {
         };
         Scan {
             knows_previous: false,
-            ..Scan::at(next, nonce)
+            ..Scan::at_mark(next, nonce)
         }
     }
 
@@ -121,13 +121,8 @@ impl Scan {
     }
 
     /// The entry of the last record found.
-    pub fn entry(&self, header: &RecordHeader) -> Entry {
-        record::entry(header, &self.buf[self.found.clone()])
-    }
-
-    /// The data of the last record found.
-    pub fn data(&self, header: &RecordHeader) -> &[u8] {
-        record::data(header, &self.buf[self.found.clone()])
+    pub fn entry(&self, header: &RecordHeader) -> EntryRef<'_> {
+        header.entry(&self.buf[self.found.clone()])
     }
 
     /// Space for at least `n` bytes from the next record on, and its offset in the file.
@@ -155,6 +150,7 @@ impl Scan {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::entry::Entry;
 
     const NONCE: u64 = 9;
 
@@ -165,7 +161,7 @@ mod tests {
             prev_crc: 77,
             prev_term: Term(3),
         };
-        Scan::at(next, NONCE)
+        Scan::at_mark(next, NONCE)
     }
 
     fn record(index: u64, term: u64, prev_crc: u32) -> Vec<u8> {

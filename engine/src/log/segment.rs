@@ -210,13 +210,8 @@ impl Cursor {
     }
 
     /// The entry of the last record found.
-    pub fn entry(&self, header: &RecordHeader) -> Entry {
+    pub fn entry(&self, header: &RecordHeader) -> EntryRef<'_> {
         self.scan.entry(header)
-    }
-
-    /// The data of the last record found.
-    pub fn data(&self, header: &RecordHeader) -> &[u8] {
-        self.scan.data(header)
     }
 }
 
@@ -252,7 +247,7 @@ impl Segment {
             let places = self.places();
             let end = places.end();
             let scan = if from >= end.index {
-                Scan::at(end, self.header.nonce)
+                Scan::at_mark(end, self.header.nonce)
             } else {
                 match places.around(from) {
                     (first, _) if first == self.header.base => Scan::new(&self.header),
@@ -320,7 +315,7 @@ impl Segment {
             if bytes > max_bytes && !entries.is_empty() {
                 break;
             }
-            entries.push(cursor.entry(&header));
+            entries.push(cursor.entry(&header).to_entry());
         }
         Ok(entries)
     }
@@ -351,7 +346,7 @@ impl Segment {
             loop {
                 let header = self.advance(&mut cursor)?;
                 if header.index == index {
-                    return Ok(visit(header.with(cursor.data(&header))));
+                    return Ok(visit(cursor.entry(&header)));
                 }
             }
         };
@@ -366,7 +361,7 @@ impl Segment {
         };
         let got = self.file.read_now(buf, bytes.start)?;
         match self.pick(&buf[..got], first, index) {
-            Ok((header, frame)) => Ok(visit(header.with(record::data(&header, frame)))),
+            Ok((header, frame)) => Ok(visit(header.entry(frame))),
             Err(offset) => Err(self.corrupt(bytes.start + offset)),
         }
     }

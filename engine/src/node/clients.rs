@@ -18,7 +18,8 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 pub(super) struct Clients {
     /// Commands by the position they were proposed at.
     commands: BTreeMap<(Index, Term), Waiting>,
-    /// Reads whose leadership is not confirmed yet, by context.
+    /// Reads for which no quorum has confirmed yet that this node leads. The key is the read's
+    /// *context*: the number by which the Raft core knows it.
     reads: BTreeMap<u64, Waiting>,
     /// Reads that wait for the state machine to reach an index.
     confirmed: BTreeMap<(Index, u64), Waiting>,
@@ -38,6 +39,15 @@ struct Waiting {
 }
 
 impl Waiting {
+    fn new(request: &Request) -> Self {
+        Waiting {
+            client: request.client,
+            sequence: request.sequence,
+            bytes: request.body.len(),
+            query: Vec::new(),
+        }
+    }
+
     fn reply(&self, reply: Reply) -> Output {
         Output::Reply {
             client: self.client,
@@ -57,13 +67,7 @@ impl Clients {
     /// The command was proposed at this position of the log. It may still be replaced there.
     pub fn proposed(&mut self, position: (Index, Term), request: &Request) {
         self.bytes += request.body.len();
-        let waiting = Waiting {
-            client: request.client,
-            sequence: request.sequence,
-            bytes: request.body.len(),
-            query: Vec::new(),
-        };
-        let taken = self.commands.insert(position, waiting);
+        let taken = self.commands.insert(position, Waiting::new(request));
         assert!(taken.is_none(), "a term proposes once at an index");
     }
 
@@ -86,35 +90,28 @@ impl Clients {
     /// The read waits for its leadership to be confirmed.
     pub fn asked(&mut self, context: u64, request: Request) {
         self.bytes += request.body.len();
-        let waiting = Waiting {
-            client: request.client,
-            sequence: request.sequence,
-            bytes: request.body.len(),
-            query: request.body,
-        };
+        let mut waiting = Waiting::new(&request);
+        waiting.query = request.body;
         let taken = self.reads.insert(context, waiting);
         assert!(taken.is_none(), "contexts are used once");
     }
 
     /// The read may be served once the entries up to `index` are applied.
     pub fn confirmed(&mut self, ReadState { context, index }: ReadState) {
-        if let Some(read) = self.take_read(context) {
-            self.confirmed.insert((index, context), read);
-        }
+        let read = self.take_read(context);
+        self.confirmed.insert((index, context), read);
     }
 
     /// The leadership was lost before the read was confirmed.
     pub fn refused(&mut self, context: u64, leader: Option<NodeId>, out: &mut Vec<Output>) {
-        if let Some(read) = self.take_read(context) {
-            self.bytes -= read.bytes;
-            out.push(read.reply(Reply::NotLeader { leader }));
-        }
+        let read = self.take_read(context);
+        self.bytes -= read.bytes;
+        out.push(read.reply(Reply::NotLeader { leader }));
     }
 
-    fn take_read(&mut self, context: u64) -> Option<Waiting> {
+    fn take_read(&mut self, context: u64) -> Waiting {
         let read = self.reads.remove(&context);
-        assert!(read.is_some(), "the core answers each read once");
-        read
+        read.expect("the core answers each read once")
     }
 
     /// The entry at `index` was applied. The client that proposed it gets the answer. A client

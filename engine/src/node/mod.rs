@@ -138,23 +138,14 @@ impl<S: StateMachine> Node<S> {
     ) -> Job<Result<(Node<S>, Report)>> {
         let dir = dir.to_path_buf();
         Job::new(async move {
-            let mut opening = Store::open(host.clone(), &dir, config.store.clone());
-            let (store, report) = loop {
-                if let Some(result) = opening.step() {
-                    break result?;
-                }
-                yield_now().await;
-            };
+            let (store, report) = Store::open(host.clone(), &dir, config.store.clone()).await?;
             let mut replica = Replica::new(machine);
             if report.snapshot.is_some() {
                 let mut restore = Restore::new();
                 while !restore.step(&mut replica, &store)? {
                     yield_now().await;
                 }
-                host.env.observe(Event::Restored {
-                    last_index: replica.applied_index(),
-                    last_term: replica.applied_term(),
-                });
+                host.env.observe(replica.restored_event());
             }
             let node = Node::start(host, config, store, &report, replica)?;
             Ok((node, report))

@@ -2,7 +2,6 @@
 //! the store's current snapshot), then the state machine is restored from it.
 
 use crate::error::Result;
-use crate::event::Event;
 use crate::ids::{NodeId, Term};
 use crate::job::Step;
 use crate::raft::SnapshotPiece;
@@ -233,10 +232,7 @@ impl<S: StateMachine> Node<S> {
     fn restored(&mut self) -> Result<()> {
         self.receiving = Receiving::Nothing;
         let applied = self.replica.applied_index();
-        self.host.env.observe(Event::Restored {
-            last_index: applied,
-            last_term: self.replica.applied_term(),
-        });
+        self.host.env.observe(self.replica.restored_event());
         self.clients.skipped(applied, &mut self.outputs);
         self.apply_committed()
     }

@@ -2,6 +2,7 @@
 
 use crate::entry::{Entry, EntryKind};
 use crate::error::{Corruption, Error, Result};
+use crate::event::Event;
 use crate::ids::{Index, Term};
 use crate::store::{SnapshotReader, SnapshotSource, Store};
 
@@ -46,6 +47,14 @@ impl<S: StateMachine> Replica<S> {
 
     pub fn applied_term(&self) -> Term {
         self.applied.1
+    }
+
+    /// The event which reports that this state came from a snapshot.
+    pub fn restored_event(&self) -> Event {
+        Event::Restored {
+            last_index: self.applied_index(),
+            last_term: self.applied_term(),
+        }
     }
 
     /// Applies the next committed entry.

@@ -104,10 +104,7 @@ impl Raft {
         timestamp_ms: i64,
         log: &dyn LogView,
     ) -> Result<Result<(Index, Term), Refused>> {
-        if let Err(refused) = self.check_change() {
-            return Ok(Err(refused));
-        }
-        let next = match self.changed(change) {
+        let next = match self.check_change().and_then(|()| self.changed(change)) {
             Ok(next) => next,
             Err(refused) => return Ok(Err(refused)),
         };

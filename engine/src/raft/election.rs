@@ -10,7 +10,7 @@ use super::quorum::{self, Tally};
 use super::{Body, LogView};
 use crate::entry::EntryKind;
 use crate::error::Result;
-use crate::event::Why;
+use crate::event::{Role, Why};
 use crate::ids::{Index, NodeId, Term};
 use crate::rule::rule;
 use crate::sometimes::sometimes;
@@ -53,7 +53,7 @@ impl Raft {
             };
             self.send_now(to, term, body);
         }
-        self.count_pre_votes(log)
+        self.count_votes(log)
     }
 
     pub(super) fn start_election(&mut self, why: Why, log: &dyn LogView) -> Result<()> {
@@ -215,19 +215,7 @@ impl Raft {
             && (!granted || term == asked)
         {
             votes.insert(from, granted);
-            self.count_pre_votes(log)?;
-        }
-        Ok(())
-    }
-
-    fn count_pre_votes(&mut self, log: &dyn LogView) -> Result<()> {
-        let State::PreCandidate(votes) = &self.state else {
-            return Ok(());
-        };
-        match quorum::tally(self.membership(), votes) {
-            Tally::Won => self.start_election(Why::Majority, log)?,
-            Tally::Lost => self.become_follower(self.term(), None, Why::Refused),
-            Tally::Open => {}
+            self.count_votes(log)?;
         }
         Ok(())
     }
@@ -288,12 +276,14 @@ impl Raft {
         Ok(())
     }
 
+    /// Counts the votes or the pre-votes, and acts on the result once it is certain.
     fn count_votes(&mut self, log: &dyn LogView) -> Result<()> {
-        let State::Candidate(votes) = &self.state else {
+        let (State::PreCandidate(votes) | State::Candidate(votes)) = &self.state else {
             return Ok(());
         };
         match quorum::tally(self.membership(), votes) {
-            Tally::Won => self.become_leader(log)?,
+            Tally::Won if self.role() == Role::Candidate => self.become_leader(log)?,
+            Tally::Won => self.start_election(Why::Majority, log)?,
             Tally::Lost => self.become_follower(self.term(), None, Why::Refused),
             Tally::Open => {}
         }

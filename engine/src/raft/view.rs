@@ -1,7 +1,7 @@
 //! The log as the core sees it: the host's log, and the entries that the host does not have yet.
 
 use super::LogView;
-use crate::entry::Entry;
+use crate::entry::{Entry, fitting};
 use crate::error::{Error, Result};
 use crate::ids::{Index, Term};
 
@@ -58,11 +58,7 @@ impl<'a> View<'a> {
 
     /// Like [`View::term`], but `None` if a snapshot has replaced the entry.
     pub(super) fn term_if_kept(&self, index: Index) -> Result<Option<Term>> {
-        match self.term(index) {
-            Ok(term) => Ok(Some(term)),
-            Err(Error::Purged { .. }) => Ok(None),
-            Err(error) => Err(error),
-        }
+        none_if_purged(self.term(index))
     }
 
     /// Like [`LogView::entries`], but `None` if a snapshot has replaced the entries.
@@ -72,25 +68,18 @@ impl<'a> View<'a> {
         max_bytes: usize,
     ) -> Result<Option<Vec<Entry>>> {
         let Some(first) = self.fresh.first() else {
-            return kept(self.log.entries(from, max_bytes));
+            return none_if_purged(self.log.entries(from, max_bytes));
         };
         if from < first.index {
-            let entries = kept(self.log.entries(from, max_bytes))?;
+            let entries = none_if_purged(self.log.entries(from, max_bytes))?;
             // The log's entries after these are about to be replaced.
             return Ok(entries.map(|mut entries| {
                 entries.truncate((first.index - from) as usize);
                 entries
             }));
         }
-        let mut bytes = 0;
-        let fitting = self.fresh[(from - first.index) as usize..]
-            .iter()
-            .enumerate()
-            .take_while(|(position, entry)| {
-                bytes += entry.data.len();
-                *position == 0 || bytes <= max_bytes
-            });
-        Ok(Some(fitting.map(|(_, entry)| entry.clone()).collect()))
+        let fresh = &self.fresh[(from - first.index) as usize..];
+        Ok(Some(fitting(fresh.iter(), max_bytes)))
     }
 
     /// The last index at or below `from` whose term is not above `term`, but not below `floor`.
@@ -110,9 +99,9 @@ impl<'a> View<'a> {
     }
 }
 
-fn kept(entries: Result<Vec<Entry>>) -> Result<Option<Vec<Entry>>> {
-    match entries {
-        Ok(entries) => Ok(Some(entries)),
+fn none_if_purged<T>(read: Result<T>) -> Result<Option<T>> {
+    match read {
+        Ok(found) => Ok(Some(found)),
         Err(Error::Purged { .. }) => Ok(None),
         Err(error) => Err(error),
     }

@@ -72,7 +72,7 @@ pub(crate) async fn open(host: Host, path: &Path, options: Options) -> Result<(S
         let tmp = format!("{}-{:016x}.tmp", hard_state::NAME, host.env.random());
         HardStateFile::create(&dir, host.env.random(), &tmp).await?
     };
-    let found = look(&files, names, hard_state, &mut notes).await?;
+    let found = scan_and_decide(&files, names, hard_state, &mut notes).await?;
     let (shared, report) = apply::apply(host, files, lock, options, found, notes).await?;
     shared.observe(Event::Recovered(Box::new(report.clone())));
     shared.observe(Event::End(Phase::Recovery));
@@ -80,10 +80,10 @@ pub(crate) async fn open(host: Host, path: &Path, options: Options) -> Result<(S
 }
 
 /// What an open of these files would report, or why it would refuse. Changes nothing.
-pub(crate) async fn survey(host: &Host, dir: &Dir, names: &[String]) -> Result<Report> {
+pub(crate) async fn survey(dir: &Dir, names: &[String]) -> Result<Report> {
     let options = Options::default();
     let files = Pool::new(dir.clone(), options.open_files);
-    let mut notes = Notes::new(host.env.clone());
+    let mut notes = Notes::default();
     let found = scan::read_hard_state(dir, names, options.accept_bad_slot, &mut notes).await?;
     let Some(hard_state) = found else {
         return Ok(Report {
@@ -91,7 +91,7 @@ pub(crate) async fn survey(host: &Host, dir: &Dir, names: &[String]) -> Result<R
             ..Report::default()
         });
     };
-    let found = look(&files, names.to_vec(), hard_state, &mut notes).await?;
+    let found = scan_and_decide(&files, names.to_vec(), hard_state, &mut notes).await?;
     let mut report = notes.report;
     report.last_index = found.log.end.index.prev();
     report.first_index = found.log.first_index();
@@ -165,8 +165,8 @@ impl Log {
     }
 }
 
-/// Scans and decides. Changes nothing.
-async fn look(
+/// The first half of an open. Changes nothing.
+async fn scan_and_decide(
     files: &Pool,
     names: Vec<String>,
     hard_state: HardStateFile,

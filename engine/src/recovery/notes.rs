@@ -11,15 +11,17 @@ use crate::rule::rule;
 use crate::sometimes::sometimes;
 
 /// Passes each decision to the observer at once, and all of them to the caller at the end.
+#[derive(Default)]
 pub(crate) struct Notes {
-    env: Arc<dyn Env>,
+    /// `None`: the directory is only inspected.
+    env: Option<Arc<dyn Env>>,
     pub report: Report,
 }
 
 impl Notes {
     pub fn new(env: Arc<dyn Env>) -> Self {
         Notes {
-            env,
+            env: Some(env),
             report: Report::default(),
         }
     }
@@ -28,7 +30,9 @@ impl Notes {
     pub fn say(&mut self, what: impl Into<String>) {
         let what = what.into();
         self.report.decisions.push(what.clone());
-        self.env.observe(Event::Decided { what });
+        if let Some(env) = &self.env {
+            env.observe(Event::Decided { what });
+        }
     }
 
     /// A segment that does not count.

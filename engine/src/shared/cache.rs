@@ -59,8 +59,8 @@ impl Cache {
     }
 
     /// The entries from a position on.
-    pub fn from(&self, at: usize) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().skip(at)
+    pub fn iter_from(&self, position: usize) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().skip(position)
     }
 
     /// Adds entries after those in the cache.
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!((indexes(&cache), cache.bytes()), (vec![5, 6, 7], 3));
         let at = [4, 6, 8].map(|index| cache.position(Index(index)));
         assert_eq!(at, [None, Some(1), Some(3)]);
-        assert_eq!(cache.from(1).count(), 2);
-        assert_eq!(cache.from(3).count(), 0);
+        assert_eq!(cache.iter_from(1).count(), 2);
+        assert_eq!(cache.iter_from(3).count(), 0);
     }
 }

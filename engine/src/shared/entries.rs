@@ -48,7 +48,7 @@ impl Shared {
         let state = self.state();
         match state.place(index)? {
             Place::Cached(at) => {
-                let entry = state.cache.from(at).next().cloned();
+                let entry = state.cache.iter_from(at).next().cloned();
                 drop(state); // not held while `visit` runs
                 let entry = entry.expect("the cache reaches up to the log's end");
                 Ok(visit((&entry).into()))
@@ -90,7 +90,7 @@ impl Shared {
                     Err(Error::Unavailable { .. }) if !entries.is_empty() => return Ok(entries),
                     Err(e) => return Err(e),
                     Ok(Place::Cached(at)) => {
-                        for entry in state.cache.from(at) {
+                        for entry in state.cache.iter_from(at) {
                             bytes += entry.data.len();
                             if bytes > max_bytes && !entries.is_empty() {
                                 break;

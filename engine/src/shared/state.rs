@@ -179,6 +179,11 @@ impl State {
         })
     }
 
+    /// Segments of a lower generation no longer count: a snapshot has replaced the whole log.
+    pub fn min_generation(&self) -> u64 {
+        self.snapshot.as_ref().map_or(0, |s| s.min_generation())
+    }
+
     /// Makes this the current snapshot.
     pub fn replace_snapshot(&mut self, snapshot: SnapshotReader) {
         self.garbage

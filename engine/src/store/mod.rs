@@ -46,6 +46,24 @@ pub struct Batch {
     pub entries: Vec<Entry>,
 }
 
+impl From<Vec<Entry>> for Batch {
+    fn from(entries: Vec<Entry>) -> Self {
+        Batch {
+            hard_state: None,
+            entries,
+        }
+    }
+}
+
+impl From<HardState> for Batch {
+    fn from(hard_state: HardState) -> Self {
+        Batch {
+            hard_state: Some(hard_state),
+            entries: Vec::new(),
+        }
+    }
+}
+
 /// An open store. Clones share it. The directory's lock is released when the last clone is
 /// dropped, and the last job made from one.
 #[derive(Debug, Clone)]
@@ -97,11 +115,7 @@ impl Store {
     ///
     /// As for [`Store::submit`].
     pub fn submit_unsynced(&self, entries: Vec<Entry>) -> Result<Ticket> {
-        let batch = Batch {
-            hard_state: None,
-            entries,
-        };
-        self.enqueue(batch, false)
+        self.enqueue(Batch::from(entries), false)
     }
 
     fn enqueue(&self, batch: Batch, needs_sync: bool) -> Result<Ticket> {
@@ -361,7 +375,7 @@ impl Store {
 
     /// The state of the store at this moment.
     pub fn status(&self) -> Status {
-        Status::of(&self.shared.state())
+        Status::new(&self.shared.state())
     }
 
     /// Whether a write or sync failed. Then the store has to be reopened.

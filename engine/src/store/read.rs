@@ -1,7 +1,7 @@
 //! The methods of a store that read its log.
 
 use super::{LogScan, Store};
-use crate::entry::{Entry, EntryRef};
+use crate::entry::{Entry, EntryRef, fitting};
 use crate::error::Result;
 use crate::ids::{Index, Term};
 use crate::raft::LogView;
@@ -38,14 +38,8 @@ impl Store {
         if from >= end || from > state.last_index {
             return Some(Vec::new());
         }
-        let at = state.cache.position(from)?;
-        let mut bytes = 0;
-        let fitting = state.cache.from(at).enumerate();
-        let fitting = fitting.take_while(|(n, entry)| {
-            bytes += entry.data.len();
-            entry.index < end && (*n == 0 || bytes <= max_bytes)
-        });
-        Some(fitting.map(|(_, entry)| entry.clone()).collect())
+        let cached = state.cache.iter_from(state.cache.position(from)?);
+        Some(fitting(cached.take_while(|e| e.index < end), max_bytes))
     }
 }
 

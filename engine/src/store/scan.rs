@@ -79,7 +79,7 @@ impl LogScan {
                     }
                 };
                 self.next = header.index.next();
-                Ok(Some(header.with(cursor.data(&header))))
+                Ok(Some(cursor.entry(&header)))
             }
         }
     }
@@ -101,7 +101,7 @@ impl LogScan {
             Err(Error::Unavailable { .. }) => return Ok(false),
             Err(e) => return Err(e),
             Ok(Place::Cached(at)) => Source::Cached {
-                entries: state.cache.from(at).take(CACHED).cloned().collect(),
+                entries: state.cache.iter_from(at).take(CACHED).cloned().collect(),
                 returned: 0,
             },
             Ok(Place::Segment(segment, end)) => Source::Segment {

@@ -34,7 +34,7 @@ pub struct Status {
 }
 
 impl Status {
-    pub(super) fn of(state: &State) -> Self {
+    pub(super) fn new(state: &State) -> Self {
         Status {
             first_index: state.first_index(),
             last_index: state.last_index,

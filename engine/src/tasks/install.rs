@@ -180,8 +180,8 @@ async fn finish(
     writer: SnapshotWriter,
     inbox: &Mutex<Inbox>,
 ) -> Result<Installed> {
-    let last_index = writer.last_index();
-    let last_term = writer.last_term();
+    let last_index = writer.meta.last_index;
+    let last_term = writer.meta.last_term;
     // Wait until everything submitted before is in the log and durable. Then the decision below
     // sees the whole log, and no batch still waits for a log that is discarded.
     while !is_drained(shared)? {
@@ -207,13 +207,10 @@ async fn finish(
     };
     let keeps_segments = kept_suffix || !rule!(InstallsKillOldSegments);
     // Segments of lower generations no longer count once the snapshot is there.
-    let min_generation = {
-        let mut state = shared.state();
-        if keeps_segments {
-            state.snapshot.as_ref().map_or(0, |s| s.min_generation())
-        } else {
-            state.next_generation()
-        }
+    let min_generation = if keeps_segments {
+        shared.state().min_generation()
+    } else {
+        shared.state().next_generation()
     };
     let finished = writer.finish(shared, min_generation).await?;
     if !kept_suffix {
@@ -222,16 +219,7 @@ async fn finish(
         // After the rename a crash may leave either the old log or the new one.
         shared.observe(Event::TruncateRequested { from });
     }
-    let reader = match publish(shared, finished).await {
-        Ok(reader) => reader,
-        Err(e) => {
-            if !kept_suffix {
-                // The observer was told that the log may be gone.
-                shared.poison(&e);
-            }
-            return Err(e);
-        }
-    };
+    let reader = publish(shared, finished).await?;
     let meta = reader.meta().clone();
     {
         let mut state = shared.state();

@@ -22,7 +22,8 @@ pub(super) fn is_news(shared: &Shared, last_index: Index) -> bool {
     }
 }
 
-/// Renames the file over the current snapshot. This is durable on return.
+/// Renames the file over the current snapshot. This is durable on return. An error poisons the
+/// store.
 pub(super) async fn publish(shared: &Shared, finished: Finished) -> Result<SnapshotReader> {
     let Finished {
         tmp,

@@ -55,16 +55,13 @@ async fn stream(
 }
 
 async fn finish(shared: &Shared, writer: SnapshotWriter) -> Result<bool> {
-    let last_index = writer.last_index();
+    let last_index = writer.meta.last_index;
     let _publishing = Publishing::begin(shared).await;
     if !is_news(shared, last_index) && rule!(SnapshotsNeverGoBack) {
         sometimes!(SaveOvertaken);
         return Ok(false);
     }
-    let min_generation = {
-        let state = shared.state();
-        state.snapshot.as_ref().map_or(0, |s| s.min_generation())
-    };
+    let min_generation = shared.state().min_generation();
     let finished = writer.finish(shared, min_generation).await?;
     let reader = publish(shared, finished).await?;
     let meta = reader.meta().clone();

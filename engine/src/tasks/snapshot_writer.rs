@@ -7,7 +7,6 @@ use crate::dir::{Handle, WriteAhead};
 use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
 use crate::fs::SyncMode;
-use crate::ids::{Index, Term};
 use crate::membership::encode_membership;
 use crate::shared::Shared;
 use crate::shared::reserve::Loan;
@@ -46,7 +45,7 @@ impl SnapshotSource for io::Empty {
 pub(crate) struct SnapshotWriter {
     pub tmp: String,
     file: Handle,
-    meta: SnapshotMeta,
+    pub meta: SnapshotMeta,
     membership: Vec<u8>,
     chunks: Chunks,
     chunks_written: u64,
@@ -89,14 +88,6 @@ impl SnapshotWriter {
             data_len: 0,
             data_crc: crc32fast::Hasher::new(),
         })
-    }
-
-    pub fn last_index(&self) -> Index {
-        self.meta.last_index
-    }
-
-    pub fn last_term(&self) -> Term {
-        self.meta.last_term
     }
 
     /// How many bytes are missing from the current chunk.

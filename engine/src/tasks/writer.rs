@@ -155,10 +155,7 @@ impl Writer {
                 self.shared.observe(Event::Stalled);
                 Ok(Step::Stalled)
             }
-            Err(e) => {
-                self.shared.poison(&e);
-                Err(e)
-            }
+            Err(e) => self.shared.or_poison(Err(e)),
         }
     }
 }
@@ -336,12 +333,9 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
 async fn write_hard_state(shared: &Shared, hard_state: HardState) -> Result<()> {
     shared.observe(Event::Begin(Phase::HardState));
     let mut file = shared.state().hard_state_file.clone();
-    if let Err(e) = file.write(hard_state).await {
-        // Either state may count now, so the store can't continue. That holds for a full disk
-        // too, which an overwrite should never meet.
-        shared.poison(&e);
-        return Err(e);
-    }
+    // After an error either state may count, so the store can't continue. That holds for a full
+    // disk too, which an overwrite should never meet.
+    shared.or_poison(file.write(hard_state).await)?;
     shared.state().hard_state_file = file;
     shared.observe(Event::HardStateDurable { hard_state });
     shared.observe(Event::End(Phase::HardState));

@@ -7,21 +7,11 @@ use std::time::Duration;
 pub const BUCKETS: usize = 26;
 
 /// Many threads may add to it at once. An addition costs three relaxed atomic operations.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Histogram {
     counts: [AtomicU64; BUCKETS],
     total_us: AtomicU64,
     longest_us: AtomicU64,
-}
-
-impl Default for Histogram {
-    fn default() -> Self {
-        Histogram {
-            counts: [const { AtomicU64::new(0) }; BUCKETS],
-            total_us: AtomicU64::new(0),
-            longest_us: AtomicU64::new(0),
-        }
-    }
 }
 
 impl Histogram {

@@ -45,7 +45,7 @@
 //! let (store, report) = Store::open(host, Path::new("log"), Options::default()).run()?;
 //! let threads = Threads::start(store)?;
 //! let entry = Entry::command(report.last_index.next(), report.hard_state.term, *b"hello");
-//! let ticket = threads.append(Batch { hard_state: None, entries: vec![entry] })?;
+//! let ticket = threads.append(Batch::from(vec![entry]))?;
 //! threads.wait(ticket)?; // durable from here on
 //! threads.close()?;
 //! # Ok(())
@@ -332,8 +332,7 @@ impl Threads {
     /// content of the log decides whether it is kept. Nothing may be submitted meanwhile. Durable
     /// on return. See [`Store::install`].
     pub fn install(&self, install: Install) -> Result<Installed> {
-        let submitted = self.shared.lock().submitted;
-        self.wait(submitted)?;
+        self.sync()?;
         let _wake = WakeBackground(&self.shared);
         sync::run(install.finish()?)
     }
