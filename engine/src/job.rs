@@ -78,7 +78,7 @@ impl<T> fmt::Debug for Job<T> {
 }
 
 /// Runs some work to its end on this thread. Unlike [`Job::run`], it never sleeps.
-pub(crate) fn now<T>(work: impl Future<Output = T>) -> T {
+pub(crate) fn run_now<T>(work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     loop {
         let polled = work.as_mut().poll(&mut Context::from_waker(Waker::noop()));

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use crate::error::Result;
 use crate::ids::Index;
+use crate::log::open_segment::Segment;
 use crate::log::record;
-use crate::log::segment::{self, Mark, Segment, SegmentHeader};
+use crate::log::segment::{self, Mark, SegmentHeader};
 use crate::rule::rule;
 use crate::shared::{Active, Shared};
 

@@ -9,8 +9,9 @@ use super::verify::Examined;
 use super::{Inspector, is_read_error};
 use crate::error::{Corruption, Result};
 use crate::ids::Index;
-use crate::job::now;
-use crate::log::segment::{RECORDS, Segment, SegmentHeader};
+use crate::job::run_now;
+use crate::log::open_segment::Segment;
+use crate::log::segment::{RECORDS, SegmentHeader};
 use crate::recovery::decide::{self, Ending, Joint, Live, Missing};
 use crate::recovery::scan::{self, Records};
 
@@ -65,7 +66,7 @@ impl Inspector {
         let (header, next) = (*header, *next);
         let name = examined.segments[before].name.clone();
         let joint = self.open_segment(&name, header);
-        match joint.and_then(|segment| now(scan::check_joint(&segment, &next))) {
+        match joint.and_then(|segment| run_now(scan::check_joint(&segment, &next))) {
             Err(e) if is_read_error(&e) => {
                 let problem = self.refuses(&name, next.prev.end, ProblemKind::Unreadable(e));
                 examined.problems.push(problem);
@@ -76,7 +77,7 @@ impl Inspector {
     }
 
     fn open_segment(&self, name: &str, header: SegmentHeader) -> Result<Segment> {
-        Ok(Segment::new(header, now(self.dir.open(name))?))
+        Ok(Segment::new(header, run_now(self.dir.open(name))?))
     }
 
     fn describe_missing(&self, missing: Missing, live: &[usize], examined: &Examined) -> Problem {
@@ -171,7 +172,7 @@ impl Inspector {
         let read = self
             .open_segment(&segment.name, *header)
             .and_then(|segment| {
-                let records = now(scan::read_records(&segment, next_header))?;
+                let records = run_now(scan::read_records(&segment, next_header))?;
                 Ok((segment, records))
             });
         let (file, Records { end, len, .. }) = match read {
@@ -202,7 +203,7 @@ impl Inspector {
         if goes_on {
             return Ok(None);
         }
-        let behind = now(scan::look_behind(&file, end, len))?;
+        let behind = run_now(scan::look_behind(&file, end, len))?;
         found.is_clean = next.is_none() && behind.is_clean;
         part.read = Some(found);
         let ends_well = found.is_clean && examined.torn.is_empty();
@@ -221,7 +222,7 @@ impl Inspector {
             };
             let name = examined.segments[at].name.clone();
             let segment = self.open_segment(&name, header);
-            match segment.and_then(|segment| now(scan::find_floor(&segment))) {
+            match segment.and_then(|segment| run_now(scan::find_floor(&segment))) {
                 Ok(found) => floor = floor.max(found),
                 Err(e) if is_read_error(&e) => {
                     let problem = self.refuses(&name, 0, ProblemKind::Unreadable(e));

@@ -5,7 +5,7 @@ use super::{Found, Inspector, SegmentFile};
 use crate::error::{Error, Result};
 use crate::format::{Slot, SnapshotHeader};
 use crate::hard_state;
-use crate::job::now;
+use crate::job::run_now;
 use crate::log::segment;
 use crate::membership::Membership;
 use crate::recovery::LOCK;
@@ -131,7 +131,7 @@ impl Inspector {
         segment: &SegmentFile,
         visit: &mut impl FnMut(Item<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let file = now(self.dir.open(&segment.name));
+        let file = run_now(self.dir.open(&segment.name));
         let len = file.as_ref().map_or(Ok(0), |file| file.len_now());
         visit(Item::Segment {
             len: len.unwrap_or(0),

@@ -8,7 +8,7 @@ use crate::dir::Handle;
 use crate::error::{Error, Result};
 use crate::hard_state::{self, Slot};
 use crate::ids::Index;
-use crate::job::now;
+use crate::job::run_now;
 use crate::log::segment::{self, Link, SegmentHeader};
 use crate::membership::{Membership, decode_membership};
 use crate::recovery::decide::hide;
@@ -194,7 +194,7 @@ impl Inspector {
             Ok(None) => return Ok(Found::Bad),
             Err(version) => return Ok(Found::Newer(version)),
         };
-        let file = now(self.dir.open(snapshot::NAME))?;
+        let file = run_now(self.dir.open(snapshot::NAME))?;
         let len = file.len_now()?;
         let mut membership = None;
         // The length is checked before anything is allocated for it, because it may be corrupt.
@@ -254,7 +254,7 @@ impl Inspector {
     /// A sector of a file; zeros after the file's end.
     pub(super) fn sector(&self, name: &str, number: u64) -> Result<Sector> {
         let mut sector = [0; SECTOR];
-        let file = now(self.dir.open(name))?;
+        let file = run_now(self.dir.open(name))?;
         file.read_now(&mut sector, number * SECTOR as u64)?;
         Ok(sector)
     }

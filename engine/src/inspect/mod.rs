@@ -15,6 +15,7 @@
 //! hundred bytes for each segment. While an inspector exists, it holds the directory's lock, if
 //! there is a lock file.
 
+mod carry_out;
 mod chain;
 mod dump;
 mod look;
@@ -39,7 +40,7 @@ use crate::dir::Dir;
 use crate::error::{Error, Op, Result};
 use crate::fs::{Fs, Lock};
 use crate::hard_state;
-use crate::job::now;
+use crate::job::run_now;
 use crate::log::segment;
 use crate::recovery::LOCK;
 use crate::snapshot;
@@ -63,10 +64,10 @@ impl Inspector {
     /// [`Error::NotALog`]; [`Error::Io`] if it cannot be listed.
     pub fn open(fs: Arc<dyn Fs>, dir: &Path) -> Result<Self> {
         let dir = Dir::new(fs.clone(), dir);
-        let names = now(dir.list())?;
+        let names = run_now(dir.list())?;
         // Without a lock file no process holds the lock: this is a copy, or a backup.
         let lock = if names.iter().any(|name| name == LOCK) {
-            Some(now(dir.lock(LOCK))?)
+            Some(run_now(dir.lock(LOCK))?)
         } else {
             None
         };
@@ -82,14 +83,14 @@ impl Inspector {
     pub fn open_to_repair(fs: Arc<dyn Fs>, dir: &Path) -> Result<Self> {
         let dir = Dir::new(fs.clone(), dir);
         // Checked before a lock file is created in a directory that is not a store's.
-        check_is_ours(&dir, &now(dir.list())?)?;
-        let lock = now(dir.lock(LOCK))?;
+        check_is_ours(&dir, &run_now(dir.list())?)?;
+        let lock = run_now(dir.lock(LOCK))?;
         Self::with_lock(fs, dir, Some(lock))
     }
 
     fn with_lock(fs: Arc<dyn Fs>, dir: Dir, lock: Option<Box<dyn Lock>>) -> Result<Self> {
         // Listed again, because names could change until the lock was held.
-        let names = now(dir.list())?;
+        let names = run_now(dir.list())?;
         check_is_ours(&dir, &names)?;
         Ok(Inspector {
             fs,

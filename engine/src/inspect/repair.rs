@@ -1,4 +1,4 @@
-//! Repairs a directory, after a copy of it was made.
+//! Proposes how to repair a directory, and tells what would be lost. `carry_out.rs` does it.
 //!
 //! The format makes this easy: a segment of a new generation hides every record from its base on,
 //! in whichever file it is. So to end the log before a record that cannot be read, one new file
@@ -6,28 +6,19 @@
 //! an open refuse are removed only after that. Otherwise the records that they had hidden would
 //! come back.
 
-use std::path::Path;
-
+use super::Inspector;
 use super::chain::base_of;
 use super::look::SegmentFile;
 use super::problem::{Effect, Problem, ProblemKind};
 use super::runs::{Part, Run, keep, runs};
 use super::verify::Examined;
 use super::walk::{Piece, Walk};
-use super::{Inspector, is_unfinished};
 use crate::commit_hint;
-use crate::dir::{Dir, Handle};
 use crate::error::{Corruption, Error, Result};
-use crate::fs::SyncMode;
-use crate::hard_state::{self, HardStateFile};
-use crate::host::Env;
 use crate::ids::{Index, NUMBER_MAX, Term};
-use crate::job::now;
-use crate::log::segment::{self, Link, Segment, SegmentHeader};
-use crate::snapshot;
-
-/// How many bytes are copied at once.
-const COPY: usize = 1 << 20;
+use crate::job::run_now;
+use crate::log::open_segment::Segment;
+use crate::log::segment::{self, Link, SegmentHeader};
 
 /// What would repair a directory, and at what cost.
 #[derive(Debug)]
@@ -245,7 +236,7 @@ impl Inspector {
         header: &SegmentHeader,
         before: Index,
     ) -> Result<Link> {
-        let file = now(self.dir.open(&segment.name))?;
+        let file = run_now(self.dir.open(&segment.name))?;
         let end = Segment::new(*header, file).locate(before)?;
         Ok(Link {
             term: end.prev_term,
@@ -276,7 +267,7 @@ impl Inspector {
             let Some(header) = segment.good_header(examined.log_id) else {
                 continue;
             };
-            let file = now(self.dir.open(&segment.name))?;
+            let file = run_now(self.dir.open(&segment.name))?;
             let mut walk = Walk::new(&file, header)?;
             while let Some(piece) = walk.step()? {
                 let Piece::Record { header, .. } = piece else {
@@ -296,120 +287,6 @@ impl Inspector {
             }
         }
         Ok(loss)
-    }
-
-    /// Copies all files of the store to a new directory. The copy and its name are durable on
-    /// return.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Io`] with `AlreadyExists` if there is something under that name. After any other
-    /// error, above all a full disk, the copied files are removed again.
-    pub fn back_up(&self, to: &Path) -> Result<u64> {
-        let copy = Dir::new(self.fs.clone(), to);
-        if !now(copy.create())? && !now(copy.list())?.is_empty() {
-            return Err(Error::exists(to));
-        }
-        let ours = |name: &&String| {
-            [hard_state::NAME, snapshot::NAME, commit_hint::NAME].contains(&name.as_str())
-                || segment::parse_name(name).is_some()
-                || is_unfinished(name)
-        };
-        let mut bytes = 0;
-        for name in self.names.iter().filter(ours) {
-            match self.copy_file(name, &copy) {
-                Ok(n) => bytes += n,
-                Err(e) => {
-                    for name in now(copy.list())? {
-                        now(copy.unlink(&name))?;
-                    }
-                    return Err(e);
-                }
-            }
-        }
-        now(copy.sync())?;
-        now(copy.sync_parent())?;
-        Ok(bytes)
-    }
-
-    fn copy_file(&self, name: &str, copy: &Dir) -> Result<u64> {
-        let from = now(self.dir.open(name))?;
-        let to = now(copy.create_new(name))?;
-        let mut buf = vec![0; COPY];
-        let mut at = 0;
-        loop {
-            let n = from.read_now(&mut buf, at)?;
-            now(to.write_all(&buf[..n], at))?;
-            at += n as u64;
-            if n < buf.len() {
-                break;
-            }
-        }
-        now(to.sync(SyncMode::All))?;
-        Ok(at)
-    }
-
-    /// Carries out the proposed repair. Its changes are durable on return. After a crash or an
-    /// error in the middle, another proposal leads to the same log.
-    ///
-    /// The inspector must come from [`Inspector::open_to_repair`], and nothing
-    /// may have changed since the proposal.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Misuse`] if the repair is not possible, [`Error::Io`].
-    pub fn carry_out(&mut self, repair: &Repair, env: &dyn Env) -> Result<()> {
-        if !repair.is_possible() {
-            return Err(Error::Misuse("the store would not open after this repair"));
-        }
-        for action in &repair.actions {
-            match action {
-                Action::RewriteSlot { .. } => {
-                    let (mut file, _) = now(HardStateFile::open(&self.dir))?;
-                    now(file.recover(true))?;
-                }
-                Action::EndLog {
-                    before,
-                    floor,
-                    generation,
-                    link,
-                    ..
-                } => self.create_segment(*before, *floor, *generation, *link, env)?,
-                Action::Remove { name, .. } => now(self.dir.unlink(name))?,
-            }
-        }
-        now(self.dir.sync())?;
-        self.names = now(self.dir.list())?;
-        Ok(())
-    }
-
-    fn create_segment(
-        &self,
-        base: Index,
-        floor: Index,
-        generation: u64,
-        prev: Link,
-        env: &dyn Env,
-    ) -> Result<()> {
-        let (hard_state, _) = now(HardStateFile::open(&self.dir))?;
-        let header = SegmentHeader {
-            log_id: hard_state.current.log_id,
-            base,
-            generation,
-            nonce: env.random(),
-            prev,
-            floor,
-            created_at_ms: env.now_ms(),
-        };
-        let tmp = format!("segment-{:016x}.tmp", env.random());
-        let file: Handle = now(self.dir.create_new(&tmp))?;
-        now(file.write_all(&header.encode(), 0))?;
-        // Sync before the rename: a segment with its final name must have a header.
-        now(file.sync(SyncMode::All))?;
-        now(self.dir.rename(&tmp, &header.file_name()))?;
-        // The name must be durable before files are removed whose records only this segment
-        // hides.
-        now(self.dir.sync())
     }
 }
 

@@ -10,7 +10,7 @@ use crate::error::{Corruption, Error, Result};
 use crate::format::VERSION;
 use crate::hard_state::{self, Slot};
 use crate::ids::{Index, Term};
-use crate::job::now;
+use crate::job::run_now;
 use crate::log::segment::{self, SegmentHeader};
 use crate::recovery::{LOCK, survey};
 use crate::report::Report;
@@ -90,7 +90,7 @@ impl Inspector {
     }
 
     pub(super) fn examine(&self) -> Result<Examined> {
-        let opens = now(survey(&self.dir, &self.names));
+        let opens = run_now(survey(&self.dir, &self.names));
         let mut problems = self.check_slots()?;
         let log_id = self.log_id()?;
         let (snapshot_end, min_generation) = self.check_snapshot(log_id, &mut problems)?;
@@ -308,7 +308,7 @@ impl Inspector {
             None => Index(0),
         };
         let end = log_end.max(snapshot_end);
-        let what = match now(commit_hint::read(&self.dir, log_id)) {
+        let what = match run_now(commit_hint::read(&self.dir, log_id)) {
             Ok(found) => match found.hint {
                 Some(hint) if hint > end => ProblemKind::Corrupt(Corruption::Committed {
                     from: end.next(),

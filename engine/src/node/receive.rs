@@ -9,8 +9,9 @@ use crate::rule::rule;
 use crate::sometimes::sometimes;
 use crate::store::{Install, Installed};
 
+use super::ready::Held;
 use super::replica::Restore;
-use super::{Held, Node, StateMachine};
+use super::{Node, StateMachine};
 
 /// How far the leader's snapshot has come.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::dir::Handle;
 use crate::event::Event;
 use crate::host::Env;
-use crate::log::segment::SharedSegment;
+use crate::log::open_segment::SharedSegment;
 use crate::report::Report;
 use crate::rule::rule;
 use crate::sometimes::sometimes;

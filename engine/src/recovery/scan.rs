@@ -12,9 +12,10 @@ use crate::error::{Corruption, Error, Result};
 use crate::fs::Advice;
 use crate::hard_state::{self, HardStateFile};
 use crate::ids::Index;
+use crate::log::open_segment::{Segment, SharedSegment};
 use crate::log::record::{self, HEADER, RecordHeader, Seed};
 use crate::log::scan::{Scan, Scanned};
-use crate::log::segment::{self, Mark, Segment, SegmentHeader, SharedSegment, start_mark};
+use crate::log::segment::{self, Mark, SegmentHeader, start_mark};
 use crate::snapshot::{self, SnapshotReader};
 use crate::sometimes::sometimes;
 

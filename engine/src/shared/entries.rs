@@ -6,7 +6,7 @@ use super::{Shared, State};
 use crate::entry::{Entry, EntryRef};
 use crate::error::{Error, Result};
 use crate::ids::{Index, Term};
-use crate::log::segment::SharedSegment;
+use crate::log::open_segment::SharedSegment;
 
 /// Where an entry is.
 pub(crate) enum Place {

@@ -1,7 +1,7 @@
 //! Files and segments that are no longer needed. The cleaner removes them.
 
 use crate::dir::Handle;
-use crate::log::segment::SharedSegment;
+use crate::log::open_segment::SharedSegment;
 use crate::snapshot::SnapshotReader;
 
 /// Names to be removed, and files whose names are already removed.

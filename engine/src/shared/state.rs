@@ -13,7 +13,8 @@ use crate::entry::{Entry, HardState};
 use crate::error::{Error, Result};
 use crate::hard_state::HardStateFile;
 use crate::ids::{Index, Term};
-use crate::log::segment::{Mark, SharedSegment};
+use crate::log::open_segment::SharedSegment;
+use crate::log::segment::Mark;
 use crate::rule::rule;
 use crate::snapshot::SnapshotReader;
 

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use crate::ids::Index;
-use crate::log::segment::SharedSegment;
+use crate::log::open_segment::SharedSegment;
 use crate::options::Options;
 
 /// The most records that may lie between the last durable one and the last written one. Records

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::entry::{Entry, EntryRef};
 use crate::error::{Error, Result};
 use crate::ids::Index;
-use crate::log::segment::{Cursor, SharedSegment};
+use crate::log::open_segment::{Cursor, SharedSegment};
 use crate::shared::{Place, Shared};
 
 /// How many bytes a [`LogScan`] reads from a file at once.

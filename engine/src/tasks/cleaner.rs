@@ -19,8 +19,8 @@ use crate::entry::Entry;
 use crate::error::Result;
 use crate::event::{Event, Phase};
 use crate::ids::Index;
-use crate::job::{Job, Step, now};
-use crate::log::segment::SharedSegment;
+use crate::job::{Job, Step, run_now};
+use crate::log::open_segment::SharedSegment;
 use crate::rule::rule;
 use crate::shared::{Shared, State};
 use crate::sometimes::sometimes;
@@ -63,13 +63,13 @@ impl Cleaner {
         self.spare.clear();
         let unlinked = std::mem::take(&mut self.shared.state().garbage.files);
         for file in unlinked {
-            now(file.free(self.shared.options.segment_bytes));
+            run_now(file.free(self.shared.options.segment_bytes));
         }
         let replaced = std::mem::take(&mut self.shared.state().garbage.snapshots);
         for snapshot in replaced {
             let bytes = snapshot.data_len();
             if let Some(file) = snapshot.into_file() {
-                now(file.free(bytes));
+                run_now(file.free(bytes));
             }
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::dir::Handle;
 use crate::error::Result;
 use crate::fs::SyncMode;
-use crate::log::segment::SharedSegment;
+use crate::log::open_segment::SharedSegment;
 use crate::rule::rule;
 use crate::shared::{Shared, Unsynced};
 use crate::sometimes::sometimes;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::shared::{Shared, wait};
 use super::write_group::offer_writer;
-use super::{Shared, wait};
 use crate::error::Result;
 use crate::job::Step;
 use crate::store::{Preallocator, Store};
@@ -64,7 +64,7 @@ fn wait_for_work(shared: &Shared, pauses: [&Pause; 3]) -> bool {
         if std::mem::take(&mut state.background_is_due) {
             return true;
         }
-        let ends = pauses.iter().filter_map(|pause| pause.until);
+        let ends = pauses.iter().filter_map(|pause| pause.ends);
         state = match ends.map(Moment::left).min() {
             Some(Duration::ZERO) => return true,
             Some(left) => wait_at_most(&shared.background_has_work, &shared.state, state, left),
@@ -75,13 +75,13 @@ fn wait_for_work(shared: &Shared, pauses: [&Pause; 3]) -> bool {
 
 /// When a stalled task is tried again. The other tasks continue meanwhile.
 struct Pause {
-    until: Option<Moment>,
+    ends: Option<Moment>,
     next: Duration,
 }
 
 impl Pause {
     const NONE: Pause = Pause {
-        until: None,
+        ends: None,
         next: PAUSE,
     };
 
@@ -91,13 +91,13 @@ impl Pause {
             *self = Pause::NONE;
             return Ok(false);
         }
-        if self.until.is_some_and(|until| !until.left().is_zero()) {
+        if self.ends.is_some_and(|ends| !ends.left().is_zero()) {
             return Ok(false);
         }
-        self.until = None;
+        self.ends = None;
         let step = step()?;
         if step == Step::Stalled {
-            self.until = Some(Moment::after(self.next));
+            self.ends = Some(Moment::after(self.next));
             self.next = (2 * self.next).min(PAUSE_MAX);
         }
         Ok(step == Step::Ran)

@@ -56,32 +56,29 @@ mod background;
 mod env;
 mod histogram;
 mod meter;
+mod shared;
 #[cfg(feature = "tracing")]
 mod tracer;
 mod write_group;
 
-use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, PoisonError, Weak};
-use std::time::Duration;
+use std::sync::{Arc, Weak};
 
 use crate::entry::{Entry, SnapshotMeta};
 use crate::error::{Error, Result};
 use crate::ids::Index;
-use crate::shared::Watcher;
-use crate::store::{Batch, Install, Installed, SnapshotSource, Store, Ticket, Writer};
-use crate::sync::{self, Condvar, JoinHandle, Mutex, MutexGuard, wait_at_most};
+use crate::store::{Batch, Install, Installed, SnapshotSource, Store, Ticket};
+use crate::sync::{self, JoinHandle};
 
 use background::background_thread;
 pub use env::SystemEnv;
 pub use histogram::{BUCKETS, Latencies};
 pub use meter::{Meter, Stats};
+use shared::{PanicGuard, Shared, sleep, wait};
 #[cfg(feature = "tracing")]
 pub use tracer::Tracer;
-use write_group::write_group;
+use write_group::{log_thread, write_group};
 
-/// The pause between two attempts on a full disk.
-const RETRY: Duration = Duration::from_millis(100);
 /// How much may be submitted but not durable yet, in bytes. [`Threads::append`] waits while there
 /// is more, so that a slow disk does not fill the memory.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
@@ -99,49 +96,6 @@ pub struct Threads {
     shared: Arc<Shared>,
     /// The log thread and the background thread, until closed.
     handles: Vec<JoinHandle<()>>,
-}
-
-#[derive(Debug, Default)]
-struct Shared {
-    state: Mutex<State>,
-    /// The log thread has work, or must end.
-    log_has_work: Condvar,
-    /// The background thread may have work, or must end.
-    background_has_work: Condvar,
-    /// Less data is in flight, or there was a failure.
-    has_room: Condvar,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    /// The last ticket that was given out.
-    submitted: Ticket,
-    /// The last ticket whose batch asks for a sync.
-    sync_asked: Ticket,
-    /// The last ticket whose batch is durable.
-    persisted: Ticket,
-    /// The store's writer, while no thread uses it. The thread that takes it writes the next group,
-    /// and puts it back. `None` also until the first segment is prepared.
-    idle_writer: Option<Writer>,
-    /// There was no space for the group that the writer holds. Only the log thread tries again.
-    is_full: bool,
-    /// Callers that wait for a ticket while another thread writes.
-    waiting: Vec<(Ticket, Arc<Condvar>)>,
-    /// How many callers wait until less data is in flight.
-    waiting_for_room: usize,
-    /// Batches that are not durable yet, with their size in bytes. Batches without a sync stay
-    /// here only until they are written.
-    in_flight: VecDeque<(Ticket, usize)>,
-    in_flight_bytes: usize,
-    /// Bytes submitted since the background thread was last woken.
-    bytes_since_wake: usize,
-    /// The newest segment's generation, when this was last checked.
-    generation: u64,
-    /// The background thread must look for work.
-    background_is_due: bool,
-    is_closing: bool,
-    /// Why nothing more becomes durable.
-    failure: Option<Error>,
 }
 
 impl Threads {
@@ -390,142 +344,5 @@ struct WakeBackground<'a>(&'a Shared);
 impl Drop for WakeBackground<'_> {
     fn drop(&mut self) {
         self.0.lock().wake_background(self.0);
-    }
-}
-
-/// When the store is poisoned, all waiting callers fail, no matter whose work has failed.
-impl Watcher for Shared {
-    fn poisoned(&self, cause: &Error) {
-        self.fail(cause.clone());
-    }
-}
-
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        sync::lock(&self.state)
-    }
-
-    fn fail(&self, failure: Error) {
-        let mut state = self.lock();
-        // The first failure is the cause.
-        state.failure.get_or_insert(failure);
-        for (_, waiting) in state.waiting.drain(..) {
-            waiting.notify_one();
-        }
-        self.has_room.notify_all();
-        self.log_has_work.notify_all();
-        self.background_has_work.notify_all();
-    }
-}
-
-impl State {
-    /// Submits an empty batch. Its sync makes everything durable that is unsynced.
-    fn ask_for_sync(&mut self, store: &Store) -> Result<()> {
-        self.submitted = store.submit(Batch::default())?;
-        self.sync_asked = self.submitted;
-        Ok(())
-    }
-
-    fn wake_background(&mut self, shared: &Shared) {
-        self.background_is_due = true;
-        self.bytes_since_wake = 0;
-        shared.background_has_work.notify_one();
-    }
-
-    fn is_over(&self) -> bool {
-        self.is_closing || self.failure.is_some()
-    }
-}
-
-fn wait<'a>(condition: &Condvar, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
-    condition
-        .wait(state)
-        .unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Sleeps until the ticket is durable, or this thread is needed to write it.
-fn sleep(mut state: MutexGuard<'_, State>, ticket: Ticket) -> MutexGuard<'_, State> {
-    let woken = Arc::new(Condvar::new());
-    state.waiting.push((ticket, woken.clone()));
-    state = wait(&woken, state);
-    // A thread that wakes a caller removes it from the list. But a wake-up can also be spurious.
-    state
-        .waiting
-        .retain(|(_, other)| !Arc::ptr_eq(other, &woken));
-    state
-}
-
-/// Tells the waiting callers when a thread panics. Otherwise they would wait forever.
-struct PanicGuard<'a>(&'a Shared);
-
-impl PanicGuard<'_> {
-    fn disarm(self, result: Result<()>) {
-        if let Err(failure) = result {
-            self.0.fail(failure);
-        }
-        std::mem::forget(self);
-    }
-}
-
-impl Drop for PanicGuard<'_> {
-    fn drop(&mut self) {
-        self.0.fail(Error::Poisoned);
-    }
-}
-
-fn log_thread(shared: &Shared, store: &Store) -> Result<()> {
-    let mut state = shared.lock();
-    loop {
-        if state.failure.is_some() {
-            return Ok(()); // already known
-        }
-        match &state.idle_writer {
-            Some(writer) if writer.has_work() => {}
-            Some(_) if state.is_closing => return Ok(()),
-            // There is nothing to write, or another thread is writing.
-            _ => {
-                state = wait(&shared.log_has_work, state);
-                continue;
-            }
-        }
-        if state.is_full {
-            if state.is_closing {
-                // It is not known when there will be space.
-                return Err(store.stalled().unwrap_or(Error::Poisoned));
-            }
-            state = wait_at_most(&shared.log_has_work, &shared.state, state, RETRY);
-        }
-        let Some(writer) = state.idle_writer.take() else {
-            continue;
-        };
-        drop(state);
-        write_group(shared, store, writer, None);
-        state = shared.lock();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_panic_wakes_all_waiting_callers() {
-        let shared = Shared::default();
-        let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            let _guard = PanicGuard(&shared);
-            panic!("on purpose");
-        }));
-        assert!(panicked.is_err());
-        assert!(matches!(shared.lock().failure, Some(Error::Poisoned)));
-
-        let shared = Shared::default();
-        PanicGuard(&shared).disarm(Ok(()));
-        assert!(shared.lock().failure.is_none());
-        PanicGuard(&shared).disarm(Err(Error::Misuse("first")));
-        shared.fail(Error::Poisoned);
-        assert!(matches!(
-            shared.lock().failure,
-            Some(Error::Misuse("first"))
-        ));
     }
 }

@@ -2,12 +2,48 @@
 //! writer from `State::idle_writer`: a waiting caller, or the log thread.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::{PanicGuard, Shared, State};
-use crate::error::Result;
+use super::shared::{PanicGuard, Shared, State, wait};
+use crate::error::{Error, Result};
 use crate::job::Step;
 use crate::store::{Store, Ticket, Writer};
-use crate::sync::Condvar;
+use crate::sync::{Condvar, wait_at_most};
+
+/// The pause between two attempts on a full disk.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// The log thread: writes the groups that no caller writes, until the threads must end.
+pub(super) fn log_thread(shared: &Shared, store: &Store) -> Result<()> {
+    let mut state = shared.lock();
+    loop {
+        if state.failure.is_some() {
+            return Ok(()); // already known
+        }
+        match &state.idle_writer {
+            Some(writer) if writer.has_work() => {}
+            Some(_) if state.is_closing => return Ok(()),
+            // There is nothing to write, or another thread is writing.
+            _ => {
+                state = wait(&shared.log_has_work, state);
+                continue;
+            }
+        }
+        if state.is_full {
+            if state.is_closing {
+                // It is not known when there will be space.
+                return Err(store.stalled().unwrap_or(Error::Poisoned));
+            }
+            state = wait_at_most(&shared.log_has_work, &shared.state, state, RETRY);
+        }
+        let Some(writer) = state.idle_writer.take() else {
+            continue;
+        };
+        drop(state);
+        write_group(shared, store, writer, None);
+        state = shared.lock();
+    }
+}
 
 /// Writes one group, wakes the callers that waited for it, and puts the writer back. If there is
 /// more to write, makes sure that a thread is awake for that. If the writer fails, all waiting

@@ -1,0 +1,136 @@
+//! The part of an [`Inspector`] that writes: it copies a directory as a backup, and carries out the
+//! [`Repair`] that `repair.rs` has proposed.
+
+use std::path::Path;
+
+use super::repair::{Action, Repair};
+use super::{Inspector, is_unfinished};
+use crate::commit_hint;
+use crate::dir::{Dir, Handle};
+use crate::error::{Error, Result};
+use crate::fs::SyncMode;
+use crate::hard_state::{self, HardStateFile};
+use crate::host::Env;
+use crate::ids::Index;
+use crate::job::run_now;
+use crate::log::segment::{self, Link, SegmentHeader};
+use crate::snapshot;
+
+/// How many bytes are copied at once.
+const COPY: usize = 1 << 20;
+
+impl Inspector {
+    /// Copies all files of the store to a new directory. The copy and its name are durable on
+    /// return.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Io`] with `AlreadyExists` if there is something under that name. After any other
+    /// error, above all a full disk, the copied files are removed again.
+    pub fn back_up(&self, to: &Path) -> Result<u64> {
+        let copy = Dir::new(self.fs.clone(), to);
+        if !run_now(copy.create())? && !run_now(copy.list())?.is_empty() {
+            return Err(Error::exists(to));
+        }
+        let ours = |name: &&String| {
+            [hard_state::NAME, snapshot::NAME, commit_hint::NAME].contains(&name.as_str())
+                || segment::parse_name(name).is_some()
+                || is_unfinished(name)
+        };
+        let mut bytes = 0;
+        for name in self.names.iter().filter(ours) {
+            match self.copy_file(name, &copy) {
+                Ok(n) => bytes += n,
+                Err(e) => {
+                    for name in run_now(copy.list())? {
+                        run_now(copy.unlink(&name))?;
+                    }
+                    return Err(e);
+                }
+            }
+        }
+        run_now(copy.sync())?;
+        run_now(copy.sync_parent())?;
+        Ok(bytes)
+    }
+
+    fn copy_file(&self, name: &str, copy: &Dir) -> Result<u64> {
+        let from = run_now(self.dir.open(name))?;
+        let to = run_now(copy.create_new(name))?;
+        let mut buf = vec![0; COPY];
+        let mut at = 0;
+        loop {
+            let n = from.read_now(&mut buf, at)?;
+            run_now(to.write_all(&buf[..n], at))?;
+            at += n as u64;
+            if n < buf.len() {
+                break;
+            }
+        }
+        run_now(to.sync(SyncMode::All))?;
+        Ok(at)
+    }
+
+    /// Carries out the proposed repair. Its changes are durable on return. After a crash or an
+    /// error in the middle, another proposal leads to the same log.
+    ///
+    /// The inspector must come from [`Inspector::open_to_repair`], and nothing
+    /// may have changed since the proposal.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Misuse`] if the repair is not possible, [`Error::Io`].
+    pub fn carry_out(&mut self, repair: &Repair, env: &dyn Env) -> Result<()> {
+        if !repair.is_possible() {
+            return Err(Error::Misuse("the store would not open after this repair"));
+        }
+        for action in &repair.actions {
+            match action {
+                Action::RewriteSlot { .. } => {
+                    let (mut file, _) = run_now(HardStateFile::open(&self.dir))?;
+                    run_now(file.recover(true))?;
+                }
+                Action::EndLog {
+                    before,
+                    floor,
+                    generation,
+                    link,
+                    ..
+                } => self.create_segment(*before, *floor, *generation, *link, env)?,
+                Action::Remove { name, .. } => run_now(self.dir.unlink(name))?,
+            }
+        }
+        run_now(self.dir.sync())?;
+        self.names = run_now(self.dir.list())?;
+        Ok(())
+    }
+
+    fn create_segment(
+        &self,
+        base: Index,
+        floor: Index,
+        generation: u64,
+        prev: Link,
+        env: &dyn Env,
+    ) -> Result<()> {
+        let (hard_state, _) = run_now(HardStateFile::open(&self.dir))?;
+        let header = SegmentHeader {
+            log_id: hard_state.current.log_id,
+            base,
+            generation,
+            nonce: env.random(),
+            prev,
+            floor,
+            created_at_ms: env.now_ms(),
+        };
+        let tmp = format!("segment-{:016x}.tmp", env.random());
+        let file: Handle = run_now(self.dir.create_new(&tmp))?;
+        run_now(file.write_all(&header.encode(), 0))?;
+        // Sync before the rename: a segment with its final name must have a header.
+        run_now(file.sync(SyncMode::All))?;
+        run_now(self.dir.rename(&tmp, &header.file_name()))?;
+        // The name must be durable before files are removed whose records only this segment
+        // hides.
+        run_now(self.dir.sync())
+    }
+}

@@ -1,0 +1,177 @@
+//! Does what the Raft core asks for in a [`Ready`]: submits batches to the store, sends messages
+//! once what they promise is durable, and applies committed entries. A node calls `drain` after
+//! each call of the core.
+
+use crate::error::Result;
+use crate::event::Event;
+use crate::raft::{LogView, Message, Ready};
+use crate::store::{Batch, Ticket};
+
+use super::receive::Receiving;
+use super::{Node, Output, StateMachine};
+
+/// How much data of entries is read from the log at once to apply them, in bytes.
+const APPLY_BYTES: usize = 1 << 20;
+
+/// A batch that the core wants persisted, before it is submitted to the store.
+#[derive(Debug)]
+pub(super) struct Held {
+    seq: u64,
+    batch: Batch,
+    after_persist: Vec<Message>,
+}
+
+/// A batch that was submitted to the store and is not durable yet.
+#[derive(Debug)]
+pub(super) struct InFlight {
+    ticket: Ticket,
+    seq: u64,
+    after_persist: Vec<Message>,
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Does what the core asks for, until it asks for nothing more.
+    pub(super) fn drain(&mut self) -> Result<()> {
+        loop {
+            let ready = self.raft.ready(&self.store)?;
+            // The observer must see a new leader before its first entry, an entry before its
+            // commit, and a commit before what followed from it.
+            let mut events = self.raft.take_events();
+            let is_commit = |event: &Event| matches!(event, Event::Committed { .. });
+            let first_commit = events.iter().position(is_commit).unwrap_or(events.len());
+            for event in events.drain(..first_commit) {
+                self.host.env.observe(event);
+            }
+            let is_done = ready == Ready::default();
+            if !is_done {
+                self.handle_ready(ready)?;
+            }
+            for event in events {
+                self.host.env.observe(event);
+            }
+            if is_done {
+                break;
+            }
+        }
+        self.apply_committed()
+    }
+
+    fn handle_ready(&mut self, ready: Ready) -> Result<()> {
+        match ready.seq {
+            Some(seq) => self.persist(Held {
+                seq,
+                batch: Batch {
+                    hard_state: ready.hard_state,
+                    entries: ready.entries,
+                },
+                after_persist: ready.after_persist,
+            })?,
+            None => assert!(
+                ready.hard_state.is_none()
+                    && ready.entries.is_empty()
+                    && ready.after_persist.is_empty(),
+                "what is to be persisted has a number"
+            ),
+        }
+        self.outputs
+            .extend(ready.messages.into_iter().map(Output::Send));
+        for read in &ready.snapshot_reads {
+            let message = self
+                .transfers
+                .read(&self.store, self.config.raft.id, read)?;
+            self.outputs.push(Output::Send(message));
+        }
+        for read in ready.reads {
+            self.clients.confirmed(read);
+        }
+        for context in ready.failed_reads {
+            self.clients
+                .refused(context, self.raft.leader(), &mut self.outputs);
+        }
+        // This comes last because it calls the core, which expects its `Ready` to be handled by
+        // then.
+        if let Some(piece) = ready.snapshot_piece {
+            self.take_piece(piece);
+        }
+        Ok(())
+    }
+
+    /// Submits a batch to the store, or keeps it while an install is being finished.
+    fn persist(&mut self, new: Held) -> Result<()> {
+        if let Receiving::Finishing { held, .. } = &mut self.receiving {
+            assert!(
+                new.batch.entries.is_empty(),
+                "the core appends nothing while an install is finished"
+            );
+            held.push(new);
+            return Ok(());
+        }
+        self.submit(new)
+    }
+
+    pub(super) fn submit(&mut self, held: Held) -> Result<()> {
+        if let Some(first) = held.batch.entries.first()
+            && first.index <= self.store.last_index()
+        {
+            self.clients.replaced(first.index, &mut self.outputs);
+        }
+        let ticket = self.store.submit(held.batch)?;
+        if let Some(last) = self.in_flight.back() {
+            assert!(last.ticket < ticket && last.seq < held.seq);
+        }
+        self.in_flight.push_back(InFlight {
+            ticket,
+            seq: held.seq,
+            after_persist: held.after_persist,
+        });
+        Ok(())
+    }
+
+    /// Sends the messages that waited for batches which are durable now.
+    pub(super) fn release_persisted(&mut self) -> Result<()> {
+        let persisted = self.store.persisted();
+        while let Some(batch) = self
+            .in_flight
+            .pop_front_if(|batch| batch.ticket <= persisted)
+        {
+            let term = self.raft.term();
+            // A promise of an earlier term is of no use, and the entries that it covers may have
+            // been truncated since.
+            let messages = batch.after_persist.into_iter();
+            self.outputs
+                .extend(messages.filter(|m| m.term >= term).map(Output::Send));
+            self.raft.persisted(batch.seq, &self.store)?;
+            self.drain()?;
+        }
+        Ok(())
+    }
+
+    /// Applies the entries that are committed and durable here.
+    pub(super) fn apply_committed(&mut self) -> Result<()> {
+        if !self.receiving.may_apply() {
+            return Ok(());
+        }
+        self.store.hint_commit(self.raft.commit_index());
+        // A snapshot of the applied state must not be ahead of this node's own log.
+        let goal = self.raft.commit_index().min(self.raft.durable_index());
+        while self.replica.applied_index() < goal {
+            let from = self.replica.applied_index().next();
+            let entries = self.store.entries(from, APPLY_BYTES)?;
+            assert!(!entries.is_empty(), "a durable entry can be read");
+            for entry in entries.iter().take_while(|entry| entry.index <= goal) {
+                let answer = self.replica.apply(entry)?;
+                self.host.env.observe(Event::Applied { entry: entry.id() });
+                self.clients
+                    .applied(entry.index, entry.term, answer, &mut self.outputs);
+            }
+        }
+        self.drop_useless_pieces();
+        let machine = self.replica.machine();
+        self.clients.serve(
+            self.replica.applied_index(),
+            |request| machine.query(request),
+            &mut self.outputs,
+        );
+        Ok(())
+    }
+}
