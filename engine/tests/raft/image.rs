@@ -1,4 +1,5 @@
-//! A log, a hard state and a snapshot: what readers see, or what is durable.
+//! What a member stores, in memory: a log, a hard state and a snapshot. Each member has two such
+//! *images*: one of all that was submitted, and one of what is durable.
 
 use afterimage_engine::format::decode_membership;
 use afterimage_engine::raft::LogView;

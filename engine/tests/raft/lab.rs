@@ -1,4 +1,5 @@
-//! A cluster by hand: nothing happens but what the test says.
+//! A cluster that a test controls: time passes and messages arrive only when it says so. Members
+//! are named by numbers from 1 on. Below it are short ways to write messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,27 +10,27 @@ use afterimage_engine::{
 
 use crate::image::Image;
 use crate::member::{Member, Out};
-use crate::oracle::{Oracle, Violation};
-use crate::rng::Rng;
-
-pub type Played = Result<(), Violation>;
+use crate::oracle::Oracle;
 
 pub const ELECTION_TICKS: u32 = 10;
-/// Draws the longest timeout, so that nobody campaigns but who is told to.
+/// The entropy that gives the longest timeout, so that a member campaigns only when a test wants
+/// it.
 const PATIENT: u64 = ELECTION_TICKS as u64 - 1;
 
 pub struct Lab {
     members: BTreeMap<u64, Member>,
     /// Sent and not delivered, in order.
     pub wire: Vec<Message>,
-    /// Members that nobody hears and who hear nobody.
+    /// Members whose messages are lost, in both directions.
     cut: BTreeSet<u64>,
     /// Members whose disk does nothing until told.
     slow: BTreeSet<u64>,
     /// Whether an install waits for `finish_install` with the last piece.
     pub holds_installs: bool,
     pub oracle: Oracle,
+    /// The reads that were confirmed.
     pub granted: Vec<ReadState>,
+    /// The contexts of the reads that were refused.
     pub failed: Vec<u64>,
 }
 
@@ -87,18 +88,18 @@ impl Lab {
         &mut self,
         id: u64,
         call: impl FnOnce(&mut Raft, &Image) -> EngineResult<T>,
-    ) -> Result<T, Violation> {
+    ) -> T {
         let member = self.members.get_mut(&id).unwrap();
-        let (answer, out) = member.call(&mut self.oracle, call)?;
-        self.carry_out(id, out)?;
-        Ok(answer)
+        let (answer, out) = member.call(&mut self.oracle, call);
+        self.carry_out(id, out);
+        answer
     }
 
-    fn carry_out(&mut self, id: u64, mut out: Out) -> Played {
+    fn carry_out(&mut self, id: u64, mut out: Out) {
         let member = self.members.get_mut(&id).unwrap();
         self.wire.append(&mut out.messages);
         for read in out.reads {
-            self.oracle.read_granted(NodeId(id), read)?;
+            self.oracle.read_granted(NodeId(id), read);
             self.granted.push(read);
         }
         for context in out.failed_reads {
@@ -108,54 +109,51 @@ impl Lab {
         if let Some(piece) = out.piece {
             member.take_piece(&piece);
             if !piece.done {
-                let more = member.stored(&mut self.oracle, &piece)?;
-                self.carry_out(id, more)?;
+                let more = member.stored(&mut self.oracle, &piece);
+                self.carry_out(id, more);
             } else if !self.holds_installs {
-                self.finish_install(id)?;
+                self.finish_install(id);
             }
         }
         if !self.slow.contains(&id) {
-            self.persist(id)?;
+            self.persist(id);
         }
-        Ok(())
     }
 
     /// Everything on its way to this disk arrives.
-    pub fn persist(&mut self, id: u64) -> Played {
+    pub fn persist(&mut self, id: u64) {
         while self.members[&id].has_unwritten() {
-            self.persist_one(id)?;
+            self.persist_one(id);
         }
-        Ok(())
     }
 
     /// The next batch on its way to this disk arrives.
-    pub fn persist_one(&mut self, id: u64) -> Played {
+    pub fn persist_one(&mut self, id: u64) {
         let member = self.members.get_mut(&id).unwrap();
-        let out = member.persist(1, &mut self.oracle)?;
-        self.carry_out(id, out)
+        let out = member.persist(1, &mut self.oracle);
+        self.carry_out(id, out);
     }
 
-    pub fn finish_install(&mut self, id: u64) -> Played {
+    pub fn finish_install(&mut self, id: u64) {
         let member = self.members.get_mut(&id).unwrap();
-        let out = member.finish_install(&mut self.oracle)?;
-        self.carry_out(id, out)
+        let out = member.finish_install(&mut self.oracle);
+        self.carry_out(id, out);
     }
 
-    pub fn tick(&mut self, id: u64, times: u32) -> Played {
+    pub fn tick(&mut self, id: u64, times: u32) {
         for _ in 0..times {
-            self.call(id, |raft, log| raft.tick(log, PATIENT))?;
+            self.call(id, |raft, log| raft.tick(log, PATIENT));
         }
-        Ok(())
     }
 
-    pub fn step(&mut self, message: Message) -> Played {
+    pub fn step(&mut self, message: Message) {
         let id = message.to.0;
-        self.call(id, |raft, log| raft.step(message, log, PATIENT))
+        self.call(id, |raft, log| raft.step(message, log, PATIENT));
     }
 
     /// Delivers what is on the wire now and chosen, in order; what is cut off
     /// is lost, the rest stays.
-    pub fn deliver(&mut self, chosen: impl Fn(&Message) -> bool) -> Result<usize, Violation> {
+    pub fn deliver(&mut self, chosen: impl Fn(&Message) -> bool) -> usize {
         let (now, later): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.wire).into_iter().partition(chosen);
         self.wire = later;
@@ -163,20 +161,19 @@ impl Lab {
         for message in now {
             let lost = self.cut.contains(&message.from.0) || self.cut.contains(&message.to.0);
             if !lost && self.members[&message.to.0].raft.is_some() {
-                self.step(message)?;
+                self.step(message);
             }
         }
-        Ok(count)
+        count
     }
 
     /// Delivers until nothing is on the wire.
-    pub fn settle(&mut self) -> Played {
-        while self.deliver(|_| true)? > 0 {}
-        Ok(())
+    pub fn settle(&mut self) {
+        while self.deliver(|_| true) > 0 {}
     }
 
     /// Makes `id` campaign, with the others' leases run out; delivers nothing.
-    pub fn campaign(&mut self, id: u64) -> Played {
+    pub fn campaign(&mut self, id: u64) {
         let leased = |member: &&Member| {
             let core = member.raft.as_ref();
             core.is_some_and(|core| core.leader().is_some() && !core.is_leader())
@@ -184,71 +181,66 @@ impl Lab {
         let others = self.members.values().filter(leased);
         let others: Vec<u64> = others.map(|member| member.id.0).collect();
         for other in others.into_iter().filter(|&other| other != id) {
-            self.tick(other, ELECTION_TICKS)?;
+            self.tick(other, ELECTION_TICKS);
         }
         let asks = |message: &Message| {
             message.from.0 == id && matches!(message.body, Body::PreVote { .. })
         };
         while !self.wire.iter().any(asks) && !self.members[&id].is_leader() {
-            self.tick(id, 1)?;
+            self.tick(id, 1);
         }
-        Ok(())
     }
 
-    pub fn elect(&mut self, id: u64) -> Played {
-        self.campaign(id)?;
-        self.settle()?;
+    pub fn elect(&mut self, id: u64) {
+        self.campaign(id);
+        self.settle();
         assert!(self.members[&id].is_leader(), "{:?}", self.core(id));
-        Ok(())
     }
 
     /// A leader's heartbeats, and all that follows.
-    pub fn beat(&mut self, id: u64) -> Played {
-        self.tick(id, 2)?;
-        self.settle()
+    pub fn beat(&mut self, id: u64) {
+        self.tick(id, 2);
+        self.settle();
     }
 
-    pub fn propose(&mut self, id: u64, bytes: usize) -> Played {
+    pub fn propose(&mut self, id: u64, bytes: usize) {
         let data = vec![7; bytes].into();
         let kind = EntryKind::Command;
-        let placed = self.call(id, |raft, log| raft.propose(kind, data, 0, log))?;
+        let placed = self.call(id, |raft, log| raft.propose(kind, data, 0, log));
         placed.expect("it leads");
-        Ok(())
     }
 
     /// Whether `id` takes a proposal.
-    pub fn proposes(&mut self, id: u64) -> Result<bool, Violation> {
+    pub fn proposes(&mut self, id: u64) -> bool {
         let propose =
             |raft: &mut Raft, log: &Image| raft.propose(EntryKind::Command, [7].into(), 0, log);
-        Ok(self.call(id, propose)?.is_ok())
+        self.call(id, propose).is_ok()
     }
 
     /// Asks the leader `id` for a change of the membership.
-    pub fn change(&mut self, id: u64, change: Change) -> Result<Result<(), Refused>, Violation> {
-        let answer = self.call(id, |raft, log| raft.change_membership(change, 0, log))?;
-        Ok(answer.map(|_| ()))
+    pub fn change(&mut self, id: u64, change: Change) -> Result<(), Refused> {
+        let answer = self.call(id, |raft, log| raft.change_membership(change, 0, log));
+        answer.map(drop)
     }
 
-    /// A change that is made and committed, and known so to everybody.
-    pub fn change_and_settle(&mut self, id: u64, change: Change) -> Played {
-        let answer = self.change(id, change)?;
+    /// Makes a change, and runs until all members know that it is committed.
+    pub fn change_and_settle(&mut self, id: u64, change: Change) {
+        let answer = self.change(id, change);
         assert_eq!(answer, Ok(()), "{change:?}");
-        self.settle()?;
-        self.beat(id)?;
+        self.settle();
+        self.beat(id);
         assert!(!self.core(id).change_is_pending(), "{change:?}");
-        Ok(())
     }
 
     /// Asks the leader `id` to hand over.
-    pub fn hand_over(&mut self, id: u64, to: u64) -> Result<Result<(), Refused>, Violation> {
+    pub fn hand_over(&mut self, id: u64, to: u64) -> Result<(), Refused> {
         self.call(id, |raft, _| Ok(raft.transfer_leadership(NodeId(to))))
     }
 
-    pub fn read(&mut self, id: u64, context: u64) -> Played {
+    pub fn read(&mut self, id: u64, context: u64) {
         self.oracle.read_asked(context);
-        let asked = self.call(id, |raft, log| raft.read_index(context, log))?;
+        let asked = self.call(id, |raft, log| raft.read_index(context, log));
         asked.expect("it leads");
-        Ok(())
     }
 
     pub fn cut(&mut self, ids: &[u64]) {
@@ -263,9 +255,9 @@ impl Lab {
         self.slow.insert(id);
     }
 
-    pub fn crash(&mut self, id: u64) -> Played {
+    pub fn crash(&mut self, id: u64) {
         let member = self.members.get_mut(&id).unwrap();
-        member.crash(&mut Rng::new(id), &mut self.oracle)
+        member.crash(&mut self.oracle);
     }
 
     pub fn start(&mut self, id: u64) {
@@ -274,12 +266,19 @@ impl Lab {
 
     pub fn save_snapshot(&mut self, id: u64) {
         let member = self.members.get_mut(&id).unwrap();
-        member.save_snapshot(|last| last).unwrap();
+        member.save_snapshot();
     }
 }
 
 pub fn lab(voters: u64) -> Lab {
     Lab::new(voters, 0)
+}
+
+/// A cluster that has just elected member 1.
+pub fn elected(voters: u64) -> Lab {
+    let mut lab = lab(voters);
+    lab.elect(1);
+    lab
 }
 
 pub fn message(from: u64, to: u64, term: u64, body: Body) -> Message {
@@ -308,6 +307,14 @@ pub fn append(prev: (u64, u64), commit: u64, entries: Vec<Entry>) -> Body {
 pub fn bodies(lab: &Lab, id: u64) -> Vec<Body> {
     let sent = lab.wire.iter().filter(|message| message.from == NodeId(id));
     sent.map(|message| message.body.clone()).collect()
+}
+
+pub fn vote_request(last_index: u64, last_term: u64) -> Body {
+    Body::Vote {
+        last_index: Index(last_index),
+        last_term: Term(last_term),
+        handover: false,
+    }
 }
 
 pub fn accepted(match_index: u64) -> Body {

@@ -1,4 +1,5 @@
-//! One member with its host: the core, a log in memory, a disk that lags behind.
+//! One member: the Raft core, and a host for it with a log in memory. A batch becomes durable only
+//! when the test says so. All that the core decides is shown to the [`Oracle`].
 
 use std::collections::VecDeque;
 
@@ -7,12 +8,10 @@ use afterimage_engine::raft::{
 };
 use afterimage_engine::rule::Rule;
 use afterimage_engine::{
-    Entry, EntryKind, Error, HardState, Index, Membership, NodeId, Result as EngineResult,
-    SnapshotMeta,
+    Entry, EntryKind, HardState, Index, Membership, NodeId, Result as EngineResult, SnapshotMeta,
 };
 
-use crate::oracle::{Oracle, Violation, apply, violated};
-use crate::rng::Rng;
+use crate::oracle::{Oracle, apply};
 
 use crate::image::Image;
 
@@ -42,7 +41,7 @@ pub struct Member {
     install: Option<(SnapshotMeta, Vec<u8>)>,
 }
 
-/// What a call asks of the world around.
+/// What a call of the core leaves for the cluster to do.
 #[derive(Default)]
 pub struct Out {
     pub messages: Vec<Message>,
@@ -96,34 +95,20 @@ impl Member {
         };
     }
 
-    /// Power goes. Of what was on its way, some may have arrived, in order.
-    pub fn crash(&mut self, rng: &mut Rng, oracle: &mut Oracle) -> Result<(), Violation> {
-        let arrived = rng.below(self.queue.len() as u64 + 1);
-        for _ in 0..arrived {
-            let batch = self.queue.pop_front().unwrap();
-            self.write(&batch, oracle)?;
-        }
-        if let Some(mut torn) = self.queue.pop_front() {
-            let entries = rng.below(torn.entries.len() as u64 + 1);
-            torn.entries.truncate(entries as usize);
-            if rng.chance(1, 2) {
-                self.write(&torn, oracle)?;
-            }
-        }
+    /// The power fails. Batches that are not durable yet are lost.
+    pub fn crash(&mut self, oracle: &mut Oracle) {
         oracle.crashed(self.id);
         self.queue.clear();
         self.raft = None;
         self.install = None;
-        Ok(())
     }
 
-    fn write(&mut self, batch: &Batch, oracle: &mut Oracle) -> Result<(), Violation> {
+    fn write(&mut self, batch: &Batch, oracle: &mut Oracle) {
         if let Some(hard_state) = batch.hard_state {
-            oracle.hard_state(self.id, hard_state)?;
+            oracle.hard_state(self.id, hard_state);
             self.disk.hard_state = hard_state;
         }
         self.disk.append(&batch.entries);
-        Ok(())
     }
 
     /// One call of the core, and all that follows from it.
@@ -131,28 +116,23 @@ impl Member {
         &mut self,
         oracle: &mut Oracle,
         call: impl FnOnce(&mut Raft, &Image) -> EngineResult<T>,
-    ) -> Result<(T, Out), Violation> {
+    ) -> (T, Out) {
         let raft = self.raft.as_mut().expect("it is up");
         let before = raft.commit_index();
-        let answer = call(raft, &self.view).or_else(failed)?;
-        let ready = raft.ready(&self.view).or_else(failed)?;
+        let answer = call(raft, &self.view).unwrap();
+        let ready = raft.ready(&self.view).unwrap();
         let events = raft.take_events();
         let commit = raft.commit_index();
         assert!(before <= commit && ready.commit == (before < commit).then_some(commit));
         for event in &events {
-            oracle.event(self.id, event, &self.view)?;
+            oracle.event(self.id, event, &self.view);
         }
-        let out = self.handle(ready, before, oracle)?;
-        oracle.leads(self.id, self.core())?;
-        Ok((answer, out))
+        let out = self.handle(ready, before, oracle);
+        oracle.leads(self.id, self.core());
+        (answer, out)
     }
 
-    fn handle(
-        &mut self,
-        ready: Ready,
-        before: Index,
-        oracle: &mut Oracle,
-    ) -> Result<Out, Violation> {
+    fn handle(&mut self, ready: Ready, before: Index, oracle: &mut Oracle) -> Out {
         let mut out = Out {
             messages: ready.messages,
             piece: ready.snapshot_piece,
@@ -165,7 +145,7 @@ impl Member {
                 assert!(ready.after_persist.is_empty());
             }
             Some(seq) => {
-                self.submit(&ready.entries, ready.hard_state, oracle)?;
+                self.submit(&ready.entries, ready.hard_state, oracle);
                 self.queue.push_back(Batch {
                     seq,
                     hard_state: ready.hard_state,
@@ -175,40 +155,33 @@ impl Member {
             }
         }
         for message in &out.messages {
-            oracle.sends(message, &self.disk)?;
+            oracle.sends(message, &self.disk);
         }
         for read in ready.snapshot_reads {
             out.messages.push(self.read_snapshot(read));
         }
-        self.check_durable()?;
+        self.check_durable();
         if let Some(commit) = ready.commit {
-            oracle.commits(self.id, (before, commit), &self.view)?;
+            oracle.commits(self.id, (before, commit), &self.view);
         }
-        self.apply(oracle)?;
-        Ok(out)
+        self.apply(oracle);
+        out
     }
 
-    fn submit(
-        &mut self,
-        entries: &[Entry],
-        hard_state: Option<HardState>,
-        oracle: &mut Oracle,
-    ) -> Result<(), Violation> {
+    fn submit(&mut self, entries: &[Entry], hard_state: Option<HardState>, oracle: &mut Oracle) {
         if let Some(first) = entries.first() {
-            let finishing = self.install.as_ref().is_some_and(|_| self.is_finishing());
-            assert!(!finishing, "entries during an install");
-            let prev = self.view.term(first.index.prev()).or_else(failed)?;
-            oracle.appended(self.id, prev, entries)?;
+            assert!(!self.is_finishing(), "entries during an install");
+            let prev = self.view.term(first.index.prev()).unwrap();
+            oracle.appended(self.id, prev, entries);
             if self.is_leader() {
-                self.check_change(first)?;
+                self.check_change(first);
             }
         }
         self.view.hard_state = hard_state.unwrap_or(self.view.hard_state);
         self.view.append(entries);
         if !entries.is_empty() {
-            self.check_membership()?;
+            self.check_membership();
         }
-        Ok(())
     }
 
     /// The membership with the log up to `index`, and since when it counts.
@@ -217,34 +190,38 @@ impl Member {
         self.view.membership_at(index).unwrap_or_else(initial)
     }
 
-    /// The core counts by what stands in its log.
-    fn check_membership(&self) -> Result<(), Violation> {
+    /// The core's membership must be the newest one in its log.
+    fn check_membership(&self) {
         let (_, logged) = self.membership_at(self.view.last_index());
         let counts = self.core().membership();
         if *counts != logged {
-            let what = format!("{} counts by {counts:?}, logged is {logged:?}", self.id);
-            return violated("membership-as-logged", what);
+            panic!(
+                "membership-as-logged: {} counts by {counts:?}, logged is {logged:?}",
+                self.id
+            );
         }
-        Ok(())
     }
 
     /// A leader is about to append this to its log.
-    fn check_change(&self, entry: &Entry) -> Result<(), Violation> {
+    fn check_change(&self, entry: &Entry) {
         if entry.kind != EntryKind::Membership {
-            return Ok(());
+            return;
         }
         let (former, _) = self.membership_at(entry.index.prev());
         let commit = self.core().commit_index();
         if former > commit {
-            let what = format!("{}: {former}, then {}", self.id, entry.index);
-            return violated("one-change-at-a-time", what);
+            panic!(
+                "one-change-at-a-time: {}: {former}, then {}",
+                self.id, entry.index
+            );
         }
-        let committed = self.view.term(commit).or_else(failed)?;
+        let committed = self.view.term(commit).unwrap();
         if committed != entry.term {
-            let what = format!("{} in {}, committed in {committed}", self.id, entry.term);
-            return violated("changes-after-own-commit", what);
+            panic!(
+                "changes-after-own-commit: {} in {}, committed in {committed}",
+                self.id, entry.term
+            );
         }
-        Ok(())
     }
 
     fn is_finishing(&self) -> bool {
@@ -252,60 +229,62 @@ impl Member {
     }
 
     /// Whatever the core claims as durable is on the disk, as readers see it.
-    fn check_durable(&self) -> Result<(), Violation> {
+    fn check_durable(&self) {
         let durable = self.core().durable_index();
         let (disk, view) = (self.disk.term(durable).ok(), self.view.term(durable).ok());
         if durable > self.disk.last_index() || disk != view {
-            let what = format!("{} claims {durable}: {disk:?}, {view:?}", self.id);
-            return violated("acked-durable", what);
+            panic!(
+                "acked-durable: {} claims {durable}: {disk:?}, {view:?}",
+                self.id
+            );
         }
-        Ok(())
     }
 
-    fn apply(&mut self, oracle: &mut Oracle) -> Result<(), Violation> {
+    fn apply(&mut self, oracle: &mut Oracle) {
         let upto = self.core().commit_index().min(self.core().durable_index());
         while self.applied < upto {
             self.applied = self.applied.next();
             self.state = apply(self.state, self.view.entry(self.applied).id());
-            oracle.state(self.id, self.applied, self.state)?;
+            oracle.state(self.id, self.applied, self.state);
         }
-        Ok(())
     }
 
     /// The first batches reach the disk, `count` at the most.
-    pub fn persist(&mut self, count: usize, oracle: &mut Oracle) -> Result<Out, Violation> {
+    pub fn persist(&mut self, count: usize, oracle: &mut Oracle) -> Out {
         let mut out = Out::default();
         let mut done = None;
         for _ in 0..count.min(self.queue.len()) {
             let batch = self.queue.pop_front().unwrap();
-            self.write(&batch, oracle)?;
+            self.write(&batch, oracle);
             for message in &batch.after_persist {
-                oracle.sends(message, &self.disk)?;
+                oracle.sends(message, &self.disk);
             }
             out.messages.extend(batch.after_persist);
             done = Some(batch.seq);
         }
         if let Some(seq) = done {
-            out.add(self.call(oracle, |raft, log| raft.persisted(seq, log))?.1);
+            out.add(self.call(oracle, |raft, log| raft.persisted(seq, log)).1);
         }
-        Ok(out)
+        out
     }
 
     pub fn has_unwritten(&self) -> bool {
         !self.queue.is_empty()
     }
 
-    /// Saves a snapshot of what is applied and purges up to `first`.
-    pub fn save_snapshot(&mut self, purge: impl FnOnce(Index) -> Index) -> Result<(), Violation> {
+    /// Saves a snapshot of what is applied, and purges the entries before its last one.
+    pub fn save_snapshot(&mut self) {
         let last_index = self.applied;
         if self.view.meta().map_or(Index(0), |meta| meta.last_index) >= last_index {
-            return Ok(());
+            return;
         }
         let membership = self.core().membership_at(last_index).clone();
         let (_, logged) = self.membership_at(last_index);
         if membership != logged {
-            let what = format!("{} saves {membership:?}, logged is {logged:?}", self.id);
-            return violated("snapshot-of-its-time", what);
+            panic!(
+                "snapshot-of-its-time: {} saves {membership:?}, logged is {logged:?}",
+                self.id
+            );
         }
         let meta = SnapshotMeta {
             last_index,
@@ -313,13 +292,11 @@ impl Member {
             membership,
         };
         let data = snapshot_data(self.id, self.state);
-        let first = purge(last_index);
         for image in [&mut self.view, &mut self.disk] {
             image.snapshot = Some((meta.clone(), data.clone()));
-            image.purge_prefix(first);
+            image.purge_prefix(last_index);
         }
         self.raft.as_mut().unwrap().snapshot_saved(last_index);
-        Ok(())
     }
 
     fn read_snapshot(&self, read: SnapshotRead) -> Message {
@@ -352,21 +329,21 @@ impl Member {
         assert_eq!(piece.done, snapshot_state(data).is_some());
     }
 
-    /// A piece, not the last one, is safe.
-    pub fn stored(&mut self, oracle: &mut Oracle, piece: &SnapshotPiece) -> Result<Out, Violation> {
+    /// Tells the core that a piece, not the last one, is stored.
+    pub fn stored(&mut self, oracle: &mut Oracle, piece: &SnapshotPiece) -> Out {
         let offset = piece.offset + piece.data.len() as u64;
         let (from, last) = (piece.from, piece.meta.last_index);
         let call = |raft: &mut Raft, _: &Image| {
             raft.snapshot_stored(from, last, offset);
             Ok(())
         };
-        Ok(self.call(oracle, call)?.1)
+        self.call(oracle, call).1
     }
 
     /// The whole snapshot is here: it takes the log's place, unless it is old.
-    pub fn finish_install(&mut self, oracle: &mut Oracle) -> Result<Out, Violation> {
+    pub fn finish_install(&mut self, oracle: &mut Oracle) -> Out {
         // The store drains what is on its way first.
-        let mut out = self.persist(usize::MAX, oracle)?;
+        let mut out = self.persist(usize::MAX, oracle);
         let (meta, data) = self.install.take().expect("a piece came");
         let newest = self.view.meta().map_or(Index(0), |meta| meta.last_index);
         if newest >= meta.last_index {
@@ -374,11 +351,11 @@ impl Member {
                 raft.snapshot_failed();
                 Ok(())
             };
-            out.add(self.call(oracle, call)?.1);
-            return Ok(out);
+            out.add(self.call(oracle, call).1);
+            return out;
         }
         let state = snapshot_state(&data).expect("the last piece came");
-        oracle.state(self.id, meta.last_index, state)?;
+        oracle.state(self.id, meta.last_index, state);
         let kept = self.view.term(meta.last_index).ok() == Some(meta.last_term)
             && Rule::InstallsKeepALongerLog.is_kept();
         for image in [&mut self.view, &mut self.disk] {
@@ -392,14 +369,10 @@ impl Member {
         }
         oracle.installs += 1;
         let call = |raft: &mut Raft, log: &Image| raft.snapshot_installed(&meta, kept, log);
-        out.add(self.call(oracle, call)?.1);
-        self.check_membership()?;
-        Ok(out)
+        out.add(self.call(oracle, call).1);
+        self.check_membership();
+        out
     }
-}
-
-fn failed<T>(error: Error) -> Result<T, Violation> {
-    violated("error", error.to_string())
 }
 
 /// The state, then filler that differs from member to member, so that pieces

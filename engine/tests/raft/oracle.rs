@@ -1,24 +1,13 @@
-//! The checker: sees every decision of every member, and breaks nothing itself.
+//! Checks Raft's invariants. The [`Oracle`] is told every decision of every member. If one breaks
+//! an invariant, it panics with a message that begins with that invariant's name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use afterimage_engine::raft::{Body, LogView, Message, Raft, ReadState};
 use afterimage_engine::{Entry, EntryId, Event, HardState, Index, NodeId, Role, Term};
 
 use crate::image::Image;
-use crate::rng::mix;
-
-/// A broken invariant.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Violation {
-    pub invariant: &'static str,
-    pub what: String,
-}
-
-pub fn violated<T>(invariant: &'static str, what: impl Into<String>) -> Result<T, Violation> {
-    let what = what.into();
-    Err(Violation { invariant, what })
-}
 
 #[derive(Debug, Default)]
 pub struct Oracle {
@@ -42,9 +31,9 @@ pub struct Oracle {
     pub handovers: u64,
 }
 
-/// The state machine: all it took, in order.
+/// The members' state machine: its state is a hash of all applied entries, in their order.
 pub fn apply(state: u64, entry: EntryId) -> u64 {
-    mix(state ^ mix(entry.index.0) ^ mix(u64::from(entry.fingerprint)) ^ entry.term.0)
+    BuildHasherDefault::<DefaultHasher>::default().hash_one((state, entry))
 }
 
 impl Oracle {
@@ -52,7 +41,7 @@ impl Oracle {
         Index(self.committed.len() as u64)
     }
 
-    pub fn event(&mut self, id: NodeId, event: &Event, view: &Image) -> Result<(), Violation> {
+    pub fn event(&mut self, id: NodeId, event: &Event, view: &Image) {
         if let Event::RoleChanged { term, role, .. } = *event {
             self.roles.insert(id, (term, role));
         }
@@ -63,66 +52,44 @@ impl Oracle {
                 ..
             } => self.elected(id, term, view),
             Event::Voted { term, candidate } => {
-                match *self.votes.entry((id, term)).or_insert(candidate) {
-                    before if before == candidate => Ok(()),
-                    before => violated(
-                        "hard-state-monotonic",
-                        format!("{id} votes for {before}, then {candidate} in term {term}"),
-                    ),
+                let before = *self.votes.entry((id, term)).or_insert(candidate);
+                assert_eq!(before, candidate, "hard-state-monotonic: {id} in {term}");
+            }
+            // This catches the wrong decision of the Raft paper's figure 8 before it does harm.
+            Event::Committed { term, index } => {
+                if let Some(&(own, Role::Leader)) = self.roles.get(&id) {
+                    assert_eq!(own, term, "commits-own-term: {id} commits {index}");
                 }
             }
-            // Luck rarely plays figure 8 to its end, but the wrong decision that
-            // leads there is plain to see.
-            Event::Committed { term, index } => match self.roles.get(&id) {
-                Some(&(own, Role::Leader)) if own != term => violated(
-                    "commits-own-term",
-                    format!("{id} leads term {own} and commits {index} of term {term}"),
-                ),
-                _ => Ok(()),
-            },
-            _ => Ok(()),
+            _ => {}
         }
     }
 
-    fn elected(&mut self, id: NodeId, term: Term, view: &Image) -> Result<(), Violation> {
+    fn elected(&mut self, id: NodeId, term: Term, view: &Image) {
         self.handovers += u64::from(self.handed_over.contains(&term));
         let first = *self.leaders.entry(term).or_insert(id);
-        if first != id {
-            let what = format!("{first} and {id} both lead term {term}");
-            return violated("election-safety", what);
-        }
+        assert_eq!(first, id, "election-safety: both lead term {term}");
         for entry in &self.committed {
-            if view
-                .meta()
-                .is_some_and(|meta| entry.index <= meta.last_index)
-            {
-                continue;
-            }
-            if view.term(entry.index).ok() != Some(entry.term) {
-                let what = format!("{id} leads term {term} without {entry:?}");
-                return violated("leader-completeness", what);
+            let is_covered = view.meta().is_some_and(|m| entry.index <= m.last_index);
+            if !is_covered && view.term(entry.index).ok() != Some(entry.term) {
+                panic!("leader-completeness: {id} leads term {term} without {entry:?}");
             }
         }
-        Ok(())
     }
 
-    /// A leader that is removed for good leads nobody.
-    pub fn leads(&mut self, id: NodeId, core: &Raft) -> Result<(), Violation> {
+    /// A leader whose removal is committed must have stepped down.
+    pub fn leads(&mut self, id: NodeId, core: &Raft) {
         let takes_part = core.membership().voters.contains(&id);
         if core.is_leader() && !takes_part && !core.change_is_pending() {
-            let what = format!("{id} leads {:?}", core.membership());
-            return violated("removed-leader-steps-down", what);
+            panic!(
+                "removed-leader-steps-down: {id} leads {:?}",
+                core.membership()
+            );
         }
-        Ok(())
     }
 
     /// `id` puts entries into its log.
-    pub fn appended(
-        &mut self,
-        id: NodeId,
-        mut prev: Term,
-        entries: &[Entry],
-    ) -> Result<(), Violation> {
+    pub fn appended(&mut self, id: NodeId, mut prev: Term, entries: &[Entry]) {
         for entry in entries {
             let here = (entry.id(), prev);
             // The same index and term imply, entry by entry, the same log before it.
@@ -130,52 +97,35 @@ impl Oracle {
                 .entries
                 .entry((entry.index, entry.term))
                 .or_insert(here);
-            if there != here {
-                let what = format!("{id} appends {here:?}, another has {there:?}");
-                return violated("log-matching", what);
-            }
+            assert_eq!(here, there, "log-matching: {id} and another");
             prev = entry.term;
         }
-        Ok(())
     }
 
     /// `id` believes everything after `before` and up to `upto` to be committed.
-    pub fn commits(
-        &mut self,
-        id: NodeId,
-        (before, upto): (Index, Index),
-        view: &Image,
-    ) -> Result<(), Violation> {
+    pub fn commits(&mut self, id: NodeId, (before, upto): (Index, Index), view: &Image) {
         for index in view.first_index().max(before.next()).0..=upto.0 {
             let entry = view.entry(Index(index)).id();
-            match self.committed.get(index as usize - 1) {
-                Some(&known) if known != entry => {
-                    let what = format!("{id} commits {entry:?}, another {known:?}");
-                    return violated("state-machine-safety", what);
-                }
-                Some(_) => {}
-                None => {
-                    assert_eq!(self.committed.len() as u64 + 1, index);
-                    let state = self.states.last().copied().unwrap_or(0);
-                    self.states.push(apply(state, entry));
-                    self.committed.push(entry);
-                }
+            if let Some(&known) = self.committed.get(index as usize - 1) {
+                assert_eq!(entry, known, "state-machine-safety: {id} and another");
+            } else {
+                assert_eq!(self.committed.len() as u64 + 1, index);
+                let state = self.states.last().copied().unwrap_or(0);
+                self.states.push(apply(state, entry));
+                self.committed.push(entry);
             }
         }
-        Ok(())
     }
 
     /// The state machine of `id` after `index`.
-    pub fn state(&self, id: NodeId, index: Index, state: u64) -> Result<(), Violation> {
+    pub fn state(&self, id: NodeId, index: Index, state: u64) {
         if index > Index(0) && self.states.get(index.0 as usize - 1) != Some(&state) {
-            let what = format!("{id} has another state after {index}");
-            return violated("state-machine-safety", what);
+            panic!("state-machine-safety: {id} has another state after {index}");
         }
-        Ok(())
     }
 
     /// A message leaves its sender, whose disk holds `disk`.
-    pub fn sends(&mut self, message: &Message, disk: &Image) -> Result<(), Violation> {
+    pub fn sends(&mut self, message: &Message, disk: &Image) {
         if let Body::Vote { handover: true, .. } = message.body {
             self.handed_over.insert(message.term);
         }
@@ -196,23 +146,20 @@ impl Oracle {
             _ => message.term <= durable.term,
         };
         if !kept {
-            let what = format!("{message:?} with {durable:?}, log to {}", disk.last_index());
-            return violated("persist-before-send", what);
+            panic!(
+                "persist-before-send: {message:?} with {durable:?}, log to {}",
+                disk.last_index()
+            );
         }
-        Ok(())
     }
 
     /// The disk of `id` took a hard state.
-    pub fn hard_state(&mut self, id: NodeId, new: HardState) -> Result<(), Violation> {
+    pub fn hard_state(&mut self, id: NodeId, new: HardState) {
         let old = self.hard_states.insert(id, new).unwrap_or_default();
         let same_vote = old.vote.is_none() || old.vote == new.vote;
         if new.term < old.term || (new.term == old.term && !same_vote) {
-            return violated(
-                "hard-state-monotonic",
-                format!("{id}: {old:?}, then {new:?}"),
-            );
+            panic!("hard-state-monotonic: {id}: {old:?}, then {new:?}");
         }
-        Ok(())
     }
 
     /// `id` loses power: votes that were in memory only were never cast.
@@ -234,12 +181,13 @@ impl Oracle {
         assert!(self.reads.remove(&context).is_some(), "answered twice");
     }
 
-    pub fn read_granted(&mut self, id: NodeId, read: ReadState) -> Result<(), Violation> {
+    pub fn read_granted(&mut self, id: NodeId, read: ReadState) {
         let needed = self.reads.remove(&read.context).expect("answered twice");
         if read.index < needed {
-            let what = format!("{id} reads at {}, {needed} was committed", read.index);
-            return violated("linearizable", what);
+            panic!(
+                "linearizable: {id} reads at {}, {needed} was committed",
+                read.index
+            );
         }
-        Ok(())
     }
 }

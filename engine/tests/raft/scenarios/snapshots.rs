@@ -1,24 +1,25 @@
-//! Snapshots on their way.
+//! The transfer of a snapshot to a *straggler*: a follower that needs entries which its leader has
+//! purged.
 
+use afterimage_engine::Role;
 use afterimage_engine::raft::Body;
-use afterimage_engine::{Index, Role, Term};
 
-use crate::lab::{ELECTION_TICKS, Lab, Played, accepted, append, bodies, entry, lab, message};
-use crate::oracle::Violation;
+use crate::lab::{
+    ELECTION_TICKS, Lab, accepted, append, bodies, elected, entry, message, vote_request,
+};
 
 /// A cluster of three in which 3 needs the snapshot of 1.
-fn lab_with_a_straggler() -> Result<Lab, Violation> {
-    let mut lab = lab(3);
-    lab.elect(1)?;
+fn lab_with_a_straggler() -> Lab {
+    let mut lab = elected(3);
     lab.cut(&[3]);
     for _ in 0..20 {
-        lab.propose(1, 4)?;
-        lab.settle()?;
+        lab.propose(1, 4);
+        lab.settle();
     }
     lab.save_snapshot(1);
     lab.save_snapshot(2);
     lab.heal();
-    Ok(lab)
+    lab
 }
 
 fn is_up_to_date(lab: &Lab, id: u64) -> bool {
@@ -28,51 +29,49 @@ fn is_up_to_date(lab: &Lab, id: u64) -> bool {
 }
 
 #[test]
-fn a_straggler_gets_the_snapshot_and_goes_on() -> Played {
-    let mut lab = lab_with_a_straggler()?;
+fn a_straggler_gets_the_snapshot_and_goes_on() {
+    let mut lab = lab_with_a_straggler();
     for _ in 0..3 {
-        lab.beat(1)?;
+        lab.beat(1);
     }
     assert_eq!(lab.oracle.installs, 1);
     assert!(is_up_to_date(&lab, 3));
-    lab.propose(1, 4)?;
-    lab.settle()?;
-    lab.beat(1)?;
+    lab.propose(1, 4);
+    lab.settle();
+    lab.beat(1);
     assert!(is_up_to_date(&lab, 3));
     assert_eq!(lab.oracle.installs, 1);
-    Ok(())
 }
 
 #[test]
-fn a_transfer_survives_a_restart_and_a_newer_snapshot() -> Played {
-    let mut lab = lab_with_a_straggler()?;
+fn a_transfer_survives_a_restart_and_a_newer_snapshot() {
+    let mut lab = lab_with_a_straggler();
     let pieces = |lab: &Lab| {
         let sent = bodies(lab, 3);
         let wanted = |body: &&Body| matches!(body, Body::SnapshotWanted { .. });
         sent.iter().filter(wanted).count()
     };
-    lab.tick(1, 2)?;
+    lab.tick(1, 2);
     while pieces(&lab) == 0 {
-        lab.deliver(|_| true)?;
+        lab.deliver(|_| true);
     }
     // In the middle of the transfer: the receiver forgets, the leader moves on.
-    lab.crash(3)?;
+    lab.crash(3);
     lab.start(3);
-    lab.settle()?;
-    lab.propose(1, 4)?;
-    lab.settle()?;
+    lab.settle();
+    lab.propose(1, 4);
+    lab.settle();
     lab.save_snapshot(1);
     for _ in 0..ELECTION_TICKS {
-        lab.beat(1)?;
+        lab.beat(1);
     }
     assert_eq!(lab.oracle.installs, 1);
     assert!(is_up_to_date(&lab, 3));
-    Ok(())
 }
 
 #[test]
-fn a_snapshot_that_tells_nothing_new_is_answered_with_progress() -> Played {
-    let mut lab = lab_with_a_straggler()?;
+fn a_snapshot_that_tells_nothing_new_is_answered_with_progress() {
+    let mut lab = lab_with_a_straggler();
     let (meta, data) = lab.member(1).view.snapshot.clone().unwrap();
     let last = meta.last_index;
     let body = Body::Snapshot {
@@ -82,17 +81,16 @@ fn a_snapshot_that_tells_nothing_new_is_answered_with_progress() -> Played {
         done: true,
     };
     // 2 has all of it by its log, and does not know that all is committed.
-    lab.crash(2)?;
+    lab.crash(2);
     lab.start(2);
-    lab.step(message(1, 2, 1, body))?;
+    lab.step(message(1, 2, 1, body));
     assert_eq!(bodies(&lab, 2), [accepted(last.0)]);
     assert_eq!(lab.oracle.installs, 0);
-    Ok(())
 }
 
 #[test]
-fn pieces_of_two_leaders_do_not_make_one_snapshot() -> Played {
-    let mut lab = lab_with_a_straggler()?;
+fn pieces_of_two_leaders_do_not_make_one_snapshot() {
+    let mut lab = lab_with_a_straggler();
     let (meta, data) = lab.member(1).view.snapshot.clone().unwrap();
     let piece = |offset: usize| Body::Snapshot {
         meta: meta.clone(),
@@ -104,69 +102,59 @@ fn pieces_of_two_leaders_do_not_make_one_snapshot() -> Played {
         last_index: meta.last_index,
         offset,
     };
-    lab.step(message(1, 3, 1, piece(0)))?;
-    lab.step(message(1, 3, 1, piece(4)))?;
+    lab.step(message(1, 3, 1, piece(0)));
+    lab.step(message(1, 3, 1, piece(4)));
     assert_eq!(bodies(&lab, 3), [wanted(4), wanted(8)]);
     lab.wire.clear();
-    lab.step(message(2, 3, 2, piece(8)))?;
-    lab.step(message(2, 3, 2, piece(0)))?;
+    lab.step(message(2, 3, 2, piece(8)));
+    lab.step(message(2, 3, 2, piece(0)));
     assert_eq!(bodies(&lab, 3), [wanted(0), wanted(4)]);
-    Ok(())
 }
 
 #[test]
-fn an_install_that_finishes_is_left_alone() -> Played {
-    let mut lab = lab_with_a_straggler()?;
+fn an_install_that_finishes_is_left_alone() {
+    let mut lab = lab_with_a_straggler();
     lab.holds_installs = true;
-    lab.beat(1)?;
+    lab.beat(1);
     let before = lab.terms(3);
     // Its leader is gone; it neither runs for office nor takes entries ...
-    lab.tick(3, 3 * ELECTION_TICKS)?;
+    lab.tick(3, 3 * ELECTION_TICKS);
     assert_eq!(lab.core(3).role(), Role::Follower);
-    lab.step(message(2, 3, 2, append((1, 1), 1, vec![entry(2, 2)])))?;
+    lab.step(message(2, 3, 2, append((1, 1), 1, vec![entry(2, 2)])));
     assert_eq!(bodies(&lab, 3), []);
     assert_eq!(lab.terms(3), before);
     // ... but it votes.
-    lab.tick(3, ELECTION_TICKS)?;
-    let (last_index, last_term) = (Index(30), Term(2));
-    let body = Body::Vote {
-        last_index,
-        last_term,
-        handover: false,
-    };
-    lab.step(message(2, 3, 3, body))?;
+    lab.tick(3, ELECTION_TICKS);
+    lab.step(message(2, 3, 3, vote_request(30, 2)));
     assert_eq!(bodies(&lab, 3), [Body::VoteReply { granted: true }]);
-    lab.finish_install(3)?;
+    lab.finish_install(3);
     let (meta, _) = lab.member(3).view.snapshot.clone().unwrap();
     assert_eq!(lab.core(3).commit_index(), meta.last_index);
     assert_eq!(lab.core(3).durable_index(), meta.last_index);
-    Ok(())
 }
 
 #[test]
-fn a_late_snapshot_leaves_a_longer_log_alone() -> Played {
-    late_snapshot()
+fn a_late_snapshot_leaves_a_longer_log_alone() {
+    late_snapshot();
 }
 
 /// That takes a message which no sound sender sends: no seed of a cluster finds it.
 #[cfg(feature = "mutants")]
 #[test]
+#[should_panic(expected = "leader-completeness")]
 fn a_late_snapshot_in_the_place_of_a_longer_log_is_found() {
     let _broken = afterimage_engine::rule::Rule::InstallsKeepALongerLog.broken();
-    assert_eq!(
-        late_snapshot().unwrap_err().invariant,
-        "leader-completeness"
-    );
+    late_snapshot();
 }
 
 /// 1 and 2 have committed an entry behind the snapshot, which comes to 2 late,
 /// after a restart. Then 2 leads: what it had acknowledged must still be there.
-fn late_snapshot() -> Played {
-    let mut lab = lab_with_a_straggler()?;
+fn late_snapshot() {
+    let mut lab = lab_with_a_straggler();
     let (meta, data) = lab.member(1).view.snapshot.clone().unwrap();
     lab.cut(&[3]);
-    lab.propose(1, 4)?;
-    lab.settle()?;
+    lab.propose(1, 4);
+    lab.settle();
     assert!(lab.core(1).commit_index() > meta.last_index);
     let (offset, done) = (0, true);
     let late = Body::Snapshot {
@@ -175,10 +163,10 @@ fn late_snapshot() -> Played {
         data,
         done,
     };
-    lab.crash(2)?;
+    lab.crash(2);
     lab.start(2);
-    lab.step(message(1, 2, 1, late))?;
+    lab.step(message(1, 2, 1, late));
     lab.heal();
     lab.cut(&[1]);
-    lab.elect(2)
+    lab.elect(2);
 }
