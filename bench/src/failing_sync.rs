@@ -1,17 +1,17 @@
-//! A sync that fails, once, for all who call libc's: these stand before libc's own.
+//! Makes one sync fail, in any log: this file replaces libc's `fsync` and `fdatasync`.
 //!
-//! What a kernel does then is done here, too: the pages that were to be synced are
-//! clean, and not on the disk. [`Lost`] has them; whoever plays the machine that
-//! starts again takes back those that nobody wrote since.
+//! After a failed sync the kernel marks the pages clean although the disk does not have them.
+//! [`Lost`] notes these pages. To imitate a restart of the machine, it restores the old content of
+//! those that were not written again.
 
 use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::fs;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
-use crate::log::Result;
+use crate::log::{Result, lock};
 
 const PAGE: usize = 4 << 10;
 
@@ -19,7 +19,7 @@ const PAGE: usize = 4 << 10;
 static WATCH: Mutex<Option<Watch>> = Mutex::new(None);
 
 struct Watch {
-    /// Who syncs a file with these bytes fails.
+    /// The sync that fails is one of a file that contains these bytes.
     marker: Vec<u8>,
     /// Where the lost pages go; `None`: no sync fails.
     lost: Option<PathBuf>,
@@ -33,7 +33,7 @@ struct Watch {
 /// From now on syncs are watched; the first one of a file that holds `marker`
 /// fails, if there is a file for the pages that it loses.
 pub fn arm(marker: &[u8], lost: Option<&Path>) {
-    *WATCH.lock().unwrap_or_else(PoisonError::into_inner) = Some(Watch {
+    *lock(&WATCH) = Some(Watch {
         marker: marker.to_vec(),
         lost: lost.map(Path::to_owned),
         fired: false,
@@ -44,13 +44,13 @@ pub fn arm(marker: &[u8], lost: Option<&Path>) {
 
 /// Syncs since then, failed or not, of files that hold the marker.
 pub fn syncs() -> u64 {
-    let watch = WATCH.lock().unwrap_or_else(PoisonError::into_inner);
+    let watch = lock(&WATCH);
     watch.as_ref().map_or(0, |watch| watch.syncs)
 }
 
 /// Whether this sync fails.
 fn fails(fd: c_int) -> bool {
-    let mut watch = WATCH.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut watch = lock(&WATCH);
     let Some(watch) = watch.as_mut() else {
         return false;
     };
@@ -80,7 +80,7 @@ fn holds(bytes: &[u8], marker: &[u8]) -> bool {
     pages.any(|page| page.windows(marker.len()).any(|w| w == marker))
 }
 
-macro_rules! stand_before {
+macro_rules! replace_in_libc {
     ($name:ident, $number:ident) => {
         #[unsafe(no_mangle)]
         extern "C" fn $name(fd: c_int) -> c_int {
@@ -96,8 +96,8 @@ macro_rules! stand_before {
     };
 }
 
-stand_before!(fsync, SYS_fsync);
-stand_before!(fdatasync, SYS_fdatasync);
+replace_in_libc!(fsync, SYS_fsync);
+replace_in_libc!(fdatasync, SYS_fdatasync);
 
 /// Pages of one file that a failed sync left clean: what the disk has, and what
 /// the cache had.
@@ -152,8 +152,8 @@ impl Lost {
         })
     }
 
-    /// The machine starts again: pages that nobody wrote since are what the disk
-    /// has. How many there were.
+    /// Imitates a restart: pages that were not written since get their old content back. Returns
+    /// their number.
     pub fn take_back(&self) -> Result<usize> {
         let mut bytes = fs::read(&self.path)?;
         let mut taken = 0;

@@ -1,19 +1,20 @@
-//! `failures`: what a log says when a sync fails, and what it has afterwards.
+//! The workload `failures`: what each log reports when a sync fails, and which entries it has after
+//! a restart. Each step runs in a child process, because a log may panic or hang. `failing_sync.rs`
+//! makes the sync fail.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use afterimage_engine::raft::LogView;
 use commitlog::message::MessageSet;
 
 use crate::failing_sync::{Lost, arm, syncs};
-use crate::log::{Error, Log, Payload, Result};
+use crate::log::{Log, Payload, Result, is_unsupported, lock};
 use crate::ours::Ours;
-use crate::peers::{Commitlog, OkayWal, RaftEngine};
+use crate::peers::{Commitlog, OkayWal, RaftEngine, Recovered};
 use crate::settings::Settings;
 
 const CHILD: &str = "--failure-child";
@@ -25,13 +26,13 @@ const PEERS: [&str; 6] = [
     "walcraft",
     "nano-wal",
 ];
-/// The sync of this entry fails, the last is the last.
+/// The sync of this entry fails.
 const FAILING: u64 = 4;
 const LAST: u64 = 6;
 /// So long that the failing entry crosses the end of a page, and none of those
 /// behind it writes its first page again; short enough for walcraft. Bytes.
 const ENTRY: usize = 3_500;
-/// Who is silent for so long hangs.
+/// A child that takes longer is taken to hang.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 fn marker(number: u64) -> Vec<u8> {
@@ -163,11 +164,6 @@ fn append(log: &dyn Log, number: u64) -> Result<()> {
     }
 }
 
-fn is_unsupported(e: &Error) -> bool {
-    let io = e.downcast_ref::<std::io::Error>();
-    io.is_some_and(|e| e.kind() == std::io::ErrorKind::Unsupported)
-}
-
 fn write(peer: &str, dir: &Path) -> Result<()> {
     arm(&marker(FAILING), Some(&lost_of(dir)));
     let log = open(peer, dir)?;
@@ -229,9 +225,9 @@ fn found(peer: &str, dir: &Path) -> Result<BTreeSet<u64>> {
             }
         }
         "okaywal" => {
-            let found = Found::default();
+            let found = Recovered::default();
             okaywal::Configuration::default_for(dir).open(found.clone())?;
-            let all = found.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let all = lock(&found.0);
             numbers.extend(all.iter().filter_map(|data| number_of(data)));
         }
         "walcraft" => {
@@ -261,32 +257,6 @@ fn found(peer: &str, dir: &Path) -> Result<BTreeSet<u64>> {
         }
     }
     Ok(numbers)
-}
-
-/// Takes what okaywal recovers.
-#[derive(Debug, Clone, Default)]
-struct Found(Arc<Mutex<Vec<Vec<u8>>>>);
-
-impl okaywal::LogManager for Found {
-    fn recover(&mut self, entry: &mut okaywal::Entry<'_>) -> std::io::Result<()> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        while let okaywal::ReadChunkResult::Chunk(mut chunk) = entry.read_chunk()? {
-            all.push(chunk.read_all()?);
-            if !chunk.check_crc()? {
-                return Err(std::io::ErrorKind::InvalidData.into());
-            }
-        }
-        Ok(())
-    }
-
-    fn checkpoint_to(
-        &mut self,
-        _last: okaywal::EntryId,
-        _entries: &mut okaywal::SegmentReader,
-        _log: &okaywal::WriteAheadLog,
-    ) -> std::io::Result<()> {
-        Ok(())
-    }
 }
 
 /// walcraft, told to sync.

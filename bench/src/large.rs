@@ -1,4 +1,5 @@
-//! W4 and W6: a large log of 1 KiB entries, appended and read warm.
+//! The workloads W4 and W6 of `docs/performance.md`: a large log of 1 KiB entries, appended and
+//! read warm.
 
 use std::path::Path;
 use std::time::Duration;

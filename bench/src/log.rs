@@ -1,12 +1,13 @@
-//! What every contestant can do, or says that it cannot.
+//! What the workloads share: the trait of a *contestant* (a log that is measured), and the data
+//! that they append.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// What is handed over: shared, as a replica has it that also sends it out.
+/// The data of an entry. It is shared, as in a replica that also sends it to others.
 pub type Payload = Arc<[u8]>;
 
 /// A log under measurement. Entries have numbers from 1 on.
@@ -47,8 +48,18 @@ pub trait Log: Sync {
     }
 }
 
+/// The error of a contestant that does not have an operation.
 pub fn unsupported() -> Error {
     io::Error::from(io::ErrorKind::Unsupported).into()
+}
+
+pub fn is_unsupported(e: &Error) -> bool {
+    e.downcast_ref::<io::Error>()
+        .is_some_and(|e| e.kind() == io::ErrorKind::Unsupported)
+}
+
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Payloads that don't compress and carry their number in front.

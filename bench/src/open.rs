@@ -1,5 +1,5 @@
-//! W5: a large log is opened cold, in a process of its own; and read as a whole
-//! by `verify`, against a bare scan of the same files.
+//! The workload W5 of `docs/performance.md`: a large log is opened cold, in a process of its own;
+//! and read as a whole by `verify`, against a bare scan of the same files.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
-//! The engine on its production host.
+//! This project's engine behind [`Log`], on its production host.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use afterimage_engine::fs::{Fs, OsBuffered, OsFs};
@@ -10,7 +10,7 @@ use afterimage_engine::store::{Batch, Options, Report, SnapshotSource, Store};
 use afterimage_engine::threads::{SystemEnv, Threads};
 use afterimage_engine::{Entry, Host, Index, Membership, SnapshotMeta, Term};
 
-use crate::log::{Log, Payload, Result};
+use crate::log::{Log, Payload, Result, lock};
 
 pub struct Ours {
     threads: Threads,
@@ -18,7 +18,7 @@ pub struct Ours {
     next: Mutex<Index>,
     /// Wakes the log thread, as callers that do not wait have to.
     wakes: bool,
-    /// What nobody waits for is left unsynced.
+    /// Appends without a wait are left unsynced.
     unsynced: bool,
     /// The ticket handed out last.
     last: AtomicU64,
@@ -65,7 +65,7 @@ impl Ours {
         })
     }
 
-    /// As much of it as there is.
+    /// Appends without a wait are never synced, however many there are.
     pub fn unsynced(dir: &Path) -> Result<Self> {
         let options = Options {
             unsynced_bytes: u64::MAX,
@@ -131,20 +131,17 @@ impl Ours {
     }
 
     fn hand_over(&self, entries: &[Payload], wakes: bool, unsynced: bool) -> Result<u64> {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = lock(&self.next);
         let entry = |data: &Payload| {
             let index = *next;
             *next = index.next();
             Entry::command(index, Term(1), data.clone())
         };
-        let entries = entries.iter().map(entry).collect();
+        let entries: Vec<_> = entries.iter().map(entry).collect();
         if unsynced {
             return Ok(self.threads.append_unsynced(entries)?);
         }
-        let batch = Batch {
-            hard_state: None,
-            entries,
-        };
+        let batch = Batch::from(entries);
         Ok(match wakes {
             true => self.threads.append(batch)?,
             false => self.threads.queue(batch)?,
@@ -191,7 +188,7 @@ impl Log for Ours {
 
     fn replace_last(&self, count: usize, entry: &Payload) -> Result<()> {
         {
-            let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut next = lock(&self.next);
             *next = *next - count as u64;
         }
         self.append_durable(0, std::slice::from_ref(entry))

@@ -1,14 +1,14 @@
-//! Logs that people use today.
+//! The logs of other projects (*peers*) that the engine is compared with, each behind [`Log`].
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use commitlog::message::{MessageBuf, MessageSet};
 use commitlog::{CommitLog, LogOptions, ReadLimit};
 use raft_engine::{Config, Engine, LogBatch, ReadableSize};
 
-use crate::log::{Log, Payload, Result};
+use crate::log::{Log, Payload, Result, lock};
 use crate::raft_entry::{RaftEntry, RaftEntryExt};
 
 /// One Raft group each for so many writers at the most.
@@ -54,7 +54,7 @@ impl RaftEngine {
         let first = self.next[writer].fetch_add(entries.len() as u64, Ordering::Relaxed);
         let entries: Vec<RaftEntry> = (first..)
             .zip(entries)
-            .map(|(index, data)| RaftEntry::of(index, data.clone()))
+            .map(|(index, data)| RaftEntry::with_data(index, data.clone()))
             .collect();
         let mut batch = LogBatch::with_capacity(4);
         batch.add_entries::<RaftEntryExt>(writer as u64 + 1, &entries)?;
@@ -107,18 +107,17 @@ impl Log for RaftEngine {
 /// okaywal, told to keep its entries.
 pub struct OkayWal {
     log: okaywal::WriteAheadLog,
-    positions: Arc<Mutex<Vec<okaywal::LogPosition>>>,
+    positions: Mutex<Vec<okaywal::LogPosition>>,
 }
 
-#[derive(Debug)]
-struct Keeper(Arc<Mutex<Vec<okaywal::LogPosition>>>);
+/// Collects the data of the entries that okaywal recovers.
+#[derive(Debug, Clone, Default)]
+pub struct Recovered(pub Arc<Mutex<Vec<Vec<u8>>>>);
 
-impl okaywal::LogManager for Keeper {
+impl okaywal::LogManager for Recovered {
     fn recover(&mut self, entry: &mut okaywal::Entry<'_>) -> std::io::Result<()> {
-        let mut positions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         while let okaywal::ReadChunkResult::Chunk(mut chunk) = entry.read_chunk()? {
-            positions.push(chunk.log_position());
-            chunk.read_all()?;
+            lock(&self.0).push(chunk.read_all()?);
             if !chunk.check_crc()? {
                 return Err(std::io::ErrorKind::InvalidData.into());
             }
@@ -138,11 +137,11 @@ impl okaywal::LogManager for Keeper {
 
 impl OkayWal {
     pub fn open(dir: &Path) -> Result<Self> {
-        let positions = Arc::new(Mutex::new(Vec::new()));
+        let positions = Mutex::default();
         let log = okaywal::Configuration::default_for(dir)
             .checkpoint_after_bytes(u64::MAX)
             .preallocate_bytes(64 << 20)
-            .open(Keeper(positions.clone()))?;
+            .open(Recovered::default())?;
         Ok(OkayWal { log, positions })
     }
 }
@@ -152,10 +151,7 @@ impl Log for OkayWal {
         let mut writing = self.log.begin_entry()?;
         for entry in entries {
             let record = writing.write_chunk(entry)?;
-            let mut positions = self
-                .positions
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut positions = lock(&self.positions);
             positions.push(record.position);
         }
         writing.commit()?;
@@ -183,19 +179,19 @@ impl Log for Commitlog {
         for entry in entries {
             messages.push(entry).map_err(|e| format!("{e:?}"))?;
         }
-        let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log = lock(&self.0);
         log.append(&mut messages)?;
         Ok(())
     }
 
     fn sync(&self) -> Result<()> {
         // It has a flush to the operating system and no more.
-        let mut log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log = lock(&self.0);
         Ok(log.flush()?)
     }
 
     fn read(&self, number: u64, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
-        let log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let log = lock(&self.0);
         let messages = log.read(number - 1, ReadLimit::max_bytes(1100))?;
         let message = messages.iter().next().ok_or("the entry is not there")?;
         if !message.verify_hash() {
@@ -206,7 +202,7 @@ impl Log for Commitlog {
     }
 
     fn scan(&self, last: u64, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
-        let log = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let log = lock(&self.0);
         let mut next = 0;
         while next < last {
             let messages = log.read(next, ReadLimit::max_bytes(1 << 20))?;

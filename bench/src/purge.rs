@@ -1,15 +1,15 @@
-//! W7: the last 1,000 entries are replaced; the older half is purged while
-//! appends go on.
+//! The workload W7 of `docs/performance.md`: the last 1,000 entries are replaced; the older half is
+//! purged while appends go on.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::large::fill;
-use crate::log::{Log, Payload, Payloads, Result};
+use crate::log::{Log, Payload, Payloads, Result, lock};
 use crate::ours::Ours;
 use crate::peers::RaftEngine;
 use crate::raw::{RawZero, zeros};
@@ -76,12 +76,12 @@ impl RawFile {
         let bytes = entries.concat();
         self.file.write_all_at(&bytes, from)?;
         self.file.sync_data()?;
-        *self.len.lock().unwrap_or_else(PoisonError::into_inner) = from + bytes.len() as u64;
+        *lock(&self.len) = from + bytes.len() as u64;
         Ok(())
     }
 
     fn len(&self) -> u64 {
-        *self.len.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.len)
     }
 }
 

@@ -2,7 +2,6 @@
 //! that raft-engine runs as it does there without a protobuf compiler.
 
 use std::any::Any;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::log::Payload;
 use protobuf::rt::{bytes_size, read_unknown_or_skip_group, value_size};
@@ -15,11 +14,11 @@ pub struct RaftEntry {
     pub index: u64,
     pub data: Data,
     unknown: UnknownFields,
-    cached: Cached,
+    cached: protobuf::CachedSize,
 }
 
 impl RaftEntry {
-    pub fn of(index: u64, data: Payload) -> Self {
+    pub fn with_data(index: u64, data: Payload) -> Self {
         RaftEntry {
             term: 1,
             index,
@@ -50,23 +49,6 @@ impl std::ops::Deref for Data {
             Data::Given(data) => data,
             Data::Read(data) => data,
         }
-    }
-}
-
-/// The size computed last: protobuf asks for it again while it writes.
-#[derive(Default, Debug)]
-struct Cached(AtomicU32);
-
-impl Clone for Cached {
-    fn clone(&self) -> Self {
-        Cached(self.0.load(Ordering::Relaxed).into())
-    }
-}
-
-/// No part of an entry's value.
-impl PartialEq for Cached {
-    fn eq(&self, _other: &Self) -> bool {
-        true
     }
 }
 
@@ -108,12 +90,12 @@ impl Message for RaftEntry {
         let size = value_size(2, self.term, WireTypeVarint)
             + value_size(3, self.index, WireTypeVarint)
             + bytes_size(4, &self.data);
-        self.cached.0.store(size, Ordering::Relaxed);
+        self.cached.set(size);
         size
     }
 
     fn get_cached_size(&self) -> u32 {
-        self.cached.0.load(Ordering::Relaxed)
+        self.cached.get()
     }
 
     fn get_unknown_fields(&self) -> &UnknownFields {

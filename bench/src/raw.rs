@@ -1,22 +1,19 @@
-//! Bare loops: what the disk and the filesystem allow.
+//! The baselines for durable appends: bare loops of write and sync, which show what the disk and
+//! the filesystem allow.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::{Condvar, Mutex, PoisonError};
 
-use crate::log::{Log, Payload, Result};
+use crate::log::{Log, Payload, Result, lock};
 
 /// Larger than the measured part of any workload; then it begins anew.
 pub const CAPACITY: u64 = 256 << 20;
 
 /// A file of durable zeros: the cheapest place to sync to.
 pub fn zeros(path: &Path, len: u64) -> Result<File> {
-    let file = File::options()
-        .read(true)
-        .write(true)
-        .create_new(true)
-        .open(path)?;
+    let file = File::create_new(path)?;
     let piece = vec![0; 1 << 20];
     for at in (0..len).step_by(piece.len()) {
         file.write_all_at(&piece, at)?;
@@ -45,7 +42,7 @@ impl RawZero {
 
 impl Log for RawZero {
     fn append_durable(&self, _writer: usize, entries: &[Payload]) -> Result<()> {
-        let mut at = self.at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut at = lock(&self.at);
         let mut bytes = entries.concat();
         bytes.resize(bytes.len() + entries.len() * self.overhead, 0);
         if *at + bytes.len() as u64 > CAPACITY {
@@ -58,7 +55,7 @@ impl Log for RawZero {
     }
 }
 
-/// The smallest group commit: who finds nobody at it writes what all wait for.
+/// The simplest group commit: if no thread is writing, the caller writes all that waits.
 pub struct RawGroup {
     file: File,
     state: Mutex<Group>,
@@ -72,7 +69,7 @@ struct Group {
     at: u64,
     queued: u64,
     durable: u64,
-    led: bool,
+    is_writing: bool,
 }
 
 impl RawGroup {
@@ -87,19 +84,19 @@ impl RawGroup {
 
 impl Log for RawGroup {
     fn append_durable(&self, _writer: usize, entries: &[Payload]) -> Result<()> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         for entry in entries {
             state.waiting.extend_from_slice(entry);
         }
         state.queued += 1;
         let mine = state.queued;
         while state.durable < mine {
-            if state.led {
+            if state.is_writing {
                 let woken = self.progress.wait(state);
                 state = woken.unwrap_or_else(PoisonError::into_inner);
                 continue;
             }
-            state.led = true;
+            state.is_writing = true;
             let spare = std::mem::take(&mut state.spare);
             let mut bytes = std::mem::replace(&mut state.waiting, spare);
             let upto = state.queued;
@@ -112,10 +109,10 @@ impl Log for RawGroup {
             self.file.write_all_at(&bytes, at)?;
             self.file.sync_data()?;
             bytes.clear();
-            state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            state = lock(&self.state);
             state.spare = bytes;
             state.durable = upto;
-            state.led = false;
+            state.is_writing = false;
             self.progress.notify_all();
         }
         Ok(())

@@ -3,11 +3,11 @@
 use std::fs::File;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use rustix::fs::OFlags;
 
-use crate::log::{Log, Payload, Result};
+use crate::log::{Log, Payload, Result, lock};
 use crate::raw::{CAPACITY, zeros};
 
 /// Address, offset and length of a direct write are multiples of this.
@@ -56,7 +56,7 @@ impl RawDirect {
 
 impl Log for RawDirect {
     fn append_durable(&self, _writer: usize, entries: &[Payload]) -> Result<()> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         let Direct {
             buffer,
             front,

@@ -1,12 +1,13 @@
-//! The least that is a log: segments of length, CRC, data; every place in memory.
+//! The baseline for large logs, and the simplest log possible: files of records (length, CRC,
+//! data), with the position of every record in memory.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
-use crate::log::{Log, Payload, Result};
+use crate::log::{Log, Payload, Result, lock};
 
 const SEGMENT: u64 = 64 << 20;
 /// Written at once.
@@ -25,7 +26,7 @@ const WRITE_BACK: u64 = 1 << 20;
 
 #[derive(Default)]
 struct Segments {
-    files: Vec<Option<File>>,
+    files: Vec<File>,
     /// Segment and offset of each entry.
     places: Vec<(u32, u32)>,
     buffer: Vec<u8>,
@@ -48,10 +49,7 @@ impl RawSegments {
 
     pub fn synced(dir: &Path) -> Self {
         let raw = RawSegments::new(dir);
-        raw.state
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .synced = true;
+        lock(&raw.state).synced = true;
         raw
     }
 
@@ -62,7 +60,7 @@ impl RawSegments {
 
 impl Segments {
     fn flush(&mut self) -> Result<()> {
-        if let Some(Some(file)) = self.files.last() {
+        if let Some(file) = self.files.last() {
             file.write_all_at(&self.buffer, self.len - self.buffer.len() as u64)?;
             let whole = self.len / 4096 * 4096;
             if self.synced && whole >= self.begun + WRITE_BACK {
@@ -79,12 +77,12 @@ impl Segments {
             .places
             .get(number as usize - 1)
             .ok_or("the entry is not there")?;
-        let file = self.files[segment as usize].as_ref().ok_or("purged")?;
+        let file = &self.files[segment as usize];
         Ok((file, u64::from(offset)))
     }
 }
 
-/// The disk begins with a range; nobody waits for it.
+/// Tells the disk to begin writing a range, and does not wait for it.
 pub fn write_back(file: &File, offset: u64, len: u64) -> Result<()> {
     // SAFETY: no memory is involved.
     let result = unsafe {
@@ -120,25 +118,21 @@ impl Log for RawSegments {
     }
 
     fn append(&self, entries: &[Payload]) -> Result<()> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         for entry in entries {
             let frame = (HEAD + entry.len()) as u64;
             if state.files.is_empty() || state.len + frame > SEGMENT {
                 state.flush()?;
                 if state.synced {
-                    if let Some(Some(file)) = state.files.last() {
+                    if let Some(file) = state.files.last() {
                         file.sync_data()?;
                     }
                     File::open(&self.dir)?.sync_all()?;
                     state.begun = 0;
                 }
                 let path = self.path(state.files.len());
-                let file = File::options()
-                    .read(true)
-                    .write(true)
-                    .create_new(true)
-                    .open(path)?;
-                state.files.push(Some(file));
+                let file = File::create_new(path)?;
+                state.files.push(file);
                 state.len = 0;
             }
             let place = (state.files.len() as u32 - 1, state.len as u32);
@@ -156,9 +150,9 @@ impl Log for RawSegments {
     }
 
     fn sync(&self) -> Result<()> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         state.flush()?;
-        for file in state.files.iter().flatten() {
+        for file in &state.files {
             file.sync_data()?;
         }
         File::open(&self.dir)?.sync_all()?;
@@ -166,7 +160,7 @@ impl Log for RawSegments {
     }
 
     fn read(&self, number: u64, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = lock(&self.state);
         let (file, offset) = state.place(number)?;
         let mut bytes = [0; HEAD + 2048];
         let got = file.read_at(&mut bytes, offset)?;
@@ -176,7 +170,7 @@ impl Log for RawSegments {
     }
 
     fn scan(&self, last: u64, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = lock(&self.state);
         let mut bytes = vec![0; READ];
         let mut next = 1;
         while next <= last {

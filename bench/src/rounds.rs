@@ -1,9 +1,10 @@
-//! Contestants take turns in short rounds, so that what the machine and the disk
-//! do meanwhile befalls all of them; what counts is the ratio within a round.
+//! Measures the logs that are compared (*contestants*), and prints the table. They take turns in
+//! short rounds, so that a change in the disk's speed affects all of them. What counts is the ratio
+//! within a round.
 
 use std::time::{Duration, Instant};
 
-use crate::log::Result;
+use crate::log::{Result, is_unsupported};
 
 /// What one contestant needed, round by round; `None`: it cannot do that.
 pub struct Row {
@@ -17,8 +18,8 @@ pub fn timed(work: impl FnOnce() -> Result<()>) -> Result<Duration> {
     Ok(start.elapsed())
 }
 
-/// Runs `round(contestant)` for each in turn, `rounds` times. Who begins changes:
-/// the first one pays for what came before. The first `unmeasured` are for warmth.
+/// Runs `round(contestant)` for each in turn, `rounds` times, after `unmeasured` rounds to warm up.
+/// The order rotates, because the first one pays for what came before.
 pub fn interleave(
     names: &[&'static str],
     unmeasured: usize,
@@ -47,11 +48,6 @@ pub fn interleave(
         }
     }
     Ok(rows)
-}
-
-fn is_unsupported(e: &crate::log::Error) -> bool {
-    e.downcast_ref::<std::io::Error>()
-        .is_some_and(|e| e.kind() == std::io::ErrorKind::Unsupported)
 }
 
 /// A line each: the median of `amount` per second, and of the ratio to the first

@@ -18,7 +18,7 @@ const MIB: usize = 256;
 const PIECE: usize = 256 << 10;
 /// Between two calls for the disk to begin.
 const AHEAD: u64 = 8 << 20;
-/// What was replaced is freed meanwhile, and nobody pays for another's.
+/// The time for freeing the replaced file, so that it does not slow the next contestant.
 const PAUSE: Duration = Duration::from_millis(300);
 
 pub fn run(settings: &Settings) -> Result<()> {

@@ -1,4 +1,5 @@
-//! W1 to W3: appends of 256 B that are durable before the next.
+//! The workloads W1 to W3 of `docs/performance.md`: appends of 256 B that are durable before the
+//! next.
 
 use std::path::Path;
 
