@@ -63,14 +63,14 @@ impl<C: Config> Room<C> {
 
 impl<C: Config> Completions<C> {
     /// Fails if the system can't start a thread.
-    pub fn start(hands: Arc<LogDriver>) -> io::Result<Self> {
-        let (queue, acks) = channel();
+    pub fn start(driver: Arc<LogDriver>) -> io::Result<Self> {
+        let (queue, completions) = channel();
         let room = Arc::new(Mutex::new(Room::new()));
-        let (shared, waits_for) = (room.clone(), hands.clone());
+        let (shared, waits_for) = (room.clone(), driver.clone());
         let thread = std::thread::Builder::new()
-            .name("afterimage-acks".into())
-            .spawn(move || match &*hands {
-                LogDriver::Threads(threads) => answer(threads, &acks, &shared),
+            .name("afterimage-completions".into())
+            .spawn(move || match &*driver {
+                LogDriver::Threads(threads) => answer(threads, &completions, &shared),
                 LogDriver::Caller(_) => unreachable!("it calls back itself"),
             })?;
         Ok(Completions {
@@ -81,7 +81,7 @@ impl<C: Config> Completions<C> {
     }
 
     /// For a caller that calls [`Completions::answer_to`] itself.
-    pub fn of_caller() -> Self {
+    pub fn without_threads() -> Self {
         Completions {
             queue: Queue::Here(Mutex::default()),
             room: Arc::new(Mutex::new(Room::new())),
@@ -183,8 +183,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn answer<C: Config>(threads: &Threads, acks: &Receiver<Ack<C>>, room: &Mutex<Room<C>>) {
-    for ack in acks {
+fn answer<C: Config>(threads: &Threads, completions: &Receiver<Ack<C>>, room: &Mutex<Room<C>>) {
+    for ack in completions {
         let result = threads.wait(ack.ticket);
         done(ack, result, room);
     }

@@ -26,7 +26,7 @@ struct Work {
 }
 
 impl LogDriver {
-    pub fn of_caller(store: Store) -> Self {
+    pub fn without_threads(store: Store) -> Self {
         let work = Mutex::new(Work {
             tasks: store.tasks(),
             submitted: store.persisted(),
@@ -83,28 +83,19 @@ impl LogDriver {
     }
 
     /// Installs a snapshot without data, once everything that was handed over is durable.
-    pub fn install(&self, mut install: Install) -> Result<Installed> {
+    pub fn install(&self, install: Install) -> Result<Installed> {
         let caller = match self {
             LogDriver::Threads(threads) => return threads.install(install),
             LogDriver::Caller(caller) => caller,
         };
         let mut work = caller.work();
-        work.is_well()?;
+        work.check_not_failed()?;
         while caller.store.persisted() < work.submitted {
             if work.tasks.writer.step()? == Step::Stalled {
                 return Err(Error::Misuse("the disk is full, and nobody makes space"));
             }
         }
-        assert!(
-            install.push(install.wanted(), Vec::new(), true),
-            "nothing was pushed before"
-        );
-        loop {
-            install.step()?;
-            if let Some(installed) = install.outcome() {
-                return Ok(installed);
-            }
-        }
+        install.finish()?.run()
     }
 }
 
@@ -116,7 +107,7 @@ impl Caller {
 
     fn submit(&self, submit: impl FnOnce(&Store) -> Result<Ticket>) -> Result<Ticket> {
         let mut work = self.work();
-        work.is_well()?;
+        work.check_not_failed()?;
         work.submitted = submit(&self.store)?;
         Ok(work.submitted)
     }
@@ -129,7 +120,7 @@ impl Caller {
     /// Does at most one file operation.
     pub fn step(&self) -> Result<Step> {
         let mut work = self.work();
-        work.is_well()?;
+        work.check_not_failed()?;
         let stepped = work.tasks.step();
         if let Err(failure) = &stepped {
             work.failure = Some(failure.clone());
@@ -140,7 +131,7 @@ impl Caller {
 
 impl Work {
     /// As with threads: after one failure, all later calls fail, whichever work it was.
-    fn is_well(&self) -> Result<()> {
+    fn check_not_failed(&self) -> Result<()> {
         match &self.failure {
             Some(failure) => Err(failure.clone()),
             None => Ok(()),

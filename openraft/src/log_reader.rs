@@ -29,24 +29,27 @@ const LIMITED_BYTES: usize = 1 << 20;
 pub struct LogReader<C: Config> {
     /// Keeps the callbacks coming if the log's own handle is dropped first.
     _acks: Arc<Completions<C>>,
-    hands: Arc<LogDriver>,
+    driver: Arc<LogDriver>,
 }
 
 impl<C: Config> LogReader<C> {
-    pub(crate) fn new(acks: Arc<Completions<C>>, hands: Arc<LogDriver>) -> Self {
-        LogReader { _acks: acks, hands }
+    pub(crate) fn new(completions: Arc<Completions<C>>, driver: Arc<LogDriver>) -> Self {
+        LogReader {
+            _acks: completions,
+            driver,
+        }
     }
 
     /// The entries in `from..end` that the log has, or only the first few if they have more than
     /// `max_bytes`.
     async fn read(&self, from: Index, end: Index, max_bytes: usize) -> io::Result<Vec<C::Entry>> {
-        let store = self.hands.store();
+        let store = self.driver.store();
         let cached = store.cached_entries(from.max(first(store)), end, max_bytes);
         let entries = match cached {
             Some(entries) => entries,
             None => {
-                let hands = self.hands.clone();
-                C::spawn_blocking(move || read(hands.store(), from, end, max_bytes))
+                let driver = self.driver.clone();
+                C::spawn_blocking(move || read(driver.store(), from, end, max_bytes))
                     .await?
                     .map_err(to_io)?
             }
@@ -125,7 +128,7 @@ impl<C: Config> RaftLogReader<C> for LogReader<C> {
     }
 
     async fn read_vote(&mut self) -> Result<Option<VoteOf<C>>, io::Error> {
-        Ok(vote::from_hard_state(self.hands.store().hard_state()))
+        Ok(vote::from_hard_state(self.driver.store().hard_state()))
     }
 }
 

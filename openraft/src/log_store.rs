@@ -36,8 +36,8 @@ use crate::{payload, vote};
 /// the directory.
 pub struct LogStore<C: Config> {
     /// This is the first field, because its thread, if any, waits for the other threads.
-    acks: Arc<Completions<C>>,
-    hands: Arc<LogDriver>,
+    completions: Arc<Completions<C>>,
+    driver: Arc<LogDriver>,
     env: Arc<dyn Env>,
     /// The ticket of the last entries that were handed over.
     appended: Ticket,
@@ -51,12 +51,12 @@ impl<C: Config> LogStore<C> {
     pub fn open(host: Host, dir: &Path, options: Options) -> io::Result<Self> {
         let env = host.env.clone();
         let (store, committed) = open(host, dir, options)?;
-        let hands = Arc::new(LogDriver::Threads(Threads::start(store)?));
+        let driver = Arc::new(LogDriver::Threads(Threads::start(store)?));
         Ok(LogStore {
             appended: 0,
             committed,
-            acks: Arc::new(Completions::start(hands.clone())?),
-            hands,
+            completions: Arc::new(Completions::start(driver.clone())?),
+            driver,
             env,
         })
     }
@@ -71,24 +71,24 @@ impl<C: Config> LogStore<C> {
     ) -> io::Result<(Self, Stepper<C>)> {
         let env = host.env.clone();
         let (store, committed) = open(host, dir, options)?;
-        let hands = Arc::new(LogDriver::of_caller(store));
-        let acks = Arc::new(Completions::of_caller());
+        let driver = Arc::new(LogDriver::without_threads(store));
+        let completions = Arc::new(Completions::without_threads());
         let stepper = Stepper {
-            acks: acks.clone(),
-            hands: hands.clone(),
+            completions: completions.clone(),
+            driver: driver.clone(),
         };
         let log = LogStore {
             appended: 0,
             committed,
-            acks,
-            hands,
+            completions,
+            driver,
             env,
         };
         Ok((log, stepper))
     }
 
     fn store(&self) -> &Store {
-        self.hands.store()
+        self.driver.store()
     }
 
     /// The position of the last entry, or of the last purged one if the log is empty.
@@ -101,20 +101,20 @@ impl<C: Config> LogStore<C> {
 
     /// Makes the log begin after this position.
     async fn begin_after(&self, (last_index, last_term): (Index, Term)) -> io::Result<()> {
-        let hands = self.hands.clone();
+        let driver = self.driver.clone();
         let begun = C::spawn_blocking(move || {
             let meta = SnapshotMeta {
                 last_index,
                 last_term,
                 membership: Membership::default(),
             };
-            let store = hands.store();
+            let store = driver.store();
             let is_durable = last_index <= store.durable_index();
             if is_durable && store.term(last_index).is_ok_and(|term| term == last_term) {
-                return hands.save(meta).map(drop);
+                return driver.save(meta).map(drop);
             }
             // The log may have to be discarded.
-            hands.install(store.install(meta)).map(drop)
+            driver.install(store.install(meta)).map(drop)
         });
         begun.await?.map_err(to_io)
     }
@@ -134,14 +134,14 @@ fn open(host: Host, dir: &Path, options: Options) -> io::Result<(Store, Option<L
 
 /// Does the work of a [`LogStore`] that has no threads.
 pub struct Stepper<C: Config> {
-    acks: Arc<Completions<C>>,
-    hands: Arc<LogDriver>,
+    completions: Arc<Completions<C>>,
+    driver: Arc<LogDriver>,
 }
 
 impl<C: Config> Stepper<C> {
     /// The log's store, to look at.
     pub fn store(&self) -> &Store {
-        self.hands.store()
+        self.driver.store()
     }
 
     /// Whether a step would find something to do.
@@ -155,15 +155,15 @@ impl<C: Config> Stepper<C> {
     pub fn step(&self) -> io::Result<Step> {
         let stepped = self.caller().step();
         let result = match &stepped {
-            Ok(_) => Ok(self.hands.store().persisted()),
+            Ok(_) => Ok(self.driver.store().persisted()),
             Err(error) => Err(error.clone()),
         };
-        self.acks.answer_to(result);
+        self.completions.answer_to(result);
         stepped.map_err(to_io)
     }
 
     fn caller(&self) -> &Caller {
-        match &*self.hands {
+        match &*self.driver {
             LogDriver::Caller(caller) => caller,
             LogDriver::Threads(_) => unreachable!("made with a log that has no threads"),
         }
@@ -187,23 +187,20 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
     }
 
     async fn get_log_reader(&mut self) -> LogReader<C> {
-        LogReader::new(self.acks.clone(), self.hands.clone())
+        LogReader::new(self.completions.clone(), self.driver.clone())
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<C>) -> Result<(), io::Error> {
-        let batch = Batch {
-            hard_state: Some(vote::to_hard_state(vote)?),
-            entries: Vec::new(),
-        };
+        let batch = Batch::from(vote::to_hard_state(vote)?);
         // The engine writes the vote of several batches before their entries. OpenRaft needs them
         // in the order of its calls: a node that has a vote but lacks its first entry, which holds
         // the members, never starts.
         if self.appended > self.store().persisted() {
-            self.acks.wait(self.appended).await?;
+            self.completions.wait(self.appended).await?;
         }
-        self.acks.room().await;
-        let ticket = self.hands.append(batch).map_err(to_io)?;
-        self.acks.wait(ticket).await
+        self.completions.room().await;
+        let ticket = self.driver.append(batch).map_err(to_io)?;
+        self.completions.wait(ticket).await
     }
 
     /// Saves a hint, in the background: see the crate's documentation. The hint never names an
@@ -214,7 +211,7 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
             let ours = self.store().cached_entries(index, index.next(), 0);
             let ours = ours.and_then(|entries| Some(entries.first()?.term));
             if ours == Some(term) {
-                self.hands.hint_commit(index);
+                self.driver.hint_commit(index);
             }
         }
         Ok(())
@@ -235,7 +232,7 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
             .map(|entry| payload::to_entry::<C>(&entry, now_ms))
             .collect::<io::Result<_>>()?;
         let bytes = Entry::bytes_of(&entries);
-        self.acks.room().await;
+        self.completions.room().await;
         if let Some(first) = entries.first() {
             let (last, _) = self.last()?;
             if first.index > last.next() && last == Index(0) {
@@ -248,14 +245,11 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
                 )));
             }
         }
-        let batch = Batch {
-            hard_state: None,
-            entries,
-        };
+        let batch = Batch::from(entries);
         // This only touches memory: nothing is replaced, and there is room.
-        let ticket = self.hands.append(batch).map_err(to_io)?;
+        let ticket = self.driver.append(batch).map_err(to_io)?;
         self.appended = ticket;
-        self.acks.push(ticket, bytes, callback);
+        self.completions.push(ticket, bytes, callback);
         Ok(())
     }
 
@@ -263,12 +257,12 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
         let kept = last_log_id.map_or(Index(0), |id| to_index(id.index));
         let begin = self.store().snapshot().map_or(Index(0), |s| s.last_index);
         let from = kept.min(self.store().last_index()).max(begin).next();
-        self.acks.room().await;
-        let hands = self.hands.clone();
+        self.completions.room().await;
+        let driver = self.driver.clone();
         // This may have to read the term of the entry before.
-        let ticket = C::spawn_blocking(move || hands.truncate_suffix(from));
+        let ticket = C::spawn_blocking(move || driver.truncate_suffix(from));
         let ticket = ticket.await?.map_err(to_io)?;
-        self.acks.wait(ticket).await
+        self.completions.wait(ticket).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
