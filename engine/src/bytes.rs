@@ -10,16 +10,16 @@ pub type Sector = [u8; SECTOR];
 /// Writes fields one after the other.
 pub(crate) struct Put<'a> {
     buf: &'a mut [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> Put<'a> {
     pub fn new(buf: &'a mut [u8]) -> Self {
-        Put { buf, at: 0 }
+        Put { buf, offset: 0 }
     }
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
-        self.buf[self.at..self.at + bytes.len()].copy_from_slice(bytes);
-        self.at += bytes.len();
+        self.buf[self.offset..self.offset + bytes.len()].copy_from_slice(bytes);
+        self.offset += bytes.len();
         self
     }
     pub fn u32(&mut self, value: u32) -> &mut Self {
@@ -36,17 +36,17 @@ impl<'a> Put<'a> {
 /// Reads fields one after the other. The caller must make sure that they are there.
 pub(crate) struct Get<'a> {
     buf: &'a [u8],
-    at: usize,
+    offset: usize,
 }
 
 impl<'a> Get<'a> {
     pub fn new(buf: &'a [u8]) -> Self {
-        Get { buf, at: 0 }
+        Get { buf, offset: 0 }
     }
     pub fn array<const N: usize>(&mut self) -> [u8; N] {
         let mut out = [0; N];
-        out.copy_from_slice(&self.buf[self.at..self.at + N]);
-        self.at += N;
+        out.copy_from_slice(&self.buf[self.offset..self.offset + N]);
+        self.offset += N;
         out
     }
     pub fn u32(&mut self) -> u32 {

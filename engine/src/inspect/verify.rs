@@ -1,4 +1,7 @@
 //! Verifies a directory: reads everything in it, and names each problem.
+//!
+//! `chain.rs` checks the log's records; all else is here. A *live* segment is one that is part of
+//! the log. The offsets in problems are those of the fields in `docs/format.md`.
 
 use super::look::{Chunk, Found, SegmentFile, SegmentState, SnapshotFile};
 use super::problem::{Effect, Problem, ProblemKind};

@@ -42,12 +42,13 @@ pub(super) struct Walk<'a> {
     file: &'a Handle,
     len: u64,
     seed: Seed,
-    at: u64,
+    /// Where the next piece begins.
+    position: u64,
     /// Where the previous record ends, and what a record that continues it must have.
     next: Mark,
-    /// The bytes that were read last, from `window_at` on.
+    /// The bytes that were read last, from `window_offset` on.
     window: Vec<u8>,
-    window_at: u64,
+    window_offset: u64,
     /// A read past this offset tells the disk to read further ahead.
     ahead: u64,
 }
@@ -59,17 +60,17 @@ impl<'a> Walk<'a> {
             file,
             len: file.len_now()?,
             seed: Seed::new(header.nonce),
-            at: next.offset,
+            position: next.offset,
             next,
             window: Vec::new(),
-            window_at: 0,
+            window_offset: 0,
             ahead: 0,
         })
     }
 
     /// `None` at the end of the file.
     pub fn step(&mut self) -> Result<Option<Piece>> {
-        let offset = self.at;
+        let offset = self.position;
         if offset >= self.len {
             return Ok(None);
         }
@@ -80,10 +81,10 @@ impl<'a> Walk<'a> {
             && header.index == self.next.index
             && header.prev_crc == self.next.prev_crc
             && header.term >= self.next.prev_term;
-        self.at += header.frame_len() as u64;
+        self.position += header.frame_len() as u64;
         self.next = Mark {
             index: header.index.next(),
-            offset: self.at,
+            offset: self.position,
             prev_crc: crc,
             prev_term: header.term,
         };
@@ -120,7 +121,7 @@ impl<'a> Walk<'a> {
             at += ALIGN;
             noise_end = at.min(self.len);
         }
-        self.at = noise_end;
+        self.position = noise_end;
         if noise_end > offset {
             return Ok(Piece::Noise {
                 offset,
@@ -128,7 +129,7 @@ impl<'a> Walk<'a> {
                 header,
             });
         }
-        self.at = self.len;
+        self.position = self.len;
         Ok(Piece::Zeros {
             offset,
             len: self.len - offset,
@@ -156,14 +157,14 @@ impl<'a> Walk<'a> {
 
     /// The bytes from `at` on: at least `n`, if the file has them.
     fn bytes(&mut self, at: u64, n: usize) -> Result<&[u8]> {
-        let have = (at.checked_sub(self.window_at))
+        let have = (at.checked_sub(self.window_offset))
             .and_then(|skip| self.window.get(skip as usize..))
             .map_or(0, <[u8]>::len);
         let wanted = (n as u64).min(self.len - at);
         if (have as u64) < wanted {
             let size = READ.max(wanted).min(self.len - at);
             self.window.resize(size as usize, 0);
-            self.window_at = at;
+            self.window_offset = at;
             if at + size > self.ahead {
                 self.file
                     .advise(Advice::WillRead, self.ahead.max(at), 2 * AHEAD);
@@ -172,6 +173,6 @@ impl<'a> Walk<'a> {
             let got = self.file.read_now(&mut self.window, at)?;
             self.window.truncate(got);
         }
-        Ok(&self.window[(at - self.window_at) as usize..])
+        Ok(&self.window[(at - self.window_offset) as usize..])
     }
 }

@@ -6,7 +6,7 @@ use crate::ids::{Index, NodeId, Term};
 use crate::raft::ReadState;
 
 use super::replica::Answer;
-use super::{Output, Reply, Request};
+use super::request::{Output, Reply, Request};
 
 /// The most commands and reads that wait at one node.
 const WAITING_MAX: usize = 4096;

@@ -6,7 +6,7 @@ use crate::event::Event;
 use crate::ids::{Index, Term};
 use crate::store::{SnapshotReader, SnapshotSource, Store};
 
-use super::StateMachine;
+use super::machine::StateMachine;
 use super::session::{Command, Decoder, Frozen, Limits, Seen, Sessions};
 
 /// The state machine and the sessions, as of one entry.

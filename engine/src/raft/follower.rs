@@ -1,4 +1,7 @@
 //! What a follower does with its leader's log (Raft thesis, 3.5).
+//!
+//! It compares the leader's entries with its own, replaces those that differ, and acknowledges what
+//! is durable. A `rule!` is always true in production: see `rule.rs`.
 
 use super::core::{Raft, State};
 use super::{Body, LogView};

@@ -1,4 +1,8 @@
 //! The second half of an open: it makes durable what was found, and removes unneeded files.
+//!
+//! *Unfinished* files are the temporary ones that the last process left. The *cleaner* is the task
+//! that removes *garbage*, the unneeded files, once the store is open. A `rule!` is always true in
+//! production: see `rule.rs`.
 
 use super::notes::Notes;
 use super::{Found, copy};

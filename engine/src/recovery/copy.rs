@@ -1,4 +1,9 @@
 //! Writes again what an open has read but may be only in the page cache, not on the disk.
+//!
+//! A record is *proven* durable if a later record, a segment's header or the snapshot says so. The
+//! others are copied into a new segment, which *hides* (replaces) the originals. A cut of the log's
+//! end is *doubtful* if it may have removed an acknowledged record. A `rule!` is always true in
+//! production: see `rule.rs`.
 
 use std::io;
 use std::sync::Arc;

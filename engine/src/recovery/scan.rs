@@ -1,4 +1,7 @@
 //! Reads the store's files for an open, and changes none. `decide.rs` decides what they mean.
+//!
+//! Each record states up to which index the log was durable when it was written: its *sync floor*.
+//! A segment is *dead* if its generation is below the snapshot's `min_generation`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

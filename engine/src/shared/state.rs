@@ -1,4 +1,7 @@
 //! The state of an open store: what was submitted, and how much of it is written and durable.
+//!
+//! The log's files are *segments*. Each new one gets a higher *generation*. The writer takes the
+//! batches that wait, and writes them together as a *group*.
 
 use std::collections::VecDeque;
 use std::task::Waker;

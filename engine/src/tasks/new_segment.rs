@@ -1,4 +1,8 @@
 //! Creates a segment: first its file in the directory, then its place in the log.
+//!
+//! A segment is one of the log's files. The writer and recovery create them. A new one *hides* the
+//! records of all older segments from its first index (its *base*) on. A `rule!` is always true in
+//! production: see `rule.rs`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
 //! Makes a new snapshot the current one, by a rename over the old one. Both a save of the local
 //! state and an install of the leader's snapshot end here.
+//!
+//! To *poison* the store means that it acknowledges nothing more until it is opened again. A
+//! `rule!` is always true in production: see `rule.rs`.
 
 use std::future::poll_fn;
 use std::task::{Poll, Waker};

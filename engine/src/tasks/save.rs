@@ -1,4 +1,7 @@
 //! Saves a snapshot of the local state machine.
+//!
+//! The data is streamed into a temporary file, which then replaces the current snapshot, unless a
+//! newer one came meanwhile. A `rule!` is always true in production: see `rule.rs`.
 
 use std::sync::Arc;
 
