@@ -20,8 +20,9 @@ use std::time::{Duration, Instant};
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Options, Store, Tasks};
-use afterimage_engine::threads::{SystemEnv, Threads};
-use afterimage_engine::{Entry, Host, Step, Term};
+use afterimage_engine::threads::Threads;
+use afterimage_engine::{Entry, Step, Term};
+use afterimage_testing::open_on;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -53,7 +54,7 @@ fn main() -> Result<()> {
 fn compare(dir: &Path, batch: usize, times: usize) -> Result<()> {
     let mut raw = Raw::new(&dir.join("raw"), batch, times)?;
     let mut stepped = Stepped::new(&dir.join("stepped"))?;
-    let mut threads = Threaded::new(&dir.join("threads"))?;
+    let mut threads = Threads::start(open(&dir.join("threads"))?)?;
     let names = [
         "write + fdatasync into zeros",
         "store, stepped by the caller",
@@ -63,7 +64,7 @@ fn compare(dir: &Path, batch: usize, times: usize) -> Result<()> {
     let mut took = [(); 3].map(|()| Vec::new());
     for round in 0..ROUNDS_UNMEASURED + ROUNDS {
         for turn in 0..contestants.len() {
-            // Who begins changes: the first one pays for what came before.
+            // The order rotates, because the first one pays for what came before.
             let who = (round + turn) % contestants.len();
             let time = contestants[who].round(batch, times)?;
             if round >= ROUNDS_UNMEASURED {
@@ -143,15 +144,11 @@ impl Contestant for Raw {
 }
 
 fn open(dir: &Path) -> Result<Store> {
-    let host = Host {
-        fs: Arc::new(OsFs),
-        env: Arc::new(SystemEnv::unobserved()?),
-    };
     let options = Options {
         segment_bytes: SEGMENT_BYTES,
         ..Options::default()
     };
-    Ok(Store::open(host, dir, options).run()?.0)
+    Ok(open_on(OsFs, dir, options)?.0)
 }
 
 fn next_batch(store: &Store, entries: usize) -> Batch {
@@ -161,10 +158,7 @@ fn next_batch(store: &Store, entries: usize) -> Batch {
         index = index.next();
         Entry::command(index, Term(1), data.clone())
     };
-    Batch {
-        hard_state: None,
-        entries: (0..entries).map(entry).collect(),
-    }
+    Batch::from((0..entries).map(entry).collect::<Vec<_>>())
 }
 
 /// The store's jobs run on the caller's thread: what the format and the
@@ -186,7 +180,7 @@ impl Stepped {
 
 impl Contestant for Stepped {
     fn round(&mut self, batch: usize, times: usize) -> Result<Duration> {
-        // What a background thread does while nobody waits.
+        // In production the background thread does this, so it is not timed.
         while self.tasks.preallocator.step()? == Step::Ran {}
         while self.tasks.cleaner.step()? == Step::Ran {}
         timed(|| {
@@ -202,27 +196,12 @@ impl Contestant for Stepped {
 }
 
 /// The production host: one caller that waits for each batch.
-struct Threaded {
-    threads: Threads,
-}
-
-impl Threaded {
-    fn new(dir: &Path) -> Result<Self> {
-        Ok(Threaded {
-            threads: Threads::start(open(dir)?)?,
-        })
-    }
-    fn close(self) -> Result<()> {
-        Ok(self.threads.close()?)
-    }
-}
-
-impl Contestant for Threaded {
+impl Contestant for Threads {
     fn round(&mut self, batch: usize, times: usize) -> Result<Duration> {
         timed(|| {
             for _ in 0..times {
-                let batch = next_batch(self.threads.store(), batch);
-                self.threads.wait(self.threads.append(batch)?)?;
+                let batch = next_batch(self.store(), batch);
+                self.wait(self.append(batch)?)?;
             }
             Ok(())
         })

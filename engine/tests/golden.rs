@@ -1,5 +1,5 @@
-//! Directories that each version of the format left behind open for ever, and
-//! hold what their listings say.
+//! The *golden* directories in `golden/` were written by each version of the format. They must
+//! always open, and hold what the text file next to each (its *listing*) says.
 //!
 //! `AFTERIMAGE_GOLDEN=write cargo test -p afterimage-engine --test golden` writes
 //! those of the current version that are not there yet. What is there is never
@@ -12,17 +12,18 @@ use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use afterimage_engine::format::{SECTOR, VERSION};
 use afterimage_engine::fs::{OsFs, OsReadOnly};
+use afterimage_engine::host::CountingEnv;
 use afterimage_engine::inspect::Inspector;
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, Options, Store};
+use afterimage_engine::store::{Options, Store};
 use afterimage_engine::{
     Entry, EntryKind, Env, Error, Event, HardState, Host, Index, Membership, NodeId, SnapshotMeta,
-    Step, Term,
+    Term,
 };
+use afterimage_testing::{StoreExt, files_in, finish, seal, segments};
 
 /// The directories, each with the version of the format that its files need.
 const DIRECTORIES: [(u32, &str); 11] = [
@@ -41,17 +42,16 @@ const DIRECTORIES: [(u32, &str); 11] = [
 
 const HARD_STATE: &str = "hardstate";
 
-/// Numbers one after the other for entropy, so that all is the same each time.
+/// A fixed time and counted entropy, so that the same bytes are written each time.
 #[derive(Default)]
-struct Counting(AtomicU64);
+struct FixedEnv(CountingEnv);
 
-impl Env for Counting {
+impl Env for FixedEnv {
     fn now_ms(&self) -> i64 {
         1_700_000_000_000
     }
     fn random(&self) -> u64 {
-        let n = self.0.fetch_add(1, Ordering::Relaxed);
-        n.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        self.0.random()
     }
     fn observe(&self, _: Event) {}
 }
@@ -59,7 +59,7 @@ impl Env for Counting {
 fn open(dir: &Path) -> Result<(Store, afterimage_engine::store::Report), Error> {
     let host = Host {
         fs: Arc::new(OsFs),
-        env: Arc::new(Counting::default()),
+        env: Arc::new(FixedEnv::default()),
     };
     // Options that one directory was written with harm no other.
     let options = Options {
@@ -79,11 +79,14 @@ fn of_version(version: u32) -> PathBuf {
 /// A copy to work on: opening changes a directory.
 fn copy(from: &Path) -> tempfile::TempDir {
     let to = tempfile::tempdir().unwrap();
-    for file in fs::read_dir(from).unwrap() {
-        let file = file.unwrap();
-        fs::copy(file.path(), to.path().join(file.file_name())).unwrap();
-    }
+    copy_files(from, to.path());
     to
+}
+
+fn copy_files(from: &Path, to: &Path) {
+    for file in files_in(from) {
+        fs::copy(&file, to.join(file.file_name().unwrap())).unwrap();
+    }
 }
 
 /// What a directory holds, for people.
@@ -98,24 +101,14 @@ fn listing(dir: &Path) -> String {
     if report.commit_hint > Index(0) {
         writeln!(out, "committed {}", report.commit_hint).unwrap();
     }
-    if let Some(reader) = store.open_snapshot().unwrap() {
-        let mut crc = crc32fast::Hasher::new();
-        let mut at = 0;
-        while at < reader.data_len() {
-            let piece = reader.read(at).unwrap();
-            crc.update(&piece);
-            at += piece.len() as u64;
-        }
-        let (meta, crc) = (reader.meta(), crc.finalize());
-        writeln!(out, "snapshot {meta:?} {at} bytes {crc:08x}").unwrap();
+    if let Some((meta, data)) = store.read_snapshot().unwrap() {
+        let (len, crc) = (data.len(), crc32fast::hash(&data));
+        writeln!(out, "snapshot {meta:?} {len} bytes {crc:08x}").unwrap();
     }
-    let mut next = store.first_index();
-    while next <= store.last_index() {
-        let entry = &store.entries(next, 0).unwrap()[0];
+    for entry in store.read_log(0).unwrap() {
         let (len, print) = (entry.data.len(), entry.fingerprint());
         let (index, term, kind) = (entry.index, entry.term, entry.kind);
         writeln!(out, "{index} term {term} {kind:?} {len} bytes {print:08x}").unwrap();
-        next = next.next();
     }
     out
 }
@@ -133,84 +126,59 @@ fn write(name: &str, dir: &Path) {
         }
         "snapshot-gap" => {
             append(&store, 1, 12);
-            install(&store, 40);
+            // First a snapshot of its own, then a leader's that discards the log.
+            store.save(meta(8), vec![8; 700]);
+            finish(&mut store.receive(meta(40), vec![40; 1300]));
             replace(&store, 7, 41, 5);
         }
         "hard-states" => {
             for (term, vote) in [(1, Some(3)), (2, None), (5, Some(u64::MAX))] {
                 let vote = vote.map(NodeId);
                 let term = Term(term);
-                submit(&store, Some(HardState { term, vote }), Vec::new());
+                store.write(HardState { term, vote });
             }
         }
         "torn" => append(&store, 1, 9),
         "commit-hint" => {
             append(&store, 1, 16);
-            hint(&store, 12);
+            store.write_hint(12);
             append(&store, 17, 8);
-            // Not so much more that it would be noted.
-            hint(&store, 20);
+            // Too little progress for another hint.
+            store.write_hint(20);
         }
         "trail" => {
             append(&store, 1, 30);
-            save(&store, 24, vec![24; 40]);
-            let mut cleaner = store.cleaner();
-            while cleaner.has_work() {
-                cleaner.step().unwrap();
-            }
+            store.save(meta(24), vec![24; 40]);
+            store.clean();
             assert!((Index(2)..=Index(17)).contains(&store.first_index()));
         }
         "snapshot-chunks" => {
             append(&store, 1, 3);
             // No two chunks are alike, and the last one is not whole.
             let data = (0..5 * 512 + 100).map(|i| (i / 100) as u8);
-            save(&store, 3, data.collect());
+            store.save(meta(3), data.collect());
         }
         "unsynced" | "unsynced-torn" => {
             append(&store, 1, 5);
             for index in 6..=30 {
-                store.submit_unsynced(vec![entry(1, index)]).unwrap();
-                write_all(&store);
+                store.write_unsynced(vec![entry(1, index)]);
             }
         }
-        _ => panic!("nobody knows {name}"),
+        _ => panic!("unknown directory {name}"),
     }
     drop(store);
     if name == "unsynced-torn" {
-        let mut segments = segments_of(dir);
+        let mut segments = segments(dir);
         assert!(segments.len() > 3, "{segments:?}");
         let third = segments.swap_remove(2);
         fs::remove_file(third).unwrap();
     }
     if name == "torn" {
-        let segment = segment_of(dir);
+        let segment = segments(dir).pop().unwrap();
         let file = fs::OpenOptions::new().write(true).open(&segment).unwrap();
         file.set_len(file.metadata().unwrap().len() - 60).unwrap();
     }
     fs::remove_file(dir.join("LOCK")).unwrap();
-}
-
-fn submit(store: &Store, hard_state: Option<HardState>, entries: Vec<Entry>) {
-    store
-        .submit(Batch {
-            hard_state,
-            entries,
-        })
-        .unwrap();
-    write_all(store);
-}
-
-fn write_all(store: &Store) {
-    let mut writer = store.writer();
-    while writer.step().unwrap() == Step::Ran {}
-}
-
-fn hint(store: &Store, committed: u64) {
-    store.hint_commit(Index(committed));
-    let mut hint_writer = store.hint_writer();
-    while hint_writer.has_work() {
-        assert_eq!(hint_writer.step().unwrap(), Step::Ran);
-    }
 }
 
 fn append(store: &Store, from: u64, count: u64) {
@@ -219,7 +187,7 @@ fn append(store: &Store, from: u64, count: u64) {
 
 fn replace(store: &Store, term: u64, from: u64, count: u64) {
     for index in from..from + count {
-        submit(store, None, vec![entry(term, index)]);
+        store.write(vec![entry(term, index)]);
     }
 }
 
@@ -242,37 +210,6 @@ fn meta(last: u64) -> SnapshotMeta {
             learners: vec![NodeId(9)],
         },
     }
-}
-
-fn save(store: &Store, last: u64, data: Vec<u8>) {
-    let save = store.save_snapshot(meta(last), Box::new(std::io::Cursor::new(data)));
-    assert!(save.run().unwrap());
-}
-
-/// First one of our own, then a leader's that discards the log.
-fn install(store: &Store, last: u64) {
-    save(store, 8, vec![8; 700]);
-    let mut install = store.install(meta(last));
-    assert!(install.push(0, vec![40; 1300], true));
-    while install.outcome().is_none() {
-        install.step().unwrap();
-    }
-}
-
-/// The newest segment.
-fn segment_of(dir: &Path) -> PathBuf {
-    segments_of(dir).pop().unwrap()
-}
-
-/// All segments, oldest first.
-fn segments_of(dir: &Path) -> Vec<PathBuf> {
-    let names = fs::read_dir(dir).unwrap();
-    let paths = names.map(|entry| entry.unwrap().path());
-    let mut segments: Vec<_> = paths
-        .filter(|path| path.extension().is_some_and(|e| e == "seg"))
-        .collect();
-    segments.sort();
-    segments
 }
 
 #[test]
@@ -321,20 +258,25 @@ fn this_version_still_writes_what_its_directories_hold() {
         write(name, dir.path());
         let expected = of_version(version).join(format!("{name}.txt"));
         let expected = fs::read_to_string(expected).unwrap();
-        // Byte by byte, for entropy and time are the same each time; but for the
-        // hard state: in the older directories no slot has the CRC of the other.
+        // The files are compared byte by byte, except for the hard state: in the older directories
+        // a slot does not have the CRC of the other one.
         let golden = of_version(version).join(name);
         let (mut found, mut pinned) = (files(dir.path()), files(&golden));
         assert_ne!(found.remove(HARD_STATE), None);
         assert_ne!(pinned.remove(HARD_STATE), None);
         assert_eq!(newest_version(&found), version, "{name}");
         assert_eq!(found, pinned, "{name}");
-        assert_eq!(listing(dir.path()), as_told_today(&expected), "{name}");
+        assert_eq!(
+            listing(dir.path()),
+            with_snapshot_proven(&expected),
+            "{name}"
+        );
     }
 }
 
-/// The lists are older than the rule that a snapshot proves what it covers.
-fn as_told_today(list: &str) -> String {
+/// Brings a listing up to date. It was written before an open counted what a snapshot covers as
+/// proven durable.
+fn with_snapshot_proven(list: &str) -> String {
     let number = |before: &str| -> Option<u64> {
         let (_, rest) = list.split_once(before)?;
         rest.split(|c: char| !c.is_ascii_digit())
@@ -354,7 +296,7 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let named = |file: fs::DirEntry| file.file_name().into_string().unwrap();
     let files = files.map(|file| (fs::read(file.path()).unwrap(), named(file)));
     let files = files.map(|(bytes, name)| (name, bytes));
-    // Held back for a full disk, and nothing that it holds.
+    // The reserve for a full disk has no content.
     files.filter(|(name, _)| name != "reserve.tmp").collect()
 }
 
@@ -375,10 +317,7 @@ fn write_golden() {
         let dir = tempfile::tempdir().unwrap();
         write(name, dir.path());
         fs::create_dir_all(&golden).unwrap();
-        for file in fs::read_dir(dir.path()).unwrap() {
-            let file = file.unwrap();
-            fs::copy(file.path(), golden.join(file.file_name())).unwrap();
-        }
+        copy_files(dir.path(), &golden);
         let listing = listing(copy(&golden).path());
         fs::write(to.join(format!("{name}.txt")), listing).unwrap();
     }
@@ -389,8 +328,7 @@ fn raise_version(file: &Path, sector: usize) {
     let mut bytes = fs::read(file).unwrap();
     let sector = &mut bytes[sector * SECTOR..][..SECTOR];
     sector[8..12].copy_from_slice(&(VERSION + 1).to_le_bytes());
-    let crc = crc32fast::hash(&sector[..SECTOR - 4]);
-    sector[SECTOR - 4..].copy_from_slice(&crc.to_le_bytes());
+    seal(sector);
     fs::write(file, bytes).unwrap();
 }
 
@@ -398,7 +336,7 @@ fn raise_version(file: &Path, sector: usize) {
 fn a_newer_version_is_refused_by_name_and_left_alone() {
     let gap = of_version(1).join("snapshot-gap");
     let hinted = of_version(1).join("commit-hint");
-    let newest = segment_of(&gap);
+    let newest = segments(&gap).pop().unwrap();
     let newest = newest.file_name().unwrap().to_str().unwrap();
     for (golden, name, sector) in [
         (&gap, "hardstate", 0),

@@ -1,43 +1,33 @@
-//! A tail that no sync had covered, larger than the memory that a recovery may take.
-//!
-//! Alone in its process, because the heap that is counted is everybody's.
-
-#![allow(unsafe_code, reason = "an allocator is")]
-
-#[path = "support/heap.rs"]
-mod heap;
+//! An open writes again the end of the log that was never synced (the *tail*). It needs far less
+//! memory for that than the tail's size.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use afterimage_engine::fs::OsFs;
-use afterimage_engine::store::{Batch, Options, Report, Store};
-use afterimage_engine::threads::SystemEnv;
-use afterimage_engine::{Entry, Host, Index, Step, Term};
-
-use heap::peak;
+use afterimage_engine::store::{Options, Report, Store};
+use afterimage_engine::{Entry, Index, Term};
+use afterimage_testing::{CountingAllocator, StoreExt, heap_of, open_on};
 
 /// Data of one entry, in bytes.
 const ENTRY: usize = 10_000;
 /// Entries: 64 MB.
 const ENTRIES: u64 = 6_400;
-/// Entries of which the first sync is.
+/// The entries up to here are synced.
 const SYNCED: u64 = 100;
 /// More than this is never on the heap, in bytes.
 const HEAP: usize = 8 << 20;
 
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
+
 fn open(dir: &Path) -> (Store, Report) {
-    let host = Host {
-        fs: Arc::new(OsFs),
-        env: Arc::new(SystemEnv::unobserved().unwrap()),
-    };
     let options = Options {
         segment_bytes: 1 << 20,
-        // As many may be left unsynced.
+        // This many segments may be left unsynced.
         open_files: 200,
         ..Options::default()
     };
-    Store::open(host, dir, options).run().unwrap()
+    open_on(OsFs, dir, options).unwrap()
 }
 
 fn entry(index: u64) -> Entry {
@@ -48,27 +38,20 @@ fn entry(index: u64) -> Entry {
 fn a_tail_larger_than_the_memory_is_written_again_once() {
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (store, _) = open(dir.path());
-    let mut writer = store.writer();
     for index in 1..=ENTRIES {
         let entries = vec![entry(index)];
         if index <= SYNCED {
-            let hard_state = None;
-            let batch = Batch {
-                hard_state,
-                entries,
-            };
-            store.submit(batch).unwrap()
+            store.write(entries);
         } else {
-            store.submit_unsynced(entries).unwrap()
-        };
-        while writer.step().unwrap() == Step::Ran {}
+            store.write_unsynced(entries);
+        }
     }
     assert_eq!(store.durable_index(), Index(SYNCED));
     assert!(store.status().segments > 50);
-    drop((writer, store));
+    drop(store);
 
-    let ((store, report), grown) = peak(|| open(dir.path()));
-    assert!(grown < HEAP, "{grown} bytes");
+    let ((store, report), grown) = heap_of(|| open(dir.path()));
+    assert!(grown.peak < HEAP, "{grown:?}");
     assert!(
         report.proven_index <= Index(SYNCED),
         "{:?}",
@@ -78,11 +61,11 @@ fn a_tail_larger_than_the_memory_is_written_again_once() {
     for index in 1..=ENTRIES {
         assert_eq!(store.entry(Index(index)).unwrap(), entry(index));
     }
-    // What hid the others, and an empty one that says how far that is durable.
-    let mut cleaner = store.cleaner();
-    while cleaner.step().unwrap() == Step::Ran {}
+    // Of the tail only its copy is left, and an empty segment which states that the copy is
+    // durable.
+    store.clean();
     assert!(store.status().segments < 6, "{:?}", store.status());
-    drop((cleaner, store));
+    drop(store);
     let (_, report) = open(dir.path());
     assert_eq!(report.proven_index, Index(ENTRIES));
     assert_eq!(report.last_index, Index(ENTRIES));

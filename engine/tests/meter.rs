@@ -1,47 +1,34 @@
-//! What a meter counts, on a real disk.
-
-#[path = "support/no_sync.rs"]
-mod no_sync;
+//! What a `Meter` counts of a store on a real disk.
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use afterimage_engine::fs::{Fs, OsFs};
+use afterimage_engine::fs::{Advice, Fs, OsFs};
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Options, Store};
 use afterimage_engine::threads::{Meter, SystemEnv, Threads};
-use afterimage_engine::{
-    Entry, Env, Event, HardState, Host, Index, Membership, SnapshotMeta, Term,
+use afterimage_engine::{Env, Event, Host, Index};
+use afterimage_testing::{
+    Op, Switch, batch, failing, hooked_writing_through, host, meta, open_on, vote,
 };
 
-use no_sync::no_sync;
-
-fn open(meter: &Arc<Meter>, fs: Arc<dyn Fs>, dir: &Path) -> Store {
-    let env = Arc::new(SystemEnv::unobserved().unwrap());
+fn open(meter: &Arc<Meter>, fs: impl Fs + 'static, dir: &Path) -> Store {
     let options = Options {
         segment_bytes: 16 << 10,
         commit_hint_every: 1,
         ..Options::default()
     };
-    let host = meter.host(Host { fs, env });
+    let host = meter.host(host(fs));
     Store::open(host, dir, options).run().unwrap().0
-}
-
-fn batch(index: u64) -> Batch {
-    Batch {
-        hard_state: None,
-        entries: vec![Entry::command(Index(index), Term(1), vec![1; 1000])],
-    }
 }
 
 #[test]
 fn a_meter_counts_what_the_disk_took() {
     let dir = tempfile::tempdir().unwrap();
     let meter = Arc::new(Meter::default());
-    let threads = Threads::start(open(&meter, Arc::new(OsFs), dir.path())).unwrap();
+    let threads = Threads::start(open(&meter, OsFs, dir.path())).unwrap();
     for index in 1..=40 {
-        let ticket = threads.append(batch(index)).unwrap();
+        let ticket = threads.append(batch(index, 1000)).unwrap();
         threads.wait(ticket).unwrap();
     }
     let before = meter.stats(threads.store());
@@ -57,40 +44,24 @@ fn a_meter_counts_what_the_disk_took() {
     assert!(before.dir_syncs.count() >= before.segments_begun);
     assert_eq!((before.recoveries, before.torn_tails), (1, 0));
 
-    let hard_state = Some(HardState {
-        term: Term(1),
-        vote: None,
-    });
-    let entries = Vec::new();
-    let ticket = threads.append(Batch {
-        hard_state,
-        entries,
-    });
+    let ticket = threads.append(Batch::from(vote(1, 1)));
     threads.wait(ticket.unwrap()).unwrap();
     let voted = meter.stats(threads.store());
     assert_eq!(voted.data_syncs.count(), appends + 1);
 
     let reader = threads.store().reader(Index(1)).unwrap();
-    let meta = SnapshotMeta {
-        last_index: Index(35),
-        last_term: Term(1),
-        membership: Membership::default(),
-    };
-    assert!(
-        threads
-            .save_snapshot(meta, Box::new(std::io::empty()))
-            .unwrap()
-    );
+    let is_saved = threads.save_snapshot(meta(1, 35), Box::new(std::io::empty()));
+    assert!(is_saved.unwrap());
     let saved = meter.stats(threads.store());
     assert_eq!(saved.snapshots_saved, 1);
     assert_eq!(saved.store.snapshot_index, Index(35));
     assert_eq!((saved.store.readers, saved.segments_purged), (1, 0));
     drop(reader);
     threads.truncate_suffix(Index(39)).unwrap();
-    let last = threads.append(batch(39)).unwrap();
+    let last = threads.append(batch(39, 1000)).unwrap();
     threads.wait(last).unwrap();
     threads.hint_commit(Index(39));
-    // The background thread looked around on its way.
+    // The background thread purges, and writes the commit hint.
     while meter.stats(threads.store()).segments_purged == 0 || !dir.path().join("commit").exists() {
         std::thread::yield_now();
     }
@@ -98,7 +69,7 @@ fn a_meter_counts_what_the_disk_took() {
     threads.close().unwrap();
 
     // It goes on counting when the store is opened again.
-    let threads = Threads::start(open(&meter, Arc::new(OsFs), dir.path())).unwrap();
+    let threads = Threads::start(open(&meter, OsFs, dir.path())).unwrap();
     let again = meter.stats(threads.store());
     assert_eq!((again.recoveries, again.poisonings), (2, 0));
     assert!(again.store.first_index > Index(1));
@@ -109,11 +80,11 @@ fn a_meter_counts_what_the_disk_took() {
 fn a_meter_counts_a_failed_sync() {
     let dir = tempfile::tempdir().unwrap();
     let meter = Arc::new(Meter::default());
-    let broken = Arc::new(AtomicBool::new(false));
-    let store = open(&meter, Arc::new(no_sync(broken.clone())), dir.path());
+    let broken = Switch::default();
+    let store = open(&meter, failing(Op::Sync, &broken), dir.path());
     let mut writer = store.writer();
-    broken.store(true, Ordering::SeqCst);
-    store.submit(batch(1)).unwrap();
+    broken.set(true);
+    store.submit(batch(1, 1000)).unwrap();
     while writer.step().is_ok() {}
     let stats = meter.stats(&store);
     assert_eq!(stats.poisonings, 1);
@@ -121,33 +92,49 @@ fn a_meter_counts_a_failed_sync() {
     assert_eq!(stats.store.durable_index, Index(0));
 }
 
-/// Naming an entry costs a checksum over it.
+/// `Event::Appended` names each entry by a checksum, which takes time.
 #[test]
 fn entries_are_named_only_for_those_who_listen() {
     assert!(!SystemEnv::unobserved().unwrap().wants_entries());
     assert!(SystemEnv::new(|_| {}).unwrap().wants_entries());
-    let named = Arc::new(AtomicBool::new(false));
+    let named = Switch::default();
     for listens in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let seen = named.clone();
-        let env: Arc<dyn Env> = if !listens {
-            Arc::new(SystemEnv::unobserved().unwrap())
+        let env = if listens {
+            SystemEnv::new(move |event| {
+                if let Event::Appended { .. } = event {
+                    seen.set(true);
+                }
+            })
         } else {
-            Arc::new(
-                SystemEnv::new(move |event| {
-                    if let Event::Appended { .. } = event {
-                        seen.store(true, Ordering::SeqCst);
-                    }
-                })
-                .unwrap(),
-            )
+            SystemEnv::unobserved()
         };
-        let fs = Arc::new(OsFs);
+        let (fs, env) = (Arc::new(OsFs), Arc::new(env.unwrap()));
         let host = Arc::new(Meter::default()).host(Host { fs, env });
         let (store, _) = Store::open(host, dir.path(), Options::default())
             .run()
             .unwrap();
-        store.submit(batch(1)).unwrap();
-        assert_eq!(named.load(Ordering::SeqCst), listens);
+        store.submit(batch(1, 1000)).unwrap();
+        assert_eq!(named.is_on(), listens);
     }
+}
+
+#[test]
+fn a_metered_file_supports_what_its_inner_file_does() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open_on(OsFs, dir.path(), Options::default()).unwrap();
+    let (sender, ops) = std::sync::mpsc::channel();
+    let fs = hooked_writing_through(Arc::new(OsFs), move |call| {
+        sender.send(call.op).unwrap();
+        Ok(())
+    });
+    let meter = Arc::new(Meter::default());
+    let metered = meter.host(host(fs)).fs;
+    let file = metered.create_new(&dir.path().join("file")).unwrap();
+    file.advise(Advice::WillRead, 0, 1);
+    assert_eq!(ops.try_iter().last(), Some(Op::Advise(Advice::WillRead)));
+    assert!(matches!(file.write_through(&[1, 2, 3], 0), Some(Ok(()))));
+    let stats = meter.stats(&store);
+    assert_eq!((stats.written_bytes, stats.data_syncs.count()), (3, 1));
 }

@@ -1,224 +1,117 @@
-//! What each protocol asks of the disk: the operations, one by one. The syncs
-//! among them are what it costs; `docs/performance.md` speaks of them.
+//! The file operations that an append, a roll (the change to a new segment), a truncation and so on
+//! take, one by one. The syncs among them are their cost, which `docs/performance.md` cites.
 
-#[path = "support/snapshot.rs"]
-mod snapshot;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
 
-use std::ffi::OsString;
-use std::io;
-use std::path::Path;
-use std::sync::{Arc, Mutex};
-
-use afterimage_engine::fs::{Advice, File, FileExt, Fs, Lock, OsFs, SyncMode};
+use afterimage_engine::fs::{Advice, OsFs};
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, Options, Store, Ticket};
-use afterimage_engine::threads::SystemEnv;
-use afterimage_engine::{Entry, HardState, Host, Index, Step, Term};
-use snapshot::meta;
-
-type Seen = Arc<Mutex<Vec<&'static str>>>;
-
-/// A disk that writes down what changes it. It may know how to write through.
-#[derive(Debug)]
-struct Watched(Seen, bool);
-
-#[derive(Debug)]
-struct WatchedFile(Box<dyn File>, Seen, bool);
-
-fn note(seen: &Seen, what: &'static str) {
-    seen.lock().unwrap().push(what);
-}
-
-impl Watched {
-    fn file(&self, file: Box<dyn File>) -> Box<dyn File> {
-        Box::new(WatchedFile(file, self.0.clone(), self.1))
-    }
-}
-
-impl Fs for Watched {
-    fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        Ok(self.file(OsFs.open(path)?))
-    }
-    fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        note(&self.0, "create");
-        Ok(self.file(OsFs.create_new(path)?))
-    }
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        note(&self.0, "rename");
-        OsFs.rename(from, to)
-    }
-    fn unlink(&self, path: &Path) -> io::Result<()> {
-        note(&self.0, "unlink");
-        OsFs.unlink(path)
-    }
-    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
-        OsFs.list(dir)
-    }
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        note(&self.0, "create dir");
-        OsFs.create_dir(dir)
-    }
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        note(&self.0, "sync dir");
-        OsFs.sync_dir(dir)
-    }
-    fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
-        OsFs.lock(path)
-    }
-}
-
-impl File for WatchedFile {
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(buf, offset)
-    }
-    fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<usize> {
-        note(&self.1, "write");
-        self.0.write_at(buf, offset)
-    }
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        note(&self.1, "set len");
-        self.0.set_len(len)
-    }
-    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        note(&self.1, "allocate");
-        self.0.allocate(offset, len)
-    }
-    fn sync(&self, mode: SyncMode) -> io::Result<()> {
-        note(&self.1, "sync");
-        self.0.sync(mode)
-    }
-    fn write_through(&self, buf: &[u8], offset: u64) -> Option<io::Result<()>> {
-        self.2.then(|| {
-            note(&self.1, "write through");
-            self.0.write_all_at(buf, offset)?;
-            self.0.sync(SyncMode::Data)
-        })
-    }
-    fn advise(&self, advice: Advice, offset: u64, len: u64) {
-        if advice == Advice::WillWriteThrough {
-            assert_eq!(offset, 4096, "behind the header's page");
-            assert_eq!(offset + len, self.0.len().unwrap());
-            note(&self.1, "drop pages");
-        }
-    }
-}
+use afterimage_engine::store::{Batch, Options, Store};
+use afterimage_engine::{Entry, Index};
+use afterimage_testing::Op::{
+    Allocate, Create, Rename, SetLen, Sync, SyncDir, Write, WriteThrough,
+};
+use afterimage_testing::{
+    Call, Op, StoreExt, entry, hooked, hooked_writing_through, host, meta, open_on, vote,
+};
 
 const SEGMENT_BYTES: u64 = 4096;
+/// The advice on which the real disk drops pages from the page cache.
+const DROP_PAGES: Op = Op::Advise(Advice::WillWriteThrough);
 
+/// A store on a real disk that reports each operation which changes it, and [`DROP_PAGES`].
 struct Rig {
     store: Store,
-    seen: Seen,
+    ops: Receiver<Op>,
     dir: tempfile::TempDir,
 }
 
 impl Rig {
     fn new() -> Self {
-        Rig::on(false)
+        Rig::with_segments(SEGMENT_BYTES, false)
     }
 
-    fn on(writes_through: bool) -> Self {
-        Rig::with_segments(SEGMENT_BYTES, writes_through)
-    }
-
+    /// `writes_through`: a file can write and sync in one operation.
     fn with_segments(segment_bytes: u64, writes_through: bool) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let seen = Seen::default();
-        let host = Host {
-            fs: Arc::new(Watched(seen.clone(), writes_through)),
-            env: Arc::new(SystemEnv::unobserved().unwrap()),
+        let (sender, ops) = channel();
+        let hook = move |call: &Call<'_>| {
+            if call.op == DROP_PAGES {
+                let len = call.file.unwrap().len()?;
+                assert_eq!(call.range, 4096..len, "all but the header's page");
+            }
+            if call.changes_disk() || call.op == DROP_PAGES {
+                sender.send(call.op).unwrap();
+            }
+            Ok(())
+        };
+        let host = if writes_through {
+            host(hooked_writing_through(Arc::new(OsFs), hook))
+        } else {
+            host(hooked(Arc::new(OsFs), hook))
         };
         let options = Options {
             segment_bytes,
             ..Options::default()
         };
+        let dir = tempfile::tempdir().unwrap();
         let (store, _) = Store::open(host, dir.path(), options).run().unwrap();
-        Rig { store, seen, dir }
+        Rig { store, ops, dir }
     }
 
-    /// What the writer does until this is durable.
-    fn writes(&self, submit: impl FnOnce(&Store) -> Ticket) -> Vec<&'static str> {
-        self.works(submit, Store::persisted)
+    /// Does `work`, and returns its operations, as the methods below do.
+    fn ops_of(&self, work: impl FnOnce(&Store)) -> Vec<Op> {
+        self.ops.try_iter().for_each(drop);
+        work(&self.store);
+        self.ops.try_iter().collect()
     }
 
-    /// What the writer does until it has come so far with this.
-    fn works(
-        &self,
-        submit: impl FnOnce(&Store) -> Ticket,
-        done: impl Fn(&Store) -> Ticket,
-    ) -> Vec<&'static str> {
-        let ticket = submit(&self.store);
-        self.seen.lock().unwrap().clear();
-        let mut writer = self.store.writer();
-        while done(&self.store) < ticket {
-            assert_eq!(writer.step().unwrap(), Step::Ran);
-        }
-        self.seen.lock().unwrap().clone()
+    fn append(&self, from: u64, count: u64) -> Vec<Op> {
+        self.ops_of(|store| store.write(entries(from, count)))
     }
 
-    fn appends(&self, from: u64, count: u64) -> Vec<&'static str> {
-        let batch = Batch {
-            hard_state: None,
-            entries: Self::entries(from, count),
-        };
-        self.writes(|store| store.submit(batch).unwrap())
+    fn append_unsynced(&self, from: u64, count: u64) -> Vec<Op> {
+        self.ops_of(|store| store.write_unsynced(entries(from, count)))
     }
 
-    /// The same without a sync.
-    fn leaves(&self, from: u64, count: u64) -> Vec<&'static str> {
-        let entries = Self::entries(from, count);
-        self.works(
-            |store| store.submit_unsynced(entries).unwrap(),
-            Store::written,
-        )
+    fn truncate(&self, from: u64) -> Vec<Op> {
+        self.store.truncate_suffix(Index(from)).unwrap();
+        self.ops_of(Store::write_submitted)
     }
 
-    /// Of 1 KiB each.
-    fn entries(from: u64, count: u64) -> Vec<Entry> {
-        let entry = |index| Entry::command(Index(index), Term(1), vec![7; 1 << 10]);
-        (from..from + count).map(entry).collect()
-    }
-
-    fn prepare(&self) {
-        let mut preallocator = self.store.preallocator();
-        preallocator.begin();
-        while preallocator.has_work() {
-            assert_eq!(preallocator.step().unwrap(), Step::Ran);
-        }
+    fn prepare(&self) -> Vec<Op> {
+        self.ops_of(Store::prepare)
     }
 }
 
-/// Behind a prepared segment: write and sync it, then its name.
-const PREPARED: [&str; 4] = ["write", "sync", "rename", "sync dir"];
+/// Entries of 1 KiB each.
+fn entries(from: u64, count: u64) -> Vec<Entry> {
+    (from..from + count).map(|i| entry(1, i, 1 << 10)).collect()
+}
+
+/// What it takes to begin a segment in a prepared file.
+const PREPARED: [Op; 4] = [Write, Sync, Rename, SyncDir];
 
 #[test]
 fn an_append_costs_one_write_and_one_sync() {
     let rig = Rig::new();
     rig.prepare();
-    assert_eq!(rig.appends(1, 1), PREPARED);
-    assert_eq!(rig.appends(2, 2), ["write", "sync"]);
-    assert_eq!(rig.appends(4, 1), ["write", "sync"]);
+    assert_eq!(rig.append(1, 1), PREPARED);
+    assert_eq!(rig.append(2, 2), [Write, Sync]);
+    assert_eq!(rig.append(4, 1), [Write, Sync]);
 }
 
-/// But not where a part of the group is in the file already, unsynced.
+/// Except for a group so large that a part of it is written before the rest.
 #[test]
 fn an_append_is_one_operation_where_the_file_writes_through() {
-    let rig = Rig::on(true);
+    let rig = Rig::with_segments(SEGMENT_BYTES, true);
     rig.prepare();
-    assert_eq!(rig.appends(1, 1), PREPARED);
-    assert_eq!(rig.appends(2, 1), ["write through"]);
+    assert_eq!(rig.append(1, 1), PREPARED);
+    assert_eq!(rig.append(2, 1), [WriteThrough]);
     // Of 600 KiB, in pieces of 256.
-    assert_eq!(rig.appends(3, 600), ["write", "write", "write", "sync"]);
+    assert_eq!(rig.append(3, 600), [Write, Write, Write, Sync]);
     let Rig { store, dir, .. } = rig;
     drop(store);
-    let host = Host {
-        fs: Arc::new(OsFs),
-        env: Arc::new(SystemEnv::unobserved().unwrap()),
-    };
-    let store = Store::open(host, dir.path(), Options::default());
-    let (store, _) = store.run().unwrap();
+    let (store, _) = open_on(OsFs, dir.path(), Options::default()).unwrap();
     assert_eq!(store.last_index(), Index(602));
     for index in 1..=602 {
         assert_eq!(store.entry(Index(index)).unwrap().index, Index(index));
@@ -229,63 +122,63 @@ fn an_append_is_one_operation_where_the_file_writes_through() {
 fn a_roll_costs_two_syncs_and_nothing_in_the_old_segment() {
     let rig = Rig::new();
     rig.prepare();
-    rig.appends(1, 4); // fills the segment
-    for yield_now in 0..5 {
+    rig.append(1, 4); // fills the segment
+    for roll in 0..5 {
         rig.prepare();
-        assert_eq!(rig.appends(5 + yield_now * 4, 4), PREPARED);
+        assert_eq!(rig.append(5 + roll * 4, 4), PREPARED);
     }
-    // Nobody was quick enough to prepare one: a file more, no sync more.
-    let mut created = vec!["create"];
+    // Without a prepared file one is created, but there are no more syncs.
+    let mut created = vec![Create];
     created.extend(PREPARED);
-    assert_eq!(rig.appends(25, 4), created);
+    assert_eq!(rig.append(25, 4), created);
 }
 
-/// One write each, and a roll a file more, whose header is durable before it has its
-/// name. The sync covers each segment and the names.
+/// Each append is one write. A roll also creates a file, whose header is durable before it has its
+/// name. The sync at the end covers each segment and the names.
 #[test]
 fn appends_without_a_sync_leave_all_of_it_to_one() {
     let rig = Rig::new();
     rig.prepare();
-    rig.appends(1, 2);
-    assert_eq!(rig.leaves(3, 1), ["write"]);
-    assert_eq!(rig.leaves(4, 1), ["write"]);
-    let rolled = ["create", "allocate", "write", "sync", "rename", "write"];
-    assert_eq!(rig.leaves(5, 4), rolled);
-    assert_eq!(rig.leaves(9, 1), rolled);
+    rig.append(1, 2);
+    assert_eq!(rig.append_unsynced(3, 1), [Write]);
+    assert_eq!(rig.append_unsynced(4, 1), [Write]);
+    let rolled = [Create, Allocate, Write, Sync, Rename, Write];
+    assert_eq!(rig.append_unsynced(5, 4), rolled);
+    assert_eq!(rig.append_unsynced(9, 1), rolled);
     assert_eq!(rig.store.durable_index(), Index(2));
-    let synced = rig.writes(|store| store.submit(Batch::default()).unwrap());
-    assert_eq!(synced, ["sync", "sync", "sync", "sync dir"]);
+    let synced = rig.ops_of(|store| store.write(Batch::default()));
+    assert_eq!(synced, [Sync, Sync, Sync, SyncDir]);
     assert_eq!(rig.store.durable_index(), Index(9));
     // Within one segment it costs no more than any append.
-    assert_eq!(rig.leaves(10, 1), ["write"]);
-    assert_eq!(rig.appends(11, 1), ["write", "sync"]);
+    assert_eq!(rig.append_unsynced(10, 1), [Write]);
+    assert_eq!(rig.append(11, 1), [Write, Sync]);
     assert_eq!(rig.store.durable_index(), Index(11));
-    // What is replaced is durable before, as far as it stays.
-    assert_eq!(rig.leaves(12, 1), ["write"]);
-    let replaced = ["sync", "create", "write", "sync", "rename", "sync dir"];
-    assert_eq!(rig.leaves(12, 1), replaced);
+    // Before a truncation, the unsynced entries are synced.
+    assert_eq!(rig.append_unsynced(12, 1), [Write]);
+    let replaced = [Sync, Create, Write, Sync, Rename, SyncDir];
+    assert_eq!(rig.append_unsynced(12, 1), replaced);
     assert_eq!(rig.store.durable_index(), Index(12));
 }
 
-/// An append behind unsynced ones is no use if it alone is written through.
+/// A write-through makes only its own bytes durable, not the unsynced ones before them.
 #[test]
 fn nothing_is_written_through_behind_what_is_unsynced() {
-    let rig = Rig::on(true);
+    let rig = Rig::with_segments(SEGMENT_BYTES, true);
     rig.prepare();
-    rig.appends(1, 1);
-    assert_eq!(rig.leaves(2, 1), ["write"]);
-    assert_eq!(rig.appends(3, 1), ["write", "sync"]);
-    assert_eq!(rig.appends(4, 1), ["write through"]);
+    rig.append(1, 1);
+    assert_eq!(rig.append_unsynced(2, 1), [Write]);
+    assert_eq!(rig.append(3, 1), [Write, Sync]);
+    assert_eq!(rig.append(4, 1), [WriteThrough]);
 }
 
 #[test]
 fn a_truncation_costs_what_a_roll_does() {
     let rig = Rig::new();
-    rig.appends(1, 3);
+    rig.append(1, 3);
     rig.prepare();
-    assert_eq!(rig.appends(2, 1), PREPARED);
+    assert_eq!(rig.append(2, 1), PREPARED);
     rig.prepare();
-    let truncated = rig.writes(|store| store.truncate_suffix(Index(2)).unwrap());
+    let truncated = rig.truncate(2);
     assert_eq!(truncated, PREPARED);
     assert_eq!(rig.store.last_index(), Index(1));
 }
@@ -294,16 +187,8 @@ fn a_truncation_costs_what_a_roll_does() {
 fn a_hard_state_costs_one_write_and_one_sync() {
     let rig = Rig::new();
     for term in 1..4 {
-        let hard_state = HardState {
-            term: Term(term),
-            vote: None,
-        };
-        let batch = Batch {
-            hard_state: Some(hard_state),
-            entries: Vec::new(),
-        };
-        let written = rig.writes(|store| store.submit(batch).unwrap());
-        assert_eq!(written, ["write", "sync"]);
+        let written = rig.ops_of(|store| store.write(vote(term, 1)));
+        assert_eq!(written, [Write, Sync]);
     }
 }
 
@@ -311,50 +196,35 @@ fn a_hard_state_costs_one_write_and_one_sync() {
 #[test]
 fn zeros_are_synced_piece_by_piece() {
     let rig = Rig::with_segments(3 << 20, false);
-    rig.seen.lock().unwrap().clear();
-    rig.prepare();
-    let pieces = ["write", "sync"].repeat(3);
-    assert_eq!(*rig.seen.lock().unwrap(), [&["create"], &*pieces].concat());
+    let pieces = [Write, Sync].repeat(3);
+    assert_eq!(rig.prepare(), [&[Create], &*pieces].concat());
 }
 
-/// Each direct write drops the pages that it replaces, while somebody waits for it.
-/// What goes through the page cache is better off with them.
+/// Otherwise each direct write would drop its pages while a caller waits. Writes through the page
+/// cache are faster if the pages stay.
 #[test]
 fn pages_of_zeros_are_dropped_where_the_last_append_was_written_through() {
     let rig = Rig::with_segments(3 << 20, true);
-    let prepared = |rig: &Rig| {
-        rig.seen.lock().unwrap().clear();
-        rig.prepare();
-        rig.seen.lock().unwrap().last().copied()
-    };
-    assert_eq!(prepared(&rig), Some("sync"));
-    rig.appends(1, 1);
-    assert_eq!(rig.appends(2, 1), ["write through"]);
-    assert_eq!(prepared(&rig), Some("drop pages"));
-    rig.writes(|store| store.truncate_suffix(Index(2)).unwrap());
-    rig.appends(2, 600);
-    assert_eq!(prepared(&rig), Some("sync"));
+    assert_eq!(rig.prepare().pop(), Some(Sync));
+    rig.append(1, 1);
+    assert_eq!(rig.append(2, 1), [WriteThrough]);
+    assert_eq!(rig.prepare().pop(), Some(DROP_PAGES));
+    rig.truncate(2);
+    rig.append(2, 600);
+    assert_eq!(rig.prepare().pop(), Some(Sync));
 }
 
-/// Of a file of many blocks, a filesystem gives the space back in one go, while
-/// every sync waits. So this is the cleaner's, not the rename's.
+/// A filesystem frees a large file all at once, and every sync waits for that. So the cleaner frees
+/// it in pieces.
 #[test]
 fn a_snapshot_that_was_replaced_is_freed_by_the_cleaner() {
     let rig = Rig::new();
-    rig.appends(1, 9);
+    rig.append(1, 9);
     for last in [3, 6] {
-        let source = Box::new(std::io::Cursor::new(vec![7; 5 << 20]));
-        rig.seen.lock().unwrap().clear();
-        assert!(
-            rig.store
-                .save_snapshot(meta(1, last), source)
-                .run()
-                .unwrap()
-        );
-        assert!(!rig.seen.lock().unwrap().contains(&"set len"));
+        let saved = rig.ops_of(|store| store.save(meta(1, last), vec![7; 5 << 20]));
+        assert!(!saved.contains(&SetLen));
     }
-    rig.seen.lock().unwrap().clear();
-    rig.store.cleaner().free_unused();
+    let freed = rig.ops_of(|store| store.cleaner().free_unused());
     // 5 MiB and a header in pieces of 512 KiB; the last one goes when the file is closed.
-    assert_eq!(*rig.seen.lock().unwrap(), ["set len"; 10]);
+    assert_eq!(freed, [SetLen; 10]);
 }

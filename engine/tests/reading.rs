@@ -1,30 +1,25 @@
-//! The ways to read the log: they agree, whatever was known before, and each
-//! says where a record is bad.
+//! All ways to read the log return the same entries, whether or not the store knows the records'
+//! offsets yet. Each of them names a bad record.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
 use afterimage_engine::fs::{FileExt, Fs, FsExt, OsFs};
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, Options, Store};
-use afterimage_engine::threads::SystemEnv;
-use afterimage_engine::{Entry, EntryKind, Error, Host, Index, Step, Term};
+use afterimage_engine::store::{Options, Store};
+use afterimage_engine::{Entry, EntryKind, Error, Index, Term};
+use afterimage_testing::{StoreExt, open_on, segments};
 
 fn open(dir: &Path) -> Store {
-    let host = Host {
-        fs: Arc::new(OsFs),
-        env: Arc::new(SystemEnv::unobserved().unwrap()),
-    };
     let options = Options {
         segment_bytes: 100_000,
         // Nearly all is read from the files.
         cache_bytes: 3_000,
         ..Options::default()
     };
-    Store::open(host, dir, options).run().unwrap().0
+    open_on(OsFs, dir, options).unwrap().0
 }
 
-/// From nothing up to several pages.
+/// An entry with no data, or with up to several pages.
 fn entry(index: u64) -> Entry {
     let len = index * index * 7 % 600 + if index.is_multiple_of(50) { 9_000 } else { 0 };
     Entry {
@@ -37,17 +32,9 @@ fn entry(index: u64) -> Entry {
 }
 
 fn append(store: &Store, indexes: std::ops::RangeInclusive<u64>) {
-    let mut writer = store.writer();
     let indexes: Vec<u64> = indexes.collect();
     for some in indexes.chunks(17) {
-        let batch = Batch {
-            hard_state: None,
-            entries: some.iter().map(|&index| entry(index)).collect(),
-        };
-        let ticket = store.submit(batch).unwrap();
-        while store.persisted() < ticket {
-            assert_eq!(writer.step().unwrap(), Step::Ran);
-        }
+        store.write(some.iter().map(|&index| entry(index)).collect::<Vec<_>>());
     }
 }
 
@@ -87,7 +74,7 @@ fn all_ways_to_read_agree_before_and_after_an_open() {
     append(&store, 1..=1500);
     check(&store, 1500);
     drop(store);
-    // Now nobody knows where the records stand; the order of the reads differs.
+    // After an open the records' offsets are unknown. They are learnt in another order now.
     for last in [1500, 1501] {
         let store = open(dir.path());
         let mut reader = store.scan(Index(700));
@@ -118,21 +105,8 @@ fn a_reader_goes_on_when_more_comes() {
     }
 }
 
-/// The newest segment but `back`.
-fn segment(dir: &Path, back: usize) -> PathBuf {
-    let mut paths: Vec<_> = OsFs
-        .list(dir)
-        .unwrap()
-        .into_iter()
-        .map(|name| dir.join(name))
-        .filter(|path| path.extension().is_some_and(|e| e == "seg"))
-        .collect();
-    paths.sort();
-    paths.remove(paths.len() - 1 - back)
-}
-
 #[test]
-fn a_bad_record_is_named_by_whoever_comes_to_it_and_by_nobody_else() {
+fn a_bad_record_is_named_by_the_reads_that_reach_it() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     append(&store, 1..=1500);
@@ -140,8 +114,9 @@ fn a_bad_record_is_named_by_whoever_comes_to_it_and_by_nobody_else() {
     let bad = 600;
     let data = &entry(bad).data;
     assert!(data.len() > 400, "easily found");
-    let (path, at) = (0..)
-        .map(|back| segment(dir.path(), back))
+    let (path, at) = segments(dir.path())
+        .into_iter()
+        .rev()
         .find_map(|path| {
             let bytes = OsFs.read(&path).unwrap();
             let at = bytes

@@ -1,52 +1,47 @@
-//! The production host on a real disk.
-
-#[path = "support/no_sync.rs"]
-mod no_sync;
+//! The production host (`Threads`) on a real disk: when batches become durable, and which thread
+//! writes them.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use afterimage_engine::fs::{Fs, OsBuffered, OsFs};
-use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Options, Report, Store};
 use afterimage_engine::threads::{SystemEnv, Threads};
 use afterimage_engine::{Entry, Error, Event, Host, Index, Phase, Term};
+use afterimage_testing::{Op, StoreExt, Switch, failing, open_on};
 
-use no_sync::no_sync;
-
-fn open(fs: Arc<dyn Fs>, dir: &Path) -> (Store, Report) {
-    let env = Arc::new(SystemEnv::unobserved().unwrap());
-    let options = Options {
+fn options() -> Options {
+    Options {
         segment_bytes: 16 << 10,
         ..Options::default()
-    };
-    Store::open(Host { fs, env }, dir, options).run().unwrap()
+    }
+}
+
+fn open(dir: &Path) -> (Store, Report) {
+    open_on(OsFs, dir, options()).unwrap()
+}
+
+fn start(fs: impl Fs + 'static, dir: &Path) -> Threads {
+    Threads::start(open_on(fs, dir, options()).unwrap().0).unwrap()
 }
 
 fn batch(index: u64) -> Batch {
-    Batch {
-        hard_state: None,
-        entries: vec![Entry::command(
-            Index(index),
-            Term(1),
-            index.to_le_bytes().repeat(32),
-        )],
-    }
+    let data = index.to_le_bytes().repeat(32);
+    Batch::from(vec![Entry::command(Index(index), Term(1), data)])
 }
 
 #[test]
 fn what_was_waited_for_is_there_after_reopening() {
-    check_reopening(Arc::new(OsBuffered));
+    check_reopening(OsBuffered);
 }
 
-/// However it comes about: asked for, waited for, or at the end.
+/// A sync, a wait, the close and a synced append each make it durable.
 #[test]
-fn what_was_appended_unsynced_is_durable_when_somebody_wants_it() {
+fn what_was_appended_unsynced_is_durable_on_request() {
     let dir = tempfile::tempdir().unwrap();
     for (n, how) in ["sync", "wait", "close", "append"].into_iter().enumerate() {
-        let threads = Threads::start(open(Arc::new(OsFs), dir.path()).0).unwrap();
+        let threads = start(OsFs, dir.path());
         let first = 1 + 200 * n as u64;
         let mut last = 0;
         for index in first..first + 200 {
@@ -75,27 +70,22 @@ fn what_was_appended_unsynced_is_durable_when_somebody_wants_it() {
         assert_eq!(store.durable_index(), Index(first + 199), "{how}");
         assert_eq!(store.status().unsynced_bytes, 0, "{how}");
     }
-    let (store, report) = open(Arc::new(OsFs), dir.path());
+    let (store, report) = open(dir.path());
     assert_eq!(report.last_index, Index(800));
     for index in 1..=800 {
         assert_eq!(store.entry(Index(index)).unwrap(), batch(index).entries[0]);
     }
 }
 
-/// More than may be left is synced without being asked for.
+/// Above the limit the writer syncs without being asked.
 #[test]
 fn what_may_be_left_unsynced_has_a_limit() {
     let dir = tempfile::tempdir().unwrap();
-    let env = Arc::new(SystemEnv::unobserved().unwrap());
     let options = Options {
-        segment_bytes: 16 << 10,
         unsynced_bytes: 40 << 10,
-        ..Options::default()
+        ..options()
     };
-    let fs = Arc::new(OsFs);
-    let (store, _) = Store::open(Host { fs, env }, dir.path(), options)
-        .run()
-        .unwrap();
+    let (store, _) = open_on(OsFs, dir.path(), options).unwrap();
     let threads = Threads::start(store.clone()).unwrap();
     let mut last = 0;
     for index in 1..=1000 {
@@ -112,13 +102,13 @@ fn what_may_be_left_unsynced_has_a_limit() {
 
 #[test]
 fn what_was_written_through_is_there_after_reopening() {
-    check_reopening(Arc::new(OsFs));
+    check_reopening(OsFs);
 }
 
-fn check_reopening(fs: Arc<dyn Fs>) {
+fn check_reopening(fs: impl Fs + 'static) {
     // On the disk of the build, for a tmpfs may know no direct writes.
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let threads = Threads::start(open(fs, dir.path()).0).unwrap();
+    let threads = start(fs, dir.path());
     std::thread::scope(|scope| {
         for index in 1..=300 {
             let ticket = threads.append(batch(index)).unwrap();
@@ -135,19 +125,14 @@ fn check_reopening(fs: Arc<dyn Fs>) {
     assert!(matches!(threads.wait(last + 1), Err(Error::Misuse(_))));
     threads.close().unwrap();
 
-    let (store, report) = open(Arc::new(OsFs), dir.path());
+    let (store, report) = open(dir.path());
     assert_eq!(report.last_index, Index(251));
-    let mut index = store.first_index();
-    while index <= store.last_index() {
-        for entry in store.entries(index, 10_000).unwrap() {
-            assert_eq!(entry, batch(entry.index.0).entries[0]);
-            index = entry.index.next();
-        }
+    for entry in store.read_log(10_000).unwrap() {
+        assert_eq!(entry, batch(entry.index.0).entries[0]);
     }
 }
 
-/// Not when so much was handed over that somebody looks, which might be in the middle
-/// of something else.
+/// The background thread is also woken after each MiB of appends, but that could be too late.
 #[test]
 fn the_next_segment_is_prepared_as_soon_as_one_is_begun() {
     let dir = tempfile::tempdir().unwrap();
@@ -161,11 +146,7 @@ fn the_next_segment_is_prepared_as_soon_as_one_is_begun() {
         fs: Arc::new(OsFs),
         env: Arc::new(env.unwrap()),
     };
-    let options = Options {
-        segment_bytes: 16 << 10,
-        ..Options::default()
-    };
-    let (store, _) = Store::open(host, dir.path(), options).run().unwrap();
+    let (store, _) = Store::open(host, dir.path(), options()).run().unwrap();
     let threads = Threads::start(store).unwrap();
     let prepared = |which: &str| {
         let heard = heard.recv_timeout(Duration::from_mins(1));
@@ -184,9 +165,9 @@ fn the_next_segment_is_prepared_as_soon_as_one_is_begun() {
 }
 
 #[test]
-fn whoever_waits_writes_what_nobody_was_woken_for() {
+fn a_waiting_caller_writes_the_queued_batches() {
     let dir = tempfile::tempdir().unwrap();
-    let threads = Threads::start(open(Arc::new(OsFs), dir.path()).0).unwrap();
+    let threads = start(OsFs, dir.path());
     let next = Mutex::new(1..=1_600);
     std::thread::scope(|scope| {
         for _ in 0..8 {
@@ -195,7 +176,7 @@ fn whoever_waits_writes_what_nobody_was_woken_for() {
                     let ticket = {
                         let mut next = next.lock().unwrap();
                         let Some(index) = next.next() else { break };
-                        // Some are left to the log thread, some to nobody.
+                        // Only some of the batches wake the log thread.
                         match index % 5 {
                             0 => threads.append(batch(index)).unwrap(),
                             _ => threads.queue(batch(index)).unwrap(),
@@ -210,14 +191,14 @@ fn whoever_waits_writes_what_nobody_was_woken_for() {
         }
     });
     threads.close().unwrap();
-    let (_, report) = open(Arc::new(OsFs), dir.path());
+    let (_, report) = open(dir.path());
     assert_eq!(report.last_index, Index(1_600));
 }
 
 #[test]
 fn a_full_queue_is_written_although_nobody_waits() {
     let dir = tempfile::tempdir().unwrap();
-    let threads = Threads::start(open(Arc::new(OsFs), dir.path()).0).unwrap();
+    let threads = start(OsFs, dir.path());
     let data: Arc<[u8]> = vec![7; 8 << 20].into();
     for index in 1..=20 {
         let mut batch = batch(index);
@@ -225,31 +206,31 @@ fn a_full_queue_is_written_although_nobody_waits() {
         threads.queue(batch).unwrap();
     }
     threads.close().unwrap();
-    let (_, report) = open(Arc::new(OsFs), dir.path());
+    let (_, report) = open(dir.path());
     assert_eq!(report.last_index, Index(20));
 }
 
 #[test]
 fn closing_waits_for_what_was_handed_over() {
     let dir = tempfile::tempdir().unwrap();
-    let threads = Threads::start(open(Arc::new(OsFs), dir.path()).0).unwrap();
+    let threads = start(OsFs, dir.path());
     for index in 1..=50 {
         threads.append(batch(index)).unwrap();
     }
     threads.close().unwrap();
-    let (_, report) = open(Arc::new(OsFs), dir.path());
+    let (_, report) = open(dir.path());
     assert_eq!(report.last_index, Index(50));
 }
 
 #[test]
-fn a_failed_sync_fails_whoever_waits_and_everything_after() {
+fn a_failed_sync_fails_all_waiting_callers_and_everything_after() {
     let dir = tempfile::tempdir().unwrap();
-    let broken = Arc::new(AtomicBool::new(false));
-    let fs = Arc::new(no_sync(broken.clone()));
-    let threads = Threads::start(open(fs, dir.path()).0).unwrap();
+    let broken = Switch::default();
+    let fs = failing(Op::Sync, &broken);
+    let threads = start(fs, dir.path());
     let good = threads.append(batch(1)).unwrap();
     threads.wait(good).unwrap();
-    broken.store(true, Ordering::SeqCst);
+    broken.set(true);
     let bad = threads.append(batch(2)).unwrap();
     std::thread::scope(|scope| {
         for _ in 0..4 {
@@ -258,7 +239,7 @@ fn a_failed_sync_fails_whoever_waits_and_everything_after() {
     });
     threads.wait(good).unwrap();
     // The disk is well again, but nothing says what it kept.
-    broken.store(false, Ordering::SeqCst);
+    broken.set(false);
     assert!(threads.append(batch(3)).is_err());
     assert!(threads.close().is_err());
 }

@@ -1,23 +1,21 @@
-//! The spans and events of a store's life, as a subscriber sees them.
-
-#[path = "support/no_sync.rs"]
-mod no_sync;
+//! The spans and events that a `tracing` subscriber gets from `Tracer`, while a store is opened,
+//! appends, saves a snapshot and fails.
 
 use std::fmt::{Debug, Write};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use afterimage_engine::store::{Batch, Options, Report, Store, Writer};
-use afterimage_engine::threads::{SystemEnv, Tracer};
-use afterimage_engine::{Entry, Error, Host, Index, Membership, SnapshotMeta, Step, Term};
+use afterimage_engine::store::{Options, Report, Store, Writer};
+use afterimage_engine::threads::Tracer;
+use afterimage_engine::{Error, Step};
+use afterimage_testing::{Op, StoreExt, Switch, batch, failing, host, meta};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Level, Metadata, Subscriber};
 
-use no_sync::no_sync;
-
-/// Writes down what comes, a line each: `+name` and `-name` of a span.
+/// A subscriber that notes a line for each event, `+name` when a span opens and `-name` when it
+/// closes.
 #[derive(Clone, Default)]
 struct Notes {
     lines: Arc<Mutex<Vec<String>>>,
@@ -77,31 +75,19 @@ impl Subscriber for Notes {
     }
 }
 
-fn open(broken: &Arc<AtomicBool>, dir: &Path) -> (Store, Report) {
-    let env = Arc::new(SystemEnv::unobserved().unwrap());
-    let fs = Arc::new(no_sync(broken.clone()));
+fn open(broken: &Switch, dir: &Path) -> (Store, Report) {
     let options = Options {
         segment_bytes: 1024,
         ..Options::default()
     };
-    let host = Tracer::host(Host { fs, env });
+    let host = Tracer::host(host(failing(Op::Sync, broken)));
     Store::open(host, dir, options).run().unwrap()
 }
 
 fn append(store: &Store, writer: &mut Writer, index: u64) -> Result<(), Error> {
-    let entry = Entry::command(Index(index), Term(1), vec![1; 300]);
-    store.submit(Batch {
-        hard_state: None,
-        entries: vec![entry],
-    })?;
+    store.submit(batch(index, 300))?;
     while writer.step()? != Step::Idle {}
     Ok(())
-}
-
-/// What was noted, without what is different each time.
-#[track_caller]
-fn check(notes: &Notes, expected: &[&str]) {
-    assert_eq!(notes.take(), expected);
 }
 
 #[test]
@@ -112,11 +98,11 @@ fn a_stores_life_is_told() {
 
 fn life(notes: &Notes) {
     let dir = tempfile::tempdir().unwrap();
-    let broken = Arc::new(AtomicBool::new(false));
+    let broken = Switch::default();
     let (store, _) = open(&broken, dir.path());
-    check(
-        notes,
-        &[
+    assert_eq!(
+        notes.take(),
+        [
             "+recovery",
             "DEBUG no hard state, no log, no snapshot: a new store",
             "INFO recovered first_index=1 last_index=0 proven_index=0 commit_hint=0 term=0",
@@ -127,9 +113,9 @@ fn life(notes: &Notes) {
     for index in 1..=3 {
         append(&store, &mut writer, index).unwrap();
     }
-    check(
-        notes,
-        &[
+    assert_eq!(
+        notes.take(),
+        [
             "+roll",
             "DEBUG segment begun base=1 generation=1",
             "-roll",
@@ -139,24 +125,11 @@ fn life(notes: &Notes) {
             "-roll",
         ],
     );
-    let meta = SnapshotMeta {
-        last_index: Index(3),
-        last_term: Term(1),
-        membership: Membership::default(),
-    };
-    assert!(
-        store
-            .save_snapshot(meta, Box::new(std::io::empty()))
-            .run()
-            .unwrap()
-    );
-    let mut cleaner = store.cleaner();
-    while cleaner.has_work() {
-        cleaner.step().unwrap();
-    }
-    check(
-        notes,
-        &[
+    store.save(meta(1, 3), Vec::new());
+    store.clean();
+    assert_eq!(
+        notes.take(),
+        [
             "+snapshot_save",
             "INFO snapshot saved last_index=3 last_term=1",
             "-snapshot_save",
@@ -165,13 +138,13 @@ fn life(notes: &Notes) {
             "-clean",
         ],
     );
-    broken.store(true, Ordering::SeqCst);
+    broken.set(true);
     assert!(append(&store, &mut writer, 4).is_err());
     let poisoned =
         "ERROR a write or a sync failed: nothing is acknowledged until the store is opened again";
-    check(notes, &[poisoned]);
-    broken.store(false, Ordering::SeqCst);
-    drop((writer, cleaner, store));
+    assert_eq!(notes.take(), [poisoned]);
+    broken.set(false);
+    drop((writer, store));
     let (store, report) = open(&broken, dir.path());
     let told = notes.take();
     assert_eq!(told.first().map(String::as_str), Some("+recovery"));
@@ -180,9 +153,9 @@ fn life(notes: &Notes) {
     // With the record that was not synced then, the segment is full.
     let next = report.last_index.next().0;
     append(&store, &mut writer, next).unwrap();
-    broken.store(true, Ordering::SeqCst);
+    broken.set(true);
     assert!(append(&store, &mut writer, next + 1).is_err());
-    // A protocol that a failure cut off is not open for ever.
+    // The span of a roll that failed is closed too.
     assert!(notes.open.lock().unwrap().is_empty());
     assert_eq!(notes.take().last().map(String::as_str), Some("-roll"));
 }

@@ -1,34 +1,22 @@
 //! What the targets share: a directory in memory that holds the input.
 
-#[path = "../../engine/tests/decode/memory.rs"]
-mod memory;
-
 use std::path::Path;
 use std::sync::Arc;
 
-use afterimage_engine::format::SECTOR;
+use afterimage_engine::format::{SECTOR, Slot};
 use afterimage_engine::host::CountingEnv;
 use afterimage_engine::inspect::Inspector;
-use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Options, Store};
-use afterimage_engine::{Error, HardState, Host, NodeId, Term, format::Slot};
+use afterimage_engine::{Error, Host};
+use afterimage_testing::{StoreExt, seal, vote};
 
-pub use memory::Memory;
+pub use afterimage_testing::Memory;
 
 /// The log that all files are of.
 pub const LOG_ID: u64 = 7;
 const DIR: &str = "/log";
 
-/// Puts a right checksum under a file's first sector, if it has one.
-pub fn seal(file: &mut [u8]) {
-    if let Some(sector) = file.get_mut(..SECTOR) {
-        let crc = crc32fast::hash(&sector[..SECTOR - 4]);
-        sector[SECTOR - 4..].copy_from_slice(&crc.to_le_bytes());
-    }
-}
-
-/// Magic, version and log id of a file, and a right checksum: for inputs that
-/// are to get past these.
+/// Gives a file the right magic, version, log ID and checksum, so that a decoder looks at the rest.
 pub fn head(file: &mut [u8], magic: &[u8; 8]) {
     if file.len() >= SECTOR {
         file[..8].copy_from_slice(magic);
@@ -43,10 +31,7 @@ pub fn directory() -> Memory {
     let slot = |sequence| Slot {
         log_id: LOG_ID,
         sequence,
-        hard_state: HardState {
-            term: Term(3),
-            vote: Some(NodeId(1)),
-        },
+        hard_state: vote(3, 1),
         doubtful: false,
         other_crc: 0,
     };
@@ -73,19 +58,6 @@ pub fn exercise(disk: &Memory) {
     };
     let opened = Store::open(host, Path::new(DIR), Options::default()).run();
     let Ok((store, _)) = opened else { return };
-    let mut next = store.first_index();
-    while next <= store.last_index() {
-        match store.entries(next, 1000) {
-            Ok(entries) => next = next + entries.len() as u64,
-            Err(_) => break,
-        }
-    }
-    if let Ok(Some(reader)) = store.open_snapshot() {
-        let mut at = 0;
-        while let Ok(piece) = reader.read(at)
-            && !piece.is_empty()
-        {
-            at += piece.len() as u64;
-        }
-    }
+    let _ = store.read_log(1000);
+    let _ = store.read_snapshot();
 }

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use afterimage_engine::host::CountingEnv;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, LogReader, Options, SnapshotReader, Store, Tasks};
-use afterimage_engine::{
-    Entry, EntryId, Error, Host, Index, Membership, NodeId, SnapshotMeta, Step, Term,
-};
+use afterimage_engine::{Entry, EntryId, Error, Host, Index, Step, Term};
 use afterimage_sim::disk::{Fates, SimFs};
 use afterimage_sim::rng::SimRng;
+use afterimage_testing::{StoreExt, batch, entry, finish, meta};
 
 fn open(disk: &SimFs, trailing_entries: u64) -> Store {
     let host = Host {
@@ -29,18 +28,6 @@ fn open(disk: &SimFs, trailing_entries: u64) -> Store {
         .run()
         .unwrap()
         .0
-}
-
-fn entry(term: u64, index: u64) -> Entry {
-    Entry::command(Index(index), Term(term), vec![index as u8; 90])
-}
-
-fn meta(term: u64, last: u64) -> SnapshotMeta {
-    SnapshotMeta {
-        last_index: Index(last),
-        last_term: Term(term),
-        membership: Membership::of([NodeId(1)]),
-    }
 }
 
 /// A state that tells which one it is.
@@ -70,20 +57,22 @@ struct Tally {
     outlived: u64,
 }
 
-struct Life<'a> {
+/// A store on which random operations are done, and what it must hold.
+struct Workload<'a> {
     rng: SimRng,
     store: Store,
     tasks: Tasks,
-    /// The log: entries by index, from 1 on; below the first nobody looks.
+    /// The log from index 1 on. Entries that the store has purged are never compared.
     log: Vec<EntryId>,
     term: u64,
+    /// The snapshot's last index.
     covered: u64,
     readings: Vec<Reading>,
     snapshots: Vec<(SnapshotReader, Vec<u8>)>,
     tally: &'a mut Tally,
 }
 
-impl Life<'_> {
+impl Workload<'_> {
     fn step(&mut self) {
         match self.rng.below(16) {
             0..5 => self.append(),
@@ -103,14 +92,12 @@ impl Life<'_> {
     }
 
     fn submit(&mut self, from: u64, count: u64) {
-        let entries: Vec<_> = (from..from + count).map(|i| entry(self.term, i)).collect();
+        let entries: Vec<_> = (from..from + count)
+            .map(|i| entry(self.term, i, 90))
+            .collect();
         self.log.truncate(from as usize - 1);
         self.log.extend(entries.iter().map(Entry::id));
-        let batch = Batch {
-            hard_state: None,
-            entries,
-        };
-        self.store.submit(batch).unwrap();
+        self.store.submit(Batch::from(entries)).unwrap();
         // At times the next thing happens while this is on its way.
         let steps = match self.rng.below(3) {
             0 => self.rng.below(4),
@@ -152,9 +139,7 @@ impl Life<'_> {
         if last > self.covered {
             let upto = self.rng.between(self.covered + 1, last);
             let term = self.log[upto as usize - 1].term.0;
-            let source = Box::new(std::io::Cursor::new(state(term, upto)));
-            let job = self.store.save_snapshot(meta(term, upto), source);
-            assert!(job.run().unwrap());
+            self.store.save(meta(term, upto), state(term, upto));
             self.took_snapshot(term, upto);
         }
     }
@@ -164,11 +149,8 @@ impl Life<'_> {
         self.drain();
         self.term += 1;
         let last = self.log.len() as u64 + self.rng.between(1, 5);
-        let mut install = self.store.install(meta(self.term, last));
-        assert!(install.push(0, state(self.term, last), true));
-        while install.outcome().is_none() {
-            install.step().unwrap();
-        }
+        let data = state(self.term, last);
+        finish(&mut self.store.receive(meta(self.term, last), data));
         let nothing = EntryId {
             index: Index(0),
             term: Term(self.term),
@@ -286,7 +268,7 @@ fn a_reader_reads_one_history_to_its_end_whatever_is_purged() {
     for seed in 0..300 {
         let disk = SimFs::new(seed);
         let store = open(&disk, 0);
-        let mut life = Life {
+        let mut workload = Workload {
             rng: SimRng::new(seed, "readers"),
             tasks: store.tasks(),
             store,
@@ -298,13 +280,13 @@ fn a_reader_reads_one_history_to_its_end_whatever_is_purged() {
             tally: &mut tally,
         };
         for _ in 0..150 {
-            life.step();
+            workload.step();
         }
         // Readers leave nothing behind that an open would see.
-        life.drain();
-        let (first, last) = (life.covered + 1, life.log.len() as u64);
-        let expected = life.log.split_off(first as usize - 1);
-        drop(life);
+        workload.drain();
+        let (first, last) = (workload.covered + 1, workload.log.len() as u64);
+        let expected = workload.log.split_off(first as usize - 1);
+        drop(workload);
         disk.power_cut(&Fates::Lose);
         let store = open(&disk, 0);
         let mut found = Vec::new();
@@ -329,30 +311,21 @@ fn a_reader_reads_one_history_to_its_end_whatever_is_purged() {
     );
 }
 
-/// The last index below which a purge leaves nothing, with such a trail.
+/// The first index after a purge up to 50 that keeps this many entries (the *trail*).
 fn first_after_purge(trailing_entries: u64) -> u64 {
     let disk = SimFs::new(1);
     let store = open(&disk, trailing_entries);
-    let (mut writer, mut cleaner) = (store.writer(), store.cleaner());
     for index in 1..=60 {
-        let batch = Batch {
-            hard_state: None,
-            entries: vec![entry(1, index)],
-        };
-        store.submit(batch).unwrap();
-        while writer.step().unwrap() != Step::Idle {}
+        store.write(batch(index, 90));
     }
-    let job = store.save_snapshot(meta(1, 50), Box::new(std::io::Cursor::new(state(1, 50))));
-    assert!(job.run().unwrap());
-    while cleaner.has_work() {
-        cleaner.step().unwrap();
-    }
+    store.save(meta(1, 50), state(1, 50));
+    store.clean();
     store.first_index().0
 }
 
 #[test]
 fn a_purge_leaves_the_trail() {
-    // Seven entries make a segment.
+    // A segment has at most seven entries.
     let none = first_after_purge(0);
     assert!((44..=50).contains(&none), "{none}");
     for trail in [1, 10, 30] {

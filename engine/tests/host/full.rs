@@ -1,4 +1,4 @@
-//! A disk that the log itself has filled: a real one, and small.
+//! A log fills a small real disk (a tmpfs), and recovers by a snapshot and a purge.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,10 +8,9 @@ use afterimage_engine::fs::OsFs;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Options, Store};
 use afterimage_engine::threads::{Meter, Threads};
+use afterimage_testing::{batch, host, meta, source};
 
 use crate::limits::{CHILD, is_child};
-use crate::snapshot::meta;
-use crate::{batch, host};
 
 const MIB: u64 = 1 << 20;
 
@@ -38,14 +37,14 @@ fn open(meter: &Arc<Meter>, dir: &Path) -> Threads {
         segment_bytes: MIB,
         ..Options::default()
     };
-    let (store, _) = Store::open(meter.host(host(Arc::new(OsFs))), dir, options)
+    let (store, _) = Store::open(meter.host(host(OsFs)), dir, options)
         .run()
         .unwrap();
     Threads::start(store).unwrap()
 }
 
-/// Appends until the log waits for space, and goes on waiting. The last index that is
-/// durable.
+/// Appends until the log has waited for space several times in a row. Returns the last durable
+/// index.
 fn fill(meter: &Meter, threads: &Threads) -> u64 {
     let stalls = || meter.stats(threads.store()).stalls;
     loop {
@@ -82,13 +81,13 @@ fn a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on() {
         let threads = open(&meter, &log);
         let last = fill(&meter, &threads);
         assert!(last > covered, "round {round}: nothing fits");
-        // What waits is told that it is not durable.
+        // The close reports that the waiting batch is not durable.
         assert!(threads.close().unwrap_err().is_no_space());
         let threads = open(&meter, &log);
         assert_eq!(threads.store().durable_index().0, last);
         fill(&meter, &threads);
         let state = vec![round; MIB as usize];
-        let saved = threads.save_snapshot(meta(1, last), Box::new(std::io::Cursor::new(state)));
+        let saved = threads.save_snapshot(meta(1, last), source(state));
         assert!(saved.unwrap());
         // The batch that waited is written, and more.
         threads.sync().unwrap();

@@ -1,17 +1,17 @@
-//! Limits of the system itself, each in a process of its own.
+//! A store under the system's limits for memory and file descriptors. A limit holds for a whole
+//! process, so a test that sets one runs in a child process.
 
 use std::process::{Command, ExitStatus};
-use std::sync::Arc;
 
 use afterimage_engine::Index;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Options, Store};
+use afterimage_engine::store::Options;
 use afterimage_engine::threads::Threads;
+use afterimage_testing::{StoreExt, batch, host, meta, open_on, source};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::snapshot::meta;
-use crate::{batch, host, open};
+use crate::open;
 
 pub const CHILD: &str = "AFTERIMAGE_TEST_CHILD";
 
@@ -44,17 +44,17 @@ fn threads_of_which_the_system_gives_only_one_do_not_start() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let store = open(host(Arc::new(OsFs)), dir.path());
+    let store = open(host(OsFs), dir.path());
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
     let pages: u64 = pages.split(' ').next().unwrap().parse().unwrap();
     // Room for one stack, and for half of another.
     limit(Resource::As, 4096 * pages + STACK + STACK / 2);
     assert!(Threads::start(store).is_err());
     // The lock is free: nothing has the store any more.
-    open(host(Arc::new(OsFs)), dir.path());
+    open(host(OsFs), dir.path());
 }
 
-/// Two make a segment.
+/// Appends entries of which two fill a segment, and waits for each one.
 fn append(threads: &Threads, indexes: std::ops::RangeInclusive<u64>) {
     for index in indexes {
         let ticket = threads.queue(batch(index, 4000)).unwrap();
@@ -62,7 +62,6 @@ fn append(threads: &Threads, indexes: std::ops::RangeInclusive<u64>) {
     }
 }
 
-/// Many times as many as the process may have open.
 #[test]
 fn a_log_may_have_more_segments_than_a_process_has_descriptors() {
     const LAST: u64 = 1000;
@@ -79,11 +78,7 @@ fn a_log_may_have_more_segments_than_a_process_has_descriptors() {
         open_files: 20,
         ..Options::default()
     };
-    let open = || {
-        Store::open(host(Arc::new(OsFs)), dir.path(), options())
-            .run()
-            .unwrap()
-    };
+    let open = || open_on(OsFs, dir.path(), options()).unwrap();
     let threads = Threads::start(open().0).unwrap();
     append(&threads, 1..=LAST);
     assert!(threads.store().status().segments > 400);
@@ -100,7 +95,7 @@ fn a_log_may_have_more_segments_than_a_process_has_descriptors() {
     }
     append(&threads, LAST + 1..=LAST + 100);
     threads
-        .save_snapshot(meta(1, LAST), Box::new(std::io::Cursor::new(vec![1])))
+        .save_snapshot(meta(1, LAST), source(vec![1]))
         .unwrap();
     while threads.store().first_index() < Index(LAST - 10) {
         std::thread::yield_now();
@@ -108,7 +103,7 @@ fn a_log_may_have_more_segments_than_a_process_has_descriptors() {
     threads.close().unwrap();
 }
 
-/// Its file can't be opened again by then.
+/// After the purge its file can't be opened again, so it must stay open.
 #[test]
 fn a_segment_that_is_purged_while_it_is_read_stays_readable() {
     let dir = tempfile::tempdir().unwrap();
@@ -119,25 +114,15 @@ fn a_segment_that_is_purged_while_it_is_read_stays_readable() {
         open_files: 1,
         ..Options::default()
     };
-    let (store, _) = Store::open(host(Arc::new(OsFs)), dir.path(), options)
-        .run()
-        .unwrap();
-    let mut writer = store.writer();
+    let (store, _) = open_on(OsFs, dir.path(), options).unwrap();
     for index in 1..=400 {
-        let ticket = store.submit(batch(index, 4000)).unwrap();
-        while store.persisted() < ticket {
-            writer.step().unwrap();
-        }
+        store.write(batch(index, 4000));
     }
     let mut scan = store.scan(Index(1));
     assert_eq!(scan.read_next().unwrap().unwrap().index, Index(1));
     store.entry(Index(200)).unwrap(); // which closes the other file
-    let save = store.save_snapshot(meta(1, 300), Box::new(std::io::Cursor::new(vec![1])));
-    assert!(save.run().unwrap());
-    let mut cleaner = store.cleaner();
-    while cleaner.has_work() {
-        cleaner.step().unwrap();
-    }
+    store.save(meta(1, 300), vec![1]);
+    store.clean();
     let first = store.first_index();
     assert!(first > Index(150));
     store.entry(Index(300)).unwrap();

@@ -1,29 +1,20 @@
-//! What the production host makes of errors of the system: what endangers a promise
-//! fails everybody who waits, and all else is tried again.
-
-#[path = "../support/hook.rs"]
-mod hook;
-#[path = "../support/snapshot.rs"]
-mod snapshot;
+//! How the production host (`Threads`) handles errors and limits of the system. An error that
+//! affects what is acknowledged fails all waiting callers. After any other one the work is tried
+//! again.
 
 mod full;
 mod limits;
-mod passing;
 mod paths;
 mod poisoned;
+mod put_off;
 
+use std::ops::RangeInclusive;
 use std::path::Path;
-use std::sync::Arc;
 
-use afterimage_engine::fs::Fs;
-use afterimage_engine::store::{Batch, Options, Store};
-use afterimage_engine::threads::SystemEnv;
-use afterimage_engine::{Entry, Host, Index, Step, Term};
-
-fn host(fs: Arc<dyn Fs>) -> Host {
-    let env = Arc::new(SystemEnv::unobserved().unwrap());
-    Host { fs, env }
-}
+use afterimage_engine::Host;
+use afterimage_engine::store::{Options, Store};
+use afterimage_engine::threads::Threads;
+use afterimage_testing::batch;
 
 fn open(host: Host, dir: &Path) -> Store {
     let options = Options {
@@ -34,20 +25,14 @@ fn open(host: Host, dir: &Path) -> Store {
     Store::open(host, dir, options).run().unwrap().0
 }
 
-/// Appends an entry, and steps the writer until it is durable.
-fn write(store: &Store, index: u64) {
-    store.submit(batch(index, 100)).unwrap();
-    let mut writer = store.writer();
-    while writer.step().unwrap() != Step::Idle {}
+fn start(host: Host, dir: &Path) -> Threads {
+    Threads::start(open(host, dir)).unwrap()
 }
 
-fn batch(index: u64, bytes: usize) -> Batch {
-    Batch {
-        hard_state: None,
-        entries: vec![Entry::command(
-            Index(index),
-            Term(1),
-            vec![index as u8; bytes],
-        )],
+/// Appends entries with this many bytes of data, and waits for each one.
+fn append(threads: &Threads, indexes: RangeInclusive<u64>, bytes: usize) {
+    for index in indexes {
+        let ticket = threads.append(batch(index, bytes)).unwrap();
+        threads.wait(ticket).unwrap();
     }
 }

@@ -2,40 +2,31 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use afterimage_engine::fs::{Fs, OsFs};
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Options, Store};
-use afterimage_engine::threads::Threads;
+use afterimage_engine::store::Options;
 use afterimage_engine::{Error, Index};
+use afterimage_testing::{host, open_on};
 
 use crate::limits::{in_child, is_child};
-use crate::{batch, host, open};
-
-fn append(threads: &Threads, indexes: std::ops::RangeInclusive<u64>) {
-    for index in indexes {
-        threads
-            .wait(threads.append(batch(index, 1000)).unwrap())
-            .unwrap();
-    }
-}
+use crate::{append, open, start};
 
 fn last_index(dir: &Path) -> Index {
-    open(host(Arc::new(OsFs)), dir).last_index()
+    open(host(OsFs), dir).last_index()
 }
 
 #[test]
 fn a_store_whose_directory_is_renamed_goes_on_in_it() {
     let root = tempfile::tempdir().unwrap();
     let (before, after) = (root.path().join("before"), root.path().join("after"));
-    let threads = Threads::start(open(host(Arc::new(OsFs)), &before)).unwrap();
-    append(&threads, 1..=10);
+    let threads = start(host(OsFs), &before);
+    append(&threads, 1..=10, 1000);
     OsFs.rename(&before, &after).unwrap();
-    let other = Threads::start(open(host(Arc::new(OsFs)), &before)).unwrap();
-    append(&other, 1..=5);
-    append(&threads, 11..=100);
+    let other = start(host(OsFs), &before);
+    append(&other, 1..=5, 1000);
+    append(&threads, 11..=100, 1000);
     threads.close().unwrap();
     other.close().unwrap();
     assert_eq!(last_index(&after), Index(100));
@@ -53,9 +44,9 @@ fn a_store_with_a_relative_path_stays_where_it_is() {
     for name in ["a", "b"] {
         std::fs::create_dir(root.path().join(name)).unwrap();
         std::env::set_current_dir(root.path().join(name)).unwrap();
-        let threads = Threads::start(open(host(Arc::new(OsFs)), Path::new("log"))).unwrap();
+        let threads = start(host(OsFs), Path::new("log"));
         std::env::set_current_dir(root.path()).unwrap();
-        append(&threads, 1..=100);
+        append(&threads, 1..=100, 1000);
         threads.close().unwrap();
         assert_eq!(last_index(&root.path().join(name).join("log")), Index(100));
     }
@@ -64,12 +55,12 @@ fn a_store_with_a_relative_path_stays_where_it_is() {
 #[test]
 fn a_store_is_locked_also_when_the_lock_file_was_removed() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open(host(Arc::new(OsFs)), dir.path());
+    let store = open(host(OsFs), dir.path());
     OsFs.unlink(&dir.path().join("LOCK")).unwrap();
-    let again = Store::open(host(Arc::new(OsFs)), dir.path(), Options::default()).run();
+    let again = open_on(OsFs, dir.path(), Options::default());
     assert!(matches!(again, Err(Error::Locked { .. })), "{again:?}");
     drop(store);
-    open(host(Arc::new(OsFs)), dir.path());
+    open(host(OsFs), dir.path());
 }
 
 /// A child has its parent's descriptors until it runs its program.
@@ -84,7 +75,7 @@ fn a_process_that_starts_others_can_open_its_store_again() {
             }
         });
         for _ in 0..300 {
-            let opened = Store::open(host(Arc::new(OsFs)), dir.path(), Options::default()).run();
+            let opened = open_on(OsFs, dir.path(), Options::default());
             if let Err(error) = opened {
                 is_over.store(true, Ordering::SeqCst);
                 panic!("{error}");

@@ -1,4 +1,5 @@
-//! The process that is killed.
+//! The process that is killed. It appends, replaces entries and saves snapshots, and tells the
+//! parent on its standard output what was acknowledged.
 
 use std::io::Write;
 use std::path::Path;
@@ -7,25 +8,20 @@ use std::sync::mpsc;
 
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, Options, Store};
-use afterimage_engine::threads::{SystemEnv, Threads};
-use afterimage_engine::{HardState, Host, Index, Membership, NodeId, SnapshotMeta, Term};
+use afterimage_engine::store::{Batch, Options, Report, Store};
+use afterimage_engine::threads::Threads;
+use afterimage_engine::{Index, Membership, NodeId, Result, SnapshotMeta};
+use afterimage_testing::{open_on, source, vote};
 
 use super::{draw, entry};
 
-pub fn options() -> Options {
-    Options {
+pub fn open(dir: &Path) -> Result<(Store, Report)> {
+    let options = Options {
         segment_bytes: 64 << 10,
         chunk_bytes: 4096,
         ..Options::default()
-    }
-}
-
-pub fn host() -> Host {
-    Host {
-        fs: Arc::new(OsFs),
-        env: Arc::new(SystemEnv::unobserved().expect("entropy")),
-    }
+    };
+    open_on(OsFs, dir, options)
 }
 
 /// The state of the machine that has applied everything up to `index`.
@@ -33,7 +29,7 @@ pub fn state(index: u64) -> Vec<u8> {
     vec![index as u8; 9000 + (index % 5000) as usize]
 }
 
-/// One line, in one write: a kill leaves it whole or away.
+/// Prints a line in one write, so that a kill leaves all of it or nothing.
 fn say(line: &str) {
     let mut out = std::io::stdout().lock();
     out.write_all(format!("{line}\n").as_bytes())
@@ -41,10 +37,10 @@ fn say(line: &str) {
         .expect("the parent reads to the end");
 }
 
-/// Works until it is killed. What it is about to replace it says before, what
-/// was acknowledged after.
+/// Works until it is killed. A replacement is announced before it is submitted, an acknowledgement
+/// after it is received.
 pub fn run(dir: &Path, seed: u64) {
-    let (store, report) = Store::open(host(), dir, options()).run().expect("it opens");
+    let (store, report) = open(dir).expect("it opens");
     say(&format!("open {}", report.last_index));
     let threads = Arc::new(Threads::start(store).expect("threads"));
     // Several batches are on their way at a time: another thread waits.
@@ -60,8 +56,8 @@ pub fn run(dir: &Path, seed: u64) {
     });
     let mut term = report.hard_state.term.0.max(1);
     let mut next = report.last_index.0 + 1;
-    // Of batches that nobody waits for, until one comes that is waited for.
-    let mut left: Vec<String> = Vec::new();
+    // The lines for unsynced batches. They are printed after the next sync.
+    let mut unsynced: Vec<String> = Vec::new();
     for step in 0.. {
         let roll = draw((seed << 32) | step);
         let snapshot = threads.store().snapshot().map_or(0, |s| s.last_index.0);
@@ -76,18 +72,15 @@ pub fn run(dir: &Path, seed: u64) {
             save(&threads, next - 40);
         }
         let count = 1 + (roll >> 8) % 8;
-        let hard_state = HardState {
-            term: Term(term),
-            vote: Some(NodeId(term % 3)),
-        };
+        let hard_state = vote(term, term % 3);
         let hard_state = (threads.store().hard_state() != hard_state).then_some(hard_state);
         let entries = (next..next + count).map(|i| entry(term, i)).collect();
         let line = format!("ack {next} {term} {count}");
         next += count;
-        // In every other life, for some segments at a time.
+        // Every other child leaves some segments at a time unsynced.
         if seed.is_multiple_of(2) && hard_state.is_none() && !(roll >> 48).is_multiple_of(200) {
             threads.append_unsynced(entries).expect("the disk is well");
-            left.push(line);
+            unsynced.push(line);
             continue;
         }
         let batch = Batch {
@@ -95,8 +88,8 @@ pub fn run(dir: &Path, seed: u64) {
             entries,
         };
         let ticket = threads.append(batch).expect("the disk is well");
-        left.push(line);
-        let lines = std::mem::take(&mut left);
+        unsynced.push(line);
+        let lines = std::mem::take(&mut unsynced);
         if waiting.send((ticket, lines)).is_err() {
             break; // the other thread panicked
         }
@@ -114,7 +107,7 @@ fn save(threads: &Threads, upto: u64) {
         last_term: store.term(Index(upto)).expect("it is in the log"),
         membership: Membership::of([NodeId(0), NodeId(1), NodeId(2)]),
     };
-    let saved = threads.save_snapshot(meta, Box::new(std::io::Cursor::new(state(upto))));
+    let saved = threads.save_snapshot(meta, source(state(upto)));
     if saved.expect("the disk is well") {
         say(&format!("snapshot {upto}"));
     }

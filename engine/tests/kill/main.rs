@@ -1,7 +1,6 @@
-//! Real processes on a real disk: a child appends, and says what was
-//! acknowledged; it is killed in the middle of it; whoever opens the directory
-//! then must find all of that, and nothing else. The directory grows through
-//! all rounds, so that each child recovers from the death of the one before.
+//! Real processes on a real disk. A child appends, reports what was acknowledged, and is killed at
+//! its work. The next open must find all of that. All rounds use one directory, so each child
+//! recovers from the kill of the one before.
 //!
 //! A kill loses nothing of the cache, so this is not a test of syncs: power cuts
 //! are the simulator's. It is one of the real parts: processes, signals, locks,
@@ -18,7 +17,7 @@ mod parent;
 use std::path::Path;
 use std::process::ExitCode;
 
-use afterimage_engine::{Entry, EntryKind, Index, Term};
+use afterimage_engine::{Entry, Index, Term};
 
 const NAME: &str = "what_was_acknowledged_survives_the_kill_of_its_process";
 const ROUNDS_DEFAULT: u64 = 20;
@@ -49,16 +48,13 @@ fn main() -> ExitCode {
     }
 }
 
-/// The entry of this place: its content follows from it.
+/// An entry whose content follows from its term and index.
 fn entry(term: u64, index: u64) -> Entry {
     let len = draw(term ^ (index << 20)) % 3000;
     let data = [term as u8, index as u8, 0xa5].repeat(len as usize / 3);
     Entry {
-        index: Index(index),
-        term: Term(term),
-        kind: EntryKind::Command,
         timestamp_ms: index as i64,
-        data: data.into(),
+        ..Entry::command(Index(index), Term(term), data)
     }
 }
 

@@ -1,4 +1,5 @@
-//! The process that kills and judges.
+//! The parent process. In each round it starts a child, kills it, and checks that the directory
+//! holds all that any child has reported as acknowledged (the *promises*).
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -11,8 +12,9 @@ use afterimage_engine::inspect::{Effect, Inspector};
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::Store;
 use afterimage_engine::{Error, Index};
+use afterimage_testing::StoreExt;
 
-use super::child::{host, options, state};
+use super::child::{open, state};
 use super::disk::Disk;
 use super::{draw, entry};
 
@@ -21,8 +23,8 @@ use super::{draw, entry};
 struct Promises {
     /// Terms by index.
     entries: BTreeMap<u64, u64>,
-    /// Replacements of this life: from this index on, by this term. What is
-    /// acknowledged afterwards of an older term was on its way before.
+    /// The current child's replacements, as (first index, new term). An entry of an older term may
+    /// still be acknowledged afterwards, but is replaced all the same.
     replaced: Vec<(u64, u64)>,
     snapshot: u64,
     /// The hard state of this term was written before entries of it.
@@ -69,8 +71,8 @@ pub fn run(rounds: u64, shuts_down: bool) {
     let mut promises = Promises::default();
     let mut acknowledged = 0;
     for round in 0..rounds {
-        acknowledged += one_life(&dir, round, disk.as_ref(), &mut promises);
-        judge(&dir, round, &promises);
+        acknowledged += run_child(&dir, round, disk.as_ref(), &mut promises);
+        check_dir(&dir, round, &promises);
     }
     assert!(
         acknowledged > rounds * 10,
@@ -79,8 +81,9 @@ pub fn run(rounds: u64, shuts_down: bool) {
     println!("{rounds} deaths, {acknowledged} entries acknowledged, none lost");
 }
 
-/// Starts a child, and kills it once it has said so many bytes.
-fn one_life(dir: &Path, round: u64, disk: Option<&Disk>, promises: &mut Promises) -> u64 {
+/// Starts a child, and kills it after a drawn amount of output. Returns how many entries it
+/// acknowledged.
+fn run_child(dir: &Path, round: u64, disk: Option<&Disk>, promises: &mut Promises) -> u64 {
     // Between the open and some hundreds of acknowledgements; every fourth one
     // dies young.
     let most = if round.is_multiple_of(4) { 40 } else { 6000 };
@@ -102,7 +105,7 @@ fn one_life(dir: &Path, round: u64, disk: Option<&Disk>, promises: &mut Promises
     loop {
         if !killed && heard >= deadline {
             if heard > 0 {
-                is_refused(dir, pid);
+                check_is_locked(dir, pid);
             }
             match disk {
                 Some(disk) => disk.shut_down(),
@@ -132,10 +135,10 @@ fn one_life(dir: &Path, round: u64, disk: Option<&Disk>, promises: &mut Promises
     acknowledged
 }
 
-/// While the child lives, nobody else gets in; and it is named.
-fn is_refused(dir: &Path, pid: u32) {
+/// While the child lives, the directory is locked, and the error names the child.
+fn check_is_locked(dir: &Path, pid: u32) {
     let holder = format!("process {pid}");
-    match Store::open(host(), dir, options()).run() {
+    match open(dir) {
         Err(Error::Locked { holder: found, .. }) => assert_eq!(found, holder),
         other => panic!("opened, or not for the lock: {other:?}"),
     }
@@ -145,7 +148,7 @@ fn is_refused(dir: &Path, pid: u32) {
     }
 }
 
-fn judge(dir: &Path, round: u64, promises: &Promises) {
+fn check_dir(dir: &Path, round: u64, promises: &Promises) {
     if !dir.join("hardstate").exists() {
         assert!(promises.entries.is_empty(), "round {round}: all is gone");
         return;
@@ -157,7 +160,7 @@ fn judge(dir: &Path, round: u64, promises: &Promises) {
     assert!(heals, "round {round}: {verified:#?}");
     drop(inspector);
 
-    let opened = Store::open(host(), dir, options()).run();
+    let opened = open(dir);
     let (store, report) = opened.unwrap_or_else(|e| panic!("round {round}: {e}"));
     let said = verified.opens.expect("as verified");
     assert_eq!(said.last_index, report.last_index, "round {round}");
@@ -165,19 +168,17 @@ fn judge(dir: &Path, round: u64, promises: &Promises) {
     assert!(snapshot >= promises.snapshot, "round {round}: {snapshot}");
     assert!(report.hard_state.term.0 >= promises.term, "round {round}");
     check_log(&store, round, snapshot, promises);
-    check_snapshot(&store, snapshot);
+    if let Some((_, data)) = store.read_snapshot().expect("every chunk is right") {
+        assert_eq!(data, state(snapshot));
+    }
 }
 
 fn check_log(store: &Store, round: u64, snapshot: u64, promises: &Promises) {
     let mut terms = BTreeMap::new();
-    let mut next = store.first_index();
-    while next <= store.last_index() {
-        for found in store.entries(next, 1 << 20).expect("every record is right") {
-            let (term, index) = (found.term.0, found.index.0);
-            assert_eq!(found, entry(term, index), "round {round}: wrong bytes");
-            terms.insert(index, term);
-            next = found.index.next();
-        }
+    for found in store.read_log(1 << 20).expect("every record is right") {
+        let (term, index) = (found.term.0, found.index.0);
+        assert_eq!(found, entry(term, index), "round {round}: wrong bytes");
+        terms.insert(index, term);
     }
     assert!(
         store.first_index() <= Index(snapshot + 1),
@@ -187,19 +188,4 @@ fn check_log(store: &Store, round: u64, snapshot: u64, promises: &Promises) {
         let found = terms.get(index);
         assert_eq!(found, Some(term), "round {round}: {index} was acknowledged");
     }
-}
-
-fn check_snapshot(store: &Store, last: u64) {
-    let Some(reader) = store.open_snapshot().expect("it is open") else {
-        return;
-    };
-    let mut data = Vec::new();
-    while (data.len() as u64) < reader.data_len() {
-        data.extend(
-            reader
-                .read(data.len() as u64)
-                .expect("every chunk is right"),
-        );
-    }
-    assert_eq!(data, state(last));
 }

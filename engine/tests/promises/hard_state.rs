@@ -1,4 +1,5 @@
-//! The two slots of the hard state.
+//! The hard state (term and vote) is written in turn into two sectors of one file, its *slots*. The
+//! one with the higher sequence number counts.
 
 use afterimage_engine::Corruption;
 use afterimage_engine::format::Slot;
@@ -6,22 +7,25 @@ use afterimage_engine::fs::FileExt;
 
 use super::*;
 
+fn slots(rig: &Rig) -> [Slot; 2] {
+    let bytes = OsFs.read(&rig.dir.path().join("hardstate")).unwrap();
+    assert_eq!(bytes.len(), 2 * 512);
+    [0, 1].map(|n| Slot::decode(&bytes.as_chunks().0[n]).unwrap().unwrap())
+}
+
+fn overwrite(rig: &Rig, offset: usize, bytes: &[u8]) {
+    let file = OsFs.open(&rig.dir.path().join("hardstate")).unwrap();
+    file.write_all_at(bytes, offset as u64).unwrap();
+}
+
 #[test]
 fn a_hard_state_never_overwrites_the_newest() {
     let rig = Rig::new();
-    let path = rig.dir.path().join("hardstate");
-    let slots = || {
-        let bytes = OsFs.read(&path).unwrap();
-        let (sectors, rest) = bytes.as_chunks();
-        assert!(rest.is_empty());
-        let slots = sectors.iter().map(|s| Slot::decode(s).unwrap().unwrap());
-        slots.collect::<Vec<_>>()
-    };
     for term in 1..6 {
-        let before = slots();
+        let before = slots(&rig);
         let newest = before.iter().max_by_key(|slot| slot.sequence).unwrap();
-        rig.written(hard_state(term));
-        let after = slots();
+        rig.store.write(vote(term, term));
+        let after = slots(&rig);
         assert!(after.contains(newest), "one to fall back to");
         let written = after.iter().max_by_key(|slot| slot.sequence).unwrap();
         assert_eq!(written.sequence, newest.sequence + 1);
@@ -35,47 +39,31 @@ fn a_hard_state_never_overwrites_the_newest() {
 fn a_hard_state_write_that_stopped_anywhere_leaves_the_newest() {
     for len in [8, 24, 96, 504] {
         let rig = Rig::new();
-        rig.written(hard_state(5));
-        rig.written(hard_state(6));
-        let path = rig.dir.path().join("hardstate");
-        let bytes = OsFs.read(&path).unwrap();
-        let (sectors, _) = bytes.as_chunks();
-        let slots = [0, 1].map(|n: usize| Slot::decode(&sectors[n]).unwrap().unwrap());
+        rig.store.write(vote(5, 5));
+        rig.store.write(vote(6, 6));
+        let slots = slots(&rig);
         let older = usize::from(slots[1].sequence < slots[0].sequence);
-        let newest = &sectors[1 - older];
+        let newest = slots[1 - older].encode();
         let next = Slot {
             sequence: slots[1 - older].sequence + 1,
             other_crc: u32::from_le_bytes(*newest.last_chunk().unwrap()),
-            hard_state: HardState {
-                term: Term(7),
-                vote: Some(NodeId(2)),
-            },
+            hard_state: vote(7, 2),
             ..slots[older]
         };
-        let mut torn = sectors[older];
-        torn[..len].copy_from_slice(&next.encode()[..len]);
-        let file = OsFs.open(&path).unwrap();
-        file.write_all_at(&torn, older as u64 * 512).unwrap();
-        drop(file);
+        overwrite(&rig, older * 512, &next.encode()[..len]);
         assert_eq!(rig.reopened().store.hard_state().term, Term(6), "{len}");
     }
 }
 
-/// The newest slot went bad after it was acknowledged: what it held is lost, and
-/// until the term is past it the node may have voted for somebody else.
+/// The newest slot goes bad after it was acknowledged. Its vote is lost, and each open reports that
+/// until a newer hard state is written.
 #[test]
 fn a_hard_state_that_went_bad_stays_in_doubt() {
     let rig = Rig::new();
-    rig.written(hard_state(5));
-    rig.written(hard_state(6));
-    let path = rig.dir.path().join("hardstate");
-    let bytes = OsFs.read(&path).unwrap();
-    let (sectors, _) = bytes.as_chunks();
-    let newest = (0..2).max_by_key(|&n| Slot::decode(&sectors[n]).unwrap().unwrap().sequence);
-    let at = newest.unwrap() as u64 * 512 + 60;
-    let file = OsFs.open(&path).unwrap();
-    file.write_all_at(&[0xff], at).unwrap();
-    drop(file);
+    rig.store.write(vote(5, 5));
+    rig.store.write(vote(6, 6));
+    let newest = (0..2).max_by_key(|&n| slots(&rig)[n].sequence).unwrap();
+    overwrite(&rig, newest * 512 + 60, &[0xff]);
     let Rig { store, seen, dir } = rig;
     drop(store);
     let refused = open(Arc::new(OsFs), dir.path(), &seen, options());
@@ -86,7 +74,7 @@ fn a_hard_state_that_went_bad_stays_in_doubt() {
             ..
         })
     ));
-    // Said of what is found there, and then of what that open wrote.
+    // The open that finds the bad slot reports it, and so does the next one.
     let accepting = Options {
         accept_bad_slot: true,
         ..options()
@@ -97,7 +85,7 @@ fn a_hard_state_that_went_bad_stays_in_doubt() {
     let rig = rig.reopened();
     assert!(rig.has_seen(in_doubt));
     assert_eq!(rig.store.hard_state().term, Term(5));
-    rig.written(hard_state(7));
+    rig.store.write(vote(7, 7));
     assert!(!rig.reopened().has_seen(in_doubt));
 }
 

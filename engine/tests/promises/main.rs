@@ -1,14 +1,9 @@
-//! What an open store promises, call by call: what it refuses, what waits for
-//! what, and what is given back.
+//! Tests of a store's interface on a real disk, call by call: what it refuses, what waits for what,
+//! and when space is freed. This file has what they share.
 
-#[path = "../support/no_sync.rs"]
-mod no_sync;
-#[path = "../support/snapshot.rs"]
-mod snapshots;
-
-mod death;
 mod hard_state;
 mod log;
+mod poisoned;
 mod reading;
 mod snapshot;
 mod space;
@@ -18,10 +13,10 @@ use std::sync::{Arc, Mutex};
 
 use afterimage_engine::fs::{Fs, FsExt, OsFs};
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, Install, Options, Store, Ticket};
+use afterimage_engine::store::{Batch, Options, Store, Ticket};
 use afterimage_engine::threads::SystemEnv;
-use afterimage_engine::{Entry, Error, Event, HardState, Host, Index, NodeId, Step, Term};
-use snapshots::meta;
+use afterimage_engine::{Error, Event, Host, Index, NodeId, Step, Term};
+use afterimage_testing::{StoreExt, entry, files_in, finish, meta, source, vote};
 
 const CACHE_BYTES: usize = 1000;
 
@@ -34,6 +29,7 @@ fn options() -> Options {
     }
 }
 
+/// A store in a temporary directory, and the events that it has reported since its open.
 struct Rig {
     store: Store,
     seen: Arc<Mutex<Vec<Event>>>,
@@ -53,9 +49,9 @@ impl Rig {
     }
 
     /// With entries 1 to 10 of term 2, 100 bytes each, durable.
-    fn with_ten() -> Self {
+    fn with_ten_entries() -> Self {
         let rig = Rig::new();
-        rig.written(entries(2, 1..=10));
+        rig.store.write(entries(2, 1..=10));
         rig
     }
 
@@ -67,13 +63,8 @@ impl Rig {
         Rig { store, seen, dir }
     }
 
-    /// Lets the writer work until this is durable.
-    fn written(&self, batch: Batch) {
-        let ticket = self.store.submit(batch).unwrap();
-        self.until(ticket);
-    }
-
-    fn until(&self, ticket: Ticket) {
+    /// Runs the writer until this ticket is durable.
+    fn write_up_to(&self, ticket: Ticket) {
         let mut writer = self.store.writer();
         while self.store.persisted() < ticket {
             assert_eq!(writer.step().unwrap(), Step::Ran);
@@ -81,24 +72,11 @@ impl Rig {
         assert_eq!(self.store.persisted(), ticket, "and no further");
     }
 
-    fn save(&self, term: u64, last: u64, bytes: usize) {
-        let source = Box::new(std::io::Cursor::new(vec![7; bytes]));
-        let save = self.store.save_snapshot(meta(term, last), source);
-        assert!(save.run().unwrap());
-    }
-
-    fn clean(&self) {
-        let mut cleaner = self.store.cleaner();
-        while cleaner.step().unwrap() == Step::Ran {}
-        assert_eq!(self.store.status().garbage, 0);
-    }
-
-    /// The files whose names end so.
+    /// The store's files with this extension.
     fn files(&self, extension: &str) -> Vec<PathBuf> {
-        let names = OsFs.list(self.dir.path()).unwrap();
-        let paths = names.iter().map(|name| self.dir.path().join(name));
-        let wanted = paths.filter(|path| path.extension().is_some_and(|e| e == extension));
-        wanted.collect()
+        let mut paths = files_in(self.dir.path());
+        paths.retain(|path| path.extension().is_some_and(|e| e == extension));
+        paths
     }
 
     fn terms(&self, indexes: std::ops::RangeInclusive<u64>) -> Vec<u64> {
@@ -126,46 +104,20 @@ fn open(
     Ok(Store::open(host, dir, options).run()?.0)
 }
 
-fn entry(term: u64, index: u64, bytes: usize) -> Entry {
-    Entry::command(Index(index), Term(term), vec![index as u8; bytes])
-}
-
-fn batch(entries: Vec<Entry>) -> Batch {
-    Batch {
-        hard_state: None,
-        entries,
-    }
-}
-
+/// A batch of entries with 100 bytes each.
 fn entries(term: u64, indexes: std::ops::RangeInclusive<u64>) -> Batch {
-    batch(indexes.map(|index| entry(term, index, 100)).collect())
-}
-
-fn hard_state(term: u64) -> Batch {
-    Batch {
-        hard_state: Some(HardState {
-            term: Term(term),
-            vote: Some(NodeId(term)),
-        }),
-        entries: Vec::new(),
-    }
+    Batch::from(
+        indexes
+            .map(|index| entry(term, index, 100))
+            .collect::<Vec<_>>(),
+    )
 }
 
 #[track_caller]
-fn is_refused<T>(result: Result<T, Error>, why: &str) {
+fn assert_misuse<T>(result: Result<T, Error>, why: &str) {
     match result {
         Err(Error::Misuse(said)) => assert!(said.contains(why), "{said}"),
         Err(other) => panic!("{other}"),
         Ok(_) => panic!("accepted: {why}"),
-    }
-}
-
-fn install(rig: &Rig, last: u64) -> Install {
-    rig.store.install(meta(9, last))
-}
-
-fn finish(install: &mut Install) {
-    while install.outcome().is_none() {
-        assert_eq!(install.step().unwrap(), Step::Ran);
     }
 }

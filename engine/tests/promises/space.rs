@@ -1,8 +1,9 @@
-//! What is prepared, and what is given back.
+//! The space that a store takes: the next segment's file is prepared ahead, and the cleaner frees
+//! files and memory.
 
 use super::*;
 
-/// In pieces of 1 MiB.
+/// It is written in pieces of 1 MiB.
 #[test]
 fn a_segment_is_prepared_to_its_end() {
     for bytes in [4096, (1 << 20) + 4096, 3 << 20] {
@@ -13,7 +14,7 @@ fn a_segment_is_prepared_to_its_end() {
         let rig = Rig::on(Arc::new(OsFs), options);
         let mut preallocator = rig.store.preallocator();
         assert!(!preallocator.has_work(), "nobody appended yet");
-        rig.written(entries(1, 1..=1));
+        rig.store.write(entries(1, 1..=1));
         assert!(preallocator.has_work());
         while preallocator.step().unwrap() == Step::Ran {}
         assert!(rig.store.status().is_prepared && !preallocator.has_work());
@@ -25,21 +26,21 @@ fn a_segment_is_prepared_to_its_end() {
     }
 }
 
-/// Space that nobody needs any more: of segments, and of snapshots replaced.
+/// The space of purged segments and of replaced snapshots.
 #[test]
 fn the_cleaner_gives_space_back() {
-    let rig = Rig::with_ten();
+    let rig = Rig::with_ten_entries();
     for index in 11..=60 {
-        rig.written(entries(2, index..=index));
+        rig.store.write(entries(2, index..=index));
     }
     assert_eq!(rig.store.status().cached_bytes, CACHE_BYTES);
     let segments = rig.store.status().segments;
     assert!(segments > 1);
-    rig.save(2, 55, 5000);
+    rig.store.save(meta(2, 55), vec![7; 5000]);
     let old = rig.store.open_snapshot().unwrap().unwrap();
-    rig.save(2, 60, 10);
+    rig.store.save(meta(2, 60), vec![7; 10]);
     drop(old);
-    rig.clean();
+    rig.store.clean();
     let after = rig.store.status();
     assert_eq!(after.segments, 1, "of {segments}");
     let cached = 60 - after.first_index.0 + 1;
@@ -47,18 +48,18 @@ fn the_cleaner_gives_space_back() {
     assert_eq!(rig.terms(after.first_index.0..=60).len() as u64, cached);
 }
 
-/// Who appends does not wait until what leaves the cache is freed.
+/// So an append does not have to wait for that.
 #[test]
 fn the_cleaner_frees_what_left_the_cache() {
-    let rig = Rig::with_ten();
+    let rig = Rig::with_ten_entries();
     let mut batch = entries(2, 11..=11);
     let data: Arc<[u8]> = Arc::from([7; 100]);
     batch.entries[0].data = data.clone();
-    rig.written(batch);
+    rig.store.write(batch);
     assert_eq!(rig.store.entry(Index(11)).unwrap().data, data);
     for index in 12..=21 {
         assert_eq!(Arc::strong_count(&data), 2, "cached");
-        rig.written(entries(2, index..=index));
+        rig.store.write(entries(2, index..=index));
     }
     assert_eq!(Arc::strong_count(&data), 2, "evicted");
     let mut cleaner = rig.store.cleaner();
@@ -72,17 +73,15 @@ fn the_cleaner_frees_what_left_the_cache() {
 /// segments that it hides don't pile up.
 #[test]
 fn opens_that_never_come_to_clean_do_not_fill_the_disk() {
-    let mut rig = Rig::with_ten();
+    let mut rig = Rig::with_ten_entries();
     let mut most = 0;
     for _ in 0..30 {
         rig = rig.reopened();
-        let segments = OsFs.list(rig.dir.path()).unwrap();
-        let is_segment = |name: &&std::ffi::OsString| name.to_string_lossy().starts_with("log-");
-        most = most.max(segments.iter().filter(is_segment).count());
+        most = most.max(rig.files("seg").len());
         assert_eq!(rig.terms(1..=10), [2; 10]);
     }
     assert!((4..8).contains(&most), "{most} segments");
-    rig.clean();
+    rig.store.clean();
     assert_eq!(rig.terms(1..=10), [2; 10]);
     assert_eq!(rig.reopened().terms(1..=10), [2; 10]);
 }

@@ -18,7 +18,7 @@ use crate::wire::{Line, Reply, Request};
 
 const NODES: u64 = 3;
 const WRITERS: u64 = 4;
-/// A call takes no longer; nobody knows then whether it was done.
+/// The time limit of a call. After that it is unknown whether the call took effect.
 const PATIENCE: Duration = Duration::from_secs(2);
 /// Nothing in this demonstration may take longer.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -137,7 +137,7 @@ struct Cluster {
 
 impl Cluster {
     fn start(dir: &Path) -> Done<Self> {
-        // Taken and given back: nobody else is likely to get them meanwhile.
+        // The ports are bound and released. Another process is unlikely to take them meanwhile.
         let listeners = (1..=NODES).map(|_| TcpListener::bind("127.0.0.1:0"));
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
         let addresses = listeners.iter().map(|l| Ok(l.local_addr()?.to_string()));

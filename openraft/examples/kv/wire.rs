@@ -51,7 +51,7 @@ pub enum Reply {
     Status {
         leader: Option<u64>,
     },
-    /// It was not done, or nobody knows.
+    /// It was not done, or that is unknown.
     Failed(String),
 }
 

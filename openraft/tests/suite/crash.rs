@@ -1,6 +1,5 @@
-//! The power goes in the middle of each case, at each file operation that
-//! changes something: what was acknowledged is there afterwards, and of what
-//! was on its way a prefix.
+//! A power cut at each file operation of each case of OpenRaft's suite. What was acknowledged must
+//! survive. Of the call that was in progress, a prefix may.
 
 use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, Pattern};
 
@@ -49,14 +48,14 @@ fn cut(case: &'static str, nth: u64, point: CrashPoint, tally: &mut Tally) -> bo
     }
     rig.disk.power_cut(&fates(nth));
     let (found, _) = run(rig.found());
-    let books = rig.books.lock().unwrap();
+    let expected = rig.expected.lock().unwrap();
     tally.cuts += 1;
-    if found == books.acknowledged {
-        tally.lost += u64::from(!books.attempted.is_empty());
+    if found == expected.acknowledged {
+        tally.lost += u64::from(!expected.attempted.is_empty());
     } else {
         assert!(
-            books.attempted.contains(&found),
-            "{case}, {point} operation {nth}: found {found:#?}, but {books:#?}"
+            expected.attempted.contains(&found),
+            "{case}, {point} operation {nth}: found {found:#?}, but {expected:#?}"
         );
         tally.survived += 1;
     }

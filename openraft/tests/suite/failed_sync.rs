@@ -1,36 +1,27 @@
-//! A sync fails: whoever waits is told, nothing more is promised, and what was
-//! acknowledged before is there after a restart.
+//! After a failed sync, the waiting call and all later ones fail. What was acknowledged before is
+//! there after a restart.
 
 use std::io;
 use std::path::Path;
 
-use afterimage_openraft::{LogId, LogStore};
+use afterimage_openraft::LogStore;
 use afterimage_sim::disk::{FailTrigger, Fates, FaultKind, SimFs};
-use openraft::alias::EntryOf;
 use openraft::entry::RaftEntry;
-use openraft::storage::{IOFlushed, RaftLogStorage};
-use openraft::type_config::TypeConfigExt;
+use openraft::storage::RaftLogStorage;
 use openraft::vote::RaftVote;
 use openraft::{RaftLogReader, Vote};
 
-use crate::{Types, open_log, run};
+use crate::{Types, entries, open_log, run};
 
 type Log = LogStore<Types>;
-
-fn entry(index: u64) -> EntryOf<Types> {
-    EntryOf::<Types>::new_normal(LogId::new(1.into(), index), format!("command {index}"))
-}
 
 fn vote(term: u64) -> Vote<openraft::impls::leader_id_std::LeaderId<u64, u64>> {
     let leader = openraft::impls::leader_id_std::LeaderId { term, voted_for: 1 };
     Vote::from_leader_id(leader, false)
 }
 
-/// What the callback says.
 async fn append(log: &mut Log, index: u64) -> io::Result<()> {
-    let (done, flushed) = Types::oneshot();
-    log.append([entry(index)], IOFlushed::signal(done)).await?;
-    flushed.await.map_err(io::Error::other)?
+    crate::append(log, entries(1, index..index + 1, 9)).await
 }
 
 fn open(disk: &SimFs) -> Log {
@@ -46,6 +37,7 @@ fn fail(disk: &SimFs, file: &str, fault: FaultKind) {
     });
 }
 
+/// The indexes of the log's entries, and the term of its vote.
 async fn found(log: &mut Log) -> (Vec<u64>, Option<u64>) {
     let mut reader = log.get_log_reader().await;
     let entries = reader.try_get_log_entries(0..).await.unwrap();

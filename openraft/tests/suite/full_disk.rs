@@ -1,22 +1,16 @@
-//! A disk that is full, and stays so.
+//! The log store on a full disk: it blocks no task, can be dropped, and can be purged.
 
 use std::io::ErrorKind;
 use std::path::Path;
 use std::pin::pin;
 use std::task::{Context, Waker};
 
-use afterimage_openraft::{LogId, LogStore};
+use afterimage_openraft::LogStore;
 use afterimage_sim::disk::SimFs;
-use openraft::alias::EntryOf;
-use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
-use crate::{Types, open_log, run};
-
-fn entry(index: u64) -> EntryOf<Types> {
-    EntryOf::<Types>::new_normal(LogId::new(1.into(), index), String::new())
-}
+use crate::{Types, entries, log_id, open_log, run};
 
 fn open_full() -> LogStore<Types> {
     let disk = SimFs::new(7);
@@ -30,7 +24,7 @@ fn a_log_on_a_full_disk_can_be_dropped() {
     run(async {
         let mut log = open_full();
         let (done, flushed) = Types::oneshot();
-        let entries: Vec<_> = (0..1000).map(entry).collect();
+        let entries = entries(1, 0..1000, 0);
         log.append(entries, IOFlushed::signal(done)).await.unwrap();
         drop(log);
         let error = flushed.await.unwrap().unwrap_err();
@@ -44,7 +38,7 @@ fn an_append_that_has_to_wait_for_space_blocks_nobody() {
     run(async {
         let mut log = open_full();
         for n in 0..1000 {
-            let entries: Vec<_> = (n * 1000..(n + 1) * 1000).map(entry).collect();
+            let entries = entries(1, n * 1000..(n + 1) * 1000, 0);
             let mut append = pin!(log.append(entries, IOFlushed::noop()));
             if append
                 .as_mut()
@@ -68,18 +62,15 @@ fn a_log_that_has_filled_its_disk_can_be_purged() {
         let mut flushed = Vec::new();
         for index in 0..100 {
             let (done, is_done) = Types::oneshot();
-            let id = LogId::new(1.into(), index);
-            let entry = EntryOf::<Types>::new_normal(id, "x".repeat(400));
-            log.append(vec![entry], IOFlushed::signal(done))
-                .await
-                .unwrap();
+            let entries = entries(1, index..index + 1, 400);
+            log.append(entries, IOFlushed::signal(done)).await.unwrap();
             flushed.push(is_done);
         }
         let waiting = flushed.split_off(40);
         for is_done in flushed {
             is_done.await.unwrap().unwrap();
         }
-        log.purge(LogId::new(1.into(), 39)).await.unwrap();
+        log.purge(log_id(1, 39)).await.unwrap();
         for is_done in waiting {
             is_done.await.unwrap().unwrap();
         }

@@ -14,6 +14,7 @@ mod tally;
 mod witness;
 
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -21,9 +22,12 @@ use afterimage_engine::Host;
 use afterimage_engine::fs::{Fs, OsFs};
 use afterimage_engine::store::Options;
 use afterimage_engine::threads::SystemEnv;
-use afterimage_openraft::{LogStore, StateMachine};
+use afterimage_openraft::{LogId, LogStore, StateMachine};
 use afterimage_sim::disk::SimFs;
 use openraft::StorageError;
+use openraft::alias::EntryOf;
+use openraft::entry::RaftEntry;
+use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt;
 
@@ -67,6 +71,23 @@ fn open_machine(fs: &Arc<dyn Fs>, dir: &Path) -> io::Result<Machine> {
         options(),
         Tally::default(),
     )
+}
+
+fn log_id(term: u64, index: u64) -> LogId {
+    LogId::new(term.into(), index)
+}
+
+/// Entries of one term, each with a command of this many bytes.
+fn entries(term: u64, indexes: Range<u64>, bytes: usize) -> Vec<EntryOf<Types>> {
+    let entry = |index| EntryOf::<Types>::new_normal(log_id(term, index), "x".repeat(bytes));
+    indexes.map(entry).collect()
+}
+
+/// Appends the entries, and waits for the callback that says whether they are durable.
+async fn append(log: &mut LogStore<Types>, entries: Vec<EntryOf<Types>>) -> io::Result<()> {
+    let (done, flushed) = Types::oneshot();
+    log.append(entries, IOFlushed::signal(done)).await?;
+    flushed.await.map_err(io::Error::other)?
 }
 
 /// Sleeps take no time: the suite sleeps only for stores that purge later.

@@ -1,74 +1,17 @@
 //! What a reader returns at once is one log, also if another leader's entries take the
 //! place of some of it in the middle of the read.
 
-#[path = "../../../engine/tests/support/over.rs"]
-mod over;
-
-use std::io;
-use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 
-use afterimage_engine::fs::{File, Fs, SyncMode};
-use afterimage_openraft::{LogId, LogStore};
+use afterimage_engine::fs::{Fs, OsFs};
+use afterimage_testing::{Op, hooked};
 use openraft::RaftLogReader;
-use openraft::alias::EntryOf;
 use openraft::entry::RaftEntry;
-use openraft::storage::{IOFlushed, RaftLogStorage};
-use openraft::type_config::TypeConfigExt;
+use openraft::storage::RaftLogStorage;
 
-use crate::{Types, open_log};
-use over::Over;
-
-/// Says when so many reads were done, and waits for an answer.
-struct Gate {
-    reads: AtomicUsize,
-    at: Mutex<(Sender<()>, Receiver<()>)>,
-}
-
-struct Gated(Box<dyn File>, Arc<Gate>);
-
-impl std::fmt::Debug for Gated {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl File for Gated {
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        if self.1.reads.fetch_sub(1, Ordering::SeqCst) == 1 {
-            let (reached, go) = &*self.1.at.lock().unwrap();
-            reached.send(()).unwrap();
-            go.recv().unwrap();
-        }
-        self.0.read_at(buf, offset)
-    }
-    fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<usize> {
-        self.0.write_at(buf, offset)
-    }
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        self.0.allocate(offset, len)
-    }
-    fn sync(&self, mode: SyncMode) -> io::Result<()> {
-        self.0.sync(mode)
-    }
-}
-
-async fn append(log: &mut LogStore<Types>, term: u64, indexes: std::ops::Range<u64>) {
-    let entry =
-        |index| EntryOf::<Types>::new_normal(LogId::new(term.into(), index), "x".repeat(1000));
-    let (done, flushed) = Types::oneshot();
-    let entries: Vec<_> = indexes.map(entry).collect();
-    log.append(entries, IOFlushed::signal(done)).await.unwrap();
-    flushed.await.unwrap().unwrap();
-}
+use crate::{append, entries, log_id, open_log};
 
 #[test]
 fn entries_that_are_read_at_once_are_of_one_log() {
@@ -78,28 +21,30 @@ fn entries_that_are_read_at_once_are_of_one_log() {
         .build();
     let (reached, is_reached) = channel();
     let (go, may_go) = channel();
-    let gate = Arc::new(Gate {
-        reads: AtomicUsize::new(usize::MAX),
-        at: Mutex::new((reached, may_go)),
-    });
-    let gated = gate.clone();
-    let fs: Arc<dyn Fs> = Arc::new(Over(move |file, _: &Path| {
-        Box::new(Gated(file, gated.clone())) as Box<dyn File>
+    // The read that uses up `reads_left` reports that, and waits until it may go on.
+    let reads_left = Arc::new(AtomicUsize::new(usize::MAX));
+    let (left, may_go) = (reads_left.clone(), Mutex::new(may_go));
+    let fs: Arc<dyn Fs> = Arc::new(hooked(Arc::new(OsFs), move |call| {
+        if call.op == Op::Read && left.fetch_sub(1, Ordering::SeqCst) == 1 {
+            reached.send(()).unwrap();
+            may_go.lock().unwrap().recv().unwrap();
+        }
+        Ok(())
     }));
     let dir = tempfile::tempdir().unwrap();
     runtime.unwrap().block_on(async {
         let mut log = open_log(&fs, dir.path()).unwrap();
-        append(&mut log, 1, 0..LAST).await;
+        append(&mut log, entries(1, 0..LAST, 1000)).await.unwrap();
         let mut reader = log.get_log_reader().await;
         // More than one piece was read by then, and not all.
-        gate.reads.store(8, Ordering::SeqCst);
+        reads_left.store(8, Ordering::SeqCst);
         let read = tokio::spawn(async move { reader.try_get_log_entries(0..LAST).await });
         tokio::task::spawn_blocking(move || is_reached.recv().unwrap())
             .await
             .unwrap();
-        let kept = LogId::new(1.into(), 99);
+        let kept = log_id(1, 99);
         log.truncate_after(Some(kept)).await.unwrap();
-        append(&mut log, 2, 100..LAST).await;
+        append(&mut log, entries(2, 100..LAST, 1000)).await.unwrap();
         go.send(()).unwrap();
         let read = read.await.unwrap().unwrap();
         let terms: Vec<_> = read.iter().map(|e| e.log_id().leader_id.term).collect();

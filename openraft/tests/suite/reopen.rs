@@ -10,7 +10,7 @@ use openraft::alias::SnapshotMetaOf;
 use openraft::storage::RaftStateMachine;
 use openraft::testing::log::StoreBuilder;
 
-use crate::witness::{Model, Testimony, Witness};
+use crate::witness::{Expected, Model, Witness};
 use crate::{Machine, Types, cases, open_log, open_machine, run, to_storage};
 
 const DIR: &str = "/";
@@ -19,7 +19,7 @@ const DIR: &str = "/";
 pub struct Rig {
     pub disk: SimFs,
     pub fs: Arc<dyn Fs>,
-    pub books: Arc<Mutex<Testimony>>,
+    pub expected: Arc<Mutex<Expected>>,
 }
 
 impl Rig {
@@ -28,14 +28,14 @@ impl Rig {
         Rig {
             fs: disk.boot(),
             disk,
-            books: Arc::default(),
+            expected: Arc::default(),
         }
     }
 
     pub fn open(&self) -> std::io::Result<(Witness, Machine)> {
         let log = open_log(&self.fs, Path::new(DIR))?;
         let machine = open_machine(&self.fs, Path::new(DIR))?;
-        Ok((Witness::new(log, self.books.clone()), machine))
+        Ok((Witness::new(log, self.expected.clone()), machine))
     }
 
     /// What is in the log and which snapshot is there, after another start.
@@ -69,9 +69,9 @@ fn after_each_case(stop: impl Fn(&SimFs)) {
             cases::run(case, log, machine).await.expect(case);
             stop(&rig.disk);
             let (found, _) = rig.found().await;
-            let books = rig.books.lock().unwrap();
-            assert_eq!(found, books.acknowledged, "{case}");
-            assert!(books.attempted.is_empty(), "{case}");
+            let expected = rig.expected.lock().unwrap();
+            assert_eq!(found, expected.acknowledged, "{case}");
+            assert!(expected.attempted.is_empty(), "{case}");
             entries += found.entries.len();
         });
     }

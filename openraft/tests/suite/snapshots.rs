@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use afterimage_openraft::{LogId, SnapshotStore};
+use afterimage_openraft::SnapshotStore;
 use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, Pattern};
 use futures_util::stream;
 use openraft::Membership;
@@ -11,11 +11,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use crate::reopen::Rig;
-use crate::{Machine, Types, run};
-
-fn log_id(term: u64, index: u64) -> LogId {
-    LogId::new(term.into(), index)
-}
+use crate::{Machine, Types, entries, log_id, run};
 
 async fn apply(machine: &mut Machine, entries: impl IntoIterator<Item = EntryOf<Types>>) {
     let entries: Vec<_> = entries.into_iter().map(|e| Ok((e, None))).collect();
@@ -33,9 +29,7 @@ async fn apply_up_to(machine: &mut Machine, last: u64) {
         [EntryOf::<Types>::new_membership(log_id(1, next), joint)],
     )
     .await;
-    let commands = (next + 1..=last)
-        .map(|index| EntryOf::<Types>::new_normal(log_id(1, index), "a command".into()));
-    apply(machine, commands).await;
+    apply(machine, entries(1, next + 1..last + 1, 9)).await;
 }
 
 async fn build(machine: &mut Machine) -> std::io::Result<SnapshotMetaOf<Types>> {

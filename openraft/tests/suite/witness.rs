@@ -1,4 +1,5 @@
-//! Writes down what a log was told, and what it acknowledged.
+//! Wraps the log store, and notes in a model what it was told and what it has acknowledged.
+//! `reopen.rs` and `crash.rs` compare that with what the next open finds.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -70,41 +71,42 @@ impl Model {
 
 /// What survives a crash must be one of these.
 #[derive(Debug, Default)]
-pub struct Testimony {
+pub struct Expected {
     pub acknowledged: Model,
     /// The steps of the operation on its way, each on top of the one before.
     pub attempted: Vec<Model>,
 }
 
-/// A log that keeps books.
+/// A log store that updates [`Expected`] with each call.
 pub struct Witness {
     log: LogStore<Types>,
-    books: Arc<Mutex<Testimony>>,
+    expected: Arc<Mutex<Expected>>,
 }
 
 impl Witness {
-    pub fn new(log: LogStore<Types>, books: Arc<Mutex<Testimony>>) -> Self {
-        Witness { log, books }
+    pub fn new(log: LogStore<Types>, expected: Arc<Mutex<Expected>>) -> Self {
+        Witness { log, expected }
     }
 
-    fn books(&self) -> MutexGuard<'_, Testimony> {
-        self.books.lock().unwrap()
+    fn expected(&self) -> MutexGuard<'_, Expected> {
+        self.expected.lock().unwrap()
     }
 
     fn attempt(&self, step: impl FnOnce(&mut Model)) {
-        let mut books = self.books();
-        let mut model = (books.attempted.last()).map_or(books.acknowledged.clone(), Model::clone);
+        let mut expected = self.expected();
+        let mut model =
+            (expected.attempted.last()).map_or(expected.acknowledged.clone(), Model::clone);
         step(&mut model);
-        books.attempted.push(model);
+        expected.attempted.push(model);
     }
 
     fn acknowledge<T>(&self, result: io::Result<T>) -> io::Result<T> {
         if result.is_ok() {
-            let mut books = self.books();
-            if let Some(last) = books.attempted.pop() {
-                books.acknowledged = last;
+            let mut expected = self.expected();
+            if let Some(last) = expected.attempted.pop() {
+                expected.acknowledged = last;
             }
-            books.attempted.clear();
+            expected.attempted.clear();
         }
         result
     }

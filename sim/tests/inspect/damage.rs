@@ -1,21 +1,24 @@
-//! What a power cut does not do: rot, files that vanish or were moved about.
+//! Damages a store's files in ways that a power cut does not: flipped bits, overwritten sectors,
+//! and files that are cut, removed or renamed.
 
 use std::path::Path;
 
-use afterimage_engine::fs::Fs;
+use afterimage_engine::fs::{FileExt, Fs};
 use afterimage_sim::disk::SimFs;
 use afterimage_sim::rng::SimRng;
 
-/// One to three damages to the files of the log; what they were.
+/// Does one to three kinds of damage, and describes them.
 pub fn damage(disk: &SimFs, rng: &mut SimRng) -> Vec<String> {
     let fs = disk.boot();
     let count = rng.between(1, 3);
-    let done = (0..count).map(|_| one(disk, &*fs, rng)).collect();
+    let done = (0..count)
+        .map(|_| damage_one_file(disk, &*fs, rng))
+        .collect();
     disk.sync_all();
     done
 }
 
-fn one(disk: &SimFs, fs: &dyn Fs, rng: &mut SimRng) -> String {
+fn damage_one_file(disk: &SimFs, fs: &dyn Fs, rng: &mut SimRng) -> String {
     let files = disk.cached_files();
     let ours = |name: &&String| name.starts_with("raft/") && !name.ends_with("LOCK");
     let names: Vec<&String> = files.keys().filter(ours).collect();
@@ -47,7 +50,7 @@ fn one(disk: &SimFs, fs: &dyn Fs, rng: &mut SimRng) -> String {
             // A whole sector is lost, or shows what stands elsewhere.
             let at = rng.below(len.max(1)) / 512 * 512;
             let with = [0, 0xff, 0x5a][rng.below(3) as usize];
-            put(fs, path, at, &[with; 512]);
+            overwrite(fs, path, at, &[with; 512]);
             format!("overwrote {name} @{at}")
         }
         _ => {
@@ -56,18 +59,13 @@ fn one(disk: &SimFs, fs: &dyn Fs, rng: &mut SimRng) -> String {
                 _ => rng.below(len.max(1)),
             };
             let byte = files[name].get(at as usize).copied().unwrap_or(0);
-            put(fs, path, at, &[byte ^ (1 << rng.below(8))]);
+            overwrite(fs, path, at, &[byte ^ (1 << rng.below(8))]);
             format!("flipped a bit of {name} @{at}")
         }
     }
 }
 
-fn put(fs: &dyn Fs, path: &Path, at: u64, bytes: &[u8]) {
+fn overwrite(fs: &dyn Fs, path: &Path, at: u64, bytes: &[u8]) {
     let file = fs.open(path).expect("it is there");
-    let mut done = 0;
-    while done < bytes.len() {
-        done += file
-            .write_at(&bytes[done..], at + done as u64)
-            .expect("there is space");
-    }
+    file.write_all_at(bytes, at).expect("there is space");
 }

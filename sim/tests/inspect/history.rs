@@ -1,5 +1,5 @@
-//! Stores with a past: appends, truncations, snapshots, installs, kills, and a
-//! power cut at the end of it, anywhere.
+//! Makes the disks that the tests inspect. A store does random appends, truncations, snapshots and
+//! installs, and is ended by a kill or by a power cut at any operation, up to three times.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,11 +7,10 @@ use std::sync::Arc;
 use afterimage_engine::host::CountingEnv;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Options, Report, Store, Writer};
-use afterimage_engine::{
-    Entry, EntryKind, HardState, Host, Index, Membership, NodeId, Result, SnapshotMeta, Step, Term,
-};
+use afterimage_engine::{Entry, Host, Index, Membership, NodeId, Result, SnapshotMeta, Step, Term};
 use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, SimFs};
 use afterimage_sim::rng::SimRng;
+use afterimage_testing::{source, vote};
 
 pub const DIR: &str = "/raft";
 
@@ -34,16 +33,13 @@ pub fn open_store(disk: &SimFs, salt: u64) -> Result<(Store, Report)> {
     Store::open(host, Path::new(DIR), options(1500)).run()
 }
 
-/// The entry that stands at this place of any history: content follows from it.
+/// An entry whose content follows from its term and index.
 pub fn entry(term: u64, index: u64) -> Entry {
     let len = (index * 37 + term * 11) % 150;
     let data = [term as u8, index as u8].repeat(len as usize);
     Entry {
-        index: Index(index),
-        term: Term(term),
-        kind: EntryKind::Command,
         timestamp_ms: 7,
-        data: data.into(),
+        ..Entry::command(Index(index), Term(term), data)
     }
 }
 
@@ -75,7 +71,7 @@ pub fn crashed(seed: u64) -> SimFs {
         }
         // It fails when the power goes.
         if let Ok((store, report)) = open_store(&disk, (seed << 20) + (life << 16)) {
-            let _ = live(&store, report.commit_hint.0, &mut rng);
+            let _ = work_at_random(&store, report.commit_hint.0, &mut rng);
         }
         if disk.crash_fired() || rng.below(3) > 0 {
             drop(disk.power_cut(&Fates::Random(rng.next_u64())));
@@ -88,7 +84,7 @@ pub fn crashed(seed: u64) -> SimFs {
 }
 
 /// `committed`: up to there nothing is replaced any more.
-fn live(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result<()> {
+fn work_at_random(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result<()> {
     let mut writer = store.writer();
     let mut cleaner = store.cleaner();
     let mut preallocator = store.preallocator();
@@ -118,21 +114,15 @@ fn live(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result<()> {
             }
             8 => {
                 term += 1;
-                store.submit(Batch {
-                    hard_state: Some(HardState {
-                        term: Term(term),
-                        vote: Some(NodeId(term % 3)),
-                    }),
-                    entries: Vec::new(),
-                })?;
+                store.submit(Batch::from(vote(term, term % 3)))?;
             }
             9 if last > snapshot && last >= first => {
                 drain(&mut writer)?;
                 let upto = rng.between(first.max(snapshot + 1), last);
-                let of = store.term(Index(upto))?.0;
+                let last_term = store.term(Index(upto))?.0;
                 let data = vec![upto as u8; rng.below(2000) as usize];
                 store
-                    .save_snapshot(meta(of, upto), Box::new(std::io::Cursor::new(data)))
+                    .save_snapshot(meta(last_term, upto), source(data))
                     .run()?;
             }
             10 => {
@@ -155,10 +145,7 @@ fn live(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result<()> {
 }
 
 fn append(store: &Store, from: u64, count: u64, term: u64) -> Result<()> {
-    store.submit(Batch {
-        hard_state: None,
-        entries: entries(store, from, count, term),
-    })?;
+    store.submit(Batch::from(entries(store, from, count, term)))?;
     Ok(())
 }
 

@@ -4,41 +4,44 @@
 
 mod damage;
 mod history;
-mod lookout;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use afterimage_engine::host::CountingEnv;
-use afterimage_engine::inspect::{Action, Effect, Inspector, ProblemKind, Repair, Verified};
+use afterimage_engine::inspect::{
+    Action, Effect, Inspector, Problem, ProblemKind, Repair, Verified,
+};
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Report, Store};
 use afterimage_engine::{Error, Host, Index, Result, Term};
 use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, SimFs};
 use afterimage_sim::rng::SimRng;
+use afterimage_testing::{Op, StoreExt, hooked};
 
 use history::{DIR, entry, open_store};
-use lookout::Lookout;
 
-/// What a verify says, and that it changed nothing. It sees a copy of the disk.
+/// Verifies a copy of the disk, and checks that this changes nothing.
 fn verify(disk: &SimFs) -> Verified {
     let copy = disk.fork();
-    let fs = Arc::new(Lookout(copy.boot()));
-    let before = copy.image_hash();
-    let verified = match Inspector::open(fs.clone(), Path::new(DIR)) {
-        Ok(inspector) => {
-            inspector
-                .dump(|_| Ok::<_, Error>(()))
-                .expect("whatever is there is handed out");
-            inspector.verify().expect("nothing is wrong with the disk")
+    let process = copy.boot();
+    let read_only = hooked(process.clone(), move |call| {
+        assert!(!call.changes_disk(), "{call:?}");
+        if call.op == Op::Lock {
+            process.open(call.path).expect("the lock file exists");
         }
-        Err(e) => panic!("{e}"),
-    };
+        Ok(())
+    });
+    let before = copy.image_hash();
+    let inspector = Inspector::open(Arc::new(read_only), Path::new(DIR)).unwrap();
+    inspector.dump(|_| Ok::<_, Error>(())).unwrap();
+    let verified = inspector.verify().unwrap();
     assert_eq!(copy.image_hash(), before);
     verified
 }
 
-/// All that a store holds; or why not all of it can be read.
+/// All that a store holds.
 #[derive(Debug, PartialEq, Eq)]
 struct Contents {
     first: Index,
@@ -57,20 +60,12 @@ fn read(store: &Store) -> Result<Contents> {
         snapshot: None,
         term: store.hard_state().term,
     };
-    let mut next = contents.first;
-    while next <= contents.last {
-        for found in store.entries(next, 4000)? {
-            assert_eq!(found, entry(found.term.0, found.index.0), "a wrong byte");
-            contents.terms.push(found.term);
-            next = found.index.next();
-        }
+    for found in store.read_log(4000)? {
+        assert_eq!(found, entry(found.term.0, found.index.0), "a wrong byte");
+        contents.terms.push(found.term);
     }
-    if let Some(reader) = store.open_snapshot()? {
-        let mut data = Vec::new();
-        while data.len() < reader.data_len() as usize {
-            data.extend(reader.read(data.len() as u64)?);
-        }
-        let last = reader.meta().last_index;
+    if let Some((meta, data)) = store.read_snapshot()? {
+        let last = meta.last_index;
         assert!(data.iter().all(|&b| b == last.0 as u8), "a wrong byte");
         contents.snapshot = Some((last, data.len()));
     }
@@ -93,13 +88,12 @@ fn has(verified: &Verified, effect: Effect) -> bool {
     verified.problems.iter().any(|p| p.effect == effect)
 }
 
-/// Verify and open agree; returns what verify said.
-fn agree(disk: &SimFs, what: &str) -> Verified {
+/// Checks that `verify` foretells what an open does. `what` names the case in a failure.
+fn check_verify(disk: &SimFs, what: &str) -> Verified {
     let verified = verify(disk);
     let (opened, contents) = open(disk);
     assert_eq!(refuses(&verified), opened.is_err(), "{what}: {verified:#?}");
-    // What an open refuses for was found by reading, too: else it would be told
-    // once more, in the words of the open.
+    // No place is reported twice.
     let mut places: Vec<_> = verified
         .problems
         .iter()
@@ -127,13 +121,9 @@ fn agree(disk: &SimFs, what: &str) -> Verified {
         (said, opened) => panic!("{what}: {said:?} but {opened:?}"),
     }
     if let Err(Error::Corrupt { path, offset, .. }) = &opened {
-        let named = |p: &&afterimage_engine::inspect::Problem| {
-            p.effect == Effect::Refuses && p.path == *path && p.offset == *offset
-        };
-        assert!(
-            verified.problems.iter().any(|p| named(&p)),
-            "{what}: {verified:#?}"
-        );
+        let named =
+            |p: &Problem| p.effect == Effect::Refuses && p.path == *path && p.offset == *offset;
+        assert!(verified.problems.iter().any(named), "{what}: {verified:#?}");
     }
     if let Some(contents) = contents {
         let lurks = has(&verified, Effect::Lurks);
@@ -164,7 +154,7 @@ fn repair(disk: &SimFs, backup: &str) -> Result<Repair> {
 }
 
 /// A repair leads to a store that opens, is clean, and has lost what it said.
-fn mends(disk: &SimFs, verified: &Verified, what: &str) -> Repair {
+fn check_repair(disk: &SimFs, verified: &Verified, what: &str) -> Repair {
     let (before, contents) = open(disk);
     let mended = disk.fork();
     // What no sync had covered may go with the power whatever is mended.
@@ -197,7 +187,7 @@ fn mends(disk: &SimFs, verified: &Verified, what: &str) -> Repair {
     );
     // What was done is durable.
     mended.power_cut(&Fates::Lose);
-    let after = agree(&mended, what);
+    let after = check_verify(&mended, what);
     assert_eq!(
         after.is_clean(),
         repair.unmended.is_empty(),
@@ -222,14 +212,10 @@ fn verify_says_what_an_open_does_after_any_crash() {
     for seed in 0..1000 {
         let disk = history::crashed(seed);
         let what = format!("seed {seed}");
-        if !disk
-            .cached_files()
-            .keys()
-            .any(|name| name.starts_with("raft/"))
-        {
-            continue; // the power went before anything had a name
+        if !has_files(&disk) {
+            continue;
         }
-        let verified = agree(&disk, &what);
+        let verified = check_verify(&disk, &what);
         for problem in &verified.problems {
             assert!(
                 matches!(problem.what, ProblemKind::TornTail { .. }),
@@ -237,7 +223,7 @@ fn verify_says_what_an_open_does_after_any_crash() {
             );
             torn += 1;
         }
-        mends(&disk, &verified, &what);
+        check_repair(&disk, &verified, &what);
     }
     // Rare: a batch must be larger than a sector, and the cut fall into it.
     assert!(torn >= 5, "{torn}");
@@ -245,71 +231,47 @@ fn verify_says_what_an_open_does_after_any_crash() {
 
 #[test]
 fn verify_says_what_an_open_does_with_rot_and_repair_mends_it() {
-    let mut seen = Seen::default();
+    let mut seen = BTreeMap::new();
     for seed in 0..1500 {
         let disk = history::crashed(seed);
         let mut rng = SimRng::new(seed, "damage");
         let done = damage::damage(&disk, &mut rng);
         let what = format!("seed {seed}, {done:?}");
-        let names = disk.cached_files();
-        if !names.keys().any(|name| name.starts_with("raft/")) {
+        if !has_files(&disk) {
             continue;
         }
-        let verified = agree(&disk, &what);
-        let repair = mends(&disk, &verified, &what);
-        seen.count(&verified, &repair);
-    }
-    seen.check();
-}
-
-/// How often something happened: what never does is not tested.
-#[derive(Debug, Default)]
-struct Seen {
-    refused: u32,
-    lurking: u32,
-    healing: u32,
-    mended: u32,
-    unmended: u32,
-    ended: u32,
-    removed: u32,
-    rewritten: u32,
-    covered: u32,
-}
-
-impl Seen {
-    fn count(&mut self, verified: &Verified, repair: &Repair) {
-        self.refused += u32::from(refuses(verified));
-        self.lurking += u32::from(has(verified, Effect::Lurks));
-        self.healing += u32::from(has(verified, Effect::Heals));
-        self.unmended += u32::from(!repair.is_possible());
-        self.mended += u32::from(repair.is_possible() && refuses(verified));
-        for action in &repair.actions {
-            match action {
-                Action::EndLog { .. } => self.ended += 1,
-                Action::Remove { why, .. } if why.contains("covers") => self.covered += 1,
-                Action::Remove { .. } => self.removed += 1,
-                Action::RewriteSlot { .. } => self.rewritten += 1,
-            }
+        let verified = check_verify(&disk, &what);
+        let repair = check_repair(&disk, &verified, &what);
+        for case in cases(&verified, &repair) {
+            *seen.entry(case).or_insert(0) += 1;
         }
     }
+    assert_eq!(seen.values().filter(|&&n| n >= 5).count(), 9, "{seen:?}");
+}
 
-    fn check(&self) {
-        let Seen {
-            refused,
-            lurking,
-            healing,
-            mended,
-            unmended,
-            ended,
-            removed,
-            rewritten,
-            covered,
-        } = *self;
-        let all = [
-            refused, lurking, healing, mended, unmended, ended, removed, rewritten, covered,
-        ];
-        assert!(all.into_iter().all(|n| n >= 5), "{self:?}");
-    }
+/// Which of the nine cases that must be tested this directory and its repair show.
+fn cases(verified: &Verified, repair: &Repair) -> Vec<&'static str> {
+    let outcomes = [
+        ("refuses", refuses(verified)),
+        ("lurks", has(verified, Effect::Lurks)),
+        ("heals", has(verified, Effect::Heals)),
+        ("not mended", !repair.is_possible()),
+        ("mended", repair.is_possible() && refuses(verified)),
+    ];
+    let outcomes = outcomes.iter().filter(|(_, holds)| *holds);
+    let actions = repair.actions.iter().map(|action| match action {
+        Action::EndLog { .. } => "log ended",
+        Action::Remove { why, .. } if why.contains("covers") => "covered file removed",
+        Action::Remove { .. } => "other file removed",
+        Action::RewriteSlot { .. } => "slot rewritten",
+    });
+    outcomes.map(|(case, _)| *case).chain(actions).collect()
+}
+
+/// A power cut may come before any of the store's files has a name.
+fn has_files(disk: &SimFs) -> bool {
+    let files = disk.cached_files();
+    files.keys().any(|name| name.starts_with("raft/"))
 }
 
 #[test]
@@ -370,11 +332,9 @@ fn a_log_behind_a_lost_snapshot_is_not_mended() {
             continue;
         }
         let what = format!("seed {seed}");
-        let verified = agree(&disk, &what);
-        let repair = mends(&disk, &verified, &what);
-        let lost = |p: &afterimage_engine::inspect::Problem| {
-            matches!(p.what, ProblemKind::NoSnapshot { .. })
-        };
+        let verified = check_verify(&disk, &what);
+        let repair = check_repair(&disk, &verified, &what);
+        let lost = |p: &Problem| matches!(p.what, ProblemKind::NoSnapshot { .. });
         if verified.problems.iter().any(lost) {
             assert!(!repair.is_possible(), "{what}: {repair:#?}");
             seen += 1;
@@ -398,7 +358,7 @@ fn a_backup_that_does_not_fit_changes_nothing() {
     let full = inspector.back_up(Path::new("/backup"));
     assert!(full.is_err_and(|e| e.is_no_space()));
     assert_eq!(files(&disk), before);
-    // And once there is space, what is left of it is in nobody's way.
+    // Once there is space, the failed attempt does not block the next one.
     disk.limit_space(None);
     inspector
         .back_up(Path::new("/backup"))

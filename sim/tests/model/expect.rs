@@ -1,4 +1,5 @@
-//! What must be there, and what may be: lists, and nothing else.
+//! The model: what the store must hold, and what it may hold after a crash. It keeps the log as a
+//! plain list, in one *version* for each batch that is not durable yet.
 
 /// An entry; its data follows from these and its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +82,7 @@ impl Expect {
         self.versions.last().expect("one is durable")
     }
 
+    /// The snapshot's last index; 0 without one.
     pub fn covered(&self) -> u64 {
         self.snapshot.map_or(0, |s| s.last)
     }
@@ -133,7 +135,7 @@ impl Expect {
             return Err(format!("the log ends at {}", found.log.last()));
         }
         self.check_starts(found)?;
-        same(&found.log, &newest.log)
+        check_is_part_of(&found.log, &newest.log)
     }
 
     fn check_starts(&self, found: &Found) -> Result<(), String> {
@@ -144,8 +146,8 @@ impl Expect {
         Ok(())
     }
 
-    /// The store was opened: is this one of the things that may be left? From
-    /// here on it is what must be.
+    /// Checks that an open has found one of the states that a crash may leave. From here on that
+    /// state is expected.
     pub fn recovered(&mut self, found: &Found) -> Result<(), String> {
         self.check_starts(found)?;
         let newer = [self.save, self.install];
@@ -190,7 +192,7 @@ impl Expect {
         Ok(())
     }
 
-    /// The first version that it can be a part of, as it is now.
+    /// The first version of which the found log can be a prefix, cut to that prefix.
     fn find(&self, found: &Found) -> Result<Version, String> {
         // What no batch on its way replaces must be there.
         let mut must = self.versions[0].log.last();
@@ -201,11 +203,10 @@ impl Expect {
                 must = must.min(version.from - 1);
             }
             let last = found.log.last();
-            let fits = match () {
-                () if last < must.max(covered) => {
-                    Err(format!("the log ends at {last}, and {must} was durable"))
-                }
-                () => same(&found.log, &version.log),
+            let fits = if last < must.max(covered) {
+                Err(format!("the log ends at {last}, and {must} was durable"))
+            } else {
+                check_is_part_of(&found.log, &version.log)
             };
             if let Err(e) = fits {
                 why = e;
@@ -226,7 +227,7 @@ impl Expect {
 }
 
 /// Everything found is in the list, and where the list begins nothing is below.
-fn same(found: &List, list: &List) -> Result<(), String> {
+fn check_is_part_of(found: &List, list: &List) -> Result<(), String> {
     if found.base < list.base {
         return Err(format!("there is something at {}", found.base + 1));
     }

@@ -10,8 +10,9 @@ use afterimage_engine::store::Options;
 use afterimage_engine::{Host, Index, Membership, NodeId, Step, Term};
 use afterimage_sim::disk::SimFs;
 use afterimage_sim::kv::Kv;
+use afterimage_testing::meta;
 
-use crate::rig::{entry, meta};
+use crate::rig::entry;
 
 const LEADER: NodeId = NodeId(1);
 

@@ -1,12 +1,13 @@
-//! A store that has filled its own disk finds a way out: it opens, a snapshot is saved,
-//! what that covers is purged, and the log goes on.
+//! A store that has filled its own disk recovers: it opens, a snapshot is saved, the log is purged
+//! up to it, and appends continue. For that it holds some space back, the *reserve*.
 
 use afterimage_engine::Step;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Options, Store, Writer};
-use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, FaultKind};
+use afterimage_sim::disk::{CrashPoint, Fates, FaultKind};
+use afterimage_testing::{StoreExt, meta};
 
-use crate::rig::{Acked, Bytes, Rig, check_works, drain, entry, meta, submit, terms};
+use crate::rig::{Acked, Rig, check_works, drain, entry, save, submit, terms, write};
 
 /// Appends one entry after the other until the log waits for space.
 fn fill(store: &Store, writer: &mut Writer, what: &str) {
@@ -19,16 +20,10 @@ fn fill(store: &Store, writer: &mut Writer, what: &str) {
     panic!("{what}: the disk is never full");
 }
 
-fn clean(store: &Store) {
-    let mut cleaner = store.cleaner();
-    while cleaner.has_work() {
-        cleaner.step().unwrap();
-    }
-}
-
-/// A store on a disk of so many sectors, four times on the way out; killed again and
-/// again before a snapshot is saved and before the log is purged. What it can't do.
-fn live(sectors: u64, options: &Options, kills: usize) -> Result<(), String> {
+/// Four times, a store fills a disk of so many sectors, saves a snapshot, purges and appends again.
+/// It is killed `kills` more times before the save, and before the purge. The error says where it
+/// got stuck.
+fn fill_and_recover(sectors: u64, options: &Options, kills: usize) -> Result<(), String> {
     let rig = Rig::with(options.clone());
     rig.disk.limit_space(Some(sectors * 512));
     let mut acked = Acked::default();
@@ -38,7 +33,7 @@ fn live(sectors: u64, options: &Options, kills: usize) -> Result<(), String> {
         for _ in 0..=kills {
             let store = rig.open().map_err(|e| full("open", e))?;
             acked.check(&store, &what);
-            // It does not take what is free for the moment.
+            // The log must not take the space that the open has freed for a moment.
             fill(&store, &mut store.writer(), &what);
             acked.log_to(&store, store.durable_index());
             drop(store);
@@ -48,8 +43,10 @@ fn live(sectors: u64, options: &Options, kills: usize) -> Result<(), String> {
         let mut writer = store.writer();
         fill(&store, &mut writer, &what);
         let last = store.durable_index();
-        let saved = store.save_snapshot(meta(1, last.0), Box::new(Bytes(5)));
-        assert!(saved.run().map_err(|e| full("save", e))?, "{what}");
+        assert!(
+            save(&store, 1, last.0).map_err(|e| full("save", e))?,
+            "{what}"
+        );
         acked.snapshot_is(last.0);
         acked.log_to(&store, last);
         drop((store, writer));
@@ -63,7 +60,7 @@ fn live(sectors: u64, options: &Options, kills: usize) -> Result<(), String> {
         let mut writer = store.writer();
         submit(&store, &[(1, last.0 + 1)]).unwrap();
         drain(&mut writer).unwrap();
-        clean(&store);
+        store.clean();
         if drain(&mut writer).unwrap() || store.durable_index() <= last {
             return Err(format!("{what}: still waits"));
         }
@@ -79,7 +76,7 @@ fn live(sectors: u64, options: &Options, kills: usize) -> Result<(), String> {
 fn a_log_that_has_filled_its_disk_is_purged_and_goes_on() {
     for sectors in 120..220 {
         for kills in [0, 5] {
-            live(sectors, &Options::default(), kills).unwrap();
+            fill_and_recover(sectors, &Options::default(), kills).unwrap();
         }
     }
 }
@@ -91,7 +88,10 @@ fn a_log_that_holds_nothing_back_is_stuck() {
         ..Options::default()
     };
     for sectors in 120..220 {
-        assert!(live(sectors, &none, 0).is_err(), "{sectors} sectors");
+        assert!(
+            fill_and_recover(sectors, &none, 0).is_err(),
+            "{sectors} sectors"
+        );
     }
 }
 
@@ -106,8 +106,7 @@ fn a_segment_that_a_full_disk_cut_short_does_not_block_later_opens() {
         let store = rig.open().unwrap();
         let mut writer = store.writer();
         let entries: Vec<_> = (1..=16).map(|index| (1, index)).collect();
-        submit(&store, &entries).unwrap();
-        assert!(!drain(&mut writer).unwrap());
+        write(&store, &entries);
         acked.log_is(&store);
         // Room for the header, and for nothing after it.
         rig.disk.limit_space(Some(512));
@@ -122,11 +121,7 @@ fn a_segment_that_a_full_disk_cut_short_does_not_block_later_opens() {
         rig.disk.limit_space(None);
         for nth in 1.. {
             let cut = rig.fork();
-            cut.disk.arm_crash(CrashTrigger {
-                pattern: "*".parse().unwrap(),
-                nth,
-                point: CrashPoint::Before,
-            });
+            cut.arm_cut("*", nth, CrashPoint::Before);
             drop(cut.open());
             if !cut.disk.crash_fired() {
                 break;
@@ -154,8 +149,7 @@ fn a_batch_that_met_a_full_disk_does_not_come_back_after_an_open_without_it() {
             let store = rig.open().unwrap();
             let mut writer = store.writer();
             let entries: Vec<_> = (1..=16).map(|index| (1, index)).collect();
-            submit(&store, &entries).unwrap();
-            assert!(!drain(&mut writer).unwrap());
+            write(&store, &entries);
             rig.disk.limit_space(Some(room));
             let batch = (17..=40).map(|index| entry(1, index)).collect();
             store.submit_unsynced(batch).unwrap();
@@ -188,9 +182,9 @@ fn a_reserve_that_could_not_be_lent_is_lent_the_next_time() {
     fill(&store, &mut store.writer(), "one fault");
     rig.fail("set_len:reserve*", 1, FaultKind::Eio);
     let last = store.durable_index().0;
-    let save = || store.save_snapshot(meta(1, last), Box::new(Bytes(5))).run();
+    let save = || save(&store, 1, last);
     assert!(save().is_err());
-    clean(&store);
+    store.clean();
     assert!(save().unwrap());
 }
 
@@ -208,14 +202,13 @@ fn a_snapshot_that_is_given_up_returns_what_it_took_from_the_reserve() {
         assert!(install.push(0, vec![5; 8000], false));
         let is_over = (0..steps).any(|_| install.step().unwrap() == Step::Idle);
         drop(install);
-        clean(&store);
+        store.clean();
         fill(&store, &mut writer, &what);
         let last = store.durable_index();
-        let saved = store.save_snapshot(meta(1, last.0), Box::new(Bytes(5)));
-        assert!(saved.run().unwrap_or_else(|e| panic!("{what}: {e}")));
-        clean(&store);
+        assert!(save(&store, 1, last.0).unwrap_or_else(|e| panic!("{what}: {e}")));
+        store.clean();
         drain(&mut writer).unwrap();
-        clean(&store);
+        store.clean();
         assert!(!drain(&mut writer).unwrap(), "{what}: still waits");
         if is_over {
             assert!(steps > 5, "{steps}");

@@ -1,19 +1,21 @@
 //! One store on a simulated disk: single faults at single file operations, and
 //! what it may still promise after them.
 
+mod crashed;
 mod follower;
 mod full;
-mod life;
 mod reopen;
 mod rig;
+mod workload;
 
 use std::path::Path;
 
-use afterimage_engine::store::Options;
+use afterimage_engine::store::{Options, Store};
 use afterimage_engine::{Corruption, Error, Index, Step};
-use afterimage_sim::disk::{Damage, DamageKind, Fates, FaultKind};
+use afterimage_sim::disk::{Fates, FaultKind};
+use afterimage_testing::{StoreExt, meta};
 
-use rig::{Rig, drain, install, meta, submit, terms};
+use rig::{Rig, drain, install, submit, terms, write};
 
 #[test]
 fn a_directory_is_durable_in_its_parent_before_anything_is_promised() {
@@ -22,11 +24,21 @@ fn a_directory_is_durable_in_its_parent_before_anything_is_promised() {
     rig.fail("sync_dir:.", 1, FaultKind::Eio);
     assert!(rig.open().is_err());
     let store = rig.open().unwrap();
-    submit(&store, &[(1, 1), (1, 2)]).unwrap();
-    drain(&mut store.writer()).unwrap();
+    write(&store, &[(1, 1), (1, 2)]);
     assert_eq!(store.durable_index(), Index(2));
     rig.cut();
     assert_eq!(terms(&rig.open().unwrap()), [1, 1]);
+}
+
+/// An install over a log of three entries has ended after its rename, so it is unknown which log
+/// counts. Checks that a fourth entry is not acknowledged, or else survives.
+fn check_next_append(rig: &Rig, store: Store, what: &str) {
+    let acked = submit(&store, &[(1, 4)]).and_then(|_| drain(&mut store.writer()));
+    let acked = acked.is_ok() && store.durable_index() == Index(4);
+    drop(store);
+    rig.disk.kill();
+    let found = terms(&rig.open().unwrap());
+    assert!(!acked || found == [1, 1, 1, 1], "{what}: left {found:?}");
 }
 
 #[test]
@@ -34,22 +46,14 @@ fn a_directory_that_has_no_space_for_a_snapshots_name_poisons() {
     for fault in [FaultKind::Enospc, FaultKind::Eio] {
         let rig = Rig::new();
         let store = rig.open().unwrap();
-        submit(&store, &[(1, 1), (1, 2), (1, 3)]).unwrap();
-        let mut writer = store.writer();
-        drain(&mut writer).unwrap();
+        write(&store, &[(1, 1), (1, 2), (1, 3)]);
         rig.fail("sync_dir:raft", 1, fault);
         let mut install = install(&store, 2, 2);
         while install.step().is_ok() {
             assert!(install.outcome().is_none());
         }
         drop(install);
-        // Which log counts is not known: nothing may be promised on top of it.
-        let acked = submit(&store, &[(1, 4)]).and_then(|_| drain(&mut writer));
-        let acked = acked.is_ok() && store.durable_index() == Index(4);
-        drop((store, writer));
-        rig.disk.kill();
-        let found = terms(&rig.open().unwrap());
-        assert!(!acked || found == [1, 1, 1, 1], "{fault}: left {found:?}");
+        check_next_append(&rig, store, fault.as_str());
     }
 }
 
@@ -57,29 +61,21 @@ fn a_directory_that_has_no_space_for_a_snapshots_name_poisons() {
 fn an_install_dropped_behind_its_rename_poisons() {
     let rig = Rig::new();
     let store = rig.open().unwrap();
-    submit(&store, &[(1, 1), (1, 2), (1, 3)]).unwrap();
-    let mut writer = store.writer();
-    drain(&mut writer).unwrap();
+    write(&store, &[(1, 1), (1, 2), (1, 3)]);
     let mut install = install(&store, 2, 2);
     while !rig.disk.cached_files().contains_key("raft/snapshot") {
         install.step().unwrap();
     }
     drop(install);
-    let acked = submit(&store, &[(1, 4)]).and_then(|_| drain(&mut writer));
-    let acked = acked.is_ok() && store.durable_index() == Index(4);
-    drop((store, writer));
-    rig.disk.kill();
-    let found = terms(&rig.open().unwrap());
-    assert!(!acked || found == [1, 1, 1, 1], "left {found:?}");
+    check_next_append(&rig, store, "dropped");
 }
 
 #[test]
 fn terms_that_go_back_are_refused_where_entries_are_replaced_too() {
     let rig = Rig::new();
     let store = rig.open().unwrap();
-    submit(&store, &[(1, 1), (5, 2), (5, 3)]).unwrap();
+    write(&store, &[(1, 1), (5, 2), (5, 3)]);
     let mut writer = store.writer();
-    drain(&mut writer).unwrap();
     let refused = submit(&store, &[(4, 3)]);
     drain(&mut writer).unwrap();
     let promised = terms(&store);
@@ -94,8 +90,7 @@ fn an_install_does_not_hold_the_space_that_the_writer_waits_for() {
     let rig = Rig::new();
     let store = rig.open().unwrap();
     let mut writer = store.writer();
-    submit(&store, &[(1, 1)]).unwrap();
-    drain(&mut writer).unwrap();
+    write(&store, &[(1, 1)]);
     let mut install = store.install(meta(1, 9));
     assert!(install.push(0, vec![5; 4096], false));
     while install.has_work() {
@@ -111,10 +106,7 @@ fn an_install_does_not_hold_the_space_that_the_writer_waits_for() {
     });
     assert!(failed.is_some_and(|e| e.is_no_space()), "waits for ever");
     drop(install);
-    let mut cleaner = store.cleaner();
-    while cleaner.has_work() {
-        cleaner.step().unwrap();
-    }
+    store.clean();
     assert!(!drain(&mut writer).unwrap(), "the space is back");
     assert_eq!(store.durable_index(), Index(6));
 }
@@ -128,8 +120,7 @@ fn a_commit_hint_whose_file_is_there_after_an_error_is_written_in_the_end() {
         ..Options::default()
     });
     let store = rig.open().unwrap();
-    submit(&store, &[(1, 1)]).unwrap();
-    drain(&mut store.writer()).unwrap();
+    write(&store, &[(1, 1)]);
     store.hint_commit(Index(1));
     let mut hint_writer = store.hint_writer();
     rig.fail("create:commit", 1, FaultKind::EioDone);
@@ -151,13 +142,7 @@ fn a_bad_slot_of_the_hard_state_is_refused_unless_told() {
         let mut rig = Rig::new();
         drop(rig.open().unwrap());
         rig.disk.power_cut(&Fates::KeepAll);
-        let damage = Damage {
-            kind: DamageKind::Rot,
-            file: "hardstate".to_owned(),
-            sector: Some(slot),
-            bit: None,
-        };
-        assert!(rig.disk.damage(&damage, 1).is_some());
+        rig.rot("hardstate", slot);
         let before = rig.disk.image_hash();
         match rig.open() {
             Err(Error::Corrupt { path, offset, what }) => {

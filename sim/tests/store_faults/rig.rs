@@ -1,4 +1,6 @@
-//! One store on a simulated disk, and what it has promised.
+//! What the tests share: a store on a simulated disk ([`Rig`]), a note of what it has acknowledged
+//! ([`Acked`]), and the checks that it still holds that. An entry is written as (term, index). A
+//! parameter `what` names the case in a failure.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,10 +9,11 @@ use std::sync::Arc;
 use afterimage_engine::host::CountingEnv;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Install, Options, Report, SnapshotSource, Store, Writer};
-use afterimage_engine::{
-    Entry, Error, HardState, Host, Index, Job, Membership, NodeId, SnapshotMeta, Step, Term,
+use afterimage_engine::{Entry, Error, HardState, Host, Index, Job, Step};
+use afterimage_sim::disk::{
+    CrashPoint, CrashTrigger, Damage, DamageKind, FailTrigger, Fates, FaultKind, SimFs,
 };
-use afterimage_sim::disk::{FailTrigger, Fates, FaultKind, SimFs};
+use afterimage_testing::{StoreExt, meta, vote};
 
 pub struct Rig {
     pub disk: SimFs,
@@ -38,6 +41,15 @@ impl Rig {
             },
             env: Arc::default(),
         }
+    }
+
+    /// Like [`Rig::new`], with a commit hint, and with entries that a purge keeps.
+    pub fn hinted() -> Self {
+        Rig::with(Options {
+            commit_hint_every: 2,
+            trailing_entries: 3,
+            ..Rig::new().options
+        })
     }
 
     /// The same, on a copy of the disk.
@@ -72,6 +84,26 @@ impl Rig {
         });
     }
 
+    /// The power fails at the `nth` operation that matches from now on.
+    pub fn arm_cut(&self, pattern: &str, nth: u64, point: CrashPoint) {
+        self.disk.arm_crash(CrashTrigger {
+            pattern: pattern.parse().unwrap(),
+            nth,
+            point,
+        });
+    }
+
+    /// Flips a bit in a durable sector.
+    pub fn rot(&self, file: &str, sector: u32) {
+        let damage = Damage {
+            kind: DamageKind::Rot,
+            file: file.to_owned(),
+            sector: Some(sector),
+            bit: None,
+        };
+        assert!(self.disk.damage(&damage, 1).is_some());
+    }
+
     /// The power goes, and nothing of what is pending survives.
     pub fn cut(&self) {
         self.disk.power_cut(&Fates::Lose);
@@ -90,21 +122,25 @@ impl Rig {
     }
 }
 
-/// The faults that an operation reports.
+/// The faults that an operation reports, unlike those that show only later.
 pub fn told_faults() -> impl Iterator<Item = FaultKind> {
     let all = FaultKind::ALL.iter().copied();
     all.filter(|fault| !fault.is_latent())
 }
 
 pub fn entry(term: u64, index: u64) -> Entry {
-    Entry::command(Index(index), Term(term), vec![index as u8; 100])
+    afterimage_testing::entry(term, index, 100)
 }
 
 pub fn submit(store: &Store, entries: &[(u64, u64)]) -> Result<u64, Error> {
-    store.submit(Batch {
-        hard_state: None,
-        entries: entries.iter().map(|&(t, i)| entry(t, i)).collect(),
-    })
+    let entries: Vec<_> = entries.iter().map(|&(t, i)| entry(t, i)).collect();
+    store.submit(Batch::from(entries))
+}
+
+/// Submits the entries, and makes them durable.
+pub fn write(store: &Store, entries: &[(u64, u64)]) {
+    submit(store, entries).unwrap();
+    store.write_submitted();
 }
 
 /// Until there is nothing to do; `true` if it waits for space.
@@ -124,32 +160,22 @@ pub fn terms(store: &Store) -> Vec<u64> {
     range.map(|i| store.term(Index(i)).unwrap().0).collect()
 }
 
-pub fn vote(term: u64, node: u64) -> HardState {
-    HardState {
-        term: Term(term),
-        vote: Some(NodeId(node)),
-    }
-}
-
-pub fn meta(term: u64, last: u64) -> SnapshotMeta {
-    SnapshotMeta {
-        last_index: Index(last),
-        last_term: Term(term),
-        membership: Membership::of([NodeId(1)]),
-    }
-}
-
-/// All of a snapshot, handed over.
+/// An install that has all of its data, and has not run yet.
 pub fn install(store: &Store, term: u64, last: u64) -> Install {
-    let mut install = store.install(meta(term, last));
-    assert!(install.push(0, vec![5; 1500], true));
-    install
+    store.receive(meta(term, last), vec![5; 1500])
+}
+
+/// Saves a snapshot whose source gives less at a time than it is asked for.
+pub fn save(store: &Store, term: u64, last: u64) -> Result<bool, Error> {
+    store
+        .save_snapshot(meta(term, last), Box::new(Pieces(5)))
+        .run()
 }
 
 /// A state of so many pieces, which make a few chunks.
-pub struct Bytes(pub u32);
+struct Pieces(u32);
 
-impl SnapshotSource for Bytes {
+impl SnapshotSource for Pieces {
     fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
         out.resize(out.len() + max.min(300), 9);
         self.0 -= 1;
@@ -164,7 +190,7 @@ pub struct Acked {
     terms: Vec<u64>,
     snapshot: u64,
     hard_state: HardState,
-    /// One that was asked for behind it: either may be found.
+    /// A later one that was submitted and not acknowledged: either may be found.
     asked: Option<HardState>,
 }
 
@@ -221,62 +247,39 @@ impl Acked {
 
 /// All of a store can be read.
 fn check_reads(store: &Store, what: &str) {
-    let mut next = store.first_index();
-    while next <= store.last_index() {
-        for found in store.entries(next, 1000).unwrap() {
-            assert_eq!(found.index, next, "{what}");
-            assert_eq!(found, entry(found.term.0, next.0), "{what}");
-            next = next.next();
-        }
+    for found in store.read_log(1000).unwrap() {
+        assert_eq!(found, entry(found.term.0, found.index.0), "{what}");
     }
-    if let Some(reader) = store.open_snapshot().unwrap() {
-        let mut bytes = BTreeSet::<u8>::new();
-        let mut at = 0;
-        while at < reader.data_len() {
-            let piece = reader.read(at).unwrap();
-            bytes.extend(&piece);
-            at += piece.len() as u64;
-        }
+    if let Some((_, data)) = store.read_snapshot().unwrap() {
+        let bytes = BTreeSet::from_iter(data);
         // Nothing is mixed up: a saved one has nines, an installed one fives.
         assert_eq!(bytes.len(), 1, "{what}: {bytes:?}");
     }
 }
 
-/// Whatever a store has been through: it goes on, and keeps what it takes.
+/// Checks that the store holds what was acknowledged, that it can still append, vote, save and
+/// clean, and that all this survives a power cut.
 pub fn check_works(rig: &Rig, store: Store, acked: &Acked, what: &str) {
     let mut acked = acked.clone();
     acked.check(&store, what);
     let mut writer = store.writer();
-    let mut hint_writer = store.hint_writer();
     // Enough to roll.
     for _ in 0..2 {
         let next = store.last_index().0 + 1;
         let entries: Vec<_> = (next..next + 8).map(|i| (90, i)).collect();
         submit(&store, &entries).unwrap();
         assert!(!drain(&mut writer).unwrap(), "{what}: stalls");
-        store.hint_commit(store.durable_index());
-        while hint_writer.has_work() {
-            assert_eq!(hint_writer.step().unwrap(), Step::Ran, "{what}");
-        }
+        store.write_hint(store.durable_index().0);
     }
     let voted = vote(99, 2);
-    store
-        .submit(Batch {
-            hard_state: Some(voted),
-            entries: Vec::new(),
-        })
-        .unwrap();
+    store.submit(Batch::from(voted)).unwrap();
     assert!(!drain(&mut writer).unwrap(), "{what}: stalls");
     acked.hard_state_is(voted);
     acked.log_is(&store);
     let last = store.last_index().0 - 3;
-    let save = store.save_snapshot(meta(90, last), Box::new(Bytes(5)));
-    assert!(save.run().unwrap(), "{what}");
+    assert!(save(&store, 90, last).unwrap(), "{what}");
     acked.snapshot_is(last);
-    let mut cleaner = store.cleaner();
-    while cleaner.has_work() {
-        cleaner.step().unwrap();
-    }
+    store.clean();
     // Nothing is left lying about: not even what an open before left.
     let live = store.status().segments;
     let is_kept = |name: &&String| !name.ends_with(".seg");
@@ -294,7 +297,7 @@ pub fn check_works(rig: &Rig, store: Store, acked: &Acked, what: &str) {
     assert_eq!(others, expected, "{what}");
     assert_eq!(files.len() - others.len(), live, "{what}");
     acked.log_is(&store);
-    drop((store, writer, hint_writer, cleaner));
+    drop((store, writer));
     for fates in [Fates::Lose, Fates::Random(1)] {
         let after = rig.fork();
         after.disk.power_cut(&fates);

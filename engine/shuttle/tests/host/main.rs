@@ -1,14 +1,15 @@
-//! The production host's threads and its callers against each other, with one operation
-//! of the disk that fails: nobody waits for ever, and what was acknowledged is there after
-//! a power cut. `AFTERIMAGE_ROUNDS` asks for more than the usual interleavings.
+//! Tries interleavings of the production host's threads and its callers, while one operation of the
+//! disk fails. No thread may wait forever, and what was acknowledged must survive a power cut.
+//! `AFTERIMAGE_ROUNDS` sets the number of interleavings.
 
 mod disk;
 
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use afterimage_disk::disk::{Fates, SimFs};
+use afterimage_engine_shuttle::fs::Fs;
 use afterimage_engine_shuttle::host::CountingEnv;
 use afterimage_engine_shuttle::raft::LogView;
 use afterimage_engine_shuttle::store::{Batch, Options, Report, Store};
@@ -18,20 +19,18 @@ use shuttle::rand::{Rng, thread_rng};
 use shuttle::scheduler::RandomScheduler;
 use shuttle::{Config, Runner, thread};
 
-use disk::Disk;
-
 const SEED: u64 = 1;
 
-fn check(rounds: usize, life: impl Fn() + Send + Sync + 'static) {
+fn check(rounds: usize, test: impl Fn() + Send + Sync + 'static) {
     let asked = std::env::var("AFTERIMAGE_ROUNDS").ok();
     let rounds = asked.map_or(rounds, |rounds| rounds.parse().expect("a number"));
     let scheduler = RandomScheduler::new_from_seed(SEED, rounds);
-    Runner::new(scheduler, Config::new()).run(life);
+    Runner::new(scheduler, Config::new()).run(test);
 }
 
-fn open(disk: &Disk) -> (Store, Report) {
+fn open(fs: Arc<dyn Fs>) -> (Store, Report) {
     let host = Host {
-        fs: Arc::new(disk.clone()),
+        fs,
         env: Arc::new(CountingEnv::default()),
     };
     let options = Options {
@@ -43,14 +42,8 @@ fn open(disk: &Disk) -> (Store, Report) {
 }
 
 fn batch(index: u64) -> Batch {
-    Batch {
-        hard_state: None,
-        entries: vec![Entry::command(
-            Index(index),
-            Term(1),
-            vec![index as u8; 300],
-        )],
-    }
+    let entry = Entry::command(Index(index), Term(1), vec![index as u8; 300]);
+    Batch::from(vec![entry])
 }
 
 fn meta(last: u64) -> SnapshotMeta {
@@ -62,16 +55,17 @@ fn meta(last: u64) -> SnapshotMeta {
 }
 
 /// A store at work, and what it acknowledged.
-struct Life {
+struct Workload {
     threads: Threads,
     /// The index handed over last.
     last: Mutex<u64>,
     acked: AtomicU64,
 }
 
-impl Life {
+impl Workload {
+    /// Appends the next entry and waits for it. `wakes`: the log thread is woken for it.
     fn append(&self, wakes: bool) {
-        // Never held while another thread may run, but for a moment.
+        // The scheduler does not know this lock, so no thread may wait for it.
         let handed_over = {
             let Ok(mut last) = self.last.try_lock() else {
                 return thread::yield_now();
@@ -106,7 +100,7 @@ impl Life {
         }
     }
 
-    /// A leader's snapshot of more than there is.
+    /// Installs a leader's snapshot that ends after the log.
     fn install(&self) {
         let last = *self.last.lock().unwrap() + 5;
         let install = self.threads.store().install(meta(last));
@@ -116,10 +110,10 @@ impl Life {
     }
 }
 
-fn beside(life: &Arc<Life>, tasks: &[fn(&Life)]) {
-    let run = |&task: &fn(&Life)| {
-        let life = life.clone();
-        thread::spawn(move || task(&life))
+fn run_concurrently(work: &Arc<Workload>, tasks: &[fn(&Workload)]) {
+    let run = |&task: &fn(&Workload)| {
+        let work = work.clone();
+        thread::spawn(move || task(&work))
     };
     let threads: Vec<_> = tasks.iter().map(run).collect();
     for thread in threads {
@@ -130,31 +124,28 @@ fn beside(life: &Arc<Life>, tasks: &[fn(&Life)]) {
 #[test]
 fn nobody_waits_for_ever_and_nothing_acknowledged_is_lost() {
     check(500, || {
-        let disk = Disk::default();
-        let (store, _) = open(&disk);
-        let kind = if thread_rng().gen_bool(0.5) {
-            ErrorKind::Other
-        } else {
-            ErrorKind::StorageFull
-        };
-        disk.fail_after(thread_rng().gen_range(0..80), kind);
-        let life = Arc::new(Life {
+        let disk = SimFs::new(SEED);
+        let countdown = Arc::new(AtomicU64::new(u64::MAX));
+        let is_full = thread_rng().gen_bool(0.5);
+        let (store, _) = open(disk::boot(&disk, countdown.clone(), is_full));
+        countdown.store(thread_rng().gen_range(0..80), Ordering::SeqCst);
+        let work = Arc::new(Workload {
             threads: Threads::start(store).unwrap(),
             last: Mutex::new(0),
             acked: AtomicU64::new(0),
         });
-        let appends = |life: &Life| (0..3).for_each(|n| life.append(n == 1));
-        beside(&life, &[appends, appends, Life::save, Life::save]);
-        beside(&life, &[Life::save, Life::install]);
-        let life = Arc::into_inner(life).expect("all have ended");
-        let (last, mut acked) = (*life.last.lock().unwrap(), life.acked.into_inner());
+        let appends = |work: &Workload| (0..3).for_each(|n| work.append(n == 1));
+        run_concurrently(&work, &[appends, appends, Workload::save, Workload::save]);
+        run_concurrently(&work, &[Workload::save, Workload::install]);
+        let work = Arc::into_inner(work).expect("all have ended");
+        let (last, mut acked) = (*work.last.lock().unwrap(), work.acked.into_inner());
         match thread_rng().gen_bool(0.5) {
-            true => drop(life.threads),
-            false if life.threads.close().is_ok() => acked = acked.max(last),
+            true => drop(work.threads),
+            false if work.threads.close().is_ok() => acked = acked.max(last),
             false => {}
         }
-        disk.cut_power();
-        let (store, report) = open(&disk);
+        disk.power_cut(&Fates::Lose);
+        let (store, report) = open(disk.boot());
         assert!(report.last_index.0 >= acked, "{report:?} of {acked}");
         let mut index = report.first_index;
         while index <= store.last_index() {

@@ -6,18 +6,16 @@
 //! knows nothing of segments, files or events: only what was submitted, and
 //! which tickets the store said were durable.
 
-#[path = "model/expect.rs"]
+mod contents;
 mod expect;
-#[path = "model/host.rs"]
-mod host;
-#[path = "model/ops.rs"]
 mod ops;
+mod rig;
 
 use proptest::collection::vec;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
-use host::Bench;
 use ops::Op;
+use rig::Rig;
 
 /// Runs cases until one fails; what broke, and the shortest case that does.
 fn run(cases: u32, shrink: u32) -> Result<(), String> {
@@ -32,10 +30,9 @@ fn run(cases: u32, shrink: u32) -> Result<(), String> {
     let mut runner = TestRunner::new_with_rng(config, rng);
     let strategy = (ops::setup(), vec(ops::op(), 1..50));
     let result = runner.run(&strategy, |(setup, ops)| {
-        let mut bench = Bench::new(setup.seed, setup.options());
-        bench
-            .run(&ops)
-            .map_err(|what| TestCaseError::fail(format!("{what}\n{}", bench.story())))
+        let mut rig = Rig::new(setup.seed, setup.options());
+        rig.run(&ops)
+            .map_err(|what| TestCaseError::fail(format!("{what}\n{}", rig.story())))
     });
     match result {
         Ok(()) => Ok(()),
@@ -61,7 +58,7 @@ mod planted {
 
     use super::*;
 
-    /// What the list is worth: it must see that this rule is broken within so many cases.
+    /// Tests the model itself: with this rule of the engine broken, one of so many cases must fail.
     #[track_caller]
     fn check(rule: Rule, cases: u32) {
         let _broken = rule.broken();

@@ -1,56 +1,37 @@
-//! Where the log ends: a bad record at the end of the last segment is a torn
-//! tail, and goes, unless a record behind it says that it was durable. Then
-//! nothing is touched. Records of all sizes, so that they cross the pieces in
-//! which the segment is read; what is expected is read off the bytes.
-
-#![allow(clippy::disallowed_methods, reason = "tests")]
+//! Where the log ends. A bad record in the last segment is a *torn tail* and is cut off, unless a
+//! record after it states that it was durable: then the open refuses, and changes nothing. The
+//! records have all sizes, so that they cross the pieces in which a segment is read.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use afterimage_engine::format::{Parsed, RecordHeader, SECTOR, SegmentHeader, parse_record};
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, Options, Report, Store};
-use afterimage_engine::threads::SystemEnv;
-use afterimage_engine::{Corruption, Entry, Error, Host, Index, Step, Term};
+use afterimage_engine::store::{Options, Report, Store};
+use afterimage_engine::{Corruption, Error, Index};
+use afterimage_testing::{StoreExt, entry, open_on, segments};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 fn open(dir: &Path) -> Result<(Store, Report), Error> {
-    let host = Host {
-        fs: Arc::new(OsFs),
-        env: Arc::new(SystemEnv::unobserved().unwrap()),
-    };
     let options = Options {
         segment_bytes: 64 << 20, // all in one
         ..Options::default()
     };
-    Store::open(host, dir, options).run()
+    open_on(OsFs, dir, options)
 }
 
 /// One batch, one sync; each entry of so many bytes.
 fn append(store: &Store, sizes: &[usize]) {
     let first = store.last_index().0 + 1;
-    let entry = |(index, &size): (u64, &usize)| {
-        Entry::command(Index(index), Term(1), vec![index as u8; size])
-    };
-    let batch = Batch {
-        hard_state: None,
-        entries: (first..).zip(sizes).map(entry).collect(),
-    };
-    store.submit(batch).unwrap();
-    let mut writer = store.writer();
-    while writer.step().unwrap() == Step::Ran {}
+    let entries = (first..).zip(sizes).map(|(i, &size)| entry(1, i, size));
+    store.write(entries.collect::<Vec<_>>());
 }
 
 fn segment(dir: &Path) -> PathBuf {
-    let paths = fs::read_dir(dir).unwrap().map(|e| e.unwrap().path());
-    let mut segments = paths.filter(|path| path.extension().is_some_and(|e| e == "seg"));
-    let segment = segments.next().unwrap();
-    assert_eq!(segments.next(), None);
-    segment
+    let [only] = segments(dir).try_into().unwrap();
+    only
 }
 
 /// Each record and where it begins.

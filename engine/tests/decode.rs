@@ -1,9 +1,6 @@
-//! The decoders, and everything that is built on them, on bytes that nobody
-//! wrote: never a panic, never an allocation beyond the input's size, always an
-//! end. The targets of `fuzz/` do the same for as long as you like.
-
-mod counting;
-mod memory;
+//! Gives arbitrary and damaged bytes to the decoders, the inspector and the open. They must not
+//! panic, must not allocate much more than the size of their input, and must end. The targets of
+//! `fuzz/` check the same for as long as you like.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,18 +14,17 @@ use afterimage_engine::host::CountingEnv;
 use afterimage_engine::inspect::Inspector;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Options, Store};
-use afterimage_engine::{
-    Entry, Error, HardState, Host, Index, Membership, NodeId, SnapshotMeta, Step, Term,
-};
+use afterimage_engine::{Error, Host, Index, Membership, NodeId, SnapshotMeta, Term};
+use afterimage_testing::{CountingAllocator, Memory, StoreExt, entry, heap_of, seal, vote};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use counting::largest;
-use memory::Memory;
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const DIR: &str = "/log";
 /// What the code allocates for itself, whatever the input: buffers to read into.
-const OWN: usize = 160 << 10;
+const BUFFER_BYTES: usize = 160 << 10;
 
 fn open(disk: &Memory) -> Result<Store, Error> {
     let host = Host {
@@ -43,29 +39,18 @@ fn open(disk: &Memory) -> Result<Store, Error> {
     Ok(Store::open(host, Path::new(DIR), options).run()?.0)
 }
 
-/// A directory with something of everything.
+/// A directory with votes, several segments, a truncation and a snapshot.
 fn sample() -> Memory {
     let disk = Memory::default();
     let store = open(&disk).expect("a new store");
-    let mut writer = store.writer();
-    let mut append = |term: u64, from: u64, count: u64| {
-        for index in from..from + count {
-            let entry = Entry::command(Index(index), Term(term), vec![index as u8; 60]);
-            let hard_state = Some(HardState {
-                term: Term(term),
-                vote: Some(NodeId(1)),
+    for (term, first) in [(1, 1), (2, 18)] {
+        for index in first..=25 {
+            store.write(Batch {
+                hard_state: Some(vote(term, 1)),
+                entries: vec![entry(term, index, 60)],
             });
-            store
-                .submit(Batch {
-                    hard_state,
-                    entries: vec![entry],
-                })
-                .expect("it fits");
-            while writer.step().expect("memory does not fail") == Step::Ran {}
         }
-    };
-    append(1, 1, 25);
-    append(2, 18, 8);
+    }
     let meta = SnapshotMeta {
         last_index: Index(9),
         last_term: Term(1),
@@ -74,13 +59,12 @@ fn sample() -> Memory {
             learners: vec![NodeId(3)],
         },
     };
-    let saved = store.save_snapshot(meta, Box::new(std::io::Cursor::new(vec![7; 1200])));
-    assert!(saved.run().expect("memory does not fail"));
+    store.save(meta, vec![7; 1200]);
     disk
 }
 
-/// All that looks at a directory; whatever it answers.
-fn look(disk: &Memory) {
+/// Runs each tool of the inspector, none of which may change anything.
+fn inspect(disk: &Memory) {
     let before = disk.contents();
     if let Ok(inspector) = Inspector::open(Arc::new(disk.clone()), Path::new(DIR)) {
         let mut items = 0u64;
@@ -96,7 +80,7 @@ fn look(disk: &Memory) {
             "{items} items in {bytes} bytes"
         );
         inspector.verify().expect("memory does not fail");
-        // A generation that is spoilt may be the last one.
+        // If the damage made a generation the highest possible one, there is no repair.
         match inspector.propose() {
             Ok(_) | Err(Error::Misuse(_)) => {}
             Err(e) => panic!("memory does not fail: {e}"),
@@ -105,23 +89,11 @@ fn look(disk: &Memory) {
     assert_eq!(disk.contents(), before);
 }
 
-/// Opens it, and reads all of it, if it opens.
-fn use_it(disk: &Memory) {
-    let Ok(store) = open(disk) else { return };
-    let mut next = store.first_index();
-    while next <= store.last_index() {
-        match store.entries(next, 1000) {
-            Ok(entries) => next = next + entries.len() as u64,
-            Err(_) => break,
-        }
-    }
-    if let Ok(Some(reader)) = store.open_snapshot() {
-        let mut at = 0;
-        while let Ok(piece) = reader.read(at)
-            && !piece.is_empty()
-        {
-            at += piece.len() as u64;
-        }
+/// Opens the store and reads all of it. Errors are allowed.
+fn open_and_read(disk: &Memory) {
+    if let Ok(store) = open(disk) {
+        let _ = store.read_log(1000);
+        let _ = store.read_snapshot();
     }
 }
 
@@ -129,23 +101,31 @@ fn use_it(disk: &Memory) {
 fn check(disk: &Memory) {
     let contents = disk.contents();
     let input: usize = contents.values().map(Vec::len).sum();
-    let most = largest(|| look(disk));
+    let allocated = largest(|| inspect(disk));
     assert!(
-        most <= 2 * input + OWN,
-        "looking at {input} bytes took {most}"
+        allocated <= 2 * input + BUFFER_BYTES,
+        "looking at {input} bytes took {allocated}"
     );
-    let most = largest(|| use_it(disk));
-    assert!(most <= 2 * input + OWN, "opening {input} bytes took {most}");
+    let allocated = largest(|| open_and_read(disk));
+    assert!(
+        allocated <= 2 * input + BUFFER_BYTES,
+        "opening {input} bytes took {allocated}"
+    );
 }
 
-/// A right checksum for whatever is in a sector.
-fn seal(sector: &mut [u8]) {
-    let crc = crc32fast::hash(&sector[..SECTOR - 4]);
-    sector[SECTOR - 4..].copy_from_slice(&crc.to_le_bytes());
+/// The largest single allocation within `work`, in bytes.
+fn largest(work: impl FnOnce()) -> usize {
+    heap_of(work).1.largest
+}
+
+#[test]
+fn allocations_are_counted() {
+    let bytes = largest(|| drop(std::hint::black_box(vec![1u8; 12_345])));
+    assert_eq!(bytes, 12_345);
 }
 
 /// A sector that gets past the checksum, the magic and the version.
-fn headed(mut bytes: Vec<u8>, magic: &[u8; 8]) -> Sector {
+fn as_header(mut bytes: Vec<u8>, magic: &[u8; 8]) -> Sector {
     bytes.resize(SECTOR, 0);
     bytes[..8].copy_from_slice(magic);
     bytes[8..12].copy_from_slice(&1u32.to_le_bytes());
@@ -212,7 +192,7 @@ proptest! {
         available in any::<u64>(),
         nonce in any::<u64>(),
     ) {
-        let most = largest(|| {
+        let allocated = largest(|| {
             if let Parsed::Need(n) = parse_record(&bytes, available, nonce) {
                 assert!(n as u64 <= available.max(40));
             }
@@ -221,16 +201,16 @@ proptest! {
             }
             let _ = decode_membership(&bytes);
         });
-        prop_assert!(most <= 2 * bytes.len() + 64, "{} of {}", most, bytes.len());
-        let most = largest(|| {
-            let _ = SegmentHeader::decode(&headed(bytes.clone(), b"AFTIMSEG"));
-            let _ = Slot::decode(&headed(bytes.clone(), b"AFTIM-HS"));
-            let _ = CommitHint::decode(&headed(bytes.clone(), b"AFTIM-CI"));
-            if let Ok(Some(header)) = SnapshotHeader::decode(&headed(bytes.clone(), b"AFTIMSNP")) {
+        prop_assert!(allocated <= 2 * bytes.len() + 64, "{} of {}", allocated, bytes.len());
+        let allocated = largest(|| {
+            let _ = SegmentHeader::decode(&as_header(bytes.clone(), b"AFTIMSEG"));
+            let _ = Slot::decode(&as_header(bytes.clone(), b"AFTIM-HS"));
+            let _ = CommitHint::decode(&as_header(bytes.clone(), b"AFTIM-CI"));
+            if let Ok(Some(header)) = SnapshotHeader::decode(&as_header(bytes.clone(), b"AFTIMSNP")) {
                 assert!(header.membership_len <= 1 << 20);
             }
         });
-        prop_assert!(most <= 2 * SECTOR + bytes.len(), "{}", most);
+        prop_assert!(allocated <= 2 * SECTOR + bytes.len(), "{}", allocated);
     }
 
     #[test]
@@ -245,11 +225,11 @@ proptest! {
         let mut hard_state = slots;
         if sealed {
             let fields = hard_state.split_off(hard_state.len().min(100));
-            hard_state = headed(hard_state, b"AFTIM-HS").to_vec();
+            hard_state = as_header(hard_state, b"AFTIM-HS").to_vec();
             hard_state.extend(fields);
         }
         disk.put("/log/hardstate", hard_state);
-        let mut segment = headed(header, b"AFTIMSEG").to_vec();
+        let mut segment = as_header(header, b"AFTIMSEG").to_vec();
         segment.extend(records);
         if sealed {
             // So that the name is right, and of this log.
@@ -262,7 +242,7 @@ proptest! {
         disk.put("/log/log-00000000000000000001-0000000000000001.seg", segment);
         if let Some(mut bytes) = snapshot {
             let rest = bytes.split_off(bytes.len().min(100));
-            let mut file = headed(bytes, b"AFTIMSNP").to_vec();
+            let mut file = as_header(bytes, b"AFTIMSNP").to_vec();
             file.extend(rest);
             disk.put("/log/snapshot", file);
         }
@@ -286,8 +266,8 @@ proptest! {
     }
 }
 
-/// A header that says that a gigabyte follows, under a right checksum: a reader
-/// must not believe it before it has looked at the file's length.
+/// A valid header says that a gigabyte follows. A reader must compare that with the file's length
+/// before it allocates.
 #[test]
 fn a_length_is_not_believed_before_the_files_own() {
     let disk = sample();
@@ -299,7 +279,7 @@ fn a_length_is_not_believed_before_the_files_own() {
     let mut bytes = bytes.clone();
     let nonce = u64::from_le_bytes(bytes[40..48].try_into().expect("8 bytes"));
     let record = &mut bytes[SECTOR..SECTOR + 40];
-    claim(record, 1 << 30, nonce);
+    forge_length(record, 1 << 30, nonce);
     let first = record.first_chunk().expect("40 bytes");
     let decoded = RecordHeader::decode(first, nonce).expect("it looks like a record");
     assert!(decoded.data_len > 1 << 29);
@@ -307,8 +287,8 @@ fn a_length_is_not_believed_before_the_files_own() {
     bytes.resize(20_000, 0);
     disk.put(name, bytes);
     let store = open(&disk).expect("it is in a sealed segment");
-    let most = largest(|| assert!(store.entries(Index(1), 1).is_err()));
-    assert!(most <= OWN, "{most}");
+    let allocated = largest(|| assert!(store.entries(Index(1), 1).is_err()));
+    assert!(allocated <= BUFFER_BYTES, "{allocated}");
     drop(store);
     check(&disk);
 }
@@ -328,11 +308,11 @@ fn a_length_behind_the_end_is_not_believed() {
     bytes.resize(end + 20_000, 0);
     let record = &mut bytes[end + 800..end + 840];
     record.copy_from_slice(&first);
-    claim(record, 1 << 30, nonce);
+    forge_length(record, 1 << 30, nonce);
     disk.put(name, bytes);
     let input: usize = disk.contents().values().map(Vec::len).sum();
-    let most = largest(|| drop(open(&disk)));
-    assert!(most <= 2 * input + OWN, "{most}");
+    let allocated = largest(|| drop(open(&disk)));
+    assert!(allocated <= 2 * input + BUFFER_BYTES, "{allocated}");
 }
 
 /// And of the membership in a snapshot.
@@ -349,8 +329,8 @@ fn the_length_of_a_membership_is_not_believed() {
     check(&disk);
 }
 
-/// A length for a record's header, with a right CRC.
-fn claim(header: &mut [u8], len: u32, nonce: u64) {
+/// Puts this length into a record's header, with the right CRC.
+fn forge_length(header: &mut [u8], len: u32, nonce: u64) {
     header[..4].copy_from_slice(&len.to_le_bytes());
     let mut crc = crc32fast::Hasher::new();
     crc.update(&nonce.to_le_bytes());
@@ -373,8 +353,7 @@ fn the_sample_is_whole() {
     check(&disk);
 }
 
-/// A header whose number is beyond the limit is none: an addition to it could
-/// overflow. The limit itself is one, and so is the least.
+/// A header with a number above the limit is rejected, because adding to it could overflow.
 #[test]
 fn the_numbers_of_a_header_have_limits() {
     const MAX: u64 = u64::MAX >> 1;
@@ -392,16 +371,16 @@ fn the_numbers_of_a_header_have_limits() {
         SegmentHeader::decode(&sector).unwrap().is_some()
     };
     let (base, generation, end) = (24, 32, 64);
-    for (at, least) in [(base, 1), (generation, 1), (end, 0)] {
-        assert!(segment(at, least) && segment(at, MAX));
-        assert!(least == 0 || !segment(at, 0));
+    for (at, lowest) in [(base, 1), (generation, 1), (end, 0)] {
+        assert!(segment(at, lowest) && segment(at, MAX));
+        assert!(lowest == 0 || !segment(at, 0));
         assert!(!segment(at, MAX + 1) && !segment(at, u64::MAX));
     }
     // Two records lie before the base.
     let unproven = |count: u64| segment(76, count);
     assert!(unproven(0) && unproven(2) && !unproven(3) && !unproven(u64::from(u32::MAX)));
     let slot = |number: u64| {
-        let slot = headed(vec![0; SECTOR], b"AFTIM-HS");
+        let slot = as_header(vec![0; SECTOR], b"AFTIM-HS");
         Slot::decode(&with_number(slot, 24, number))
             .unwrap()
             .is_some()
@@ -417,7 +396,7 @@ fn the_numbers_of_a_header_have_limits() {
     };
     assert!(hint(0) && hint(MAX) && !hint(MAX + 1) && !hint(u64::MAX));
     let snapshot = |at: usize, number: u64| {
-        let mut header = headed(vec![0; SECTOR], b"AFTIMSNP");
+        let mut header = as_header(vec![0; SECTOR], b"AFTIMSNP");
         header[12] = 1; // the size of a chunk
         let header = with_number(header, at, number);
         SnapshotHeader::decode(&header).unwrap().is_some()
@@ -428,7 +407,7 @@ fn the_numbers_of_a_header_have_limits() {
         assert!(!snapshot(at, MAX + 1) && !snapshot(at, u64::MAX));
     }
     let membership = |len: u32| {
-        let mut header = headed(vec![0; SECTOR], b"AFTIMSNP");
+        let mut header = as_header(vec![0; SECTOR], b"AFTIMSNP");
         header[12] = 1;
         header[60..64].copy_from_slice(&len.to_le_bytes());
         seal(&mut header);

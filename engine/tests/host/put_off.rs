@@ -1,57 +1,52 @@
-//! Errors of work on which no promise rests.
+//! Errors of work that no acknowledgement depends on. They stop nothing: the work is *put off*, and
+//! tried again later.
 
+use std::ffi::OsString;
 use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Wake, Waker};
 
-use afterimage_engine::fs::OsFs;
+use afterimage_engine::Index;
+use afterimage_engine::fs::{Fs, OsFs};
 use afterimage_engine::store::SnapshotSource;
-use afterimage_engine::threads::{Meter, Threads};
-use afterimage_engine::{Index, Op};
+use afterimage_engine::threads::Meter;
+use afterimage_testing::{Op, StoreExt, Switch, batch, hooked, host, meta, source};
 
-use crate::hook::hooked;
-use crate::snapshot::meta;
-use crate::{batch, host, open, write};
+use crate::{append, open, start};
 
-/// One error of this operation on a file whose name begins so, in the middle of work.
+/// While appends go on, `op` fails once on the background thread, on a file whose name begins with
+/// `name`.
 fn check(op: Op, name: &'static str) {
     let dir = tempfile::tempdir().unwrap();
-    let fails = Arc::new(AtomicBool::new(false));
+    let fails = Switch::default();
     let will_fail = fails.clone();
-    let fs = hooked(move |done, path| {
+    let fs = hooked(Arc::new(OsFs), move |call| {
         let is_background = std::thread::current().name() == Some("afterimage-background");
-        let file = path.file_name().unwrap().to_string_lossy();
-        let is_it = is_background && done == op && file.starts_with(name);
-        if is_it && will_fail.swap(false, Ordering::SeqCst) {
+        let matches = is_background && call.op == op && call.name_starts_with(name);
+        if matches && will_fail.set(false) {
             Err(io::Error::other("injected"))
         } else {
             Ok(())
         }
     });
     let meter = Arc::new(Meter::default());
-    let threads = Threads::start(open(meter.host(host(fs)), dir.path())).unwrap();
-    let append = |index| {
-        threads
-            .wait(threads.append(batch(index, 1000)).unwrap())
-            .unwrap();
-    };
-    (1..=20).for_each(append);
-    fails.store(true, Ordering::SeqCst);
+    let threads = start(meter.host(host(fs)), dir.path());
+    append(&threads, 1..=20, 1000);
+    fails.set(true);
     let mut last = 20;
     while meter.stats(threads.store()).put_off == 0 {
         last += 1;
-        append(last);
+        append(&threads, last..=last, 1000);
         threads.hint_commit(Index(last));
         if last % 50 == 0 {
-            let saved =
-                threads.save_snapshot(meta(1, last - 20), Box::new(std::io::Cursor::new(vec![1])));
+            let saved = threads.save_snapshot(meta(1, last - 20), source(vec![1]));
             assert!(saved.unwrap());
         }
     }
-    (last + 1..=last + 100).for_each(append);
-    // It is done in the end.
+    append(&threads, last + 1..=last + 100, 1000);
+    // In the end the work that failed is done.
     let covered = threads.store().snapshot().map_or(0, |s| s.last_index.0);
     loop {
         let status = threads.store().status();
@@ -79,16 +74,16 @@ fn a_segment_that_can_not_be_prepared_ends_nothing() {
     check(Op::Create, "segment-");
 }
 
-/// Not even where the log itself needs one: nothing is in doubt.
+/// The log does not fail even if it can't create a segment: nothing that it wrote is in doubt.
 #[test]
 fn a_want_of_descriptors_makes_the_log_wait() {
     const EMFILE: i32 = 24;
     let dir = tempfile::tempdir().unwrap();
     let left = Arc::new(AtomicU64::new(0));
     let fails = left.clone();
-    let fs = hooked(move |op, _| {
+    let fs = hooked(Arc::new(OsFs), move |call| {
         let take = |n: u64| n.checked_sub(1);
-        let is_short = op == Op::Create
+        let is_short = call.op == Op::Create
             && (fails.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take)).is_ok();
         if is_short {
             Err(io::Error::from_raw_os_error(EMFILE))
@@ -96,48 +91,41 @@ fn a_want_of_descriptors_makes_the_log_wait() {
             Ok(())
         }
     });
-    let threads = Threads::start(open(host(fs), dir.path())).unwrap();
-    threads
-        .wait(threads.append(batch(1, 1000)).unwrap())
-        .unwrap();
+    let threads = start(host(fs), dir.path());
+    append(&threads, 1..=1, 1000);
     left.store(4, Ordering::SeqCst);
-    for index in 2..=200 {
-        threads
-            .wait(threads.append(batch(index, 1000)).unwrap())
-            .unwrap();
-    }
+    append(&threads, 2..=200, 1000);
     assert_eq!(left.load(Ordering::SeqCst), 0);
     threads.close().unwrap();
 }
 
-/// An idle store on a disk that has no room for another segment does not write to it
-/// what room there is, over and over.
+/// If there is no room for the next segment, an idle store does not fill the remaining space with
+/// zeros again and again.
 #[test]
 fn a_full_disk_is_not_written_to_in_vain() {
     let dir = tempfile::tempdir().unwrap();
     let (segments, written) = (AtomicU64::new(0), Arc::new(AtomicU64::new(0)));
     let writes = written.clone();
-    let fs = hooked(move |op, path| {
-        let name = path.file_name().unwrap().to_string_lossy();
-        if !name.starts_with("segment-") {
+    let fs = hooked(Arc::new(OsFs), move |call| {
+        if !call.name_starts_with("segment-") {
             return Ok(());
         }
-        let nth = match op {
+        let nth = match call.op {
             Op::Create => segments.fetch_add(1, Ordering::SeqCst) + 1,
             _ => segments.load(Ordering::SeqCst),
         };
-        match op {
+        match call.op {
             Op::Write | Op::Allocate if nth > 1 => {
-                writes.fetch_add(u64::from(op == Op::Write), Ordering::SeqCst);
+                writes.fetch_add(u64::from(call.op == Op::Write), Ordering::SeqCst);
                 Err(ErrorKind::StorageFull.into())
             }
             _ => Ok(()),
         }
     });
     let meter = Arc::new(Meter::default());
-    let threads = Threads::start(open(meter.host(host(fs)), dir.path())).unwrap();
-    // It goes into the first one, and a second one is wanted.
-    threads.wait(threads.append(batch(1, 10)).unwrap()).unwrap();
+    let threads = start(meter.host(host(fs)), dir.path());
+    // The entry goes into the first segment, and then a second one is to be prepared.
+    append(&threads, 1..=1, 10);
     while meter.stats(threads.store()).put_off < 4 {
         std::thread::yield_now();
     }
@@ -160,21 +148,12 @@ impl SnapshotSource for Panics {
 #[test]
 fn a_snapshot_source_that_panics_leaves_no_file() {
     let dir = tempfile::tempdir().unwrap();
-    let threads = Threads::start(open(host(Arc::new(OsFs)), dir.path())).unwrap();
-    threads
-        .wait(threads.append(batch(1, 100)).unwrap())
-        .unwrap();
+    let threads = start(host(OsFs), dir.path());
+    append(&threads, 1..=1, 100);
     let saves = AssertUnwindSafe(|| threads.save_snapshot(meta(1, 1), Box::new(Panics)));
     assert!(catch_unwind(saves).is_err());
-    let is_left = || {
-        let mut names = dir
-            .path()
-            .read_dir()
-            .unwrap()
-            .map(|entry| entry.unwrap().file_name());
-        names.any(|name| name.to_string_lossy().starts_with("snapshot"))
-    };
-    while is_left() {
+    let is_snapshot = |name: &OsString| name.to_string_lossy().starts_with("snapshot");
+    while OsFs.list(dir.path()).unwrap().iter().any(is_snapshot) {
         std::thread::yield_now();
     }
     threads.close().unwrap();
@@ -189,26 +168,23 @@ impl Wake for Counter {
     }
 }
 
-/// Whoever runs the second one would keep a processor busy, and the store's lock.
+/// Otherwise the thread of the second save would keep a processor and the store's lock busy.
 #[test]
 fn a_save_that_waits_for_another_sleeps() {
     let dir = tempfile::tempdir().unwrap();
-    let is_at_its_end = Arc::new(AtomicBool::new(false));
+    let is_at_its_end = Switch::default();
     let ends = is_at_its_end.clone();
-    let fs = hooked(move |op, path| {
-        let name = path.file_name().unwrap().to_string_lossy();
-        if op == Op::Sync && name.starts_with("snapshot-") {
-            ends.store(true, Ordering::SeqCst);
+    let fs = hooked(Arc::new(OsFs), move |call| {
+        if call.op == Op::Sync && call.name_starts_with("snapshot-") {
+            ends.set(true);
         }
         Ok(())
     });
     let store = open(host(fs), dir.path());
-    (1..=2).for_each(|index| write(&store, index));
-    let save = |last| {
-        Box::pin(store.save_snapshot(meta(1, last), Box::new(std::io::Cursor::new(vec![1]))))
-    };
+    (1..=2).for_each(|index| store.write(batch(index, 100)));
+    let save = |last| Box::pin(store.save_snapshot(meta(1, last), source(vec![1])));
     let (mut first, mut second) = (save(1), save(2));
-    while !is_at_its_end.load(Ordering::SeqCst) {
+    while !is_at_its_end.is_on() {
         assert!(first.step().is_none());
     }
     let wakes = Arc::new(Counter::default());

@@ -1,27 +1,26 @@
-//! A store's whole life, with a fault, a full disk or a power cut at each of its
-//! operations.
+//! One fixed workload that uses everything a store does, with a fault, a full disk or a power cut
+//! at each of its file operations. What was acknowledged must survive.
 
 use afterimage_engine::Error;
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, Options, Store, Tasks};
+use afterimage_engine::store::{Batch, Store, Tasks};
 use afterimage_engine::{HardState, Index, Step};
-use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, FaultKind, OpOutcome, SimFs};
+use afterimage_sim::disk::{CrashPoint, Fates, FaultKind, OpOutcome, SimFs};
+use afterimage_testing::vote;
 
-use crate::rig::{
-    Acked, Bytes, Rig, check_works, drain, install, meta, submit, terms, told_faults, vote,
-};
+use crate::rig::{Acked, Rig, check_works, drain, install, save, submit, terms, told_faults};
 
 /// One store at work, and what it acknowledged.
-struct Life<'a> {
+struct Workload<'a> {
     store: &'a Store,
     disk: &'a SimFs,
     acked: &'a mut Acked,
     tasks: Tasks,
 }
 
-impl<'a> Life<'a> {
+impl<'a> Workload<'a> {
     fn new(store: &'a Store, disk: &'a SimFs, acked: &'a mut Acked) -> Self {
-        Life {
+        Workload {
             store,
             disk,
             acked,
@@ -46,18 +45,14 @@ impl<'a> Life<'a> {
     }
 
     fn vote(&mut self, hard_state: HardState) -> Result<(), Error> {
-        self.store.submit(Batch {
-            hard_state: Some(hard_state),
-            entries: Vec::new(),
-        })?;
+        self.store.submit(Batch::from(hard_state))?;
         self.acked.asks(hard_state);
         self.drain()?;
         self.acked.hard_state_is(hard_state);
         Ok(())
     }
 
-    /// Nothing is given up for a full disk: where cleaning does not help,
-    /// somebody gives space.
+    /// Runs the writer. If the disk is full and cleaning does not help, the limit is lifted.
     fn drain(&mut self) -> Result<(), Error> {
         while drain(&mut self.tasks.writer)? {
             self.clean()?;
@@ -81,7 +76,7 @@ impl<'a> Life<'a> {
         Ok(())
     }
 
-    /// Nothing rests on what is prepared: an error is nobody's.
+    /// No acknowledgement depends on the prepared file, so errors are ignored.
     fn prepare(&mut self) {
         while self.tasks.preallocator.has_work() {
             if !matches!(self.tasks.preallocator.step(), Ok(Step::Ran)) {
@@ -90,7 +85,7 @@ impl<'a> Life<'a> {
         }
     }
 
-    /// Nor on the hint.
+    /// Writes the commit hint. Errors are ignored here too.
     fn commit(&mut self, index: u64) {
         self.store.hint_commit(Index(index));
         while self.tasks.hint_writer.has_work() {
@@ -101,10 +96,7 @@ impl<'a> Life<'a> {
     }
 
     fn save(&mut self, term: u64, last: u64) -> Result<(), Error> {
-        let save = self
-            .store
-            .save_snapshot(meta(term, last), Box::new(Bytes(5)));
-        if retry(save.run())? {
+        if false_if_full(save(self.store, term, last))? {
             self.acked.snapshot_is(last);
         }
         self.clean()
@@ -115,7 +107,7 @@ impl<'a> Life<'a> {
         loop {
             self.acked.replace_from(last + 1);
             let step = install.step();
-            if retry(step.map(|_| true))? && install.outcome().is_none() {
+            if false_if_full(step.map(|_| true))? && install.outcome().is_none() {
                 continue;
             }
             break;
@@ -128,82 +120,72 @@ impl<'a> Life<'a> {
     }
 }
 
-/// Appends, votes, truncations, rolls, a save, an install, commit hints and
-/// cleaning; what was acknowledged by then.
-fn busy(store: &Store, disk: &SimFs, acked: &mut Acked) -> Result<(), Error> {
-    let mut life = Life::new(store, disk, acked);
-    life.vote(vote(1, 1))?;
-    life.write(&[(1, 1), (1, 2), (1, 3)])?;
-    life.prepare();
-    life.commit(3);
-    life.write(&[(1, 4), (1, 5), (1, 6), (1, 7), (1, 8)])?;
-    life.vote(vote(2, 3))?;
-    life.write(&[(2, 6), (2, 7)])?;
+/// Appends, votes, truncations, rolls, a save, an install, commit hints and cleaning. Notes in
+/// `acked` what is acknowledged.
+fn run_workload(store: &Store, disk: &SimFs, acked: &mut Acked) -> Result<(), Error> {
+    let mut work = Workload::new(store, disk, acked);
+    work.vote(vote(1, 1))?;
+    work.write(&[(1, 1), (1, 2), (1, 3)])?;
+    work.prepare();
+    work.commit(3);
+    work.write(&[(1, 4), (1, 5), (1, 6), (1, 7), (1, 8)])?;
+    work.vote(vote(2, 3))?;
+    work.write(&[(2, 6), (2, 7)])?;
     let group: Vec<_> = (8..=15).map(|index| (2, index)).collect();
-    life.write(&group)?;
-    life.commit(9);
-    life.write(&[(2, 16), (2, 17), (2, 18)])?;
-    life.save(2, 12)?;
-    life.write(&[(3, 18), (3, 19)])?;
-    life.truncate(19)?;
-    life.commit(17);
-    life.install(4, 18)?;
+    work.write(&group)?;
+    work.commit(9);
+    work.write(&[(2, 16), (2, 17), (2, 18)])?;
+    work.save(2, 12)?;
+    work.write(&[(3, 18), (3, 19)])?;
+    work.truncate(19)?;
+    work.commit(17);
+    work.install(4, 18)?;
     let next = store.last_index().0 + 1;
-    life.write(&[(4, next), (4, next + 1)])?;
-    life.commit(next);
-    life.vote(vote(5, 2))
+    work.write(&[(4, next), (4, next + 1)])?;
+    work.commit(next);
+    work.vote(vote(5, 2))
 }
 
-/// A full disk leaves everything as it was; whoever asked goes on without.
-fn retry(result: Result<bool, Error>) -> Result<bool, Error> {
+/// A save or an install that finds the disk full changes nothing: the workload goes on without it.
+fn false_if_full(result: Result<bool, Error>) -> Result<bool, Error> {
     match result {
         Err(e) if e.is_no_space() => Ok(false),
         other => other,
     }
 }
 
-/// The ways to live that differ in their file operations.
-fn ways() -> [Rig; 2] {
-    let direct = hinted();
+/// Two configurations that differ in their file operations.
+fn setups() -> [Rig; 2] {
+    let direct = Rig::hinted();
     direct.disk.direct_io(true);
     [Rig::new(), direct]
 }
 
-/// With a commit hint and a trail.
-fn hinted() -> Rig {
-    Rig::with(Options {
-        commit_hint_every: 2,
-        trailing_entries: 3,
-        reserve_bytes: 0,
-        ..Options::default()
-    })
-}
-
-/// The operations of a life without faults.
-fn operations(way: &Rig) -> u64 {
-    let whole = way.fork();
+/// The number of file operations of the workload without faults.
+fn operations(setup: &Rig) -> u64 {
+    let whole = setup.fork();
     let store = whole.open().unwrap();
-    busy(&store, &whole.disk, &mut Acked::default()).unwrap();
+    run_workload(&store, &whole.disk, &mut Acked::default()).unwrap();
     drop(store);
     whole.disk.op_count()
 }
 
 #[test]
 fn a_fault_at_any_single_operation_breaks_no_promise() {
-    for (i, way) in ways().iter().enumerate() {
-        let ops = operations(way);
+    for (i, setup) in setups().iter().enumerate() {
+        let ops = operations(setup);
         assert!(ops >= 80, "{ops}");
         for fault in told_faults() {
             for nth in 1..=ops {
                 for evicts in [false, true] {
-                    let rig = way.fork();
+                    let rig = setup.fork();
                     let mut acked = Acked::default();
                     rig.fail("*", nth, fault);
                     let opened = rig.open();
-                    let ran = opened.and_then(|store| busy(&store, &rig.disk, &mut acked));
-                    let what = format!("way {i}, {fault} at {nth} ({ran:?})");
+                    let ran = opened.and_then(|store| run_workload(&store, &rig.disk, &mut acked));
+                    let what = format!("setup {i}, {fault} at {nth} ({ran:?})");
                     if rig.disk.disarm_fails() > 0 {
-                        continue; // a short one: there are not so many
+                        continue; // the fault did not occur
                     }
                     if rig.disk.is_read_only() {
                         rig.disk.kill();
@@ -223,10 +205,10 @@ fn a_fault_at_any_single_operation_breaks_no_promise() {
 /// there a full disk means what it means for a sync.)
 #[test]
 fn a_disk_that_is_full_from_any_sector_on_stops_nobody_for_good() {
-    for (i, way) in [Rig::new(), hinted()].iter().enumerate() {
+    for (i, setup) in [Rig::new(), Rig::hinted()].iter().enumerate() {
         for sectors in 0.. {
-            let what = format!("way {i}, room for {sectors} sectors");
-            let rig = way.fork();
+            let what = format!("setup {i}, room for {sectors} sectors");
+            let rig = setup.fork();
             rig.disk.limit_space(Some(512 * sectors));
             rig.disk.record_ops(true);
             let store = match rig.open() {
@@ -238,7 +220,7 @@ fn a_disk_that_is_full_from_any_sector_on_stops_nobody_for_good() {
                 }
             };
             let mut acked = Acked::default();
-            busy(&store, &rig.disk, &mut acked).unwrap_or_else(|e| panic!("{what}: {e}"));
+            run_workload(&store, &rig.disk, &mut acked).unwrap_or_else(|e| panic!("{what}: {e}"));
             assert_eq!(terms(&store).last(), Some(&4), "{what}");
             rig.disk.limit_space(None);
             let full = OpOutcome::Injected(FaultKind::Enospc);
@@ -252,7 +234,7 @@ fn a_disk_that_is_full_from_any_sector_on_stops_nobody_for_good() {
     }
 }
 
-/// Every log that an open may come to is a prefix of one of these: `busy`
+/// Every log that an open may come to is a prefix of one of these: `run_workload`
 /// replaces a suffix twice, and discards the log once.
 const LOGS: [&[u64]; 4] = [
     &[1, 1, 1, 1, 1, 1, 1, 1],
@@ -272,15 +254,12 @@ fn check_is_no_mixture(store: &Store, what: &str) {
         first + 1
     );
 }
+
 /// Opens until nothing cuts the open off any more, at a later operation each
 /// time: what each attempt left is what the next one finds.
 fn open_through_cuts(rig: &Rig, seed: u64) -> Store {
     for nth in 1.. {
-        rig.disk.arm_crash(CrashTrigger {
-            pattern: "*".parse().unwrap(),
-            nth,
-            point: CrashPoint::ALL[(seed + nth) as usize % 3],
-        });
+        rig.arm_cut("*", nth, CrashPoint::ALL[(seed + nth) as usize % 3]);
         let opened = rig.open();
         if !rig.disk.crash_fired() {
             rig.disk.disarm_crash();
@@ -300,14 +279,10 @@ fn a_power_cut_at_any_operation_and_in_each_open_after_it_breaks_no_promise() {
         for point in CrashPoint::ALL {
             let rig = Rig::new();
             let mut acked = Acked::default();
-            rig.disk.arm_crash(CrashTrigger {
-                pattern: "*".parse().unwrap(),
-                nth,
-                point,
-            });
+            rig.arm_cut("*", nth, point);
             let _ = rig
                 .open()
-                .and_then(|store| busy(&store, &rig.disk, &mut acked));
+                .and_then(|store| run_workload(&store, &rig.disk, &mut acked));
             if !rig.disk.crash_fired() {
                 continue;
             }

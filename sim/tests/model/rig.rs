@@ -1,45 +1,42 @@
-//! Carries out a case: the store on a simulated disk, its tasks, and the list.
+//! Carries out the operations of one case on a store on a simulated disk, and compares the store
+//! with the model ([`Expect`]). After each crash it opens the store again.
 
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_engine::host::CountingEnv;
-use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Install, Options, Store, Tasks};
-use afterimage_engine::{
-    Entry, EntryKind, Error, HardState, Host, Index, Job, Membership, NodeId, SnapshotMeta, Step,
-    Term,
-};
+use afterimage_engine::{Error, Host, Index, Job, Step};
 use afterimage_sim::disk::{CrashTrigger, FailTrigger, Fates, Pattern, SimFs, is_injected};
 use afterimage_sim::rng::hash;
 
-use crate::expect::{Expect, Found, Item, List, Snapshot, Vote};
+use crate::contents::{NO_VOTE, entry, read};
+use crate::expect::{Expect, Found, Item, Snapshot, Vote};
 use crate::ops::{Cut, Op};
 
 const DIR: &str = "/store";
-/// Steps of a drain; with a full disk the preparer and the cleaner never rest.
+/// Steps of a drain; with a full disk the preallocator and the cleaner never rest.
 const STEPS_MAX: u64 = 3000;
-/// A term and a vote for `None`.
-const NO_VOTE: u64 = 0;
 
-struct Up {
+/// An open store, and the work that is in progress on it.
+struct Running {
     store: Store,
     tasks: Tasks,
     save: Option<Job<Result<bool, Error>>>,
     install: Option<Install>,
 }
 
-pub struct Bench {
+pub struct Rig {
     disk: SimFs,
     env: Arc<CountingEnv>,
     options: Options,
-    up: Option<Up>,
+    up: Option<Running>,
     expect: Expect,
     /// What a state machine has applied is committed: nothing replaces it.
     applied: u64,
     term: u64,
-    /// Of the power cut that is armed.
+    /// The seed that decides which unsynced writes survive the next power cut.
     fates: u64,
     /// How the next opens are cut off, the last one first.
     recovery: Vec<Cut>,
@@ -50,9 +47,9 @@ pub struct Bench {
 
 type Checked = Result<(), String>;
 
-impl Bench {
+impl Rig {
     pub fn new(seed: u64, options: Options) -> Self {
-        Bench {
+        Rig {
             disk: SimFs::new(seed),
             env: Arc::default(),
             options,
@@ -105,8 +102,8 @@ impl Bench {
                 bytes,
             } => self.install(*offset, *agrees, *bytes),
             Op::Run { steps, order } => {
-                for yield_now in 0..*steps {
-                    self.step(hash(&[*order, u64::from(yield_now)]))?;
+                for step in 0..*steps {
+                    self.step(hash(&[*order, u64::from(step)]))?;
                 }
                 Ok(())
             }
@@ -156,7 +153,7 @@ impl Bench {
 }
 
 /// What is submitted.
-impl Bench {
+impl Rig {
     /// The open store, if it may be given batches.
     fn writable(&self) -> Option<Store> {
         let up = self.up.as_ref()?;
@@ -178,10 +175,7 @@ impl Bench {
         let entries = (from..)
             .zip(&items)
             .map(|(index, item)| entry(index, *item));
-        let batch = Batch {
-            hard_state: None,
-            entries: entries.collect(),
-        };
+        let batch = Batch::from(entries.collect::<Vec<_>>());
         match store.submit(batch) {
             Ok(ticket) => self.expect.submit(ticket, from, &items, None),
             // The term of the entry before could not be read.
@@ -220,13 +214,7 @@ impl Bench {
             term: now.term + later,
             vote,
         };
-        let batch = Batch {
-            hard_state: Some(HardState {
-                term: Term(next.term),
-                vote: Some(NodeId(vote)),
-            }),
-            entries: Vec::new(),
-        };
+        let batch = Batch::from(afterimage_testing::vote(next.term, vote));
         let ticket = store.submit(batch).map_err(|e| format!("refused: {e}"))?;
         let from = self.expect.newest().log.last() + 1;
         self.expect.submit(ticket, from, &[], Some(next));
@@ -275,7 +263,7 @@ impl Bench {
         let Some(up) = &mut self.up else {
             return Ok(());
         };
-        // Everybody agrees on what was applied.
+        // A leader's snapshot never contradicts what was applied.
         if up.install.is_some() || last <= self.applied {
             return Ok(());
         }
@@ -297,7 +285,7 @@ impl Bench {
 }
 
 /// One step after the other.
-impl Bench {
+impl Rig {
     /// A step of one of the tasks; whether it did something.
     fn step(&mut self, draw: u64) -> Result<bool, String> {
         let Some(up) = &mut self.up else {
@@ -380,10 +368,11 @@ impl Bench {
         Ok(())
     }
 
+    /// Runs steps of the tasks, in an order drawn from `order`, until they have nothing to do.
     fn drain(&mut self, order: u64) -> Checked {
         let mut idle = 0;
-        for yield_now in 0..STEPS_MAX {
-            if self.step(hash(&[order, yield_now]))? {
+        for step in 0..STEPS_MAX {
+            if self.step(hash(&[order, step]))? {
                 idle = 0;
             } else {
                 idle += 1;
@@ -432,8 +421,9 @@ impl Bench {
 }
 
 /// Opening, and reading everything back.
-impl Bench {
-    /// Until it is open, or no fault of ours is left that keeps it down.
+impl Rig {
+    /// Opens the store, again after each injected fault or power cut. On a full disk it stays
+    /// closed.
     fn open(&mut self) -> Checked {
         loop {
             let before = self.disk.fork();
@@ -474,7 +464,7 @@ impl Bench {
             self.expect.recovered(&found)?;
             self.applied = self.expect.covered();
             self.term += 1;
-            self.up = Some(Up {
+            self.up = Some(Running {
                 tasks: store.tasks(),
                 store,
                 save: None,
@@ -499,7 +489,8 @@ impl Bench {
         Some(result.map(|(store, _)| store))
     }
 
-    /// A copy of the disk from before the open, cut off in the middle of it.
+    /// Checks that the same is found if a power cut interrupts the open. `copy` is the disk from
+    /// before the open.
     fn open_again(&self, copy: &SimFs, found: &Found) -> Checked {
         let draw = hash(&[self.fates, self.env.count()]);
         let mut job = open_job(copy, &self.env, &self.options);
@@ -551,78 +542,5 @@ fn is_fault(error: &Error) -> bool {
         Error::Io { source, .. } => is_injected(source),
         Error::Poisoned => true,
         _ => false,
-    }
-}
-
-fn read(store: &Store) -> Result<Found, Error> {
-    let (first, last) = (store.first_index().0, store.last_index().0);
-    let mut items = Vec::new();
-    let mut next = first;
-    while next <= last {
-        for e in store.entries(Index(next), 1000)? {
-            let item = Item {
-                term: e.term.0,
-                size: e.data.len(),
-            };
-            assert_eq!(e, entry(next, item), "not a byte is another");
-            items.push(item);
-            next += 1;
-        }
-    }
-    let mut snapshot = None;
-    if let Some(reader) = store.open_snapshot()? {
-        let mut data = Vec::new();
-        loop {
-            let piece = reader.read(data.len() as u64)?;
-            if piece.is_empty() {
-                break;
-            }
-            data.extend(piece);
-        }
-        let found = Snapshot {
-            last: reader.meta().last_index.0,
-            term: reader.meta().last_term.0,
-            bytes: data.len(),
-        };
-        assert!(data == found.data(), "not a byte is another");
-        snapshot = Some(found);
-    }
-    let hard_state = store.hard_state();
-    Ok(Found {
-        log: List {
-            base: first - 1,
-            items,
-        },
-        vote: Vote {
-            term: hard_state.term.0,
-            vote: hard_state.vote.map_or(NO_VOTE, |id| id.0),
-        },
-        snapshot,
-    })
-}
-
-fn entry(index: u64, item: Item) -> Entry {
-    let word = hash(&[index, item.term, item.size as u64]).to_le_bytes();
-    Entry {
-        index: Index(index),
-        term: Term(item.term),
-        kind: EntryKind::Command,
-        timestamp_ms: 7,
-        data: word.into_iter().cycle().take(item.size).collect(),
-    }
-}
-
-impl Snapshot {
-    fn meta(&self) -> SnapshotMeta {
-        SnapshotMeta {
-            last_index: Index(self.last),
-            last_term: Term(self.term),
-            membership: Membership::of([NodeId(1)]),
-        }
-    }
-
-    fn data(&self) -> Vec<u8> {
-        let word = hash(&[self.last, self.term]).to_le_bytes();
-        word.into_iter().cycle().take(self.bytes).collect()
     }
 }

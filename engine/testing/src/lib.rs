@@ -1,0 +1,16 @@
+//! What the tests of the engine share: its own, those of the simulator and of OpenRaft's stores,
+//! and the fuzz targets. A function that returns no `Result` panics on an error.
+
+mod data;
+mod heap;
+mod hook;
+mod memory;
+mod real;
+mod store;
+
+pub use data::{batch, entry, meta, seal, source, vote};
+pub use heap::{CountingAllocator, HeapUse, heap_of};
+pub use hook::{Call, Op, Switch, failing, hooked, hooked_writing_through};
+pub use memory::Memory;
+pub use real::{files_in, host, open_on, segments};
+pub use store::{StoreExt, finish};

@@ -1,0 +1,36 @@
+//! Opens stores as production does, and lists their files on the real disk.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use afterimage_engine::fs::{Fs, OsFs};
+use afterimage_engine::store::{Options, Report, Store};
+use afterimage_engine::threads::SystemEnv;
+use afterimage_engine::{Host, Result};
+
+/// This filesystem, with the system's clock and entropy.
+pub fn host(fs: impl Fs + 'static) -> Host {
+    Host {
+        fs: Arc::new(fs),
+        env: Arc::new(SystemEnv::unobserved().unwrap()),
+    }
+}
+
+/// Opens a store with that [`host`].
+pub fn open_on(fs: impl Fs + 'static, dir: &Path, options: Options) -> Result<(Store, Report)> {
+    Store::open(host(fs), dir, options).run()
+}
+
+/// The paths of all files in a real directory, sorted.
+pub fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let mut names = OsFs.list(dir).unwrap();
+    names.sort();
+    names.iter().map(|name| dir.join(name)).collect()
+}
+
+/// The log's files among them, in the order of their first indexes.
+pub fn segments(dir: &Path) -> Vec<PathBuf> {
+    let mut paths = files_in(dir);
+    paths.retain(|path| path.extension().is_some_and(|e| e == "seg"));
+    paths
+}

@@ -1,0 +1,332 @@
+//! A cluster of nodes in one thread, each on a real directory. Messages arrive in order, unless
+//! their sender or receiver is cut off.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use afterimage_engine::fs::OsFs;
+use afterimage_engine::node::{
+    Input, Node, NodeConfig, Output, Reply, Request, RequestKind, StateMachine, Task,
+};
+use afterimage_engine::raft::{self, Change, Message, Refused};
+use afterimage_engine::store::{Options, SnapshotSource};
+use afterimage_engine::{Env, Event, Host, Index, Membership, NodeId, Step};
+use afterimage_testing::source;
+
+/// A state machine that appends each command to `links`. So its state shows the order of the
+/// commands, and whether one was applied twice.
+#[derive(Debug, Default, PartialEq, Eq, Clone)]
+pub struct Chain {
+    links: Vec<u8>,
+}
+
+impl Chain {
+    fn hash(&self) -> Vec<u8> {
+        let hash = self.links.iter().fold(17u64, |hash, &link| {
+            hash.wrapping_mul(31).wrapping_add(u64::from(link))
+        });
+        [hash, self.links.len() as u64]
+            .map(u64::to_le_bytes)
+            .concat()
+    }
+}
+
+impl StateMachine for Chain {
+    fn apply(&mut self, _: Index, command: &[u8]) -> Vec<u8> {
+        self.links.extend_from_slice(command);
+        self.hash()
+    }
+    fn query(&self, _: &[u8]) -> Vec<u8> {
+        self.hash()
+    }
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        source(self.links.clone())
+    }
+    fn reset(&mut self) {
+        self.links.clear();
+    }
+    fn restore(&mut self, piece: &[u8]) {
+        self.links.extend_from_slice(piece);
+    }
+    /// How often the node has restored its state from a snapshot since it was opened.
+    fn restored(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+#[derive(Debug)]
+struct TestEnv {
+    random: AtomicU64,
+    events: Mutex<Vec<Event>>,
+}
+
+impl Env for TestEnv {
+    fn now_ms(&self) -> i64 {
+        0
+    }
+    fn random(&self) -> u64 {
+        let z = self
+            .random
+            .fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
+        let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        z ^ (z >> 31)
+    }
+    fn observe(&self, event: Event) {
+        self.events.lock().unwrap().push(event);
+    }
+}
+
+pub struct Cluster {
+    dir: tempfile::TempDir,
+    pub members: Vec<NodeId>,
+    /// The voters at the very beginning.
+    founders: Vec<NodeId>,
+    nodes: BTreeMap<NodeId, Node<Chain>>,
+    envs: BTreeMap<NodeId, Arc<TestEnv>>,
+    network: VecDeque<Message>,
+    pub cut_off: BTreeSet<NodeId>,
+    pub replies: BTreeMap<(u64, u64), Vec<Reply>>,
+}
+
+impl Cluster {
+    pub fn new(members: u64) -> Self {
+        Cluster::with_spares(members, 0)
+    }
+
+    /// With `spares` more nodes that may join.
+    pub fn with_spares(founders: u64, spares: u64) -> Self {
+        let mut cluster = Cluster {
+            dir: tempfile::tempdir().unwrap(),
+            members: (1..=founders + spares).map(NodeId).collect(),
+            founders: (1..=founders).map(NodeId).collect(),
+            nodes: BTreeMap::new(),
+            envs: BTreeMap::new(),
+            network: VecDeque::new(),
+            cut_off: BTreeSet::new(),
+            replies: BTreeMap::new(),
+        };
+        cluster.open_all();
+        cluster
+    }
+
+    fn open_all(&mut self) {
+        for id in self.members.clone() {
+            let env = Arc::new(TestEnv {
+                random: AtomicU64::new(id.0),
+                events: Mutex::default(),
+            });
+            let host = Host {
+                fs: Arc::new(OsFs),
+                env: env.clone(),
+            };
+            let config = NodeConfig {
+                raft: raft::Config {
+                    id,
+                    membership: if self.founders.contains(&id) {
+                        Membership::of(self.founders.clone())
+                    } else {
+                        Membership::default()
+                    },
+                    append_bytes_max: 4096,
+                    inflight_max: 4,
+                    ..raft::Config::default()
+                },
+                store: Options {
+                    segment_bytes: 4096,
+                    cache_bytes: 1024,
+                    chunk_bytes: 256,
+                    ..Options::default()
+                },
+                snapshot_every: 50,
+            };
+            let dir: PathBuf = self.dir.path().join(format!("n{id}"));
+            let (node, _) = Node::open(host, &dir, config, Chain::default())
+                .run()
+                .unwrap();
+            self.nodes.insert(id, node);
+            self.envs.insert(id, env);
+        }
+    }
+
+    /// Ends all nodes, and opens them again on their directories.
+    pub fn restart_all(&mut self) {
+        self.nodes.clear();
+        self.network.clear();
+        self.open_all();
+    }
+
+    fn is_cut(&self, message: &Message) -> bool {
+        self.cut_off.contains(&message.from) || self.cut_off.contains(&message.to)
+    }
+
+    /// One tick for each node, then steps and messages until nothing is left to do.
+    pub fn round(&mut self) {
+        for id in self.members.clone() {
+            self.node(id).handle(Input::Tick).unwrap();
+        }
+        for _ in 0..100_000 {
+            let mut quiet = true;
+            for id in self.members.clone() {
+                for task in Task::ALL {
+                    if self.node(id).has_work(task) {
+                        quiet &= self.node(id).step(task).unwrap() != Step::Ran;
+                    }
+                }
+                self.take_outputs(id);
+            }
+            if let Some(message) = self.network.pop_front() {
+                quiet = false;
+                if !self.is_cut(&message) {
+                    let to = message.to;
+                    self.node(to).handle(Input::Message(message)).unwrap();
+                    self.take_outputs(to);
+                }
+            }
+            if quiet {
+                return;
+            }
+        }
+        panic!("the cluster never comes to rest");
+    }
+
+    pub fn node(&mut self, id: NodeId) -> &mut Node<Chain> {
+        self.nodes.get_mut(&id).unwrap()
+    }
+
+    fn take_outputs(&mut self, id: NodeId) {
+        for output in self.node(id).outputs() {
+            match output {
+                Output::Send(message) => self.network.push_back(message),
+                Output::Reply {
+                    client,
+                    sequence,
+                    reply,
+                } => self
+                    .replies
+                    .entry((client, sequence))
+                    .or_default()
+                    .push(reply),
+            }
+        }
+    }
+
+    pub fn run_until(&mut self, what: &str, mut done: impl FnMut(&Cluster) -> bool) {
+        for _ in 0..1000 {
+            if done(self) {
+                return;
+            }
+            self.round();
+        }
+        panic!("never: {what}");
+    }
+
+    pub fn leader(&self) -> Option<NodeId> {
+        let reachable = self
+            .nodes
+            .iter()
+            .filter(|(id, _)| !self.cut_off.contains(id));
+        let leaders = reachable.filter(|(_, node)| node.is_leader());
+        leaders
+            .max_by_key(|(_, node)| node.term())
+            .map(|(&id, _)| id)
+    }
+
+    pub fn wait_for_leader(&mut self) -> NodeId {
+        self.run_until("a leader", |cluster| cluster.leader().is_some());
+        self.leader().unwrap()
+    }
+
+    /// Makes the change at the leader, and waits until it is committed there.
+    pub fn change(&mut self, change: Change) {
+        let leader = self.wait_for_leader();
+        for _ in 0..100 {
+            let answer = self.node(leader).change_membership(change).unwrap();
+            if let Ok((index, _)) = answer {
+                self.run_until("the change is committed", |cluster| {
+                    cluster.nodes[&leader].commit_index() >= index
+                });
+                return;
+            }
+            assert!(
+                matches!(
+                    answer,
+                    Err(Refused::NotCaughtUp(_) | Refused::CommitUnknown)
+                ),
+                "{answer:?}"
+            );
+            self.round();
+        }
+        panic!("never made: {change:?}");
+    }
+
+    /// Gives a node the request of a client, and takes what it sends at once.
+    pub fn request(
+        &mut self,
+        to: NodeId,
+        (client, sequence): (u64, u64),
+        kind: RequestKind,
+        body: &[u8],
+    ) {
+        let request = Request {
+            client,
+            sequence,
+            kind,
+            body: body.to_vec(),
+        };
+        self.node(to).handle(Input::Request(request)).unwrap();
+        self.take_outputs(to);
+    }
+
+    /// Sends the request to the leader, again and again, until it is done.
+    fn call(&mut self, client: u64, sequence: u64, kind: RequestKind, body: &[u8]) -> Vec<u8> {
+        for _ in 0..100 {
+            let leader = self.wait_for_leader();
+            self.replies.remove(&(client, sequence));
+            self.request(leader, (client, sequence), kind, body);
+            self.run_until("an answer", |cluster| {
+                cluster.replies.contains_key(&(client, sequence))
+            });
+            let mut replies = self.replies.remove(&(client, sequence)).unwrap();
+            assert_eq!(replies.len(), 1, "one request, one answer");
+            if let Some(Reply::Done(answer)) = replies.pop() {
+                return answer;
+            }
+        }
+        panic!("the request is never done");
+    }
+
+    pub fn command(&mut self, client: u64, sequence: u64, body: &[u8]) -> Vec<u8> {
+        self.call(client, sequence, RequestKind::Command, body)
+    }
+
+    pub fn query(&mut self) -> Vec<u8> {
+        self.call(u64::MAX, 1, RequestKind::Query, b"")
+    }
+
+    /// Runs until the state machine of every member has these commands.
+    pub fn check(&mut self, links: &[u8]) {
+        self.run_until("all members agree", |cluster| {
+            let states = cluster.nodes.values();
+            states
+                .map(|node| &node.machine().links[..])
+                .all(|state| state == links)
+        });
+    }
+
+    pub fn restored(&self, id: NodeId) -> usize {
+        let events = self.envs[&id].events.lock().unwrap();
+        let restored = |event: &&Event| matches!(event, Event::Restored { .. });
+        events.iter().filter(restored).count()
+    }
+}
+
+/// The answer of a state machine that has applied these commands.
+pub fn state(links: &[u8]) -> Vec<u8> {
+    Chain {
+        links: links.to_vec(),
+    }
+    .hash()
+}

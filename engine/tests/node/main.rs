@@ -1,0 +1,208 @@
+//! What the clients and the operator of a small cluster of `Node`s see. Faults of the network and
+//! power cuts are tested in the simulator.
+
+mod cluster;
+
+use afterimage_engine::NodeId;
+use afterimage_engine::node::{Reply, RequestKind};
+use afterimage_engine::raft::{Change, LogView};
+
+use cluster::{Cluster, state};
+
+#[test]
+fn a_member_alone_serves() {
+    let mut cluster = Cluster::new(1);
+    assert_eq!(cluster.command(1, 1, b"a"), state(b"a"));
+    assert_eq!(cluster.query(), state(b"a"));
+    cluster.restart_all();
+    assert_eq!(cluster.command(1, 2, b"b"), state(b"ab"));
+}
+
+#[test]
+fn all_members_apply_the_same_commands() {
+    let mut cluster = Cluster::new(3);
+    assert_eq!(cluster.query(), state(b""));
+    let mut links = Vec::new();
+    for n in 0..40 {
+        links.push(n);
+        assert_eq!(cluster.command(1, u64::from(n), &[n]), state(&links));
+        assert_eq!(cluster.query(), state(&links));
+    }
+    cluster.check(&links);
+}
+
+#[test]
+fn a_follower_refuses_and_names_the_leader() {
+    let mut cluster = Cluster::new(3);
+    cluster.command(1, 1, b"a");
+    cluster.check(b"a");
+    let leader = cluster.leader().unwrap();
+    for follower in cluster.members.clone() {
+        if follower == leader {
+            continue;
+        }
+        for kind in [RequestKind::Command, RequestKind::Query] {
+            cluster.request(follower, (2, 1), kind, b"x");
+            let reply = cluster.replies.remove(&(2, 1));
+            let leader = Some(leader);
+            assert_eq!(reply, Some(vec![Reply::NotLeader { leader }]));
+        }
+    }
+    cluster.check(b"a");
+}
+
+#[test]
+fn a_retried_command_applies_once() {
+    let mut cluster = Cluster::new(3);
+    let first = cluster.command(1, 1, b"a");
+    cluster.command(2, 1, b"b");
+    assert_eq!(cluster.command(1, 1, b"a"), first);
+    cluster.restart_all();
+    assert_eq!(cluster.command(1, 1, b"a"), first);
+    cluster.check(b"ab");
+}
+
+#[test]
+fn a_restart_brings_back_snapshot_and_log() {
+    let mut cluster = Cluster::new(3);
+    let first = cluster.command(7, 1, &[0]);
+    let links: Vec<u8> = (0..120).collect();
+    for &n in &links[1..] {
+        cluster.command(1, u64::from(n), &[n]);
+    }
+    cluster.check(&links);
+    cluster.restart_all();
+    for id in cluster.members.clone() {
+        assert_eq!(cluster.restored(id), 1, "{id} had a snapshot");
+    }
+    assert_eq!(cluster.query(), state(&links));
+    // Its entry is far below the snapshot's end: only the session knows.
+    assert_eq!(cluster.command(7, 1, &[0]), first);
+    cluster.check(&links);
+}
+
+#[test]
+fn a_member_that_fell_behind_the_log_gets_the_snapshot() {
+    let mut cluster = Cluster::new(3);
+    cluster.command(1, 0, &[0]);
+    cluster.check(&[0]);
+    let leader = cluster.leader().unwrap();
+    let members = cluster.members.clone();
+    let behind = members.into_iter().find(|&id| id != leader).unwrap();
+    cluster.cut_off.insert(behind);
+    let mut links = vec![0, 1];
+    let first = cluster.command(7, 1, &[1]);
+    for n in 2..=200 {
+        links.push(n);
+        cluster.command(1, u64::from(n), &[n]);
+    }
+    let leader = cluster.leader().unwrap();
+    let last = cluster.node(behind).store().last_index();
+    assert!(cluster.node(leader).store().first_index() > last.next());
+    assert_eq!(cluster.restored(behind), 0);
+    cluster.cut_off.clear();
+    cluster.check(&links);
+    assert!(cluster.restored(behind) > 0);
+    // It goes on like the others: it would apply this retry a second time had
+    // the sessions not come with the snapshot.
+    assert_eq!(cluster.command(7, 1, &[1]), first);
+    links.push(201);
+    cluster.command(2, 1, &[201]);
+    cluster.check(&links);
+    cluster.restart_all();
+    assert_eq!(cluster.query(), state(&links));
+    cluster.check(&links);
+}
+
+/// They learn it at once, also those whose index the new log does not reach: whether the new
+/// leader sends entries or a snapshot.
+#[test]
+fn a_deposed_leaders_clients_learn_that_it_does_not_know() {
+    for (lost, won) in [(8, 1), (300, 120)] {
+        let mut cluster = Cluster::new(3);
+        cluster.command(1, 1, b"a");
+        let deposed = cluster.leader().unwrap();
+        cluster.cut_off.insert(deposed);
+        let clients = 2..2 + lost;
+        for client in clients.clone() {
+            cluster.request(deposed, (client, 1), RequestKind::Command, b"lost");
+        }
+        for sequence in 2..2 + won {
+            cluster.command(1, sequence, b"b");
+        }
+        assert!(!cluster.replies.contains_key(&(2, 1)), "nobody knows yet");
+        cluster.cut_off.clear();
+        let mut links = [b"a".to_vec(), vec![b'b'; won as usize]].concat();
+        cluster.check(&links);
+        assert_eq!(cluster.restored(deposed) > 0, won > 1);
+        for client in clients {
+            let replies = cluster.replies.get(&(client, 1));
+            assert_eq!(replies, Some(&vec![Reply::Unknown]), "{client} of {lost}");
+        }
+        links.extend(b"lost");
+        assert_eq!(cluster.command(2, 1, b"lost"), state(&links));
+    }
+}
+
+#[test]
+fn a_cluster_moves_to_other_nodes_one_by_one() {
+    let mut cluster = Cluster::with_spares(1, 2);
+    let mut links = Vec::new();
+    // Past a snapshot, so that the new nodes get one.
+    for n in 0..120 {
+        links.push(n);
+        cluster.command(1, u64::from(n), &[n]);
+    }
+    for id in [2, 3].map(NodeId) {
+        cluster.change(Change::AddLearner(id));
+        cluster.change(Change::Promote(id));
+    }
+    cluster.check(&links);
+    for id in [2, 3].map(NodeId) {
+        assert!(cluster.restored(id) > 0, "{id} began with a snapshot");
+    }
+    // Commands between the changes, and restarts that must find them.
+    cluster.restart_all();
+    links.push(200);
+    cluster.command(1, 200, &[200]);
+    cluster.check(&links);
+    for id in cluster.members.clone() {
+        assert_eq!(cluster.node(id).membership().voters, [1, 2, 3].map(NodeId));
+    }
+    let leader = cluster.wait_for_leader();
+    let first = NodeId(1);
+    if leader != first {
+        let answer = cluster.node(leader).transfer_leadership(first).unwrap();
+        assert_eq!(answer, Ok(()));
+        cluster.run_until("1 leads", |cluster| cluster.leader() == Some(first));
+    }
+    // It leads, removes itself, and another takes over.
+    cluster.change(Change::Remove(first));
+    assert!(!cluster.node(first).is_leader());
+    cluster.cut_off.insert(first);
+    links.push(201);
+    assert_eq!(cluster.command(1, 201, &[201]), state(&links));
+    assert_ne!(cluster.leader(), Some(first));
+}
+
+#[test]
+fn a_command_during_a_handover_is_sent_to_the_target() {
+    let mut cluster = Cluster::new(3);
+    cluster.command(1, 1, b"a");
+    cluster.check(b"a");
+    let leader = cluster.leader().unwrap();
+    let to = cluster.members.iter().copied().find(|&id| id != leader);
+    let to = to.unwrap();
+    cluster.cut_off.insert(to);
+    let answer = cluster.node(leader).transfer_leadership(to).unwrap();
+    assert_eq!(answer, Ok(()));
+    cluster.request(leader, (1, 2), RequestKind::Command, b"b");
+    let refused = [Reply::NotLeader { leader: Some(to) }];
+    assert_eq!(cluster.replies[&(1, 2)], refused);
+    // The target is deaf: after an election timeout the leader goes on.
+    for _ in 0..10 {
+        cluster.round();
+    }
+    assert_eq!(cluster.leader(), Some(leader));
+    assert_eq!(cluster.command(1, 2, b"b"), state(b"ab"));
+}

@@ -1,0 +1,53 @@
+//! Opens with a *commit hint*: the file `commit`, which says how far the log was committed and
+//! durable.
+
+use afterimage_engine::format::CommitHint;
+
+use super::*;
+
+#[test]
+fn a_log_that_ends_before_its_commit_hint_is_refused() {
+    let dir = log();
+    open(dir.path()).unwrap().0.write_hint(9);
+    let (_, report) = decides(dir.path(), "commit hint: 9");
+    assert_eq!(report.commit_hint, Index(9));
+    let last = lose_the_end(dir.path());
+    let file = dir.path().join("commit");
+    let lost = Corruption::Committed {
+        from: last.next(),
+        to: Index(9),
+    };
+    refuses(dir.path(), &file, 24, lost);
+    // Without the hint nothing proves it.
+    fs::remove_file(file).unwrap();
+    assert_eq!(open(dir.path()).unwrap().1.last_index, last);
+}
+
+#[test]
+fn a_commit_hint_that_is_none_is_written_over() {
+    let dir = log();
+    let file = dir.path().join("commit");
+    let foreign = CommitHint {
+        log_id: 1,
+        index: Index(1000),
+    };
+    for bytes in [foreign.encode().to_vec(), vec![0; SECTOR], Vec::new()] {
+        fs::write(&file, bytes).unwrap();
+        let (store, report) = decides(dir.path(), "commit hint: torn, none");
+        assert_eq!(report.commit_hint, Index(0));
+        // Nothing is known to be committed, and nothing durable is needed.
+        store.write_hint(3);
+        drop(store);
+        assert_eq!(open(dir.path()).unwrap().1.commit_hint, Index(3));
+    }
+}
+
+#[test]
+fn a_commit_hint_is_never_ahead_of_what_is_durable() {
+    let dir = log();
+    let (store, _) = open(dir.path()).unwrap();
+    store.submit(batch(10, DATA)).unwrap();
+    store.write_hint(10);
+    drop(store);
+    assert_eq!(open(dir.path()).unwrap().1.commit_hint, Index(9));
+}

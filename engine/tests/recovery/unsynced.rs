@@ -1,0 +1,151 @@
+//! Opens of a log whose end was appended without a sync. A power cut may take any part of that end,
+//! so a bad record in it is corruption only if something proves that it was durable.
+
+use afterimage_engine::store::Batch;
+use afterimage_testing::entry;
+
+use super::*;
+
+fn append_unsynced(store: &Store, indexes: std::ops::RangeInclusive<u64>) {
+    for index in indexes {
+        store.write_unsynced(vec![entry(1, index, DATA)]);
+    }
+}
+
+/// Flips a bit in the middle of the data of entry `index`, wherever it stands first.
+fn spoil(dir: &Path, index: u64) {
+    let data = [index as u8; DATA];
+    for segment in segments(dir) {
+        let mut bytes = fs::read(&segment).unwrap();
+        let found = bytes.windows(data.len()).position(|window| window == data);
+        if let Some(at) = found {
+            bytes[at + 150] ^= 1;
+            return fs::write(&segment, bytes).unwrap();
+        }
+    }
+    panic!("{index} is nowhere");
+}
+
+/// Everything unsynced after a bad record is cut off, here across three segments. Each open reports
+/// that, until something is appended.
+#[test]
+fn an_unsynced_tail_ends_at_the_first_bad_record() {
+    for opens in 1..=3 {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = open(dir.path()).unwrap();
+        append(&store, 1..=2);
+        append_unsynced(&store, 3..=9);
+        drop(store);
+        spoil(dir.path(), 6);
+        for nth in 1..=opens {
+            let (store, report) = open(dir.path()).unwrap();
+            assert_eq!(report.last_index, Index(5), "{:?}", report.decisions);
+            assert!(report.ambiguous_tail, "{:?}", report.decisions);
+            assert_eq!(store.entry(Index(5)).unwrap(), entry(1, 5, DATA));
+            if nth == opens {
+                append(&store, 6..=6);
+            }
+        }
+        let (_, report) = open(dir.path()).unwrap();
+        assert_eq!(report.last_index, Index(6));
+        assert!(!report.ambiguous_tail, "{opens}: {:?}", report.decisions);
+    }
+}
+
+/// If a later record states that the bad one was durable, the open refuses. If a later segment's
+/// header does, the open does not read it, and a read of it fails.
+#[test]
+fn a_bad_record_that_was_durable_ends_no_unsynced_tail() {
+    for known_by_record in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = open(dir.path()).unwrap();
+        append_unsynced(&store, 1..=5);
+        store.write(Batch::default());
+        if known_by_record {
+            append(&store, 6..=6);
+        } else {
+            // The sixth ends its segment.
+            append_unsynced(&store, 6..=7);
+        }
+        drop(store);
+        spoil(dir.path(), 3);
+        let refused = match open(dir.path()) {
+            Ok((store, report)) => {
+                assert!(!known_by_record && report.last_index == Index(7));
+                store.entry(Index(3)).unwrap_err()
+            }
+            Err(e) => e,
+        };
+        let what = Corruption::DurableRecord;
+        assert!(
+            matches!(&refused, Error::Corrupt { what: found, .. } if *found == what),
+            "{refused}"
+        );
+        // And so it is where it is gone with its file.
+        fs::remove_file(&segments(dir.path())[1]).unwrap();
+        let refused = open(dir.path()).unwrap_err();
+        assert!(matches!(refused, Error::Corrupt { .. }), "{refused}");
+    }
+}
+
+/// Only the last segment is left. Its record, or its header alone, states that earlier entries were
+/// durable.
+#[test]
+fn a_log_whose_durable_beginning_is_gone_is_refused() {
+    for has_record in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = open(dir.path()).unwrap();
+        append_unsynced(&store, 1..=5);
+        store.write(Batch::default());
+        append_unsynced(&store, 6..=9);
+        drop(store);
+        if !has_record {
+            spoil(dir.path(), 9);
+        }
+        let mut all = segments(dir.path());
+        all.pop();
+        for segment in all {
+            fs::remove_file(segment).unwrap();
+        }
+        let refused = open(dir.path()).unwrap_err();
+        let Error::Corrupt { what, .. } = &refused else {
+            panic!("{refused}");
+        };
+        let (from, to) = (Index(1), Index(5));
+        assert_eq!(*what, Corruption::Gap { from, to });
+    }
+}
+
+/// A purged segment may have hidden others, and then only the segments after it hide them. So it
+/// stays until their names are durable.
+#[test]
+fn nothing_is_purged_in_front_of_what_is_not_durable() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(dir.path()).unwrap();
+    append(&store, 1..=2);
+    store.save(meta(1, 2), vec![7; 1000]);
+    append_unsynced(&store, 3..=7);
+    let clean = || {
+        store.clean();
+        segments(dir.path()).len()
+    };
+    assert_eq!(clean(), 4);
+    store.write(Batch::default());
+    assert_eq!(clean(), 3);
+}
+
+/// The snapshot proves what it covers, so that what stands behind it stays.
+#[test]
+fn a_bad_record_that_the_snapshot_covers_ends_no_unsynced_tail() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(dir.path()).unwrap();
+    append_unsynced(&store, 1..=7);
+    store.write(Batch::default());
+    store.save(meta(1, 5), vec![7; 1000]);
+    drop(store);
+    spoil(dir.path(), 3);
+    let (store, report) = open(dir.path()).unwrap();
+    assert_eq!(report.last_index, Index(7), "{:?}", report.decisions);
+    assert_eq!(report.proven_index, Index(5));
+    assert_eq!(store.entry(Index(7)).unwrap(), entry(1, 7, DATA));
+}
