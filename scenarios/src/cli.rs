@@ -184,9 +184,10 @@ pub struct SearchArgs {
 
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// Run this scenario: `list scenarios` has their names [default: raft-3, raft-5,
-    /// membership-5, swarm and store]
-    #[arg(long, value_name = "NAME", value_parser = runnable_names(), hide_possible_values = true)]
+    /// Run these scenarios, separated by commas: `list scenarios` has their names [default: raft-3,
+    /// raft-5, membership-5, swarm and store]
+    #[arg(long, value_name = "NAME", value_parser = runnable_names(), hide_possible_values = true,
+          value_delimiter = ',')]
     pub scenario: Vec<String>,
     /// Seeds of each scenario [default: 300, or without limit if --time is given]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]

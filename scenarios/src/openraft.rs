@@ -37,7 +37,8 @@ pub fn is_meant(args: &[OsString]) -> Result<bool, Error> {
         }
     }
     let (own, others): (Vec<_>, Vec<_>) = scenarios
-        .into_iter()
+        .iter()
+        .flat_map(|names| names.split(','))
         .partition(|name| name.starts_with("openraft-"));
     match (name().is_some() && !own.is_empty(), others.first()) {
         (true, Some(other)) => Err(Error::OpenRaft(format!("it does not go with {other}"))),

@@ -104,6 +104,8 @@ fn wrong_usage_is_one_line_and_status_2() {
             "run --scenario=openraft-3 --scenario raft-3",
             "it does not go with raft-3",
         ),
+        ("run --scenario store,openraft-3", "not go with store"),
+        ("run --scenario store,raft-33", "raft-33"),
         ("replay", "SEED_OR_FILE"),
         ("replay 0xzz", "hexadecimal"),
         ("keep 7", "it passes here: nothing to keep"),
@@ -171,6 +173,12 @@ fn a_campaign_is_the_same_with_any_number_of_jobs_and_in_another_process() {
     assert_ne!(one["elections"], 0);
     let other = shell.json("run --seeds 2 --first-seed 100", 0);
     assert_ne!(one["digest"], other["digest"]);
+}
+
+#[test]
+fn scenarios_may_be_separated_by_commas() {
+    let report = Shell::new().json("run --seeds 1 --scenario store,raft-3", 0);
+    assert_eq!(report["scenarios"], json!(["raft-3", "store"]));
 }
 
 #[test]
