@@ -35,4 +35,5 @@ jobs:
         with: { pattern: part-*, merge-multiple: true }
       - run: cargo sim merge part-*.json --json campaign.json
       - uses: actions/upload-artifact@v4
+        if: always()
         with: { name: campaign, path: campaign.json }

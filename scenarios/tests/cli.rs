@@ -229,6 +229,20 @@ fn the_shards_of_a_campaign_add_up_to_it() {
 }
 
 #[test]
+fn an_absent_shard_is_status_3_unless_another_one_failed() {
+    let shell = Shell::new();
+    let line = "run --scenario store --seeds 20 --no-shrink";
+    shell.run(&format!("{line} --shard 0/2 --json 0.json"));
+    assert_eq!(shell.json("merge 0.json", 3)["passed"], 10);
+    shell.run(&format!("{line} --shard 1/2 --json 1.json"));
+    shell.json("merge 0.json 1.json", 0);
+    shell.run(&format!(
+        "{line} --mutant ack-before-sync --shard 1/2 --json failed.json"
+    ));
+    shell.json("merge failed.json", 1);
+}
+
+#[test]
 fn the_shards_of_an_exploration_add_up_to_it() {
     let shell = Shell::new();
     let line = "explore append roll --level 1 --mutant segment-name-not-synced";
@@ -262,7 +276,7 @@ fn the_shards_of_an_exploration_add_up_to_it() {
         (&merged[0]["complete"], &merged[0]["states"]),
         (&json!(true), &json!(states))
     );
-    let half = shell.json("merge 0.json", 0);
+    let half = shell.json("merge 0.json", 3);
     assert_eq!(half[0]["complete"], false);
     shell.run("explore roll --shard 1/2 --profile xfs --json xfs.json");
     check_usage(&shell, "merge 0.json xfs.json", "something else");

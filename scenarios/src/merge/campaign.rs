@@ -100,7 +100,7 @@ pub(super) fn merge(files: Vec<File<'_>>, outputs: Outputs) -> Result<Status, Er
     let judged = count("passed") + failures.len() as u64;
     let status = if !failures.is_empty() {
         Status::Broken
-    } else if judged < count("seeds") || !missed.is_empty() {
+    } else if judged < count("seeds") || !missed.is_empty() || runs.shards.absent().is_some() {
         Status::Unproven
     } else {
         Status::Ok

@@ -59,13 +59,13 @@ pub(super) fn merge<R: Report>(files: Vec<File<'_>>, outputs: Outputs) -> Result
     let mut out = outputs.out;
     let status = merged.print(&mut out)?;
     let given = plural(shards.given.len() as u64, "shard");
-    match absent {
+    match &absent {
         Some(absent) => writeln!(out, "{given}; absent: {absent}")?,
         None => writeln!(out, "{given}: all of them")?,
     }
     out.flush()?;
     crate::json::write(outputs.json, &merged)?;
-    Ok(status)
+    Ok(absent.map_or(status, |_| status.or(Status::Unproven)))
 }
 
 impl Report for Vec<Explored> {
