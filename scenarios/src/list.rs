@@ -55,7 +55,7 @@ fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
             section(out, title, drawn.chain(openraft))?;
             let title = "scenarios that tell one story: run --scenario NAME";
             section(out, title, scenarios(is_story))?;
-            let title = "workloads of one store, for every crash there is: explore --scenario NAME";
+            let title = "workloads of one store, for every crash there is: explore NAME";
             section(out, title, scenarios(is_workload))
         }
         Kind::Profiles => {

@@ -547,6 +547,15 @@ fn everything_with_a_name_is_listed() {
     }
 }
 
+#[test]
+fn the_list_of_workloads_names_a_command_that_explores_one() {
+    let shell = Shell::new();
+    let list = String::from_utf8(shell.run("list scenarios").stdout).expect("text");
+    let title = list.lines().find(|line| line.starts_with("workloads"));
+    let (_, command) = title.expect("a title").split_once(": ").expect("a command");
+    shell.json(&command.replace("NAME", "append --level 1 --depth 1"), 0);
+}
+
 /// One test on one filesystem, which left `content` of a synced `f=A512` that
 /// was being overwritten with `B`.
 fn litmus_file(shell: &Shell, fs: &str, content: &str) {
