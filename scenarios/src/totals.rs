@@ -77,12 +77,12 @@ impl Totals {
             Verdict::Nondeterministic => self.nondeterministic += 1,
         }
         self.simulated_us += report.simulated_us;
-        self.fs_ops += report.fs_ops;
-        self.messages += report.messages;
-        self.crashes += report.crashes;
-        self.kills += report.kills;
-        self.elections += report.elections;
-        self.client_ops += report.client_ops;
+        self.fs_ops += report.activity.fs_ops;
+        self.messages += report.activity.messages;
+        self.crashes += report.activity.crashes;
+        self.kills += report.activity.kills;
+        self.elections += report.activity.elections;
+        self.client_ops += report.activity.client_ops;
         for (sums, counts) in [
             (&mut self.faults, &report.faults),
             (&mut self.sometimes, &report.sometimes),

@@ -292,10 +292,10 @@ pub struct Campaigned {
 impl Campaigned {
     fn count(&mut self, report: &RunReport) {
         self.seeds += 1;
-        self.client_ops += report.client_ops;
-        self.power_cuts += report.crashes;
-        self.kills += report.kills;
-        self.elections += report.elections;
+        self.client_ops += report.activity.client_ops;
+        self.power_cuts += report.activity.crashes;
+        self.kills += report.activity.kills;
+        self.elections += report.activity.elections;
     }
 
     /// Prints what was done.

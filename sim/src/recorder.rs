@@ -8,7 +8,7 @@ use afterimage_engine::{Event, NodeId, Role};
 use crate::check::{Checkers, Model};
 use crate::disk::OpOutcome;
 use crate::plan::{Plan, STORE, Step};
-use crate::report::RunReport;
+use crate::report::{Activity, RunReport};
 use crate::run::RunOptions;
 use crate::trace::text::line;
 use crate::trace::{Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
@@ -18,11 +18,7 @@ use crate::walkthrough::{About, Walkthrough};
 pub(crate) struct Recorder {
     digest: Digest,
     events: u64,
-    messages: u64,
-    crashes: u64,
-    kills: u64,
-    elections: u64,
-    client_ops: u64,
+    activity: Activity,
     faults: BTreeMap<&'static str, u64>,
     sometimes: Sometimes,
     watermarks: Watermarks,
@@ -41,11 +37,7 @@ impl Recorder {
         Recorder {
             digest: Digest::new(),
             events: 0,
-            messages: 0,
-            crashes: 0,
-            kills: 0,
-            elections: 0,
-            client_ops: 0,
+            activity: Activity::default(),
             faults: BTreeMap::new(),
             sometimes: Sometimes::new(),
             watermarks: Watermarks::new(),
@@ -191,12 +183,10 @@ impl Recorder {
             digest: self.digest.value(),
             events: self.events,
             simulated_us,
-            fs_ops,
-            messages: self.messages,
-            crashes: self.crashes,
-            kills: self.kills,
-            elections: self.elections,
-            client_ops: self.client_ops,
+            activity: Activity {
+                fs_ops,
+                ..self.activity
+            },
             kinds: resolved.kinds(&self.faults),
             faults: self.faults,
             sometimes: (self.sometimes).counts_with_spots(resolved.scenario == STORE),
@@ -210,22 +200,22 @@ impl Recorder {
 
     fn count(&mut self, what: &TraceEvent) {
         match what {
-            TraceEvent::Sent(_) => self.messages += 1,
+            TraceEvent::Sent(_) => self.activity.messages += 1,
             TraceEvent::PowerCut(report) => {
-                self.crashes += 1;
+                self.activity.crashes += 1;
                 // A power cut without any pending effects tested nothing.
                 if report.lost > 0 || report.kept > 0 {
                     self.fault("power-cut");
                 }
             }
             TraceEvent::Killed => {
-                self.kills += 1;
+                self.activity.kills += 1;
                 self.fault("kill");
             }
-            TraceEvent::Reply { .. } => self.client_ops += 1,
-            TraceEvent::Leads { .. } => self.elections += 1,
+            TraceEvent::Reply { .. } => self.activity.client_ops += 1,
+            TraceEvent::Leads { .. } => self.activity.elections += 1,
             TraceEvent::Engine(Event::RoleChanged { role, .. }) => {
-                self.elections += u64::from(*role == Role::Leader);
+                self.activity.elections += u64::from(*role == Role::Leader);
             }
             TraceEvent::Fault { kind } => self.fault(kind),
             TraceEvent::Dropped {

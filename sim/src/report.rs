@@ -1,6 +1,9 @@
 //! The report of one run: the verdict, counters, and the trace if it was asked for.
 
 use std::collections::BTreeMap;
+use std::ops::AddAssign;
+
+use serde::{Deserialize, Serialize};
 
 use crate::linear::History;
 use crate::plan::Plan;
@@ -17,14 +20,7 @@ pub struct RunReport {
     pub events: u64,
     /// The simulated time at the end; 0 for a single store.
     pub simulated_us: u64,
-    pub fs_ops: u64,
-    pub messages: u64,
-    /// The number of power cuts.
-    pub crashes: u64,
-    pub kills: u64,
-    /// The number of elections that were won.
-    pub elections: u64,
-    pub client_ops: u64,
+    pub activity: Activity,
     /// Faults that had an effect, by kind.
     pub faults: BTreeMap<&'static str, u64>,
     /// How often each rare situation was reached, by label.
@@ -41,4 +37,35 @@ pub struct RunReport {
     pub walkthrough: Option<Walkthrough>,
     /// The history of the clients, if asked for.
     pub history: Option<History>,
+}
+
+impl RunReport {
+    /// How the invariant broke, in the words of its checker; empty if none did.
+    pub fn detail(&self) -> &str {
+        self.violation.as_ref().map_or("", |found| &found.detail)
+    }
+}
+
+/// How much happened in a run, or in several. The JSON report of a campaign has these names.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Activity {
+    pub fs_ops: u64,
+    pub messages: u64,
+    /// The number of power cuts.
+    pub crashes: u64,
+    pub kills: u64,
+    /// The number of elections that were won.
+    pub elections: u64,
+    pub client_ops: u64,
+}
+
+impl AddAssign for Activity {
+    fn add_assign(&mut self, other: Self) {
+        self.fs_ops += other.fs_ops;
+        self.messages += other.messages;
+        self.crashes += other.crashes;
+        self.kills += other.kills;
+        self.elections += other.elections;
+        self.client_ops += other.client_ops;
+    }
 }

@@ -18,10 +18,10 @@ fn a_resolved_plan_has_the_fates_of_every_power_cut_and_replays_alike() {
     for seed in 0..12 {
         let plan = generate("raft-3", seed).unwrap();
         let first = run_fresh(&plan, RunOptions::default());
-        crashes += first.crashes;
+        crashes += first.activity.crashes;
         assert_eq!(
             cuts(&first.resolved) as u64,
-            first.crashes,
+            first.activity.crashes,
             "seed {seed}: a power cut without a step, or a step whose fates are unknown"
         );
         let text = first.resolved.to_string();
