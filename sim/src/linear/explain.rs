@@ -44,7 +44,7 @@ pub(super) fn smallest_prefix(
         unknown: &unknown,
     };
     // A failure that can be shown without a search gives an upper bound.
-    let end = match unmade::first(&part(end)) {
+    let end = match unmade::first_line(&part(end)) {
         Some(line) => line,
         None if part(end).linearizable(CONFIGURATIONS_MAX)? => return Ok(None),
         None => end,

@@ -16,6 +16,7 @@ mod config;
 mod explain;
 mod history;
 mod lines;
+mod lookahead;
 mod parse;
 mod problem;
 mod search;
@@ -29,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use explain::Explanation;
 pub use history::{Call, Done, History, Model, Operation};
-pub use parse::{InputError, Kind, Wrong};
+pub use parse::{InputError, Wrong};
 
 use problem::Problem;
 use search::Search;
@@ -95,6 +96,7 @@ fn failing_key(history: &History) -> Result<Option<(Vec<usize>, usize)>, GaveUp>
 #[derive(Debug, Clone, Copy)]
 struct Part<'a> {
     history: &'a History,
+    /// Indexes into the operations of the history.
     operations: &'a [usize],
     /// An operation that ended after this line counts as not ended.
     end: usize,
@@ -102,9 +104,18 @@ struct Part<'a> {
     unknown: &'a BTreeSet<usize>,
 }
 
-impl Part<'_> {
+impl<'a> Part<'a> {
+    /// Each operation, with the line of its end and its outcome if they count in this part.
+    fn with_ends(self) -> impl Iterator<Item = (&'a Operation, Option<(usize, Done)>)> {
+        self.operations.iter().map(move |index| {
+            let operation = &self.history.operations[*index];
+            let is_known = !self.unknown.contains(index);
+            (operation, operation.ended_by(self.end).filter(|_| is_known))
+        })
+    }
+
     fn linearizable(&self, limit: u64) -> Result<bool, GaveUp> {
-        if unmade::first(self).is_some() {
+        if unmade::first_line(self).is_some() {
             return Ok(false);
         }
         Search::new(&Problem::new(self), limit).run()

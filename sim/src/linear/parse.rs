@@ -1,7 +1,8 @@
-//! Reads a history from JSON lines, in Jepsen's terms. `docs/histories.md` describes the format.
+//! Reads a history from JSON lines, in Jepsen's terms: each line begins or ends an operation of a
+//! `process`, and `f` names the operation. `docs/histories.md` describes the format. The fields are
+//! read one by one, so that an error can name the field and say what it should be.
 
 use std::collections::BTreeMap;
-use std::str::FromStr;
 
 use serde_json::Value;
 
@@ -51,55 +52,34 @@ pub enum Wrong {
     },
 }
 
-/// The four types of an event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Invoke,
-    End(Done),
-}
-
-impl Kind {
-    pub fn name(self) -> &'static str {
-        match self {
-            Kind::Invoke => "invoke",
-            Kind::End(Done::Ok) => "ok",
-            Kind::End(Done::Fail) => "fail",
-            Kind::End(Done::Info) => "info",
-        }
-    }
-}
-
-impl FromStr for Kind {
-    type Err = ();
-    fn from_str(s: &str) -> Result<Self, ()> {
-        match s {
-            "invoke" => Ok(Kind::Invoke),
-            "ok" => Ok(Kind::End(Done::Ok)),
-            "fail" => Ok(Kind::End(Done::Fail)),
-            "info" => Ok(Kind::End(Done::Info)),
-            _ => Err(()),
-        }
-    }
-}
-
 impl History {
     /// Reads JSON lines. Empty lines are skipped, and unknown fields are ignored.
     pub fn parse(text: &str, model: Model) -> Result<Self, InputError> {
-        let mut reader = Reader::new(model);
+        let mut reader = Reader {
+            model,
+            line: 0,
+            operations: Vec::new(),
+            open: BTreeMap::new(),
+        };
         for (line, text) in (1..).zip(text.lines()) {
-            reader.lines = line;
+            reader.line = line;
             if !text.trim().is_empty() {
                 let wrong = |wrong| InputError { line, wrong };
-                reader.line(text).map_err(wrong)?;
+                reader.event(text).map_err(wrong)?;
             }
         }
-        Ok(reader.finish())
+        Ok(History {
+            model,
+            operations: reader.operations,
+            lines: reader.line,
+        })
     }
 }
 
 struct Reader {
     model: Model,
-    lines: usize,
+    /// The number of the current line.
+    line: usize,
     operations: Vec<Operation>,
     /// The open operation of each process.
     open: BTreeMap<String, usize>,
@@ -108,34 +88,20 @@ struct Reader {
 type Object = serde_json::Map<String, Value>;
 
 impl Reader {
-    fn new(model: Model) -> Self {
-        Reader {
-            model,
-            lines: 0,
-            operations: Vec::new(),
-            open: BTreeMap::new(),
-        }
-    }
-
-    fn finish(self) -> History {
-        History {
-            model: self.model,
-            operations: self.operations,
-            lines: self.lines,
-        }
-    }
-
-    fn line(&mut self, text: &str) -> Result<(), Wrong> {
+    fn event(&mut self, text: &str) -> Result<(), Wrong> {
         let event: Value =
             serde_json::from_str(text).map_err(|error| Wrong::NotJson(error.to_string()))?;
         let Value::Object(event) = event else {
             return Err(Wrong::NotAnObject);
         };
         let process = process(&event)?;
-        match text_of(&event, "type", "invoke, ok, fail or info")?.parse() {
-            Ok(Kind::Invoke) => self.invoke(process, &event),
-            Ok(Kind::End(done)) => self.end(process, &event, done),
-            Err(()) => Err(wrong("type", &event["type"], "invoke, ok, fail or info")),
+        let types = "invoke, ok, fail or info";
+        match text_of(&event, "type", types)? {
+            "invoke" => self.invoke(process, &event),
+            "ok" => self.end(process, &event, Done::Ok),
+            "fail" => self.end(process, &event, Done::Fail),
+            "info" => self.end(process, &event, Done::Info),
+            _ => Err(wrong("type", &event["type"], types)),
         }
     }
 
@@ -155,7 +121,7 @@ impl Reader {
             process,
             key,
             call,
-            invoked: self.lines,
+            invoked: self.line,
             ended: None,
         });
         Ok(())
@@ -176,7 +142,7 @@ impl Reader {
         let f = text_of(event, "f", "the name of an operation")?;
         if f != expected {
             // An unknown name is reported as such, not as a mismatch.
-            self.call_names(f)?;
+            self.check_name(f)?;
             return Err(differs("f", f.to_owned(), expected));
         }
         if let Some(key) = self.key(event)?
@@ -185,31 +151,24 @@ impl Reader {
             return Err(differs("key", key, began.key.as_deref().unwrap_or("none")));
         }
         let value = event.get("value");
-        let call = match &began.call {
-            Call::Read { .. } if done == Done::Ok => Call::Read {
-                seen: Some(self.value(value.ok_or(Wrong::Missing("value"))?)?),
-            },
-            Call::Read { .. } => Call::Read { seen: None },
-            // Null says nothing, unless null is the value that is written.
-            call => match value.filter(|value| !value.is_null()) {
-                None => call.clone(),
-                Some(value) => {
-                    let again = self.call(f, Some(value))?;
-                    if again != *call {
-                        return Err(differs("value", again.value(), &call.value()));
-                    }
-                    again
-                }
-            },
-        };
-        let began = &mut self.operations[open];
-        began.call = call;
-        began.ended = Some((self.lines, done));
+        if let Call::Read { .. } = began.call {
+            if done == Done::Ok {
+                let seen = Some(self.value(value.ok_or(Wrong::Missing("value"))?)?);
+                self.operations[open].call = Call::Read { seen };
+            }
+        } else if value.is_some_and(|value| !value.is_null()) {
+            // The end need not repeat the value. If it does, it must be the same.
+            let repeated = self.call(f, value)?;
+            if repeated != began.call {
+                return Err(differs("value", repeated.value(), &began.call.value()));
+            }
+        }
+        self.operations[open].ended = Some((self.line, done));
         self.open.remove(&process);
         Ok(())
     }
 
-    fn call_names(&self, f: &str) -> Result<(), Wrong> {
+    fn check_name(&self, f: &str) -> Result<(), Wrong> {
         let (names, known): (&[&str], _) = match self.model {
             Model::Register => (&["read", "write", "cas"], "read, write and cas"),
             Model::Kv => (&["get", "put", "append"], "get, put and append"),
@@ -227,7 +186,7 @@ impl Reader {
 
     /// The operation that is asked for. The value of a read is ignored, because it has none yet.
     fn call(&self, f: &str, value: Option<&Value>) -> Result<Call, Wrong> {
-        self.call_names(f)?;
+        self.check_name(f)?;
         if let "read" | "get" = f {
             return Ok(Call::Read { seen: None });
         }

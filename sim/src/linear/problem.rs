@@ -201,6 +201,11 @@ impl Problem {
         self.operations.len()
     }
 
+    /// The operations that are open in this round.
+    pub fn open_in(&self, round: usize) -> impl Iterator<Item = &Required> {
+        self.open[round].iter().map(|open| &self.operations[*open])
+    }
+
     /// The state after `action` on `state`, if it can be done there.
     pub fn apply(&self, action: &Action, state: State, round: usize) -> Option<State> {
         let to = match action {
@@ -216,16 +221,10 @@ impl Problem {
 
 fn operations_to_place<'a>(part: &Part<'a>) -> Vec<Timed<'a>> {
     let mut timed = Vec::new();
-    for at in part.operations {
-        let operation = &part.history.operations[*at];
+    for (operation, ended) in part.with_ends() {
         if operation.invoked > part.end {
             continue;
         }
-        let ended = if part.unknown.contains(at) {
-            None
-        } else {
-            operation.ended_by(part.end)
-        };
         let (failed, returned) = match (&operation.call, ended) {
             (_, Some((line, Done::Ok))) => (false, Some(line)),
             (Call::Cas { .. }, Some((line, Done::Fail))) => (true, Some(line)),

@@ -10,7 +10,8 @@
 //! 3. Operations that need not be placed now are left for later (Lowe's just-in-time
 //!    linearization).
 //!
-//! Besides the memory of configurations, four things keep the search short:
+//! Besides the memory of configurations, four things keep the search short. `lookahead.rs` answers
+//! the questions that they raise.
 //!
 //! - **Unnoticed operations.** An operation that would change nothing in a state that came up while
 //!   it was open can be placed there. So can a write or an append directly before a write. This
@@ -28,7 +29,7 @@ use std::collections::BTreeSet;
 
 use super::GaveUp;
 use super::config::{Bits, Config, Seen};
-use super::problem::{Action, Need, Needs, Prefixes, Problem};
+use super::problem::{Action, Problem};
 use super::space::{OTHER, State};
 
 pub(super) struct Search<'a> {
@@ -119,7 +120,7 @@ impl<'a> Search<'a> {
             return;
         }
         let unnoticed = node.is_new_round && placed;
-        if !unnoticed || self.may_matter(&returning.action, config, *round) {
+        if !unnoticed || self.problem.may_matter(&returning.action, config, *round) {
             self.place_others(&node);
             if returning.action.changes() {
                 self.place_returning(&node);
@@ -130,46 +131,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether it could make a difference to another operation if this action took effect now.
-    fn may_matter(&self, action: &Action, config: &Config, round: usize) -> bool {
-        let Needs::Values(needs) = &self.problem.needs else {
-            return match action {
-                Action::Write(to) => self.problem.space.as_of(*to, round) != OTHER,
-                _ => true,
-            };
-        };
-        let wanted = |state: State| {
-            needs
-                .get(state as usize)
-                .is_some_and(|need| need.wanted_until > round)
-        };
-        action.makes().is_some_and(wanted) || self.may_have_to_change(needs, config, round)
-    }
-
-    /// Whether a change of the state may be needed for a compare-and-set that fails later. It must
-    /// not see the state that it compares with, and that is the current one, or one that could come
-    /// up before this round is over.
-    fn may_have_to_change(&self, needs: &[Need], config: &Config, round: usize) -> bool {
-        let problem = self.problem;
-        let avoided = |state: State| {
-            needs
-                .get(state as usize)
-                .is_some_and(|need| not_before(&need.avoided, round) > 0)
-        };
-        let open = problem.open[round]
-            .iter()
-            .map(|open| &problem.operations[*open].action);
-        let unknown = problem.live[round]
-            .iter()
-            .map(|group| &problem.unknown[*group].action);
-        avoided(config.state) || open.chain(unknown).filter_map(Action::makes).any(avoided)
-    }
-
     /// Places one more operation before the returning one.
     fn place_others(&mut self, node: &Node) {
         let (problem, round) = (self.problem, node.round);
         for &group in problem.live[round].iter().rev() {
-            if self.available(group, &node.config, round) {
+            if problem.available(group, &node.config, round) {
                 self.place_before(node, Candidate::Unknown(group));
             }
         }
@@ -202,7 +168,7 @@ impl<'a> Search<'a> {
         // Such a write is placed later, together with its reads: see `place_unnoticed`.
         if let Action::Write(to) = *action
             && problem.operations[round].action != Action::Read(to)
-            && self.goes_unnoticed(to, config, round)
+            && problem.goes_unnoticed(to, config, round)
         {
             return;
         }
@@ -220,7 +186,7 @@ impl<'a> Search<'a> {
             (Candidate::Required(_), Action::Cas(..))
         );
         let is_unseen = !is_seen && !is_required && !is_same;
-        if is_unseen && !self.can_go_on(&next, round) {
+        if is_unseen && !problem.can_go_on(&next, round) {
             return;
         }
         self.push(Node {
@@ -268,10 +234,10 @@ impl<'a> Search<'a> {
         let mut next = config.clone();
         next.fixed.set(returning.slot);
         let lost = match returning.action.makes() {
-            Some(state) => self.is_lost(state, &next, round),
+            Some(state) => self.problem.is_lost(state, &next, round),
             None => false,
         };
-        if !lost && !self.is_dead_end(&next, round) {
+        if !lost && !self.problem.is_dead_end(&next, round) {
             self.end_round(round, next);
         }
     }
@@ -296,42 +262,40 @@ impl<'a> Search<'a> {
             Candidate::Spare => next.spare += 1,
         }
         if self.action(candidate).is_write() {
-            for &open in &problem.open[round] {
-                if problem.operations[open].action.is_total() {
-                    next.placed.set(problem.operations[open].slot);
+            for operation in problem.open_in(round) {
+                if operation.action.is_total() {
+                    next.placed.set(operation.slot);
                 }
             }
             self.place_unnoticed(&mut next, state, round);
         }
         let before = std::mem::replace(&mut next.state, state);
         let seen = self.place_satisfied(&mut next, round);
-        let lost = self.is_lost(before, &next, round) || self.is_dead_end(&next, round);
+        let lost = problem.is_lost(before, &next, round) || problem.is_dead_end(&next, round);
         (!lost).then_some((next, seen))
     }
 
     /// Places every open operation that changes nothing in this state. Returns whether there was
     /// one.
     fn place_satisfied(&self, config: &mut Config, round: usize) -> bool {
-        let mut any = false;
-        for &open in &self.problem.open[round] {
-            let operation = &self.problem.operations[open];
+        let mut has_placed = false;
+        for operation in self.problem.open_in(round) {
             if !config.placed.has(operation.slot)
                 && self.problem.apply(&operation.action, config.state, round) == Some(config.state)
             {
                 config.placed.set(operation.slot);
-                any = true;
+                has_placed = true;
             }
         }
-        any
+        has_placed
     }
 
     /// Places whole groups, each of a write and all its reads, directly before a write that leaves
     /// `state`.
     fn place_unnoticed(&self, config: &mut Config, state: State, round: usize) {
         let problem = self.problem;
-        let wanted: BTreeSet<State> = problem.open[round]
-            .iter()
-            .map(|open| &problem.operations[*open])
+        let wanted: BTreeSet<State> = problem
+            .open_in(round)
             .filter(|operation| !config.placed.has(operation.slot))
             .filter_map(|operation| match operation.action {
                 Action::Read(wanted) if wanted != state => Some(wanted),
@@ -339,13 +303,14 @@ impl<'a> Search<'a> {
             })
             .collect();
         for value in wanted {
-            if !self.goes_unnoticed(value, config, round) || !self.spend_write(value, config, round)
+            if !problem.goes_unnoticed(value, config, round)
+                || !self.spend_write(value, config, round)
             {
                 continue;
             }
-            for &open in &problem.open[round] {
-                if problem.operations[open].action == Action::Read(value) {
-                    config.placed.set(problem.operations[open].slot);
+            for operation in problem.open_in(round) {
+                if operation.action == Action::Read(value) {
+                    config.placed.set(operation.slot);
                 }
             }
         }
@@ -355,9 +320,8 @@ impl<'a> Search<'a> {
     fn spend_write(&self, value: State, config: &mut Config, round: usize) -> bool {
         let problem = self.problem;
         let write = Action::Write(value);
-        let open = problem.open[round]
-            .iter()
-            .map(|open| &problem.operations[*open])
+        let open = problem
+            .open_in(round)
             .find(|operation| operation.action == write && !config.fixed.has(operation.slot));
         if let Some(operation) = open {
             config.placed.set(operation.slot);
@@ -365,141 +329,12 @@ impl<'a> Search<'a> {
             return true;
         }
         let group = problem.live[round].iter().copied().find(|group| {
-            problem.unknown[*group].action == write && self.available(*group, config, round)
+            problem.unknown[*group].action == write && problem.available(*group, config, round)
         });
         if let Some(group) = group {
             *config.spent.entry(group).or_default() += 1;
         }
         group.is_some()
-    }
-
-    /// Whether only open reads still have to see `value`, so that no other operation could notice.
-    fn goes_unnoticed(&self, value: State, config: &Config, round: usize) -> bool {
-        let Needs::Values(needs) = &self.problem.needs else {
-            return false;
-        };
-        let Some(need) = needs.get(value as usize) else {
-            return false;
-        };
-        if need.source_until > round || self.problem.last_avoided >= Some(round) {
-            return false;
-        }
-        let waiting = self.count_open(round, |action, slot| {
-            *action == Action::Read(value) && !config.placed.has(slot)
-        });
-        waiting > 0 && waiting == self.left_to_see(value, need, config, round)
-    }
-
-    /// Whether an operation still has to see `state`, although no operation can produce it again.
-    fn is_lost(&self, state: State, config: &Config, round: usize) -> bool {
-        let Needs::Values(needs) = &self.problem.needs else {
-            return false;
-        };
-        let Some(need) = needs.get(state as usize) else {
-            return false;
-        };
-        state != config.state
-            && self.left_to_see(state, need, config, round) > 0
-            && !self.can_be_made(state, need, config, round)
-    }
-
-    /// How many operations still have to see `state`.
-    fn left_to_see(&self, state: State, need: &Need, config: &Config, round: usize) -> usize {
-        let placed = self.count_open(round, |action, slot| {
-            action.sees() == Some(state) && config.placed.has(slot)
-        });
-        not_before(&need.seen, round) - placed
-    }
-
-    /// Whether an operation is left that can produce `state`.
-    fn can_be_made(&self, state: State, need: &Need, config: &Config, round: usize) -> bool {
-        let used = self.count_open(round, |action, slot| {
-            action.makes() == Some(state) && config.fixed.has(slot)
-        });
-        not_before(&need.made, round) > used
-            || need
-                .unknown
-                .iter()
-                .any(|group| self.problem.unknown[*group].since.len() > config.spent(*group))
-    }
-
-    fn count_open(&self, round: usize, mut which: impl FnMut(&Action, usize) -> bool) -> usize {
-        self.problem.open[round]
-            .iter()
-            .map(|open| &self.problem.operations[*open])
-            .filter(|operation| which(&operation.action, operation.slot))
-            .count()
-    }
-
-    /// Whether a later read does not begin with the current value, although no put is left that
-    /// could replace that value.
-    fn is_dead_end(&self, config: &Config, round: usize) -> bool {
-        let Needs::Prefixes(prefixes) = &self.problem.needs else {
-            return false;
-        };
-        if self.can_put(prefixes, config, round) {
-            return false;
-        }
-        let continues_value = |at: u32| match prefixes.ranges.get(config.state as usize) {
-            Some((begin, end)) => *begin <= at && at < *end,
-            None => false,
-        };
-        let later = prefixes.later[round];
-        if later.is_some_and(|(first, last)| !continues_value(first) || !continues_value(last)) {
-            return true;
-        }
-        let behind = self.count_open(round, |action, slot| match action {
-            Action::Read(state) => {
-                !config.placed.has(slot) && !continues_value(prefixes.ranges[*state as usize].0)
-            }
-            _ => false,
-        });
-        behind > 0
-    }
-
-    /// Whether a put is left.
-    fn can_put(&self, prefixes: &Prefixes, config: &Config, round: usize) -> bool {
-        let open = self.count_open(round, |action, slot| {
-            action.is_write() && !config.fixed.has(slot)
-        });
-        open > 0
-            || prefixes.last_put > Some(round)
-            || (0..self.problem.unknown.len()).any(|group| {
-                let unknown = &self.problem.unknown[group];
-                let live = match unknown.action {
-                    Action::Write(to) => self.problem.space.as_of(to, round) != OTHER,
-                    _ => false,
-                };
-                live && unknown.since.len() > config.spent(group)
-            })
-    }
-
-    /// Whether an operation could continue from this state, other than by overwriting it.
-    fn can_go_on(&self, config: &Config, round: usize) -> bool {
-        let problem = self.problem;
-        let goes_on = |action: &Action| {
-            let to = problem.apply(action, config.state, round);
-            match action {
-                Action::Cas(..) => to.is_some_and(|to| to != config.state),
-                // An append that no operation will see needs nothing before it.
-                Action::Append(_) => to.is_some_and(|to| to != config.state && to != OTHER),
-                Action::Read(_) | Action::Differ(_) | Action::Write(_) => false,
-            }
-        };
-        let open = |at: &usize| {
-            let operation = &problem.operations[*at];
-            !config.fixed.has(operation.slot) && goes_on(&operation.action)
-        };
-        problem.open[round].iter().any(open)
-            || problem.live[round].iter().any(|group| {
-                goes_on(&problem.unknown[*group].action) && self.available(*group, config, round)
-            })
-    }
-
-    /// Whether an unknown operation of this group has begun and is left.
-    fn available(&self, group: usize, config: &Config, round: usize) -> bool {
-        let begun = self.problem.unknown[group].begun(round);
-        begun > config.spent(group)
     }
 
     fn action(&self, candidate: Candidate) -> &'a Action {
@@ -556,9 +391,4 @@ impl<'a> Search<'a> {
             self.stack.push(node);
         }
     }
-}
-
-/// How many of these sorted rounds are not before `round`.
-fn not_before(rounds: &[usize], round: usize) -> usize {
-    rounds.len() - rounds.partition_point(|r| *r < round)
 }

@@ -39,9 +39,9 @@ impl Space {
         let mut matters_until: Vec<usize> = Vec::new();
         let values = if appends {
             let mut trie = Trie::new();
-            note(&mut matters_until, 0, 0);
-            for (value, until) in seen {
-                note(&mut matters_until, trie.insert(value), until);
+            extend_to(&mut matters_until, 0, 0);
+            for (value, last_round) in seen {
+                extend_to(&mut matters_until, trie.insert(value), last_round);
             }
             // An operation that sees a value also sees all of its prefixes.
             for node in (1..trie.len()).rev() {
@@ -51,10 +51,10 @@ impl Space {
             Values::Trie(trie)
         } else {
             let mut numbers = BTreeMap::new();
-            for (value, until) in seen {
+            for (value, last_round) in seen {
                 let next = numbers.len() as State;
                 let state = *numbers.entry(value.to_owned()).or_insert(next);
-                note(&mut matters_until, state, until);
+                extend_to(&mut matters_until, state, last_round);
             }
             Values::Flat(numbers)
         };
@@ -83,14 +83,14 @@ impl Space {
     }
 
     /// The state differs from [`OTHER`] at least until this round.
-    pub fn keep(&mut self, state: State, until: usize) {
-        note(&mut self.matters_until, state, until);
+    pub fn keep(&mut self, state: State, last_round: usize) {
+        extend_to(&mut self.matters_until, state, last_round);
     }
 
     /// What `state` counts as from this round on.
     pub fn as_of(&self, state: State, round: usize) -> State {
         match self.matters_until.get(state as usize) {
-            Some(until) if *until >= round => state,
+            Some(last_round) if *last_round >= round => state,
             _ => OTHER,
         }
     }
@@ -108,8 +108,9 @@ impl Space {
     }
 }
 
-fn note(matters_until: &mut Vec<usize>, state: State, until: usize) {
+/// Lets the state matter up to `last_round` at least.
+fn extend_to(matters_until: &mut Vec<usize>, state: State, last_round: usize) {
     let at = state as usize;
     matters_until.resize(matters_until.len().max(at + 1), 0);
-    matters_until[at] = matters_until[at].max(until);
+    matters_until[at] = matters_until[at].max(last_round);
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Node 0 is the empty string. A child always comes after its parent.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Trie {
     children: BTreeMap<(u32, u8), u32>,
     parents: Vec<u32>,
@@ -18,24 +18,24 @@ impl Trie {
     }
 
     pub fn insert(&mut self, text: &str) -> u32 {
-        let mut at = 0;
+        let mut node = 0;
         for byte in text.bytes() {
             let next = self.parents.len() as u32;
-            at = match *self.children.entry((at, byte)).or_insert(next) {
+            node = match *self.children.entry((node, byte)).or_insert(next) {
                 new if new == next => {
-                    self.parents.push(at);
+                    self.parents.push(node);
                     new
                 }
                 known => known,
             };
         }
-        at
+        node
     }
 
-    /// The node that `text` leads to from `at`, if such a string was read.
-    pub fn walk(&self, at: u32, text: &str) -> Option<u32> {
+    /// The node that `text` leads to from `node`, if such a string was read.
+    pub fn walk(&self, node: u32, text: &str) -> Option<u32> {
         text.bytes()
-            .try_fold(at, |at, byte| self.children.get(&(at, byte)).copied())
+            .try_fold(node, |node, byte| self.children.get(&(node, byte)).copied())
     }
 
     pub fn len(&self) -> usize {

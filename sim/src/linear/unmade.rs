@@ -9,15 +9,13 @@ use super::Part;
 use super::history::{Call, Done};
 
 /// The first line at which it is certain that an operation saw such a value.
-pub(super) fn first(part: &Part) -> Option<usize> {
+pub(super) fn first_line(part: &Part) -> Option<usize> {
     let makers = Makers::of(part);
     let initial = part.history.model.initial();
-    let seen = part.operations.iter().filter_map(|at| {
-        let operation = &part.history.operations[*at];
-        let (line, done) = operation.ended_by(part.end)?;
-        let believed = done == Done::Ok && !part.unknown.contains(at);
+    let seen = part.with_ends().filter_map(|(operation, ended)| {
+        let (line, _) = ended.filter(|(_, done)| *done == Done::Ok)?;
         match &operation.call {
-            Call::Read { seen: Some(value) } | Call::Cas { from: value, .. } if believed => {
+            Call::Read { seen: Some(value) } | Call::Cas { from: value, .. } => {
                 Some((line, value.as_str()))
             }
             _ => None,
@@ -48,10 +46,9 @@ struct Makers<'a> {
 impl<'a> Makers<'a> {
     fn of(part: &Part<'a>) -> Self {
         let mut makers = Makers::default();
-        for at in part.operations {
-            let operation = &part.history.operations[*at];
-            let failed = match operation.ended_by(part.end) {
-                Some((line, Done::Fail)) if !part.unknown.contains(at) => Some(line),
+        for (operation, ended) in part.with_ends() {
+            let failed = match ended {
+                Some((line, Done::Fail)) => Some(line),
                 _ => None,
             };
             let (map, value) = match &operation.call {

@@ -9,9 +9,9 @@ pub struct Shape {
     pub model: Model,
     pub operations: usize,
     pub processes: usize,
-    /// Of 100 operations, this many are reads; of the rest, this many are
-    /// compare-and-sets or appends.
+    /// Of 100 operations, this many are reads.
     pub reads: u64,
+    /// Of 100 other operations, this many are compare-and-sets or appends.
     pub special: u64,
     pub keys: u64,
     /// The number of different values to draw from; 0: each value is new.
@@ -22,7 +22,9 @@ pub struct Shape {
     pub refused: u64,
 }
 
+/// The operation that a process has begun.
 struct Open {
+    /// Its index in the history.
     at: usize,
     /// Whether it has taken effect yet, and what it saw.
     effect: Option<(bool, String)>,
@@ -170,12 +172,7 @@ fn draw(shape: &Shape, rng: &mut SimRng, fresh: &mut u64) -> Call {
 /// Changes the value that one read saw to a value that another read saw, or that was written.
 pub fn stale_read(history: &mut History, seed: u64) {
     let mut rng = SimRng::new(seed, "stale read");
-    let mut pick = |which: fn(&Call) -> bool| {
-        let fit: Vec<usize> = (0..history.operations.len())
-            .filter(|at| which(&history.operations[*at].call))
-            .collect();
-        (!fit.is_empty()).then(|| fit[rng.below(fit.len() as u64) as usize])
-    };
+    let mut pick = |fits: fn(&Call) -> bool| pick(history, &mut rng, |o| fits(&o.call));
     let read = pick(|call| matches!(call, Call::Read { seen: Some(_) }));
     let source = pick(|call| match call {
         Call::Read { seen } => seen.is_some(),
@@ -196,17 +193,19 @@ pub fn stale_read(history: &mut History, seed: u64) {
 /// Claims that an operation took effect although its outcome was unknown, or although it failed.
 pub fn false_claim(history: &mut History, seed: u64) {
     let mut rng = SimRng::new(seed, "false claim");
-    let fit: Vec<usize> = (0..history.operations.len())
-        .filter(|at| {
-            let operation = &history.operations[*at];
-            let ended = operation.ended.map(|(_, done)| done);
-            !matches!(operation.call, Call::Read { .. })
-                && matches!(ended, Some(Done::Fail | Done::Info))
-        })
-        .collect();
-    if !fit.is_empty() {
-        let at = fit[rng.below(fit.len() as u64) as usize];
+    let is_unconfirmed = |operation: &Operation| {
+        !matches!(operation.call, Call::Read { .. })
+            && matches!(operation.ended, Some((_, Done::Fail | Done::Info)))
+    };
+    if let Some(at) = pick(history, &mut rng, is_unconfirmed) {
         let operation = &mut history.operations[at];
         operation.ended = operation.ended.map(|(line, _)| (line, Done::Ok));
     }
+}
+
+/// Draws the index of one of the operations that fit.
+fn pick(history: &History, rng: &mut SimRng, fits: impl Fn(&Operation) -> bool) -> Option<usize> {
+    let all = &history.operations;
+    let fitting: Vec<usize> = (0..all.len()).filter(|at| fits(&all[*at])).collect();
+    (!fitting.is_empty()).then(|| fitting[rng.below(fitting.len() as u64) as usize])
 }

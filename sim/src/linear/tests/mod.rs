@@ -1,3 +1,6 @@
+//! Tests of the check for linearizability. `generate` makes histories, and `brute` decides small
+//! ones by another method.
+
 mod brute;
 mod generate;
 mod known;
@@ -20,16 +23,4 @@ fn linearizable(history: &History) -> bool {
         Outcome::Fails(_) => false,
         Outcome::Undecided { .. } => panic!("not decided"),
     }
-}
-
-/// For messages: one operation per line.
-fn shown(history: &History) -> String {
-    let lines = history.operations.iter().map(|o| {
-        let end = o
-            .ended
-            .map_or("open".to_owned(), |(_, done)| done.to_string());
-        let key = o.key.as_deref().unwrap_or("");
-        format!("\n{key} {} ({end})", o.describe(history.model))
-    });
-    lines.collect()
 }

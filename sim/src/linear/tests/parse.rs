@@ -1,3 +1,5 @@
+//! Reading histories: what is refused with which words, and that what is written reads back.
+
 use super::super::history::{History, Model};
 use super::generate::{Shape, linearizable};
 
@@ -71,36 +73,27 @@ fn what_is_wrong_is_said_with_its_line() {
 
 #[test]
 fn a_kv_history_has_keys_and_strings() {
-    check(
-        Model::Kv,
+    let kv = |text: &str, expected: &str| check(Model::Kv, text, expected);
+    kv(
         r#"{"process":0,"type":"invoke","f":"get"}"#,
         "line 1: `key` is missing",
     );
-    check(
-        Model::Kv,
+    kv(
         r#"{"process":0,"type":"invoke","f":"get","key":1}"#,
         "line 1: `key` is 1, not a string",
     );
-    check(
-        Model::Kv,
+    kv(
         r#"{"process":0,"type":"invoke","f":"put","key":"a","value":1}"#,
         "line 1: `value` is 1, not a string",
     );
     let get = r#"{"process":0,"type":"invoke","f":"get","key":"a"}"#;
-    check(
-        Model::Kv,
-        &format!(
-            "{get}\n{}",
-            r#"{"process":0,"type":"ok","f":"get","key":"b","value":""}"#
-        ),
+    let after_get = |line: &str, expected: &str| kv(&format!("{get}\n{line}"), expected);
+    after_get(
+        r#"{"process":0,"type":"ok","f":"get","key":"b","value":""}"#,
         "line 2: ends the operation of line 1 with another `key`: b, not a",
     );
-    check(
-        Model::Kv,
-        &format!(
-            "{get}\n{}",
-            r#"{"process":0,"type":"ok","f":"get","key":"a","value":null}"#
-        ),
+    after_get(
+        r#"{"process":0,"type":"ok","f":"get","key":"a","value":null}"#,
         "line 2: `value` is null, not a string",
     );
 }
@@ -118,13 +111,13 @@ fn equal_numbers_are_one_value() {
 
 #[test]
 fn a_history_that_is_written_reads_back() {
-    for (model, special) in [(Model::Register, 40), (Model::Kv, 40)] {
+    for &model in Model::ALL {
         let shape = Shape {
             model,
             operations: 300,
             processes: 5,
             reads: 40,
-            special,
+            special: 40,
             keys: if model == Model::Kv { 3 } else { 1 },
             values: 4,
             unknown: 100,

@@ -1,7 +1,9 @@
+//! Compares the search with trying every order, on many small random histories.
+
 use super::super::history::Model;
 use super::super::{Outcome, check};
+use super::brute;
 use super::generate::{Shape, false_claim, linearizable, stale_read};
-use super::{brute, shown};
 use crate::rng::hash;
 
 /// A shape that is small enough for every order to be tried.
@@ -39,7 +41,7 @@ fn small_histories_are_judged_by_the_definition() {
             Outcome::Fails(explanation) => Some(explanation.line),
             Outcome::Undecided { .. } => panic!("seed {seed} is not decided"),
         };
-        assert_eq!(got, expected, "seed {seed}: {}", shown(&history));
+        assert_eq!(got, expected, "seed {seed}:\n{history}");
         match got {
             None => passed += 1,
             Some(_) => failed += 1,
@@ -72,7 +74,7 @@ fn stuck_operations_are_a_reason_and_no_more_than_that() {
             }
             brute::linearizable(&history, explanation.line)
         };
-        assert!(!only(None), "seed {seed}: {}", shown(&history));
+        assert!(!only(None), "seed {seed}:\n{history}");
         for line in &lines {
             assert!(only(Some(*line)), "seed {seed}: {line} is not needed");
         }

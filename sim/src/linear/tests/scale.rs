@@ -77,15 +77,12 @@ fn few_values() {
 
 #[test]
 fn nothing_but_unknown_operations() {
-    let (unknown, reads) = (1_000, 0);
-    let history = linearizable(
-        &Shape {
-            unknown,
-            reads,
-            ..MANY
-        },
-        1,
-    );
+    let shape = Shape {
+        unknown: 1_000,
+        reads: 0,
+        ..MANY
+    };
+    let history = linearizable(&shape, 1);
     assert_eq!(super::super::check(&history), Outcome::Linearizable);
 }
 

@@ -1,0 +1,171 @@
+//! Looks at the operations that are still to come, and tells the search (`search.rs`) which of its
+//! choices are pointless: a value can no longer be produced, or no operation would notice a write.
+//! Nothing here changes a configuration. `problem.rs` explains rounds, states and unknown
+//! operations.
+
+use super::config::Config;
+use super::problem::{Action, Need, Needs, Prefixes, Problem, Required};
+use super::space::{OTHER, State};
+
+impl Problem {
+    /// Whether it could make a difference to another operation if this action took effect now.
+    pub fn may_matter(&self, action: &Action, config: &Config, round: usize) -> bool {
+        if let Needs::Prefixes(_) = self.needs {
+            return match action {
+                Action::Write(to) => self.space.as_of(*to, round) != OTHER,
+                _ => true,
+            };
+        }
+        let wanted = |state: State| {
+            self.need(state)
+                .is_some_and(|need| need.wanted_until > round)
+        };
+        action.makes().is_some_and(wanted) || self.may_have_to_change(config, round)
+    }
+
+    /// Whether a change of the state may be needed for a compare-and-set that fails later. It must
+    /// not see the state that it compares with, and that is the current one, or one that could come
+    /// up before this round is over.
+    fn may_have_to_change(&self, config: &Config, round: usize) -> bool {
+        let avoided = |state: State| {
+            self.need(state)
+                .is_some_and(|need| not_before(&need.avoided, round) > 0)
+        };
+        let open = self.open_in(round).map(|operation| &operation.action);
+        let unknown = self.live[round]
+            .iter()
+            .map(|group| &self.unknown[*group].action);
+        avoided(config.state) || open.chain(unknown).filter_map(Action::makes).any(avoided)
+    }
+
+    /// Whether only open reads still have to see `value`, so that no other operation could notice.
+    pub fn goes_unnoticed(&self, value: State, config: &Config, round: usize) -> bool {
+        let Some(need) = self.need(value) else {
+            return false;
+        };
+        if need.source_until > round || self.last_avoided >= Some(round) {
+            return false;
+        }
+        let waiting = self.count_open(round, |action, slot| {
+            *action == Action::Read(value) && !config.placed.has(slot)
+        });
+        waiting > 0 && waiting == self.left_to_see(value, need, config, round)
+    }
+
+    /// Whether an operation still has to see `state`, although no operation can produce it again.
+    pub fn is_lost(&self, state: State, config: &Config, round: usize) -> bool {
+        let Some(need) = self.need(state) else {
+            return false;
+        };
+        state != config.state
+            && self.left_to_see(state, need, config, round) > 0
+            && !self.can_be_made(state, need, config, round)
+    }
+
+    /// How many operations still have to see `state`.
+    fn left_to_see(&self, state: State, need: &Need, config: &Config, round: usize) -> usize {
+        let placed = self.count_open(round, |action, slot| {
+            action.sees() == Some(state) && config.placed.has(slot)
+        });
+        not_before(&need.seen, round) - placed
+    }
+
+    /// Whether an operation is left that can produce `state`.
+    fn can_be_made(&self, state: State, need: &Need, config: &Config, round: usize) -> bool {
+        let used = self.count_open(round, |action, slot| {
+            action.makes() == Some(state) && config.fixed.has(slot)
+        });
+        not_before(&need.made, round) > used
+            || need
+                .unknown
+                .iter()
+                .any(|group| self.unknown[*group].since.len() > config.spent(*group))
+    }
+
+    /// Counts the open operations for whose action and slot `which` holds.
+    fn count_open(&self, round: usize, mut which: impl FnMut(&Action, usize) -> bool) -> usize {
+        self.open_in(round)
+            .filter(|operation| which(&operation.action, operation.slot))
+            .count()
+    }
+
+    /// Whether a later read does not begin with the current value, although no put is left that
+    /// could replace that value.
+    pub fn is_dead_end(&self, config: &Config, round: usize) -> bool {
+        let Needs::Prefixes(prefixes) = &self.needs else {
+            return false;
+        };
+        if self.can_put(prefixes, config, round) {
+            return false;
+        }
+        let continues_value = |at: u32| match prefixes.ranges.get(config.state as usize) {
+            Some((begin, end)) => *begin <= at && at < *end,
+            None => false,
+        };
+        let later = prefixes.later[round];
+        if later.is_some_and(|(first, last)| !continues_value(first) || !continues_value(last)) {
+            return true;
+        }
+        let behind = self.count_open(round, |action, slot| match action {
+            Action::Read(state) => {
+                !config.placed.has(slot) && !continues_value(prefixes.ranges[*state as usize].0)
+            }
+            _ => false,
+        });
+        behind > 0
+    }
+
+    /// Whether a put is left.
+    fn can_put(&self, prefixes: &Prefixes, config: &Config, round: usize) -> bool {
+        let open = self.count_open(round, |action, slot| {
+            action.is_write() && !config.fixed.has(slot)
+        });
+        open > 0
+            || prefixes.last_put > Some(round)
+            || (0..self.unknown.len()).any(|group| {
+                let unknown = &self.unknown[group];
+                let live = match unknown.action {
+                    Action::Write(to) => self.space.as_of(to, round) != OTHER,
+                    _ => false,
+                };
+                live && unknown.since.len() > config.spent(group)
+            })
+    }
+
+    /// Whether an operation could continue from this state, other than by overwriting it.
+    pub fn can_go_on(&self, config: &Config, round: usize) -> bool {
+        let goes_on = |action: &Action| {
+            let to = self.apply(action, config.state, round);
+            match action {
+                Action::Cas(..) => to.is_some_and(|to| to != config.state),
+                // An append that no operation will see needs nothing before it.
+                Action::Append(_) => to.is_some_and(|to| to != config.state && to != OTHER),
+                Action::Read(_) | Action::Differ(_) | Action::Write(_) => false,
+            }
+        };
+        let is_next = |open: &Required| !config.fixed.has(open.slot) && goes_on(&open.action);
+        self.open_in(round).any(is_next)
+            || self.live[round].iter().any(|group| {
+                goes_on(&self.unknown[*group].action) && self.available(*group, config, round)
+            })
+    }
+
+    /// Whether an unknown operation of this group has begun and is left.
+    pub fn available(&self, group: usize, config: &Config, round: usize) -> bool {
+        let begun = self.unknown[group].begun(round);
+        begun > config.spent(group)
+    }
+
+    /// What the state is still needed for. `None` for [`OTHER`], and in a history with appends.
+    fn need(&self, state: State) -> Option<&Need> {
+        match &self.needs {
+            Needs::Values(needs) => needs.get(state as usize),
+            Needs::Prefixes(_) => None,
+        }
+    }
+}
+
+/// How many of these sorted rounds are not before `round`.
+fn not_before(rounds: &[usize], round: usize) -> usize {
+    rounds.len() - rounds.partition_point(|r| *r < round)
+}
