@@ -7,7 +7,8 @@ use afterimage_engine::raft::{Body, Message};
 use afterimage_engine::{Entry, NodeId};
 
 use crate::member::{Claim, Wire};
-use crate::trace::text::{Shown, entries as entries_of};
+use crate::trace::names::entry_names;
+use crate::trace::shown::Shown;
 
 /// The approximate size of a message, and of each entry in it, without their data.
 const HEADER_BYTES: u64 = 64;
@@ -85,7 +86,7 @@ impl Wire for Message {
                 entries,
             } => {
                 write!(f, " prev={prev_term}/{prev_index} commit={commit} ")?;
-                entries_of(f, entries.iter().map(|e| (e.term, e.index)))
+                f.write_str(&entry_names(entries.iter().map(|e| (e.term, e.index))))
             }
             Body::AppendAccepted { match_index } => write!(f, " match={match_index}"),
             Body::AppendRejected {

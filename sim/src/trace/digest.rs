@@ -42,12 +42,6 @@ impl Digest {
     }
 }
 
-impl std::fmt::Debug for Digest {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Digest({:#018x}, {})", self.value(), self.records)
-    }
-}
-
 /// Collects the bytes that a record's `Hash` gives, in a form that depends neither on the byte
 /// order of the machine nor on the width of its pointers.
 #[derive(Debug, Clone, Default)]

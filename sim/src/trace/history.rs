@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::node::Reply;
 
-use super::{Operation, Record, TraceEvent};
+use super::{Answer, Operation, Record, TraceEvent};
 use crate::linear::{self, Call, Done, Model};
 
 /// A history for the model `kv`: a key that was never written reads as `""`.
@@ -17,6 +17,7 @@ use crate::linear::{self, Call, Done, Model};
 #[derive(Debug, Clone, Default)]
 pub struct History {
     operations: Vec<linear::Operation>,
+    /// The number of beginnings and ends so far: each is a line of the history.
     events: usize,
     clients: BTreeMap<u64, Client>,
     processes: u64,
@@ -98,35 +99,35 @@ impl History {
             return;
         };
         // An answer that comes after the client went on changes nothing.
-        let Some((_, at)) = known.pending.take_if(|(s, _)| *s == sequence) else {
+        let Some((_, place)) = known.pending.take_if(|(s, _)| *s == sequence) else {
             return;
         };
-        if let Call::Read { seen } = &mut self.operations[at].call {
+        if let Call::Read { seen } = &mut self.operations[place].call {
             *seen = Some(read_value(body));
         }
-        self.end(at, Done::Ok);
+        self.end(place, Done::Ok);
     }
 
     fn give_up(&mut self, client: u64) {
         let Some(known) = self.clients.get_mut(&client) else {
             return;
         };
-        let Some((_, at)) = known.pending.take() else {
+        let Some((_, place)) = known.pending.take() else {
             return;
         };
-        if let Call::Read { .. } = self.operations[at].call {
-            self.end(at, Done::Fail);
+        if let Call::Read { .. } = self.operations[place].call {
+            self.end(place, Done::Fail);
         } else {
-            self.end(at, Done::Info);
+            self.end(place, Done::Info);
             let process = self.new_process();
             let pending = None;
             self.clients.insert(client, Client { process, pending });
         }
     }
 
-    fn end(&mut self, at: usize, done: Done) {
+    fn end(&mut self, place: usize, done: Done) {
         self.events += 1;
-        self.operations[at].ended = Some((self.events, done));
+        self.operations[place].ended = Some((self.events, done));
     }
 
     fn new_process(&mut self) -> u64 {
@@ -137,11 +138,9 @@ impl History {
 
 /// The value in a get's answer of (version, value).
 fn read_value(body: &[u8]) -> String {
-    match body.as_chunks::<8>() {
-        ([version, value], []) if u64::from_le_bytes(*version) > 0 => {
-            u64::from_le_bytes(*value).to_string()
-        }
-        ([_, _], []) => String::new(),
+    match Answer::decode(body) {
+        Some(Answer::Get { version: 0, .. }) => String::new(),
+        Some(Answer::Get { value, .. }) => value.to_string(),
         // `fresh-reads` fails a run with such an answer.
         _ => format!("an answer of {} bytes", body.len()),
     }

@@ -1,6 +1,6 @@
 //! The events of a run, as data. One stream of [`Record`]s feeds the text trace, the digest, the
-//! `sometimes` counters and the checkers. It contains no addresses and no wall time, so that the
-//! same run always gives the same records.
+//! counters of rare situations ([`Sometimes`]) and the checkers. It contains no addresses and no
+//! wall time, so that the same run always gives the same records.
 
 mod changes;
 mod complaint;
@@ -8,6 +8,7 @@ mod difference;
 mod digest;
 mod history;
 pub(crate) mod names;
+pub(crate) mod shown;
 pub mod sometimes;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,7 @@ pub use text::Style;
 pub use watermarks::Watermarks;
 
 use afterimage_engine::node::{Reply, RequestKind};
-use afterimage_engine::{EntryId, Event, HardState, Index, Membership, NodeId, Term};
+use afterimage_engine::{EntryId, Event, HardState, Index, Membership, NodeId, Role, Term};
 
 use crate::disk;
 use crate::member::{Claim, Sent};
@@ -54,6 +55,13 @@ pub struct Contents {
     pub corrupt: bool,
 }
 
+impl Contents {
+    /// The snapshot's last index, or 0.
+    pub fn snapshot_index(&self) -> Index {
+        self.snapshot.map_or(Index(0), |(last, ..)| last)
+    }
+}
+
 /// What happened.
 #[derive(Debug, Clone, Hash)]
 pub enum TraceEvent {
@@ -75,7 +83,7 @@ pub enum TraceEvent {
         excused: bool,
         corrupt: bool,
     },
-    /// A node starts to open its store; incarnations count from 1.
+    /// A node starts to open its store; `incarnation` counts its starts, from 1.
     Boot {
         incarnation: u64,
     },
@@ -174,6 +182,17 @@ impl TraceEvent {
         })
     }
 
+    /// The term in which the node begins to lead, if the event says that.
+    pub fn leads(&self) -> Option<Term> {
+        match self {
+            TraceEvent::Engine(Event::RoleChanged { term, role, .. }) => {
+                (*role == Role::Leader).then_some(*term)
+            }
+            TraceEvent::Leads { term } => Some(*term),
+            _ => None,
+        }
+    }
+
     /// The contents of the node's store at this moment, if it was read back.
     pub fn contents(&self) -> Option<&Contents> {
         match self {
@@ -194,4 +213,28 @@ pub enum Operation {
     Get {
         key: u32,
     },
+}
+
+/// The answer to an [`Operation`]. The version of a value is the log index of its put, and 0 for a
+/// key that was never written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Answer {
+    Put { version: u64 },
+    Get { version: u64, value: u64 },
+}
+
+impl Answer {
+    /// `None` if these are not the bytes of an answer.
+    pub fn decode(body: &[u8]) -> Option<Answer> {
+        match body.as_chunks() {
+            ([version], []) => Some(Answer::Put {
+                version: u64::from_le_bytes(*version),
+            }),
+            ([version, value], []) => Some(Answer::Get {
+                version: u64::from_le_bytes(*version),
+                value: u64::from_le_bytes(*value),
+            }),
+            _ => None,
+        }
+    }
 }

@@ -1,10 +1,10 @@
-//! The names of entries and files as traces show them. File names are short, and without their
-//! random parts.
+//! The names of entries, nodes, roles and files as traces show them. File names are short, and
+//! without their random parts.
 
 use std::borrow::Cow;
 use std::fmt;
 
-use afterimage_engine::{EntryId, Index, Term};
+use afterimage_engine::{EntryId, Index, NodeId, Role, Term};
 
 /// An entry's name. The order is the one in which Raft compares the ends of logs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -25,6 +25,46 @@ impl From<&EntryId> for EntryName {
 impl fmt::Display for EntryName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.term, self.index)
+    }
+}
+
+/// Names entries, those of one term as a range: `1/4 2/5..9`.
+pub fn entry_names(entries: impl Iterator<Item = (Term, Index)>) -> String {
+    let names = entry_ranges(entries)
+        .into_iter()
+        .map(|[term, first, last]| {
+            if first == last {
+                format!("{term}/{first}")
+            } else {
+                format!("{term}/{first}..{last}")
+            }
+        });
+    names.collect::<Vec<_>>().join(" ")
+}
+
+/// Groups consecutive entries of one term: the term, the first and the last index.
+pub fn entry_ranges(entries: impl Iterator<Item = (Term, Index)>) -> Vec<[u64; 3]> {
+    let mut ranges: Vec<[u64; 3]> = Vec::new();
+    for (Term(term), Index(index)) in entries {
+        match ranges.last_mut() {
+            Some([in_term, _, last]) if *in_term == term && *last + 1 == index => *last = index,
+            _ => ranges.push([term, index, index]),
+        }
+    }
+    ranges
+}
+
+/// `n1` for node 1, and so on.
+pub fn node_names<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> Vec<String> {
+    ids.into_iter().map(|id| format!("n{id}")).collect()
+}
+
+pub fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Follower => "follower",
+        Role::PreCandidate => "pre-candidate",
+        Role::Candidate => "candidate",
+        Role::Leader => "leader",
     }
 }
 

@@ -167,6 +167,7 @@ impl Node {
         };
     }
 
+    /// Follows the event, and returns the label that it reaches. `op` and `crash` do the same.
     fn event(&mut self, event: &Event) -> Option<&'static str> {
         match event {
             Event::Begin(phase) => {

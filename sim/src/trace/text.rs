@@ -18,16 +18,13 @@
 //!   durable         17
 //! ```
 
-use std::fmt::{self, Display, Write};
+use std::fmt::{self, Write};
 
-use afterimage_engine::node::Reply;
-use afterimage_engine::store::Report;
-use afterimage_engine::{
-    EntryId, Event, HardState, Index, Membership, NodeId, Role, SnapshotMeta, Term,
-};
+use afterimage_engine::{Event, Index};
 
-use super::names::{short, short_all};
-use super::{Contents, Operation, Record, TraceEvent};
+use super::names::{EntryName, role_name, short, short_all};
+use super::shown::Shown;
+use super::{Record, TraceEvent};
 use crate::disk::{CrashReport, VERB};
 
 /// What a trace shows.
@@ -200,7 +197,7 @@ fn write_event(out: &mut String, what: &TraceEvent, margin: usize) -> fmt::Resul
             crc: _,
         } => say!(out, "given", "snapshot {last_term}/{last_index}"),
         TraceEvent::Healed { core: None } => say!(out, "healed"),
-        TraceEvent::Healed { core: Some(core) } => say!(out, "healed", "{}", names(core)),
+        TraceEvent::Healed { core: Some(core) } => say!(out, "healed", "{}", Shown(&core[..])),
         TraceEvent::Final {
             leader,
             term,
@@ -259,13 +256,7 @@ fn write_engine_event(out: &mut String, event: &Event) -> fmt::Result {
         Event::RoleChanged {
             term, role, leader, ..
         } => {
-            let role = match role {
-                Role::Follower => "follower",
-                Role::PreCandidate => "pre-candidate",
-                Role::Candidate => "candidate",
-                Role::Leader => "leader",
-            };
-            say!(out, "role", "{role} term={term}")?;
+            say!(out, "role", "{} term={term}", role_name(*role))?;
             leader.map_or(Ok(()), |id| write!(out, " leader=n{id}"))
         }
         Event::Voted { term, candidate } => say!(out, "vote", "n{candidate} term={term}"),
@@ -273,7 +264,7 @@ fn write_engine_event(out: &mut String, event: &Event) -> fmt::Result {
             say!(out, "members", "{} from={index}", Shown(membership))
         }
         Event::Committed { index, term } => say!(out, "commit", "{index} term={term}"),
-        Event::Applied { entry } => say!(out, "apply", "{}", Shown(entry)),
+        Event::Applied { entry } => say!(out, "apply", "{}", EntryName::from(entry)),
         Event::Restored {
             last_index,
             last_term,
@@ -287,149 +278,4 @@ fn write_power_cut(out: &mut String, report: &CrashReport, margin: usize) -> fmt
         write!(out, "\n{:margin$}     {}", "", short_all(fate))?;
     }
     Ok(())
-}
-
-/// Displays a value of the engine as traces show it.
-pub(crate) struct Shown<T>(pub(crate) T);
-
-impl Display for Shown<&EntryId> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.0.term, self.0.index)
-    }
-}
-
-impl Display for Shown<&[EntryId]> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        entries(f, self.0.iter().map(|e| (e.term, e.index)))
-    }
-}
-
-/// Writes entries of one term as a range: `2/5..9`.
-pub(crate) fn entries(
-    f: &mut dyn Write,
-    entries: impl Iterator<Item = (Term, Index)>,
-) -> fmt::Result {
-    let mut run: Option<(Term, Index, Index)> = None;
-    let mut gap = "";
-    let mut show = |f: &mut dyn Write, run: Option<(Term, Index, Index)>| {
-        let Some((term, first, last)) = run else {
-            return Ok(());
-        };
-        write!(f, "{gap}{term}/{first}")?;
-        gap = " ";
-        if last > first {
-            write!(f, "..{last}")?;
-        }
-        Ok(())
-    };
-    for (term, index) in entries {
-        match &mut run {
-            Some((t, _, last)) if *t == term && last.next() == index => *last = index,
-            _ => show(f, run.replace((term, index, index)))?,
-        }
-    }
-    show(f, run)
-}
-
-impl Display for Shown<&HardState> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "term={}", self.0.term)?;
-        self.0.vote.map_or(Ok(()), |id| write!(f, " vote=n{id}"))
-    }
-}
-
-impl Display for Shown<&Membership> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "voters={}", names(&self.0.voters))?;
-        if !self.0.learners.is_empty() {
-            write!(f, " learners={}", names(&self.0.learners))?;
-        }
-        Ok(())
-    }
-}
-
-fn names(ids: &[NodeId]) -> String {
-    let names: Vec<String> = ids.iter().map(|id| format!("n{id}")).collect();
-    names.join(",")
-}
-
-impl Display for Shown<&SnapshotMeta> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "snapshot={}/{}", self.0.last_term, self.0.last_index)
-    }
-}
-
-impl Display for Shown<&Contents> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let c = self.0;
-        write!(f, "first={} last={}", c.first_index, c.last_index)?;
-        match c.snapshot {
-            Some((index, term, _)) => write!(f, " snapshot={term}/{index}")?,
-            None => f.write_str(" snapshot=none")?,
-        }
-        write!(f, " {}", Shown(&c.hard_state))?;
-        if !c.entries.is_empty() {
-            f.write_str(" log=")?;
-            entries(f, c.entries.iter().map(|e| (e.term, e.index)))?;
-        }
-        match &c.unreadable {
-            Some(why) => write!(f, " UNREADABLE {}", short_all(why)),
-            None => Ok(()),
-        }
-    }
-}
-
-impl Display for Shown<&Report> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let r = self.0;
-        write!(f, "first={} last={}", r.first_index, r.last_index)?;
-        match &r.snapshot {
-            Some(meta) => write!(f, " {}", Shown(meta))?,
-            None => f.write_str(" snapshot=none")?,
-        }
-        write!(f, " {} proven={}", Shown(&r.hard_state), r.proven_index)?;
-        if let Some((path, offset)) = &r.torn_tail {
-            write!(f, " torn={}@{offset}", short(&path.to_string_lossy()))?;
-        }
-        if r.ambiguous_tail {
-            f.write_str(" ambiguous")?;
-        }
-        if r.bad_hard_state_slot {
-            f.write_str(" bad-hard-state-slot")?;
-        }
-        if !r.garbage.is_empty() {
-            write!(f, " garbage={}", r.garbage.len())?;
-        }
-        // The decisions were shown when they were taken.
-        Ok(())
-    }
-}
-
-impl Display for Operation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Operation::Put { key, value } => write!(f, "put k{key}={value}"),
-            Operation::Get { key } => write!(f, "get k{key}"),
-        }
-    }
-}
-
-impl Display for Shown<&Reply> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Reply::Done(body) => match body.as_chunks::<8>() {
-                ([version], []) => write!(f, "done version={}", u64::from_le_bytes(*version)),
-                ([version, value], []) => write!(
-                    f,
-                    "done version={} value={}",
-                    u64::from_le_bytes(*version),
-                    u64::from_le_bytes(*value)
-                ),
-                _ => write!(f, "done bytes={}", body.len()),
-            },
-            Reply::NotLeader { leader: Some(id) } => write!(f, "not the leader, try n{id}"),
-            Reply::NotLeader { leader: None } => f.write_str("not the leader"),
-            Reply::Unknown => f.write_str("unknown"),
-        }
-    }
 }

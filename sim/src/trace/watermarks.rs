@@ -13,9 +13,6 @@ pub struct Watermarks {
     highest: BTreeMap<&'static str, u64>,
     /// The first and the last index of each log.
     logs: BTreeMap<NodeId, (Index, Index)>,
-    elections: u64,
-    installs: u64,
-    power_cuts: u64,
 }
 
 impl Watermarks {
@@ -33,19 +30,21 @@ impl Watermarks {
         *highest = value.max(*highest);
     }
 
+    /// Counts one more of something: its number in the whole run is its highest value.
+    fn count(&mut self, label: &'static str) {
+        *self.highest.entry(label).or_default() += 1;
+    }
+
     pub fn record(&mut self, record: &Record) {
         match (&record.what, record.node) {
             (TraceEvent::Engine(event), Some(id)) => self.event(id, event),
             (TraceEvent::Up(contents), Some(id)) => {
-                self.log(id, Some(contents.first_index), Some(contents.last_index));
+                self.move_log_ends(id, Some(contents.first_index), Some(contents.last_index));
             }
             (TraceEvent::Boot { incarnation }, _) => {
                 self.raise("restarts-of-a-node", incarnation - 1);
             }
-            (TraceEvent::PowerCut(_), _) => {
-                self.power_cuts += 1;
-                self.raise("power-cuts", self.power_cuts);
-            }
+            (TraceEvent::PowerCut(_), _) => self.count("power-cuts"),
             (TraceEvent::Sent(sent), _) => {
                 if let Some((label, value)) = sent.message.watermark() {
                     self.raise(label, value);
@@ -66,23 +65,21 @@ impl Watermarks {
     fn event(&mut self, id: NodeId, event: &Event) {
         match event {
             Event::Appended { entries } => {
-                self.log(id, None, entries.last().map(|entry| entry.index));
+                self.move_log_ends(id, None, entries.last().map(|entry| entry.index));
             }
-            Event::Purged { first, .. } => self.log(id, Some(*first), None),
+            Event::Purged { first, .. } => self.move_log_ends(id, Some(*first), None),
             Event::SnapshotInstalled { meta, kept_suffix } => {
-                self.installs += 1;
-                self.raise("installs", self.installs);
+                self.count("installs");
                 if !kept_suffix {
                     // The log is empty, and goes on behind the snapshot.
                     let last = meta.last_index;
-                    self.log(id, Some(last.next()), Some(last));
+                    self.move_log_ends(id, Some(last.next()), Some(last));
                 }
             }
             Event::RoleChanged { term, role, .. } => {
                 self.raise("term", term.0);
                 if *role == Role::Leader {
-                    self.elections += 1;
-                    self.raise("elections", self.elections);
+                    self.count("elections");
                 }
             }
             Event::MembershipChanged { membership, .. } => {
@@ -93,7 +90,8 @@ impl Watermarks {
         }
     }
 
-    fn log(&mut self, id: NodeId, first: Option<Index>, last: Option<Index>) {
+    /// Notes the new first and last index of a log. `None`: that end stays where it is.
+    fn move_log_ends(&mut self, id: NodeId, first: Option<Index>, last: Option<Index>) {
         let log = self.logs.entry(id).or_insert((Index(1), Index(0)));
         log.0 = first.unwrap_or(log.0);
         log.1 = last.unwrap_or(log.1);

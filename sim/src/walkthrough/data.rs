@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use afterimage_engine::node::Reply;
-use afterimage_engine::{EntryId, Event, Index, Role, Term, Why};
+use afterimage_engine::{EntryId, Event, Index, Term, Why};
 use serde_json::{Value, json};
 
 use super::fate::Fate;
+use super::spans::spans;
 use super::{About, PassingRun, Story, TraceLine, Walkthrough};
 use crate::disk::{OpOutcome, OpRecord};
 use crate::member::{Claim, Sent};
-use crate::plan::{Action, Plan, Side, Step, Target};
 use crate::report::RunReport;
-use crate::trace::names::short;
-use crate::trace::{Contents, Operation, TraceEvent};
+use crate::trace::names::{entry_ranges, role_name, short};
+use crate::trace::{Answer, Contents, Operation, TraceEvent};
 use crate::verdict::Particulars;
 
 const VERSION: u32 = 1;
@@ -32,7 +32,7 @@ impl Walkthrough {
         let links = Links::of(&self.events);
         let events: Vec<Value> = (0..self.events.len())
             .map(|at| {
-                let mut event = event(&self.events, at, &links);
+                let mut event = event(&self.events[at], &links);
                 if !self.timed {
                     event["t"] = json!(at * 1000);
                 }
@@ -90,6 +90,7 @@ impl Walkthrough {
 
 /// Which events belong together: the sending of a message and its arrival, or a request and its
 /// answer. Messages are found by number, requests by client and sequence number.
+#[derive(Default)]
 struct Links {
     sent: BTreeMap<u64, usize>,
     /// The event in which the message arrived or was lost, and in the second case the reason.
@@ -100,39 +101,31 @@ struct Links {
 
 impl Links {
     fn of(events: &[TraceLine]) -> Links {
-        let mut links = Links {
-            sent: BTreeMap::new(),
-            ended: BTreeMap::new(),
-            asked: BTreeMap::new(),
-            answered: BTreeMap::new(),
-        };
+        let mut links = Links::default();
         for (at, event) in events.iter().enumerate() {
-            match (&event.record.what, event.about) {
-                (TraceEvent::Sent(_), Some(About::Message(number))) => {
-                    links.sent.insert(number, at);
-                }
+            let message = event.message();
+            match event.record.what {
+                TraceEvent::Sent(_) => links.sent.extend(message.map(|number| (number, at))),
                 // If a message was duplicated, one copy may be lost.
-                (TraceEvent::Delivered { .. }, Some(About::Message(number))) => {
-                    links.ended.insert(number, (at, None));
+                TraceEvent::Delivered { .. } => {
+                    links
+                        .ended
+                        .extend(message.map(|number| (number, (at, None))));
                 }
-                (TraceEvent::Dropped { why, .. }, Some(About::Message(number))) => {
-                    links.ended.entry(number).or_insert((at, Some(why)));
+                TraceEvent::Dropped { why, .. } => {
+                    if let Some(number) = message {
+                        links.ended.entry(number).or_insert((at, Some(why)));
+                    }
                 }
-                (
-                    TraceEvent::Invoke {
-                        client, sequence, ..
-                    },
-                    _,
-                ) => {
-                    links.asked.insert((*client, *sequence), at);
+                TraceEvent::Invoke {
+                    client, sequence, ..
+                } => {
+                    links.asked.insert((client, sequence), at);
                 }
-                (
-                    TraceEvent::Reply {
-                        client, sequence, ..
-                    },
-                    _,
-                ) => {
-                    links.answered.insert((*client, *sequence), at);
+                TraceEvent::Reply {
+                    client, sequence, ..
+                } => {
+                    links.answered.insert((client, sequence), at);
                 }
                 _ => {}
             }
@@ -141,17 +134,9 @@ impl Links {
     }
 }
 
-fn event(events: &[TraceLine], at: usize, links: &Links) -> Value {
-    let TraceLine {
-        record,
-        about,
-        text,
-    } = &events[at];
-    let message = match about {
-        Some(About::Message(number)) => Some(*number),
-        _ => None,
-    };
-    let mut more = match &record.what {
+fn event(line: &TraceLine, links: &Links) -> Value {
+    let (record, message) = (&line.record, line.message());
+    let of_its_kind = match &record.what {
         TraceEvent::Engine(event) => engine(event),
         TraceEvent::Disk(op) => file_operation(op),
         TraceEvent::PowerCut(report) => {
@@ -201,10 +186,6 @@ fn event(events: &[TraceLine], at: usize, links: &Links) -> Value {
             sequence,
             reply,
         } => {
-            let by = match about {
-                Some(About::AnsweredBy(node)) => Some(node.0),
-                _ => None,
-            };
             let (version, value) = answered_value(reply);
             json!({
                 "c": client,
@@ -213,7 +194,7 @@ fn event(events: &[TraceLine], at: usize, links: &Links) -> Value {
                 "version": version,
                 "value": value,
                 "ask": links.asked.get(&(*client, *sequence)),
-                "by": by,
+                "by": line.answered_by().map(|node| node.0),
             })
         }
         TraceEvent::Step { id, note } => {
@@ -226,23 +207,21 @@ fn event(events: &[TraceLine], at: usize, links: &Links) -> Value {
         }
         _ => json!({}),
     };
-    let verb = text.split(' ').next().unwrap_or_default();
-    let fields = more.as_object_mut().expect("made as an object");
-    fields.retain(|_, value| !value.is_null());
-    if *about == Some(About::Copy) {
-        fields.insert("k".to_owned(), "copy".into());
+    let of_every_kind = json!({
+        "k": line.text.split(' ').next(),
+        "t": record.time_us,
+        "x": line.text,
+        "n": record.node.map(|node| node.0),
+    });
+    let mut event = without_nulls(with(of_every_kind, of_its_kind));
+    if line.about == Some(About::Copy) {
+        event["k"] = json!("copy");
     }
-    fields.entry("k").or_insert_with(|| verb.into());
-    fields.insert("t".to_owned(), record.time_us.into());
-    fields.insert("x".to_owned(), text.as_str().into());
-    if let Some(node) = record.node {
-        fields.insert("n".to_owned(), node.0.into());
-    }
-    more
+    event
 }
 
 fn sent(sent: &Sent, ended: Option<&(usize, Option<&'static str>)>) -> Value {
-    let mut more = json!({
+    let mut fields = json!({
         "to": sent.to.0,
         "m": sent.message.kind(),
         "term": sent.claim.term().map(|term| term.0),
@@ -250,13 +229,13 @@ fn sent(sent: &Sent, ended: Option<&(usize, Option<&'static str>)>) -> Value {
         "fate": ended.and_then(|(_, why)| *why),
     });
     if let Claim::Accepts(_, index) = sent.claim {
-        more["match"] = json!(index.0);
+        fields["match"] = json!(index.0);
     }
-    more
+    fields
 }
 
 fn particulars(about: &Particulars) -> Value {
-    let mut all = json!({
+    without_nulls(json!({
         "n": about.node.map(|id| id.0),
         "e": about.entry.map(|entry| pair(entry.term, entry.index)),
         "file": about.file,
@@ -264,20 +243,19 @@ fn particulars(about: &Particulars) -> Value {
         "s": about.request.map(|(_, sequence)| sequence),
         "m": about.message.map(|(kind, _)| kind),
         "to": about.message.map(|(_, to)| to.0),
-    });
-    without_nulls(&mut all);
-    all
+    }))
 }
 
-fn without_nulls(object: &mut Value) {
-    if let Value::Object(fields) = object {
+fn without_nulls(mut object: Value) -> Value {
+    if let Value::Object(fields) = &mut object {
         fields.retain(|_, value| !value.is_null());
     }
+    object
 }
 
 fn engine(event: &Event) -> Value {
     match event {
-        Event::Appended { entries } => json!({"e": runs(entries)}),
+        Event::Appended { entries } => json!({"e": ranges(entries)}),
         Event::TruncateRequested { from } | Event::Truncated { from } => json!({"ix": from.0}),
         Event::Durable { index } => json!({"ix": index.0}),
         Event::HardStateDurable { hard_state } => {
@@ -298,12 +276,7 @@ fn engine(event: &Event) -> Value {
             why,
         } => json!({
             "why": why.map(Why::name),
-            "role": match role {
-                Role::Follower => "follower",
-                Role::PreCandidate => "pre-candidate",
-                Role::Candidate => "candidate",
-                Role::Leader => "leader",
-            },
+            "role": role_name(*role),
             "term": term.0,
             "leader": leader.map(|id| id.0),
         }),
@@ -319,7 +292,7 @@ fn engine(event: &Event) -> Value {
 }
 
 fn file_operation(op: &OpRecord) -> Value {
-    let mut more = json!({
+    let mut fields = json!({
         "k": "io",
         "op": op.n,
         "do": op.kind.as_str(),
@@ -328,22 +301,22 @@ fn file_operation(op: &OpRecord) -> Value {
         "ino": op.file,
     });
     if op.len > 0 {
-        more["at"] = json!(op.offset);
-        more["len"] = json!(op.len);
+        fields["at"] = json!(op.offset);
+        fields["len"] = json!(op.len);
     }
     match op.outcome {
         OpOutcome::Ok => {}
-        OpOutcome::Refused(kind) => more["refused"] = json!(kind.to_string()),
-        OpOutcome::Injected(fault) => more["fault"] = json!(fault.as_str()),
-        OpOutcome::Crash(point) => more["crash"] = json!(point.as_str()),
-        OpOutcome::Fenced => more["refused"] = json!("fenced"),
+        OpOutcome::Refused(kind) => fields["refused"] = json!(kind.to_string()),
+        OpOutcome::Injected(fault) => fields["fault"] = json!(fault.as_str()),
+        OpOutcome::Crash(point) => fields["crash"] = json!(point.as_str()),
+        OpOutcome::Fenced => fields["refused"] = json!("fenced"),
     }
-    more
+    fields
 }
 
 fn fate(line: &str) -> Option<Value> {
     let fate = Fate::parse(line)?;
-    let mut more = json!({
+    let mut fields = json!({
         "kept": fate.kept,
         "op": fate.op,
         "what": fate.what,
@@ -352,13 +325,13 @@ fn fate(line: &str) -> Option<Value> {
         "x": line.split_whitespace().collect::<Vec<_>>().join(" "),
     });
     if let Some((at, len)) = fate.span {
-        more["at"] = json!(at);
-        more["len"] = json!(len);
+        fields["at"] = json!(at);
+        fields["len"] = json!(len);
     }
     if fate.zeroed {
-        more["zeroed"] = json!(true);
+        fields["zeroed"] = json!(true);
     }
-    Some(more)
+    Some(fields)
 }
 
 fn contents(contents: &Contents) -> Value {
@@ -367,11 +340,11 @@ fn contents(contents: &Contents) -> Value {
         "last": contents.last_index.0,
         "term": contents.hard_state.term.0,
         "snap": contents.snapshot.map(|(index, term, _)| pair(term, index)),
-        "log": runs(&contents.entries),
+        "log": ranges(&contents.entries),
     })
 }
 
-/// Adds the fields of another object.
+/// Adds the fields of another object. They replace those of the same name.
 fn with(mut one: Value, other: Value) -> Value {
     if let (Some(one), Value::Object(other)) = (one.as_object_mut(), other) {
         one.extend(other);
@@ -383,11 +356,8 @@ fn pair(term: Term, index: Index) -> [u64; 2] {
     [term.0, index.0]
 }
 
-/// Groups entries of one term: term, first and last index.
-fn runs(entries: &[EntryId]) -> Vec<[u64; 3]> {
-    let follows = |a: &EntryId, b: &EntryId| a.term == b.term && a.index.next() == b.index;
-    let run = |run: &[EntryId]| [run[0].term.0, run[0].index.0, run[run.len() - 1].index.0];
-    entries.chunk_by(follows).map(run).collect()
+fn ranges(entries: &[EntryId]) -> Vec<[u64; 3]> {
+    entry_ranges(entries.iter().map(|entry| (entry.term, entry.index)))
 }
 
 /// The version in an answer of the key-value state machine, and the value if it was read.
@@ -395,76 +365,9 @@ pub(super) fn answered_value(reply: &Reply) -> (Option<u64>, Option<u64>) {
     let Reply::Done(body) = reply else {
         return (None, None);
     };
-    match body.as_chunks::<8>() {
-        ([version], []) => (Some(u64::from_le_bytes(*version)), None),
-        ([version, value], []) => {
-            let [version, value] = [version, value].map(|word| u64::from_le_bytes(*word));
-            (Some(version), Some(value))
-        }
-        _ => (None, None),
+    match Answer::decode(body) {
+        Some(Answer::Put { version }) => (Some(version), None),
+        Some(Answer::Get { version, value }) => (Some(version), Some(value)),
+        None => (None, None),
     }
-}
-
-/// The faults that last for some time, each with the nodes that it affects.
-fn spans(events: &[TraceLine], plan: &Plan) -> Vec<Value> {
-    let last_us = events.last().map_or(0, |event| event.record.time_us);
-    let healed =
-        (events.iter()).find(|event| matches!(event.record.what, TraceEvent::Healed { .. }));
-    let healed_us = healed.map_or(last_us, |event| event.record.time_us);
-    let mut spans = Vec::new();
-    for event in events {
-        let TraceEvent::Step { id, note } = &event.record.what else {
-            continue;
-        };
-        let Some(step) = plan.steps.iter().find(|step| step.id == *id) else {
-            continue;
-        };
-        if note.starts_with("skip") {
-            continue;
-        }
-        let Some((kind, nodes, for_ms, whole)) = lasting_fault(step) else {
-            continue;
-        };
-        let from_us = event.record.time_us;
-        let mended = (events.iter())
-            .filter(|later| later.record.time_us >= from_us)
-            .find(|later| mends(&later.record.what, plan, *id));
-        let ended_us = mended.map_or(healed_us, |event| event.record.time_us);
-        let to_us = (from_us + for_ms * 1000).min(ended_us);
-        for node in nodes {
-            spans.push(json!({"kind": kind, "n": node, "from": from_us, "to": to_us, "whole": whole, "step": id}));
-        }
-    }
-    spans
-}
-
-/// The kind of the fault, its nodes, its length, and whether it affects both directions.
-fn lasting_fault(step: &Step) -> Option<(&'static str, Vec<u64>, u64, bool)> {
-    match &step.action {
-        Action::Partition {
-            side: Side::Nodes(nodes),
-            one_way,
-            for_ms,
-            ..
-        } => {
-            let nodes = nodes.iter().map(|id| id.0).collect();
-            Some(("partition", nodes, *for_ms, !one_way))
-        }
-        Action::Slow {
-            target: Target::Node(id),
-            for_ms,
-            ..
-        } => Some(("slow", vec![id.0], *for_ms, true)),
-        _ => None,
-    }
-}
-
-/// Whether the event is the step that ends what step `begun` began.
-fn mends(what: &TraceEvent, plan: &Plan, begun: u32) -> bool {
-    let TraceEvent::Step { id, .. } = what else {
-        return false;
-    };
-    let mut steps = plan.steps.iter();
-    steps
-        .any(|step| step.id == *id && matches!(step.action, Action::Mend { step } if step == begun))
 }

@@ -4,6 +4,7 @@
 mod data;
 mod fate;
 mod passing_run;
+mod spans;
 mod story;
 
 pub use passing_run::PassingRun;
@@ -33,6 +34,24 @@ pub struct TraceLine {
     pub about: Option<About>,
     /// The line in the trace, without time and node.
     pub text: String,
+}
+
+impl TraceLine {
+    /// The number of the message that was sent, received or lost.
+    fn message(&self) -> Option<u64> {
+        match self.about? {
+            About::Message(number) => Some(number),
+            _ => None,
+        }
+    }
+
+    /// The node that gave this answer to a client.
+    fn answered_by(&self) -> Option<NodeId> {
+        match self.about? {
+            About::AnsweredBy(node) => Some(node),
+            _ => None,
+        }
+    }
 }
 
 /// The events of a run that a cluster's trace shows. Each is identified by its index.

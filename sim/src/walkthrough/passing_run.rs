@@ -30,11 +30,11 @@ impl PassingRun {
     /// Leaves out the planted bug, or else each step in turn. Returns the passing run that stays
     /// the same for the longest time. `None` if there is none, or if there are too many steps.
     pub fn nearest(failed: &RunReport, mutant: Option<&'static MutantInfo>) -> Option<PassingRun> {
-        let here = failed.walkthrough.as_ref()?;
+        let failing = failed.walkthrough.as_ref()?;
         let plan = &failed.resolved;
         if let Some(mutant) = mutant {
             let without = format!("the bug `{}`", mutant.name);
-            return PassingRun::run(without, here, plan);
+            return PassingRun::run(without, failing, plan);
         }
         if plan.steps.len() > STEPS_MAX {
             return None;
@@ -42,15 +42,15 @@ impl PassingRun {
         let without_step = |at: usize| {
             let mut smaller = plan.clone();
             let step = smaller.steps.remove(at);
-            PassingRun::run(format!("the step `{step}`"), here, &smaller)
+            PassingRun::run(format!("the step `{step}`"), failing, &smaller)
         };
         (0..plan.steps.len())
             .filter_map(without_step)
             .max_by_key(|run| run.differs_at)
     }
 
-    /// Runs `plan` without a planted bug. `None` if that fails, or does not differ from `here`.
-    fn run(without: String, here: &Walkthrough, plan: &Plan) -> Option<PassingRun> {
+    /// Runs `plan` without a planted bug. `None` if that fails, or does not differ from `failing`.
+    fn run(without: String, failing: &Walkthrough, plan: &Plan) -> Option<PassingRun> {
         let options = RunOptions {
             trace: Some(Detail::Story),
             ..RunOptions::default()
@@ -61,14 +61,14 @@ impl PassingRun {
         }
         // The steps themselves do not count as a difference: one of them was left out.
         let happened = |event: &&TraceLine| !matches!(event.record.what, TraceEvent::Step { .. });
-        let there = passed.walkthrough?.events;
-        let mut there = there.iter().filter(happened);
-        let mut here = (here.events.iter().enumerate()).filter(|(_, event)| happened(event));
+        let passing = passed.walkthrough?.events;
+        let mut passing = passing.iter().filter(happened);
+        let mut failing = (failing.events.iter().enumerate()).filter(|(_, event)| happened(event));
         loop {
-            let (at, one) = here.next()?;
-            let other = there.next();
+            let (at, one) = failing.next()?;
+            let other = passing.next();
             if other.is_none_or(|other| !one.is_same(other)) {
-                let rest = other.into_iter().chain(there);
+                let rest = other.into_iter().chain(passing);
                 return Some(PassingRun {
                     without,
                     differs_at: at,
@@ -79,14 +79,14 @@ impl PassingRun {
     }
 
     pub(super) fn data(&self) -> Value {
-        let there = self.instead.iter().map(|event| {
+        let passing = self.instead.iter().map(|event| {
             let node = event.record.node.map(|id| id.0);
             json!({"t": event.record.time_us, "n": node, "x": event.text})
         });
         json!({
             "without": self.without,
             "i": self.differs_at,
-            "there": there.collect::<Vec<_>>(),
+            "there": passing.collect::<Vec<_>>(),
         })
     }
 }

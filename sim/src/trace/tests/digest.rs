@@ -1,7 +1,8 @@
-use afterimage_engine::NodeId;
+//! What the digest of a run depends on.
+
 use afterimage_engine::raft::Body;
 
-use super::super::{Digest, Record, TraceEvent};
+use super::super::{Digest, Record};
 use crate::check::testing::Stream;
 
 fn digest(records: &[Record]) -> u64 {
@@ -11,14 +12,6 @@ fn digest(records: &[Record]) -> u64 {
     }
     assert_eq!(digest.records(), records.len() as u64);
     digest.value()
-}
-
-fn at(time_us: u64, node: Option<u64>, what: TraceEvent) -> Record {
-    Record {
-        time_us,
-        node: node.map(NodeId),
-        what,
-    }
 }
 
 /// The other types derive `Hash`; messages do not.
@@ -32,11 +25,8 @@ fn what_a_message_says_counts() {
 
 #[test]
 fn order_and_number_count() {
-    let [a, b] = [
-        at(0, None, TraceEvent::Killed),
-        at(0, Some(1), TraceEvent::Killed),
-    ];
-    let (ab, ba) = ([a.clone(), b.clone()], [b, a.clone()]);
+    let ab = Stream::new().healed().killed(1).records();
+    let ba = [ab[1].clone(), ab[0].clone()];
     assert_ne!(digest(&ab), digest(&ba));
     assert_ne!(digest(&ab), digest(&ab[..1]));
     assert_ne!(digest(&[]), digest(&ab[..1]));

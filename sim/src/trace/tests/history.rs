@@ -1,3 +1,5 @@
+//! The client history that the requests and replies of a run make.
+
 use afterimage_engine::node::Reply;
 
 use super::super::History;

@@ -1,3 +1,5 @@
+//! Which records reach which label of a rare situation. File operations are those of n1.
+
 use std::collections::BTreeSet;
 
 use afterimage_engine::raft::Body;

@@ -1,3 +1,5 @@
+//! The lines of a trace, in each style.
+
 use afterimage_engine::node::Reply;
 use afterimage_engine::raft::Body;
 use afterimage_engine::store::Report;
@@ -31,6 +33,13 @@ fn op(n: u64, kind: OpKind, path: &str, offset: u64, outcome: OpOutcome) -> Trac
     })
 }
 
+impl Stream {
+    /// File operation number `n` of n1.
+    fn disk(&self, n: u64, kind: OpKind, path: &str, offset: u64, outcome: OpOutcome) -> Self {
+        self.push(Some(1), op(n, kind, path, offset, outcome))
+    }
+}
+
 const SEGMENT: &str = "log-00000000000000000001-0000000000000002.seg";
 
 #[test]
@@ -45,39 +54,20 @@ fn a_single_node() {
         kept: 1,
         ..CrashReport::default()
     };
+    let power_cut = OpOutcome::Crash(CrashPoint::Before);
+    let eio = OpOutcome::Injected(FaultKind::Eio);
     let stream = Stream::new()
         .append(1, "1/1..2 2/3")
-        .push(Some(1), op(1, OpKind::Write, SEGMENT, 512, OpOutcome::Ok))
-        .push(Some(1), op(2, OpKind::Sync, SEGMENT, 0, OpOutcome::Ok))
+        .disk(1, OpKind::Write, SEGMENT, 512, OpOutcome::Ok)
+        .disk(2, OpKind::Sync, SEGMENT, 0, OpOutcome::Ok)
         .durable(1, 3)
-        .push(Some(1), op(2, OpKind::Read, SEGMENT, 0, OpOutcome::Ok))
-        .push(
-            Some(1),
-            op(3, OpKind::Rename, "snapshot-9f.tmp", 0, OpOutcome::Ok),
-        )
-        .push(
-            Some(1),
-            op(
-                4,
-                OpKind::SyncDir,
-                "",
-                0,
-                OpOutcome::Crash(CrashPoint::Before),
-            ),
-        )
+        .disk(2, OpKind::Read, SEGMENT, 0, OpOutcome::Ok)
+        .disk(3, OpKind::Rename, "snapshot-9f.tmp", 0, OpOutcome::Ok)
+        .disk(4, OpKind::SyncDir, "", 0, power_cut)
         .push(Some(1), TraceEvent::PowerCut(report))
         .boot(1)
         .event(1, Event::Begin(Phase::Recovery))
-        .push(
-            Some(1),
-            op(
-                0,
-                OpKind::Read,
-                SEGMENT,
-                0,
-                OpOutcome::Injected(FaultKind::Eio),
-            ),
-        )
+        .disk(0, OpKind::Read, SEGMENT, 0, eio)
         .event(
             1,
             Event::Decided {

@@ -7,12 +7,11 @@ use super::{Teller, Tone, names};
 use crate::disk::{CrashReport, FaultKind, OpOutcome};
 use crate::plan::{Action, STORE, Side, Target};
 use crate::trace::TraceEvent;
-use crate::walkthrough::About;
 use crate::walkthrough::fate::Fate;
 
 impl Teller<'_> {
     pub(super) fn tell_faults(&mut self) {
-        let steps: Vec<(usize, u32, String)> = (self.history.all(0, self.end + 1))
+        let steps: Vec<(usize, u32, String)> = (self.history.events(0..self.end + 1))
             .filter_map(|(at, what)| match what {
                 TraceEvent::Step { id, note } if !note.starts_with("skip") => {
                     Some((at, *id, note.clone()))
@@ -38,7 +37,7 @@ impl Teller<'_> {
     }
 
     fn tell_step(&mut self, at: usize, action: &Action, note: &str) {
-        match action {
+        let text = match action {
             Action::Partition {
                 side: Side::Nodes(nodes),
                 one_way,
@@ -46,81 +45,76 @@ impl Teller<'_> {
                 ..
             } => {
                 let (who, long) = (names(nodes), seconds(*for_ms));
-                let text = if *one_way {
+                if *one_way {
                     format!("For {long}, nothing arrives that {who} sends. What others send does.")
                 } else {
                     format!("The network cuts {who} off from the others for {long}.")
-                };
-                self.say(at, Tone::Fault, text, []);
+                }
             }
             Action::Crash {
                 target: Target::Node(node),
                 ..
-            } => self.tell_power_cut(*node, at),
+            } => return self.tell_power_cut(*node, at),
             Action::Kill {
                 target: Target::Node(node),
                 ..
             } => {
-                let killed = (self.history.of(*node, 0, at).rev())
-                    .find(|(_, what)| matches!(what, TraceEvent::Killed));
+                let killed = (self.history.events_of(*node, 0..at))
+                    .rfind(|(_, what)| matches!(what, TraceEvent::Killed));
                 let text = format!(
                     "n{node}'s process is killed. What it wrote stays in its system's cache."
                 );
-                self.say(killed.map_or(at, |(at, _)| at), Tone::Fault, text, [at]);
+                return self.say(killed.map_or(at, |(at, _)| at), Tone::Fault, text, [at]);
             }
             Action::Fail {
                 target: Target::Node(node),
                 ..
-            } => self.tell_failed_operation(*node, at),
+            } => return self.tell_failed_operation(*node, at),
             Action::Full {
                 target: Target::Node(node),
                 bytes,
                 for_ms,
             } => {
-                let text = format!(
+                format!(
                     "n{node}'s disk has room for {bytes} more bytes, for {}.",
                     seconds(*for_ms)
-                );
-                self.say(at, Tone::Fault, text, []);
+                )
             }
             Action::Evict {
                 target: Target::Node(node),
             } => {
-                let text =
-                    format!("n{node}'s cache is dropped: from now on it reads what its disk has.");
-                self.say(at, Tone::Fault, text, []);
+                format!("n{node}'s cache is dropped: from now on it reads what its disk has.")
             }
             Action::Slow {
                 target: Target::Node(node),
                 factor,
                 for_ms,
             } => {
-                let text = format!(
+                format!(
                     "n{node}'s disk takes {factor} times as long, for {}.",
                     seconds(*for_ms)
-                );
-                self.say(at, Tone::Fault, text, []);
+                )
             }
             Action::Pause {
                 target: Target::Node(node),
                 for_ms,
             } => {
-                let text = format!("n{node} stands still for {}.", seconds(*for_ms));
-                self.say(at, Tone::Fault, text, []);
+                format!("n{node} stands still for {}.", seconds(*for_ms))
             }
-            Action::Store(op) => self.tell_store_step(at, op, note),
+            Action::Store(op) => return self.tell_store_step(at, op, note),
             // These decide when something happens, not what.
-            Action::Await { .. } | Action::Mend { .. } | Action::Heal => {}
-            Action::Ask { .. } => self.say(at, Tone::Fault, asked(note), []),
-            _ => self.say(at, Tone::Fault, format!("{note}."), []),
-        }
+            Action::Await { .. } | Action::Mend { .. } | Action::Heal => return,
+            Action::Ask { .. } => request_in_words(note),
+            _ => format!("{note}."),
+        };
+        self.say(at, Tone::Fault, text, []);
     }
 
     /// Tells a power cut on a copy of the disk. It is not a step of the plan: recovery is also
     /// tried on copies.
     fn tell_cut_on_copy(&mut self) {
-        let cut = (self.history.all(0, self.end)).find_map(|(at, what)| match what {
-            TraceEvent::PowerCut(report) if self.history.about(at) == Some(About::Copy) => {
+        let cut = (self.history.events(0..self.end)).find_map(|(at, what)| match what {
+            TraceEvent::PowerCut(report) if self.history.is_on_copy(at) => {
                 Some((at, self.history.node(at)?, losses(report)))
             }
             _ => None,
@@ -137,12 +131,12 @@ impl Teller<'_> {
     fn tell_power_cut(&mut self, node: NodeId, step: usize) {
         let cut = |what: &TraceEvent| matches!(what, TraceEvent::PowerCut(_));
         let time_us = self.history.time_us(step);
-        let now = (self.history.of(node, 0, step).rev())
+        let now = (self.history.events_of(node, 0..step).rev())
             .take_while(|(at, _)| self.history.time_us(*at) == time_us)
             .find(|(_, what)| cut(what));
         let found = now.or_else(|| {
             self.history
-                .of(node, step, self.end + 1)
+                .events_of(node, step..self.end + 1)
                 .find(|(_, what)| cut(what))
         });
         let Some((at, TraceEvent::PowerCut(report))) = found else {
@@ -153,14 +147,14 @@ impl Teller<'_> {
     }
 
     pub(super) fn tell_failed_operation(&mut self, node: NodeId, step: usize) {
-        let failed = (self.history.operations(node, step, self.end + 1)).find(
+        let failed = (self.history.operations(node, step..self.end + 1)).find(
             |(_, op)| matches!(op.outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short),
         );
         let Some((at, op)) = failed else {
             return;
         };
         let file = crate::trace::names::short(&op.path);
-        let died = (self.history.of(node, at, self.end + 1).take(40))
+        let died = (self.history.events_of(node, at..self.end + 1).take(40))
             .any(|(_, what)| matches!(what, TraceEvent::Died { .. }));
         let then = if died { " It stops, as it must." } else { "" };
         let on = match self.plan.scenario.as_str() {
@@ -173,7 +167,7 @@ impl Teller<'_> {
 }
 
 /// The result of an operator's request to change the members, in whole sentences.
-fn asked(note: &str) -> String {
+fn request_in_words(note: &str) -> String {
     let said = |end: &str| note.strip_suffix(end);
     if let Some(node) = said(": to be added") {
         format!("The operator adds {node}, without a vote at first.")

@@ -3,8 +3,7 @@
 
 use afterimage_engine::{Index, NodeId, Term};
 
-use super::finding::FindingAndReason;
-use super::{Teller, Tone};
+use super::{FindingAndReason, Teller, Tone};
 use crate::member::Claim;
 use crate::trace::TraceEvent;
 use crate::trace::names::EntryName;
@@ -16,32 +15,25 @@ impl Teller<'_> {
         index: Index,
     ) -> Option<FindingAndReason> {
         let end = self.end;
-        let term = *self.history.log(node, end).entries.get(&index)?;
-        let entry = EntryName { term, index };
-        let (heard, leader, led) = self.last_leader(node)?;
-        let theirs = *self.history.log(leader, end).entries.get(&index)?;
-        if theirs == term {
+        let entry = self.history.log(node, end).entry(index)?;
+        let (heard, (leader, led_term)) = self.last_leader(node)?;
+        let right = self.history.log(leader, end).entry(index)?;
+        if right == entry {
             return None;
         }
-        let right = EntryName {
-            term: theirs,
-            index,
-        };
         self.entry = Some(entry);
-        if let Some(won) = (self.history.elected(leader, end)).map(|(won, _)| won) {
-            self.tell_election(leader, won + 1);
-        }
-        for (entry, of) in [(entry, node), (right, leader)] {
-            if let Some(at) = self.history.appended(entry, Some(of)) {
-                let text = format!("n{of} appends {entry}.");
+        self.tell_election(leader, end);
+        for (entry, holder) in [(entry, node), (right, leader)] {
+            if let Some(at) = self.history.appended(entry, Some(holder)) {
+                let text = format!("n{holder} appends {entry}.");
                 self.say(at, Tone::Plain, text, []);
             }
         }
-        if let Some(found) = self.explain_late_answer((leader, led), (node, entry), right) {
+        if let Some(found) = self.explain_late_answer((leader, led_term), (node, entry), right) {
             return Some(found);
         }
         let text = format!(
-            "n{leader}, the leader of term {led}, tells n{node} how far the log is committed. It has not \
+            "n{leader}, the leader of term {led_term}, tells n{node} how far the log is committed. It has not \
              made sure yet that entry {index} of n{node} is its own."
         );
         self.say(heard, Tone::Plain, text, []);
@@ -62,18 +54,18 @@ impl Teller<'_> {
     /// follower's log may have changed since.
     fn explain_late_answer(
         &mut self,
-        (leader, led): (NodeId, Term),
+        (leader, led_term): (NodeId, Term),
         (node, entry): (NodeId, EntryName),
         right: EntryName,
     ) -> Option<FindingAndReason> {
         let (won, _) = self.history.elected(leader, self.end)?;
         let (answered, sent) =
-            (self.history.of(leader, won, self.end)).find_map(|(at, what)| match what {
+            (self.history.events_of(leader, won..self.end)).find_map(|(at, what)| match what {
                 TraceEvent::Delivered {
                     from,
                     claim: Claim::Accepts(term, index),
                     ..
-                } if *from == node && *index >= entry.index && *term < led => {
+                } if *from == node && *index >= entry.index && *term < led_term => {
                     Some((at, self.history.sent(at)?))
                 }
                 _ => None,
@@ -95,20 +87,20 @@ impl Teller<'_> {
         Some((
             format!("n{node} committed entry {entry}, and n{leader} has {right} in its place."),
             format!(
-                "The leader of term {led} had counted an answer to what it had sent before it was elected."
+                "The leader of term {led_term} had counted an answer to what it had sent before it was elected."
             ),
         ))
     }
 
     /// The last leader whose message reached the node: when it arrived, from whom, and in which
     /// term.
-    fn last_leader(&self, node: NodeId) -> Option<(usize, NodeId, Term)> {
-        (self.history.of(node, 0, self.end).rev()).find_map(|(at, what)| match what {
+    fn last_leader(&self, node: NodeId) -> Option<(usize, (NodeId, Term))> {
+        self.history.latest(node, self.end, |what| match what {
             TraceEvent::Delivered {
                 from,
                 claim: Claim::Leads(term, _),
                 ..
-            } => Some((at, *from, *term)),
+            } => Some((*from, *term)),
             _ => None,
         })
     }

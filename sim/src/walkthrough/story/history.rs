@@ -1,10 +1,12 @@
 //! Answers questions about the events of a run: which events a node had, or what its log held.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use afterimage_engine::{EntryId, Event, Index, NodeId, Role, Term};
+use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
 use crate::disk::{OpKind, OpOutcome, OpRecord};
+use crate::member::Claim;
 use crate::trace::names::EntryName;
 use crate::trace::{Contents, TraceEvent};
 use crate::walkthrough::{About, TraceLine};
@@ -14,10 +16,25 @@ use crate::walkthrough::{About, TraceLine};
 pub(super) struct History<'a> {
     events: &'a [TraceLine],
     /// The events of each node.
-    of: BTreeMap<NodeId, Vec<usize>>,
+    by_node: BTreeMap<NodeId, Vec<usize>>,
     /// The event in which each message was sent, by the message's number.
     sent: BTreeMap<u64, usize>,
 }
+
+/// Events in their order, each with its index in the run.
+pub(super) trait Events<T>: DoubleEndedIterator<Item = (usize, T)> + Sized {
+    /// The index of the first event that fits.
+    fn first_that(mut self, fits: impl Fn(T) -> bool) -> Option<usize> {
+        self.find_map(|(at, what)| fits(what).then_some(at))
+    }
+
+    /// The index of the last event that fits.
+    fn last_that(self, fits: impl Fn(T) -> bool) -> Option<usize> {
+        self.rev().first_that(fits)
+    }
+}
+
+impl<T, I: DoubleEndedIterator<Item = (usize, T)>> Events<T> for I {}
 
 /// The contents of a node's log at one moment.
 #[derive(Debug, Default)]
@@ -33,10 +50,14 @@ impl Log {
         let last = self
             .entries
             .last_key_value()
-            .map(|(index, term)| id(*term, *index));
+            .map(|(index, term)| name(*term, *index));
         let covered = self.snapshot.unwrap_or_default();
         last.filter(|last| last.index >= covered.index)
             .unwrap_or(covered)
+    }
+
+    pub fn entry(&self, index: Index) -> Option<EntryName> {
+        Some(name(*self.entries.get(&index)?, index))
     }
 
     /// Applies the next event of the log's node.
@@ -47,10 +68,10 @@ impl Log {
                 self.entries.split_off(from);
             }
             TraceEvent::Engine(Event::SnapshotSaved { meta }) => {
-                self.snapshot = Some(id(meta.last_term, meta.last_index));
+                self.snapshot = Some(name(meta.last_term, meta.last_index));
             }
             TraceEvent::Engine(Event::SnapshotInstalled { meta, kept_suffix }) => {
-                self.snapshot = Some(id(meta.last_term, meta.last_index));
+                self.snapshot = Some(name(meta.last_term, meta.last_index));
                 if !kept_suffix {
                     self.entries.clear();
                 }
@@ -70,7 +91,7 @@ impl Log {
 
     fn read(contents: &Contents) -> Log {
         let mut log = Log {
-            snapshot: contents.snapshot.map(|(index, term, _)| id(term, index)),
+            snapshot: contents.snapshot.map(|(index, term, _)| name(term, index)),
             ..Log::default()
         };
         log.append(&contents.entries);
@@ -78,7 +99,7 @@ impl Log {
     }
 }
 
-fn id(term: Term, index: Index) -> EntryName {
+fn name(term: Term, index: Index) -> EntryName {
     EntryName { term, index }
 }
 
@@ -86,16 +107,14 @@ impl<'a> History<'a> {
     pub fn new(events: &'a [TraceLine]) -> Self {
         let mut history = History {
             events,
-            of: BTreeMap::new(),
+            by_node: BTreeMap::new(),
             sent: BTreeMap::new(),
         };
         for (at, event) in events.iter().enumerate() {
             if let Some(node) = event.record.node {
-                history.of.entry(node).or_default().push(at);
+                history.by_node.entry(node).or_default().push(at);
             }
-            if let (TraceEvent::Sent(_), Some(About::Message(number))) =
-                (&event.record.what, event.about)
-            {
+            if let (TraceEvent::Sent(_), Some(number)) = (&event.record.what, event.message()) {
                 history.sent.insert(number, at);
             }
         }
@@ -115,8 +134,13 @@ impl<'a> History<'a> {
         self.events[at].record.node
     }
 
-    pub fn about(&self, at: usize) -> Option<About> {
-        self.events[at].about
+    /// Whether the event happened on a copy of a disk, on which recovery was tried again.
+    pub fn is_on_copy(&self, at: usize) -> bool {
+        self.events[at].about == Some(About::Copy)
+    }
+
+    pub fn answered_by(&self, at: usize) -> Option<NodeId> {
+        self.events[at].answered_by()
     }
 
     pub fn time_us(&self, at: usize) -> u64 {
@@ -131,58 +155,53 @@ impl<'a> History<'a> {
     }
 
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.of.keys().copied()
+        self.by_node.keys().copied()
     }
 
-    /// All events from `from` on and before `to`.
-    pub fn all(
-        &self,
-        from: usize,
-        to: usize,
-    ) -> impl DoubleEndedIterator<Item = (usize, &'a TraceEvent)> {
+    /// The events in this part of the run.
+    pub fn events(&self, range: Range<usize>) -> impl Events<&'a TraceEvent> {
         let events = self.events;
-        (from..to.min(events.len())).map(|at| (at, &events[at].record.what))
+        (range.start..range.end.min(events.len())).map(|at| (at, &events[at].record.what))
     }
 
-    /// The events of one node, from `from` on and before `to`.
-    pub fn of(
-        &self,
-        node: NodeId,
-        from: usize,
-        to: usize,
-    ) -> impl DoubleEndedIterator<Item = (usize, &'a TraceEvent)> {
+    /// The events of one node in this part of the run.
+    pub fn events_of(&self, node: NodeId, range: Range<usize>) -> impl Events<&'a TraceEvent> {
         let events = self.events;
-        let places = self.of.get(&node).map_or(&[][..], Vec::as_slice);
-        let begin = places.partition_point(|at| *at < from);
-        let end = places.partition_point(|at| *at < to).max(begin);
+        let places = self.by_node.get(&node).map_or(&[][..], Vec::as_slice);
+        let begin = places.partition_point(|at| *at < range.start);
+        let end = places.partition_point(|at| *at < range.end).max(begin);
         (places[begin..end].iter()).map(move |at| (*at, &events[*at].record.what))
     }
 
-    /// The file operations of a node, from `from` on and before `to`.
-    pub fn operations(
+    /// The node's last event before the event `before` from which `pick` takes a value.
+    pub fn latest<T>(
         &self,
         node: NodeId,
-        from: usize,
-        to: usize,
-    ) -> impl DoubleEndedIterator<Item = (usize, &'a OpRecord)> {
-        (self.of(node, from, to)).filter_map(|(at, what)| match what {
-            TraceEvent::Disk(op) => Some((at, op)),
-            _ => None,
-        })
+        before: usize,
+        pick: impl Fn(&'a TraceEvent) -> Option<T>,
+    ) -> Option<(usize, T)> {
+        let mut newest_first = self.events_of(node, 0..before).rev();
+        newest_first.find_map(|(at, what)| Some((at, pick(what)?)))
+    }
+
+    /// The file operations of one node in this part of the run.
+    pub fn operations(&self, node: NodeId, range: Range<usize>) -> impl Events<&'a OpRecord> {
+        self.events_of(node, range)
+            .filter_map(|(at, what)| match what {
+                TraceEvent::Disk(op) => Some((at, op)),
+                _ => None,
+            })
     }
 
     /// The event in which the message of event `at` was sent, if that event is about one.
     pub fn sent(&self, at: usize) -> Option<usize> {
-        match self.about(at)? {
-            About::Message(number) => self.sent.get(&number).copied(),
-            About::AnsweredBy(_) | About::Copy => None,
-        }
+        self.sent.get(&self.events[at].message()?).copied()
     }
 
     /// The node's log right before the event `before`.
     pub fn log(&self, node: NodeId, before: usize) -> Log {
         let mut log = Log::default();
-        for (_, what) in self.of(node, 0, before) {
+        for (_, what) in self.events_of(node, 0..before) {
             log.follow(what);
         }
         log
@@ -190,37 +209,54 @@ impl<'a> History<'a> {
 
     /// The last election that a node won before the event `before`, and its term.
     pub fn elected(&self, node: NodeId, before: usize) -> Option<(usize, Term)> {
-        self.of(node, 0, before)
-            .rev()
-            .find_map(|(at, what)| Some((at, leads(what)?)))
+        self.latest(node, before, TraceEvent::leads)
     }
 
     /// The event in which this entry was first given to a store, of one node or of any.
     pub fn appended(&self, entry: EntryName, node: Option<NodeId>) -> Option<usize> {
-        let is_it = |e: &EntryId| id(e.term, e.index) == entry;
+        let is_it = |e: &EntryId| name(e.term, e.index) == entry;
         let holds = |what: &TraceEvent| match what {
             TraceEvent::Engine(Event::Appended { entries }) => entries.iter().any(is_it),
             _ => false,
         };
         match node {
-            Some(node) => self.of(node, 0, usize::MAX).find(|(_, what)| holds(what)),
-            None => self.all(0, usize::MAX).find(|(_, what)| holds(what)),
+            Some(node) => self.events_of(node, 0..usize::MAX).first_that(holds),
+            None => self.events(0..usize::MAX).first_that(holds),
         }
-        .map(|(at, _)| at)
+    }
+
+    /// The event in which an entry became durable at a node, if that was before `before`.
+    pub fn durable_at(&self, entry: EntryName, node: NodeId, before: usize) -> Option<usize> {
+        let appended = self.appended(entry, Some(node))?;
+        let covers = |what: &TraceEvent| match what {
+            TraceEvent::Engine(Event::Durable { index }) => *index >= entry.index,
+            TraceEvent::Up(contents) => (contents.entries.iter())
+                .any(|found| (found.term, found.index) == (entry.term, entry.index)),
+            _ => false,
+        };
+        (self.events_of(node, appended..before)).first_that(covers)
+    }
+
+    /// The nodes at which an entry became durable before the event `before`.
+    pub fn disks_with(&self, entry: EntryName, before: usize) -> Vec<NodeId> {
+        let has_it = |node: &NodeId| self.durable_at(entry, *node, before).is_some();
+        self.nodes().filter(has_it).collect()
+    }
+
+    /// The votes of this term that reach a candidate, each with its voter.
+    pub fn votes_for(&self, node: NodeId, term: Term, range: Range<usize>) -> impl Events<NodeId> {
+        let vote = Claim::Votes(term, node);
+        self.events_of(node, range)
+            .filter_map(move |(at, what)| match what {
+                TraceEvent::Delivered { from, claim, .. } if *claim == vote => Some((at, *from)),
+                _ => None,
+            })
     }
 }
 
-/// The term in which a node begins to lead.
-pub(super) fn leads(what: &TraceEvent) -> Option<Term> {
-    match what {
-        TraceEvent::Engine(Event::RoleChanged {
-            term,
-            role: Role::Leader,
-            ..
-        })
-        | TraceEvent::Leads { term } => Some(*term),
-        _ => None,
-    }
+/// Whether the event commits the entry with this index, or a later one.
+pub(super) fn commits(what: &TraceEvent, entry: Index) -> bool {
+    matches!(what, TraceEvent::Engine(Event::Committed { index, .. }) if *index >= entry)
 }
 
 /// Whether this is a successful sync of the file.

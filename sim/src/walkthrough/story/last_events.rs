@@ -7,7 +7,7 @@ use super::{Teller, Tone};
 use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::trace::TraceEvent;
 use crate::trace::names::short;
-use crate::trace::text::entries;
+use crate::trace::shown::Shown;
 
 impl Teller<'_> {
     /// Tells the last message that reached the node, what it last did with its log, and its last file
@@ -22,7 +22,7 @@ impl Teller<'_> {
         let kinds: [&dyn Fn(&TraceEvent) -> bool; 4] =
             [&is_message, &is_event, &is_write, &is_other];
         for is_of_kind in kinds {
-            let last = (self.history.of(node, 0, self.end + 1).rev())
+            let last = (self.history.events_of(node, 0..self.end + 1).rev())
                 .filter(|(_, what)| is_of_kind(what))
                 .find_map(|(at, what)| Some((at, in_words(what)?)));
             if let Some((at, words)) = last {
@@ -38,12 +38,7 @@ fn in_words(what: &TraceEvent) -> Option<String> {
         TraceEvent::Delivered { from, kind, .. } => format!("receives `{kind}` from n{from}"),
         TraceEvent::Disk(op) => return operation_in_words(op),
         TraceEvent::Engine(event) => match event {
-            Event::Appended { entries: all } => {
-                let mut names = String::new();
-                entries(&mut names, all.iter().map(|e| (e.term, e.index)))
-                    .expect("a string takes everything");
-                format!("begins to append {names}")
-            }
+            Event::Appended { entries } => format!("begins to append {}", Shown(&entries[..])),
             Event::TruncateRequested { from } => format!("drops everything from entry {from} on"),
             Event::SnapshotSaved { meta } => {
                 format!(

@@ -5,11 +5,9 @@ use std::collections::BTreeSet;
 
 use afterimage_engine::{Event, Index, Membership, NodeId, SnapshotMeta, Term};
 
-use super::finding::FindingAndReason;
-use super::{Teller, Tone, names};
-use crate::member::Claim;
+use super::history::{Events, commits};
+use super::{FindingAndReason, Teller, Tone, names};
 use crate::trace::TraceEvent;
-use crate::trace::names::EntryName;
 
 impl Teller<'_> {
     /// A node leads, although it should not according to the membership in force.
@@ -31,12 +29,10 @@ impl Teller<'_> {
         index: Index,
     ) -> Option<FindingAndReason> {
         let (_, members) = self.members_of(node);
-        let term = *self.history.log(node, self.end).entries.get(&index)?;
-        let entry = EntryName { term, index };
-        let nodes: Vec<NodeId> = self.history.nodes().collect();
-        let (voters, others): (Vec<NodeId>, Vec<NodeId>) = (nodes.into_iter())
-            .filter(|id| self.durable_at(entry, *id, self.end).is_some())
-            .partition(|id| members.voters.contains(id));
+        let entry = self.history.log(node, self.end).entry(index)?;
+        let disks = self.history.disks_with(entry, self.end).into_iter();
+        let (voters, others): (Vec<NodeId>, Vec<NodeId>) =
+            disks.partition(|id| members.voters.contains(id));
         if voters.len() > members.voters.len() / 2 || others.is_empty() {
             return None;
         }
@@ -87,7 +83,7 @@ impl Teller<'_> {
 
     /// The membership that the node itself uses, and the entry from which on it counts.
     fn members_of(&self, node: NodeId) -> (Index, Membership) {
-        let changed = self.history.of(node, 0, self.end + 1).rev();
+        let changed = self.history.events_of(node, 0..self.end + 1).rev();
         let own = changed.into_iter().find_map(|(_, what)| match what {
             TraceEvent::Engine(Event::MembershipChanged { index, membership }) => {
                 Some((*index, membership.clone()))
@@ -99,15 +95,17 @@ impl Teller<'_> {
     }
 
     fn explain_removed_leader(&mut self, node: NodeId, removal: Index) -> FindingAndReason {
-        let commits = |what: &TraceEvent| matches!(what, TraceEvent::Engine(Event::Committed { index, .. }) if *index >= removal);
-        let committed = (self.history.of(node, 0, self.end)).find(|(_, what)| commits(what));
-        if let Some((at, _)) = committed {
+        let committed = self
+            .history
+            .events_of(node, 0..self.end)
+            .first_that(|what| commits(what, removal));
+        if let Some(at) = committed {
             let text =
                 format!("Entry {removal} is committed. With it, n{node} is no member any more.");
             self.say(at, Tone::Promise, text, []);
         }
         let text = format!("n{node} leads on, and commits more.");
-        self.say(self.end, Tone::Wrong, text, committed.map(|(at, _)| at));
+        self.say(self.end, Tone::Wrong, text, committed);
         self.fix = "A leader that was removed steps down once its removal is committed.";
         (
             format!("n{node} goes on as the leader, although entry {removal} had removed it."),
@@ -121,16 +119,9 @@ impl Teller<'_> {
         term: Term,
         members: &Membership,
     ) -> Option<FindingAndReason> {
-        let mut votes: BTreeSet<NodeId> = BTreeSet::from([node]);
-        let mut replies = Vec::new();
-        for (at, what) in self.history.of(node, 0, self.end) {
-            if let TraceEvent::Delivered { from, claim, .. } = what
-                && *claim == Claim::Votes(term, node)
-            {
-                votes.insert(*from);
-                replies.push(at);
-            }
-        }
+        let (replies, mut votes): (Vec<usize>, BTreeSet<NodeId>) =
+            self.history.votes_for(node, term, 0..self.end).unzip();
+        votes.insert(node);
         let (voters, others): (Vec<NodeId>, Vec<NodeId>) =
             (votes.into_iter()).partition(|id| members.voters.contains(id));
         if voters.len() > members.voters.len() / 2 {
@@ -158,16 +149,18 @@ impl Teller<'_> {
         own: &Membership,
     ) -> Option<FindingAndReason> {
         let log = self.history.log(node, self.end + 1);
-        let (change, members) = (self.history.all(0, self.end).rev()).find_map(|(at, what)| {
-            let TraceEvent::Engine(Event::MembershipChanged { index, membership }) = what else {
-                return None;
-            };
-            let theirs = self.history.log(self.history.node(at)?, self.end);
-            let term = *log.entries.get(index)?;
-            let same = theirs.entries.get(index) == Some(&term);
-            (same && *index > from && membership != own).then(|| (*index, membership.clone()))
-        })?;
-        let appended = (self.history.of(node, 0, self.end).rev()).find(|(_, what)| match what {
+        let (change, members) =
+            (self.history.events(0..self.end).rev()).find_map(|(at, what)| {
+                let TraceEvent::Engine(Event::MembershipChanged { index, membership }) = what
+                else {
+                    return None;
+                };
+                let theirs = self.history.log(self.history.node(at)?, self.end);
+                let term = *log.entries.get(index)?;
+                let same = theirs.entries.get(index) == Some(&term);
+                (same && *index > from && membership != own).then(|| (*index, membership.clone()))
+            })?;
+        let appended = (self.history.events_of(node, 0..self.end)).rfind(|(_, what)| match what {
             TraceEvent::Engine(Event::Appended { entries }) => {
                 entries.iter().any(|entry| entry.index == change)
             }
@@ -196,12 +189,12 @@ impl Teller<'_> {
         meta: &SnapshotMeta,
     ) -> Option<FindingAndReason> {
         let last = meta.last_index;
-        let (changed, from, membership) =
-            (self.history.of(node, 0, self.end).rev()).find_map(|(at, what)| match what {
+        let (changed, (from, membership)) =
+            self.history.latest(node, self.end, |what| match what {
                 TraceEvent::Engine(Event::MembershipChanged { index, membership })
                     if *index <= last =>
                 {
-                    Some((at, *index, membership))
+                    Some((*index, membership))
                 }
                 _ => None,
             })?;

@@ -8,17 +8,22 @@
 //!
 //! Most files add methods to the [`Teller`]. Those named `tell_..` add events to the story. Those
 //! named `explain_..` do that too, and return what broke, why, or both
-//! ([`FindingAndReason`](finding::FindingAndReason)). `None` means that the failure is of another
+//! ([`FindingAndReason`]). `None` means that the failure is of another
 //! kind. An event is given by its index in the run, often called `at`; `what` is the event itself.
 
-mod disk;
+mod breaches;
+mod commits;
+mod corrupt_file;
+mod elections;
 mod faults;
 mod finding;
 mod follower;
 mod history;
 mod last_events;
+mod loss;
 mod members;
-mod raft;
+mod messages;
+mod reads;
 mod recovery;
 mod rules;
 mod store;
@@ -32,7 +37,7 @@ use self::history::History;
 use super::TraceLine;
 use crate::plan::{Plan, STORE};
 use crate::trace::TraceEvent;
-use crate::trace::names::EntryName;
+use crate::trace::names::{EntryName, node_names};
 use crate::verdict::Violation;
 
 /// The maximum number of events that a reader can take in.
@@ -172,6 +177,9 @@ pub(super) fn tell(events: &[TraceLine], end: usize, violation: &Violation, plan
     story
 }
 
+/// The first two sentences of a story: what broke, and why.
+type FindingAndReason = (String, String);
+
 /// The story so far, and what it is made from.
 struct Teller<'a> {
     history: History<'a>,
@@ -181,6 +189,7 @@ struct Teller<'a> {
     told: BTreeMap<usize, Told>,
     /// Elections that have been told already, by the event in which they were won.
     told_elections: BTreeSet<usize>,
+    // These become the fields of the `Story`.
     entry: Option<EntryName>,
     on_disk: bool,
     fix: &'static str,
@@ -246,13 +255,13 @@ impl Teller<'_> {
                 }
             }
         };
-        while let Some((place, least)) = (told.iter().enumerate())
+        while let Some((place, lowest_weight)) = (told.iter().enumerate())
             .map(|(place, told)| (place, weight(told)))
             .min_by_key(|(_, weight)| *weight)
         {
             // In a plan that was not shrunk, unlikely faults go even if there is room for them.
             let unlikely = if told.len() > 10 { 2 } else { 1 };
-            let may_be_dropped = never_shrunk && least <= unlikely;
+            let may_be_dropped = never_shrunk && lowest_weight <= unlikely;
             if told.len() <= EVENTS_MAX && !may_be_dropped {
                 break;
             }
@@ -276,15 +285,11 @@ fn capital(text: String) -> String {
 }
 
 /// `n1, n2 and n3`.
-fn list(words: impl IntoIterator<Item = String>) -> String {
-    let mut words: Vec<String> = words.into_iter().collect();
+fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    let mut words = node_names(nodes);
     match words.pop() {
         None => String::new(),
         Some(last) if words.is_empty() => last,
         Some(last) => format!("{} and {last}", words.join(", ")),
     }
-}
-
-fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
-    list(nodes.into_iter().map(|id| format!("n{id}")))
 }

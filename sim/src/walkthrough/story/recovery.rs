@@ -1,17 +1,16 @@
 //! Explains what an open did with the files that it found: it lost something, brought something
 //! back, or refused to open. `mod.rs` explains the terms.
 
-use afterimage_engine::{Event, Index, NodeId};
+use afterimage_engine::{Event, NodeId};
 
-use super::finding::FindingAndReason;
-use super::{Teller, Tone};
+use super::{FindingAndReason, Teller, Tone};
 use crate::disk::OpKind;
 use crate::trace::names::{short, short_all};
 use crate::trace::{Blamed, Complaint, Contents, TraceEvent};
 use crate::verdict::{Invariant, Violation};
 use crate::walkthrough::fate::Fate;
 
-/// At most this many decisions of an open are told.
+/// At most this many decisions of an open are told, and at most this many deletions.
 const DECISIONS_MAX: usize = 3;
 
 impl Teller<'_> {
@@ -44,12 +43,11 @@ impl Teller<'_> {
 
     /// Whether the last open reported a torn record.
     fn has_cut_a_tail(&self, node: NodeId) -> bool {
-        let recovered =
-            (self.history.of(node, 0, self.end).rev()).find_map(|(_, what)| match what {
-                TraceEvent::Engine(Event::Recovered(report)) => Some(report),
-                _ => None,
-            });
-        recovered.is_some_and(|report| report.torn_tail.is_some())
+        let recovered = self.history.latest(node, self.end, |what| match what {
+            TraceEvent::Engine(Event::Recovered(report)) => Some(report),
+            _ => None,
+        });
+        recovered.is_some_and(|(_, report)| report.torn_tail.is_some())
     }
 
     /// An entry is there that was dropped, or that was never written in this form.
@@ -78,7 +76,7 @@ impl Teller<'_> {
                 format!("{reason}, and no checksum was looked at."),
             ));
         }
-        let dropped = (self.history.of(node, 0, self.end).rev()).find(|(_, what)| match what {
+        let dropped = (self.history.events_of(node, 0..self.end)).rfind(|(_, what)| match what {
             TraceEvent::Engine(Event::TruncateRequested { from } | Event::Truncated { from }) => {
                 *from <= entry.index
             }
@@ -133,13 +131,13 @@ impl Teller<'_> {
 
     fn is_directory(&self, node: NodeId, path: &str) -> bool {
         let kinds = [OpKind::SyncDir, OpKind::CreateDir];
-        (self.history.operations(node, 0, self.end))
+        (self.history.operations(node, 0..self.end))
             .any(|(_, op)| kinds.contains(&op.kind) && op.path == path)
     }
 
     /// A segment whose deletion was undone by the last power cut.
     fn undone_deletion(&self, node: NodeId) -> Option<String> {
-        let cut = (self.history.of(node, 0, self.end).rev()).find_map(|(_, what)| match what {
+        let (_, cut) = self.history.latest(node, self.end, |what| match what {
             TraceEvent::PowerCut(report) => Some(report),
             _ => None,
         })?;
@@ -151,7 +149,7 @@ impl Teller<'_> {
 
     /// Tells the deletions of segments. A deleted segment may have hidden an older one.
     fn tell_deletions(&mut self, node: NodeId, since: usize) {
-        let deleted: Vec<(usize, String)> = (self.history.operations(node, since, self.end))
+        let deleted: Vec<(usize, String)> = (self.history.operations(node, since..self.end))
             .filter(|(_, op)| op.kind == OpKind::Unlink && op.path.contains("log-"))
             .map(|(at, op)| (at, format!("n{node} deletes `{}`.", short(&op.path))))
             .collect();
@@ -203,16 +201,13 @@ impl Teller<'_> {
         if short(path) != "commit" {
             return None;
         }
-        let (noted, _) = (self.history.operations(node, 0, self.end))
+        let (noted, _) = (self.history.operations(node, 0..self.end))
             .rfind(|(_, op)| op.kind == OpKind::Write && op.path == path)?;
-        let last = |is_it: &dyn Fn(&TraceEvent) -> Option<Index>| {
-            (self.history.of(node, 0, noted).rev()).find_map(|(_, what)| is_it(what))
-        };
-        let committed = last(&|what| match what {
+        let (_, committed) = self.history.latest(node, noted, |what| match what {
             TraceEvent::Engine(Event::Committed { index, .. }) => Some(*index),
             _ => None,
         })?;
-        let durable = last(&|what| match what {
+        let (_, durable) = self.history.latest(node, noted, |what| match what {
             TraceEvent::Engine(Event::Durable { index }) => Some(*index),
             TraceEvent::Up(contents) => Some(contents.last_index),
             _ => None,
@@ -231,10 +226,11 @@ impl Teller<'_> {
 
     /// Tells the decisions of the last open.
     pub(super) fn tell_decisions(&mut self, node: NodeId) {
-        let boot = (self.history.of(node, 0, self.end).rev())
-            .find(|(_, what)| matches!(what, TraceEvent::Boot { .. }));
-        let decided: Vec<(usize, String)> = (self.history)
-            .of(node, boot.map_or(0, |(at, _)| at), self.end)
+        let boot = (self.history.events_of(node, 0..self.end))
+            .rfind(|(_, what)| matches!(what, TraceEvent::Boot { .. }));
+        let decided: Vec<(usize, String)> = self
+            .history
+            .events_of(node, boot.map_or(0, |(at, _)| at)..self.end)
             .filter_map(|(at, what)| match what {
                 TraceEvent::Engine(Event::Decided { what }) => Some((at, short_all(what))),
                 _ => None,
@@ -243,12 +239,8 @@ impl Teller<'_> {
             .filter(|(_, what)| !what.ends_with("written again") && !what.ends_with("a new store"))
             .collect();
         for (at, what) in decided.into_iter().take(DECISIONS_MAX) {
-            self.say(
-                at,
-                Tone::Plain,
-                format!("n{node} opens, and decides: {what}."),
-                [],
-            );
+            let text = format!("n{node} opens, and decides: {what}.");
+            self.say(at, Tone::Plain, text, []);
         }
     }
 }

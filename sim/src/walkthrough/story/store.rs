@@ -4,70 +4,43 @@ use super::{Teller, Tone, faults::losses};
 use crate::plan::StoreOp;
 use crate::single::NODE;
 use crate::trace::TraceEvent;
-use crate::trace::names::short_all;
-use crate::trace::text::entries;
-use crate::walkthrough::About;
+use crate::trace::names::{entry_names, short_all};
 
 impl Teller<'_> {
     /// `note` is the step's text in the plan.
     pub(super) fn tell_store_step(&mut self, at: usize, op: &StoreOp, note: &str) {
-        let (tone, text) = match op {
-            StoreOp::Append {
-                entries: all,
-                unsynced,
-            } => {
-                let mut names = String::new();
-                entries(&mut names, all.iter().map(|e| (e.term, e.index)))
-                    .expect("a string takes everything");
+        let text = match op {
+            StoreOp::Append { entries, unsynced } => {
+                let names = entry_names(entries.iter().map(|e| (e.term, e.index)));
                 let how = if *unsynced { ", without a sync" } else { "" };
-                (Tone::Plain, format!("n1 begins to append {names}{how}."))
+                format!("n1 begins to append {names}{how}.")
             }
-            StoreOp::Sync => (
-                Tone::Plain,
-                "n1 begins to sync what was appended.".to_owned(),
-            ),
-            StoreOp::Truncate { from } => (
-                Tone::Plain,
-                format!("n1 begins to drop everything from entry {from} on."),
-            ),
+            StoreOp::Sync => "n1 begins to sync what was appended.".to_owned(),
+            StoreOp::Truncate { from } => {
+                format!("n1 begins to drop everything from entry {from} on.")
+            }
             StoreOp::HardState { term, vote } => {
                 let vote = vote.map_or(String::new(), |id| format!(", and the vote for n{id}"));
-                (
-                    Tone::Plain,
-                    format!("n1 begins to write down term {term}{vote}."),
-                )
+                format!("n1 begins to write down term {term}{vote}.")
             }
-            StoreOp::Save { upto, .. } => (
-                Tone::Plain,
-                format!("n1 begins to save a snapshot up to entry {upto}."),
-            ),
-            StoreOp::Install { last, term, .. } => (
-                Tone::Plain,
-                format!("n1 begins to install a leader's snapshot up to {term}/{last}."),
-            ),
-            StoreOp::Clean { .. } => (
-                Tone::Plain,
-                "The cleaner begins to delete segments.".to_owned(),
-            ),
-            StoreOp::Restart if self.is_restart_of_running(at) => (
-                Tone::Fault,
-                "n1's process is killed, and it is opened again.".to_owned(),
-            ),
-            StoreOp::Restart => (Tone::Plain, "n1 is opened again.".to_owned()),
-            StoreOp::Full { bytes: 0 } => (Tone::Fault, "The disk is full.".to_owned()),
-            StoreOp::Full { bytes } => (
-                Tone::Fault,
-                format!("The disk has room for {bytes} more bytes."),
-            ),
-            StoreOp::Space => (Tone::Fault, "The disk has space again.".to_owned()),
-            StoreOp::Evict => (
-                Tone::Fault,
-                "The cache is dropped: what is read from now on comes from the disk.".to_owned(),
-            ),
-            StoreOp::Damage(_) => (
-                Tone::Fault,
-                format!("A sector goes bad: {}.", short_all(note)),
-            ),
+            StoreOp::Save { upto, .. } => {
+                format!("n1 begins to save a snapshot up to entry {upto}.")
+            }
+            StoreOp::Install { last, term, .. } => {
+                format!("n1 begins to install a leader's snapshot up to {term}/{last}.")
+            }
+            StoreOp::Clean { .. } => "The cleaner begins to delete segments.".to_owned(),
+            StoreOp::Restart if self.is_restart_of_running(at) => {
+                "n1's process is killed, and it is opened again.".to_owned()
+            }
+            StoreOp::Restart => "n1 is opened again.".to_owned(),
+            StoreOp::Full { bytes: 0 } => "The disk is full.".to_owned(),
+            StoreOp::Full { bytes } => format!("The disk has room for {bytes} more bytes."),
+            StoreOp::Space => "The disk has space again.".to_owned(),
+            StoreOp::Evict => {
+                "The cache is dropped: what is read from now on comes from the disk.".to_owned()
+            }
+            StoreOp::Damage(_) => format!("A sector goes bad: {}.", short_all(note)),
             StoreOp::Fail(_) => return self.tell_failed_operation(NODE, at),
             // These are told where they happen, in `tell_stops`.
             StoreOp::Crash { .. }
@@ -84,20 +57,27 @@ impl Teller<'_> {
             | StoreOp::Heal
             | StoreOp::Check => return,
         };
+        let tone = match op {
+            StoreOp::Restart if self.is_restart_of_running(at) => Tone::Fault,
+            StoreOp::Full { .. } | StoreOp::Space | StoreOp::Evict | StoreOp::Damage(_) => {
+                Tone::Fault
+            }
+            _ => Tone::Plain,
+        };
         self.say(at, tone, text, []);
     }
 
     /// Whether the step at this place restarts a store that is running.
     fn is_restart_of_running(&self, at: usize) -> bool {
-        let next = self.history.all(at + 1, at + 2).next();
+        let next = self.history.events(at + 1..at + 2).next();
         matches!(self.what(at), TraceEvent::Step { note, .. } if note == "restart")
             && matches!(next, Some((_, TraceEvent::Killed)))
     }
 
     /// Tells where the power was cut, and where the process was killed.
     pub(super) fn tell_stops(&mut self) {
-        let stops: Vec<(usize, String)> = (self.history.all(0, self.end + 1))
-            .filter(|(at, _)| self.history.about(*at) != Some(About::Copy))
+        let stops: Vec<(usize, String)> = (self.history.events(0..self.end + 1))
+            .filter(|(at, _)| !self.history.is_on_copy(*at))
             .filter_map(|(at, what)| match what {
                 TraceEvent::PowerCut(report) => {
                     Some((at, format!("The power is cut. {}", losses(report))))

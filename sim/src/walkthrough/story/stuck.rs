@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{Event, NodeId, Role};
 
-use super::finding::FindingAndReason;
-use super::history::leads;
-use super::{Teller, Tone};
+use super::history::Events;
+use super::{FindingAndReason, Teller, Tone};
 use crate::trace::TraceEvent;
 
 /// An event that comes this many times shows that nothing changes any more.
@@ -25,14 +24,17 @@ impl Teller<'_> {
     /// Blames a log that waits for space, a missing leader, or the member that lags most behind.
     pub(super) fn explain_no_convergence(&mut self) -> Option<FindingAndReason> {
         let end = self.end;
-        let healed =
-            (self.history.all(0, end)).rfind(|(_, what)| matches!(what, TraceEvent::Healed { .. }));
-        let healed = healed.map_or(0, |(at, _)| at);
+        let is_healed = |what: &TraceEvent| matches!(what, TraceEvent::Healed { .. });
+        let healed = self
+            .history
+            .events(0..end)
+            .last_that(is_healed)
+            .unwrap_or(0);
         if let Some(found) = self.explain_wait_for_space(healed) {
             return Some(found);
         }
-        let (won, leader) = (self.history.all(0, end).rev())
-            .find_map(|(at, what)| leads(what).and(Some((at, self.history.node(at)?))))?;
+        let (won, leader) = (self.history.events(0..end).rev())
+            .find_map(|(at, what)| what.leads().and(Some((at, self.history.node(at)?))))?;
         let ends = |what: &TraceEvent| {
             matches!(
                 what,
@@ -41,7 +43,7 @@ impl Teller<'_> {
                     | TraceEvent::Killed
             )
         };
-        if (self.history.of(leader, won + 1, end)).any(|(_, what)| ends(what)) {
+        if (self.history.events_of(leader, won + 1..end)).any(|(_, what)| ends(what)) {
             return self.explain_missing_leader(healed);
         }
         let since = healed.max(won);
@@ -49,10 +51,10 @@ impl Teller<'_> {
         let (its, behind) = (self.history.nodes())
             .filter(|id| *id != leader)
             .map(|id| (self.history.log(id, end).last(), id))
-            .filter(|(its, id)| *its < own && self.most_often(leader, *id, since).is_some())
+            .filter(|(its, id)| *its < own && self.most_repeated(leader, *id, since).is_some())
             .min()?;
         self.tell_election(leader, won + 1);
-        let repeated = self.most_often(leader, behind, since)?;
+        let repeated = self.most_repeated(leader, behind, since)?;
         // The faults are over. Faults of other members have no part in this.
         self.keep_last_faults_of(behind);
         let text = format!(
@@ -60,7 +62,7 @@ impl Teller<'_> {
             super::ordinal(repeated.times as u64),
             repeated.text
         );
-        let answer = self.most_often(behind, leader, since);
+        let answer = self.most_repeated(behind, leader, since);
         let silent = match answer {
             Some(_) => String::new(),
             None => format!(" n{behind} gets it, and does not answer."),
@@ -100,26 +102,22 @@ impl Teller<'_> {
             )
         };
         let (node, began) = self.history.nodes().find_map(|node| {
-            let wrote = (self.history.of(node, 0, self.end)).rfind(|(_, what)| ends(what));
-            let since = wrote.map_or(0, |(at, _)| at);
-            let still =
-                (self.history.of(node, healed, self.end)).filter(|(_, what)| is_stall(what));
-            let (began, _) =
-                (self.history.of(node, since, self.end)).find(|(_, what)| is_stall(what))?;
+            let events_from = |start| self.history.events_of(node, start..self.end);
+            let last_progress = events_from(0).last_that(ends).unwrap_or(0);
+            let began = events_from(last_progress).first_that(is_stall)?;
+            let still = events_from(healed).filter(|(_, what)| is_stall(what));
             (still.count() >= TIMES_STUCK).then_some((node, began))
         })?;
         let text = format!("n{node}'s log finds no space, and waits.");
         self.say(began, Tone::Plain, text, []);
-        let piece = (self.history.of(node, 0, self.end))
-            .rev()
-            .find_map(|(at, what)| match what {
-                TraceEvent::Delivered {
-                    from,
-                    kind: "snapshot",
-                    ..
-                } => Some((at, *from)),
-                _ => None,
-            });
+        let piece = self.history.latest(node, self.end, |what| match what {
+            TraceEvent::Delivered {
+                from,
+                kind: "snapshot",
+                ..
+            } => Some(*from),
+            _ => None,
+        });
         let is_news = |at: &usize| *at > began;
         if let Some((at, leader)) = piece.filter(|(at, _)| is_news(at)) {
             let text =
@@ -146,7 +144,7 @@ impl Teller<'_> {
     }
 
     fn explain_missing_leader(&mut self, healed: usize) -> Option<FindingAndReason> {
-        let campaigns: Vec<(usize, NodeId)> = (self.history.all(healed, self.end))
+        let campaigns: Vec<(usize, NodeId)> = (self.history.events(healed..self.end))
             .filter_map(|(at, what)| match what {
                 TraceEvent::Engine(Event::RoleChanged {
                     role: Role::PreCandidate | Role::Candidate,
@@ -170,9 +168,9 @@ impl Teller<'_> {
     }
 
     /// Finds the message that was sent most often, without heartbeats, which are sent all the time.
-    fn most_often(&self, from: NodeId, to: NodeId, since: usize) -> Option<Repeated> {
+    fn most_repeated(&self, from: NodeId, to: NodeId, since: usize) -> Option<Repeated> {
         let mut sent: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
-        for (at, what) in self.history.of(from, since, self.end) {
+        for (at, what) in self.history.events_of(from, since..self.end) {
             if let TraceEvent::Sent(message) = what
                 && message.to == to
                 && !message.message.kind().starts_with("heartbeat")

@@ -1,0 +1,375 @@
+//! Follows the files of a node through its events, and finds the breaches: operations that break
+//! one of the rules in `rules.rs`. A story blames the last breach if it has no more direct cause
+//! for a loss.
+
+use std::collections::BTreeMap;
+
+use afterimage_engine::{Event, Index, NodeId};
+
+use super::history::{History, Log};
+use super::rules::Rule;
+use super::{Teller, Tone};
+use crate::disk::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
+use crate::trace::TraceEvent;
+use crate::trace::names::short;
+
+/// A step that broke a rule. After it, data can be lost.
+struct Breach {
+    at: usize,
+    rule: Rule,
+    /// What the node did.
+    text: String,
+    /// The event of an earlier write that failed.
+    after: Option<usize>,
+    /// The file's number, which does not depend on its name.
+    file: Option<u64>,
+}
+
+impl Teller<'_> {
+    /// Tells the last breach of a node, in this file if there is one. Returns why that loses data.
+    pub(super) fn tell_breach(&mut self, node: NodeId, file: Option<u64>) -> Option<String> {
+        let all = breaches(&self.history, node, self.end);
+        let last = |file: Option<u64>| {
+            all.iter()
+                .rfind(|breach| file.is_none() || breach.file == file)
+        };
+        let breach = last(file).or_else(|| last(None))?;
+        let text = format!("n{node} {}.", breach.text);
+        self.say(breach.at, Tone::Wrong, text, breach.after);
+        if let Some(after) = breach.after {
+            self.say(after, Tone::Fault, format!("A write of n{node} fails."), []);
+        }
+        self.fix = breach.rule.fix();
+        Some(breach.rule.reason().to_owned())
+    }
+}
+
+/// All breaches of a node, in order.
+fn breaches(history: &History<'_>, node: NodeId, end: usize) -> Vec<Breach> {
+    let mut files = Files::default();
+    let mut all = Vec::new();
+    for (at, what) in history.events_of(node, 0..end) {
+        let TraceEvent::Disk(op) = what else {
+            files.follow_event(what);
+            continue;
+        };
+        if let Some((rule, text)) = files.broken_by(op) {
+            let failed = (op.file).and_then(|file| files.known.get(&file)?.failed_write);
+            all.push(Breach {
+                at,
+                rule,
+                text,
+                after: failed.map(|(at, _)| at).filter(|_| rule == Rule::NoHole),
+                file: op.file,
+            });
+        }
+        files.follow_operation(at, op);
+    }
+    all
+}
+
+/// The files of a node, updated with each of its events.
+#[derive(Default)]
+struct Files {
+    known: BTreeMap<u64, File>,
+    /// The files by path.
+    named: BTreeMap<String, u64>,
+    log: Log,
+    /// Entries from this index on are being replaced or dropped.
+    replaced: Option<Index>,
+    /// The newest generation of segments in a log that a leader's snapshot replaced.
+    discarded: Option<u64>,
+    /// The node is opening. It knows that what it deletes then is dead.
+    is_opening: bool,
+    /// The last file that got its final name, as long as the directory is not synced.
+    unsynced_name: Option<String>,
+}
+
+#[derive(Default)]
+struct File {
+    /// The events include the file's creation.
+    is_new: bool,
+    /// It had a final name. A file that never had one may hold zeros, which may be overwritten.
+    had_name: bool,
+    /// The end of the written bytes. `synced` is the end of the part that was synced, or that an
+    /// earlier process left.
+    written: u64,
+    synced: u64,
+    /// The event of the write that failed, and its offset.
+    failed_write: Option<(usize, u64)>,
+    has_failed_sync: bool,
+    /// The offset at which an open found a bad record.
+    torn: Option<u64>,
+}
+
+impl Files {
+    fn follow_event(&mut self, what: &TraceEvent) {
+        match what {
+            TraceEvent::Boot { .. } => {
+                self.is_opening = true;
+                self.replaced = None;
+                for file in self.known.values_mut() {
+                    (file.failed_write, file.torn) = (None, None);
+                    // An open may rely on these bytes, synced or not, so they must not be changed.
+                    file.synced = file.written;
+                }
+            }
+            TraceEvent::PowerCut(_) => {
+                self.unsynced_name = None;
+                for file in self.known.values_mut() {
+                    file.has_failed_sync = false;
+                    file.written = file.synced;
+                }
+            }
+            TraceEvent::Up(contents) => {
+                self.is_opening = false;
+                // An open finishes an install that was begun.
+                if contents.entries.is_empty() {
+                    self.discard_segments();
+                }
+            }
+            TraceEvent::Engine(Event::Recovered(report)) => {
+                let torn = report.torn_tail.as_ref();
+                let torn = torn.and_then(|(path, offset)| {
+                    let path = path.to_string_lossy();
+                    Some((*self.named.get(path.trim_start_matches('/'))?, *offset))
+                });
+                if let Some((file, offset)) = torn {
+                    self.known.entry(file).or_default().torn = Some(offset);
+                }
+            }
+            TraceEvent::Engine(Event::Appended { entries }) => {
+                let first = entries.first().map(|entry| entry.index);
+                if first <= self.log.entries.last_key_value().map(|(last, _)| *last) {
+                    self.replaced = first;
+                }
+            }
+            TraceEvent::Engine(Event::TruncateRequested { from }) => self.replaced = Some(*from),
+            TraceEvent::Engine(Event::Truncated { .. }) => self.replaced = None,
+            TraceEvent::Engine(Event::SnapshotInstalled { kept_suffix, .. }) => {
+                self.replaced = None;
+                if !kept_suffix {
+                    self.discard_segments();
+                }
+            }
+            _ => {}
+        }
+        self.log.follow(what);
+    }
+
+    /// Notes that no segment is needed any more, because the log is empty.
+    fn discard_segments(&mut self) {
+        let segments = self.named.keys().filter_map(|path| segment(&short(path)));
+        self.discarded = segments.map(|(_, generation)| generation).max();
+    }
+
+    /// The rule that an operation breaks, and what the operation does.
+    fn broken_by(&self, op: &OpRecord) -> Option<(Rule, String)> {
+        let is_broken_off = matches!(op.outcome, OpOutcome::Crash(CrashPoint::Mid));
+        if !is_done(op) && !is_broken_off {
+            return None;
+        }
+        let name = short(&op.path);
+        let unknown = File::default();
+        let file = (op.file).and_then(|file| self.known.get(&file));
+        let file = file.unwrap_or(&unknown);
+        match op.kind {
+            // The two slots of this file are written in turn.
+            OpKind::Write if name == "hardstate" => None,
+            OpKind::Write if file.torn.is_some_and(|torn| op.offset > torn) => Some((
+                Rule::NothingBehindTear,
+                format!("appends to `{name}` behind the torn record"),
+            )),
+            OpKind::Write if op.offset == 0 && !file.had_name => None,
+            OpKind::Write if op.offset < file.synced => Some((
+                Rule::AppendOnly,
+                format!(
+                    "writes {} bytes at {} of `{name}`, where something stood already",
+                    op.len, op.offset
+                ),
+            )),
+            OpKind::Write => {
+                let (_, failed) = (file.failed_write).filter(|(_, failed)| op.offset != *failed)?;
+                let text = format!(
+                    "goes on at {} of `{name}`, although the write at {failed} had failed",
+                    op.offset
+                );
+                Some((Rule::NoHole, text))
+            }
+            OpKind::SetLen if op.len < file.synced => Some((
+                Rule::AppendOnly,
+                format!("cuts `{name}` to {} bytes", op.len),
+            )),
+            // Its data is written again before another sync.
+            OpKind::Sync if name == "hardstate" => None,
+            OpKind::Sync if file.has_failed_sync => Some((
+                Rule::NoSecondSync,
+                format!("syncs `{name}` again after an error, and believes it"),
+            )),
+            OpKind::Create if is_final(&name) => {
+                let text = format!("creates `{name}` under its final name");
+                Some((Rule::NamedLast, text))
+            }
+            OpKind::Rename if file.is_new && file.written == 0 => {
+                let to = op.to.as_deref().map(short).filter(|to| is_final(to))?;
+                Some((
+                    Rule::NamedLast,
+                    format!("gives an empty file its final name, `{to}`"),
+                ))
+            }
+            OpKind::Unlink if name == "snapshot" => {
+                let text = "deletes `snapshot`, and has no other".to_owned();
+                Some((Rule::SnapshotStays, text))
+            }
+            OpKind::Unlink if !self.is_opening => self.broken_by_deletion(&name),
+            OpKind::Unlink if segment(&name).is_some() => {
+                let newer = self.unsynced_name.as_deref()?;
+                let text = format!(
+                    "opens again, and deletes `{name}`, because `{newer}` replaces it. But the name \
+                     of `{newer}` is only in the cache"
+                );
+                Some((Rule::DurableFirst, text))
+            }
+            _ => None,
+        }
+    }
+
+    /// The rule that the deletion of this segment breaks.
+    fn broken_by_deletion(&self, name: &str) -> Option<(Rule, String)> {
+        let (base, generation) = segment(name)?;
+        if self.discarded.is_some_and(|newest| generation <= newest) {
+            return None;
+        }
+        let others = || self.named.keys().filter_map(|path| segment(&short(path)));
+        // The segment's entries end where the next segment begins, or where a newer one hides them.
+        let next = others().map(|(base, _)| base).filter(|other| *other > base);
+        let newer = others().filter(|(_, other)| *other > generation);
+        let hidden_from = newer.map(|(base, _)| base).min();
+        let end = next.chain(hidden_from).min().unwrap_or(Index(u64::MAX));
+        let covered = self.log.snapshot.unwrap_or_default().index;
+        let first_needed = base.max(covered.next());
+        if first_needed >= end {
+            return None;
+        }
+        if self.replaced.is_some_and(|from| from <= base) {
+            let text = format!("deletes `{name}` before what replaces it has its name");
+            return Some((Rule::ReplacedFirst, text));
+        }
+        let (last, _) = self.log.entries.range(first_needed..end).next_back()?;
+        let snapshot = match covered {
+            Index(0) => "there is no snapshot".to_owned(),
+            covered => format!("the snapshot ends at {covered}"),
+        };
+        Some((
+            Rule::KeptUntilCovered,
+            format!("deletes `{name}`, which has entries up to {last}, but {snapshot}"),
+        ))
+    }
+
+    fn follow_operation(&mut self, at: usize, op: &OpRecord) {
+        if matches!(op.kind, OpKind::SyncDir | OpKind::SyncAll) && op.outcome == OpOutcome::Ok {
+            self.unsynced_name = None;
+        }
+        let Some(number) = op.file else {
+            if op.kind == OpKind::SyncAll && op.outcome == OpOutcome::Ok {
+                (self.known.values_mut()).for_each(|file| file.synced = file.written);
+            }
+            return;
+        };
+        let file = self.known.entry(number).or_default();
+        match (op.kind, op.outcome) {
+            (OpKind::Create, OpOutcome::Ok) => file.is_new = true,
+            (OpKind::Write, OpOutcome::Ok | OpOutcome::Injected(FaultKind::Short)) => {
+                if op.offset == 0 {
+                    // What comes after the new beginning no longer belongs to the file.
+                    (file.written, file.synced) = (0, 0);
+                }
+                file.written = file.written.max(op.offset + op.len);
+                file.failed_write = None;
+            }
+            (OpKind::Write, OpOutcome::Injected(_)) => {
+                file.failed_write.get_or_insert((at, op.offset));
+            }
+            (OpKind::Sync, OpOutcome::Ok) => file.synced = file.written,
+            (OpKind::Sync, OpOutcome::Injected(fault)) => {
+                file.has_failed_sync = !fault.is_latent();
+            }
+            _ => {}
+        }
+        if !is_done(op) {
+            return;
+        }
+        if let Some(to) = op.to.as_deref().map(short)
+            && is_final(&to)
+        {
+            file.had_name = true;
+            self.unsynced_name = Some(to.into_owned());
+        }
+        match (op.kind, &op.to) {
+            (OpKind::Unlink, _) => {
+                self.named.remove(&op.path);
+            }
+            (OpKind::Rename, Some(to)) => {
+                self.named.remove(&op.path);
+                self.named.insert(to.clone(), number);
+            }
+            _ => {
+                self.named.insert(op.path.clone(), number);
+            }
+        }
+    }
+}
+
+/// Whether the operation was carried out, even if the power was cut right after it.
+fn is_done(op: &OpRecord) -> bool {
+    [OpOutcome::Ok, OpOutcome::Crash(CrashPoint::After)].contains(&op.outcome)
+}
+
+/// `log-2.3`: first index and generation.
+fn segment(name: &str) -> Option<(Index, u64)> {
+    let (base, generation) = name.strip_prefix("log-")?.split_once('.')?;
+    Some((Index(base.parse().ok()?), generation.parse().ok()?))
+}
+
+/// Whether what a node promises is in files with this name.
+fn is_final(name: &str) -> bool {
+    segment(name).is_some() || ["snapshot", "hardstate"].contains(&name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::STORE;
+    use crate::plan::generate;
+    use crate::run::{Detail, RunOptions, run_fresh};
+    use crate::verdict::Verdict;
+
+    /// The engine keeps the rules, so these checks must not report it.
+    #[test]
+    fn no_run_that_passes_has_a_breach() {
+        let mut operations = 0;
+        let mut accused = Vec::new();
+        for (scenario, seeds) in [(STORE, 1..=30), ("raft-3", 1..=4)] {
+            for seed in seeds {
+                let plan = generate(scenario, seed).expect("a known scenario");
+                let options = RunOptions {
+                    trace: Some(Detail::Story),
+                    ..RunOptions::default()
+                };
+                let report = run_fresh(&plan, options);
+                assert_eq!(report.verdict, Verdict::Pass, "{scenario} {seed}");
+                let events = report.walkthrough.expect("comes with the trace").events;
+                let history = History::new(&events);
+                for node in history.nodes() {
+                    operations += history.operations(node, 0..usize::MAX).count();
+                    let all = breaches(&history, node, usize::MAX);
+                    let tell =
+                        |breach: Breach| format!("{scenario} {seed} n{node} {}", breach.text);
+                    accused.extend(all.into_iter().map(tell));
+                }
+            }
+        }
+        assert!(accused.is_empty(), "{accused:#?}");
+        assert!(operations > 10_000, "{operations} file operations");
+    }
+}
