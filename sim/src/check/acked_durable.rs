@@ -1,23 +1,20 @@
 //! Checks the rule `acked-durable`: what was acknowledged as durable survives every crash.
 
-use afterimage_engine::{Event, Index, SnapshotMeta};
+use afterimage_engine::{Event, Index, NodeId, SnapshotMeta};
 
-use super::{Checker, DiskDamage, Model, Seen, StoreModel, violation};
-use crate::trace::{Contents, Record, TraceEvent};
-use crate::verdict::{Invariant::AckedDurable as RULE, Violation};
+use super::{Checked, Checker, DiskDamage, Model, Seen, StoreModel, broken};
+use crate::trace::{Contents, TraceEvent};
 
 /// A store acknowledges an entry with its `Durable` event. From then on the entry must be there,
 /// until a truncation is requested or a durable snapshot covers it. The hard state and the snapshot
 /// must be there until a newer one is durable. What a recovery finds counts as acknowledged, too.
-#[derive(Clone)]
+#[derive(Default, Clone)]
 pub struct AckedDurable;
 
 impl Checker for AckedDurable {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let Some((id, node)) = model.node_of(record) else {
-            return Ok(());
-        };
-        let checked = match &record.what {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+        let node = model.node(id);
+        match what {
             // Bad disks are judged by `corruption-reported`.
             TraceEvent::Up(contents) | TraceEvent::Read(contents)
                 if node.disk_damage == DiskDamage::None =>
@@ -30,27 +27,26 @@ impl Checker for AckedDurable {
                     .and_then(|()| check_install(&node.store, meta, *kept_suffix))
             }
             _ => Ok(()),
-        };
-        checked.map_err(|seen| violation(RULE, seen.on(id)))
+        }
     }
 }
 
 /// Checks that `contents` has everything that `store` acknowledged.
-pub(super) fn check(store: &StoreModel, contents: &Contents) -> Result<(), Seen> {
+pub(super) fn check(store: &StoreModel, contents: &Contents) -> Checked {
     check_hard_state(store, contents)?;
     check_log(store, contents, store.durable_index())
 }
 
 /// Checks that the snapshot is there, and every acknowledged entry after it, up to the index
 /// `upto`.
-pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) -> Result<(), Seen> {
+pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) -> Checked {
     check_snapshot(store, contents)?;
     // An install may discard the whole log. Then no entry is left to check.
     if store.discarded_by(contents) {
         return Ok(());
     }
     check_cover(store, contents)?;
-    let covered = contents.snapshot.map_or(Index(0), |(last, ..)| last);
+    let covered = contents.snapshot_index();
     let mut needed = covered.next();
     let first = contents.entries.first().map_or(Index(1), |e| e.index);
     while needed <= store.durable_index().min(upto) {
@@ -77,82 +73,80 @@ pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) ->
     Ok(())
 }
 
-pub(super) fn check_hard_state(store: &StoreModel, contents: &Contents) -> Result<(), Seen> {
+pub(super) fn check_hard_state(store: &StoreModel, contents: &Contents) -> Checked {
     let (acked, found) = (store.hard_state(), contents.hard_state);
     if found.term < acked.term {
-        return Err(format!("acked term {}, recovered {}", acked.term, found.term).into());
+        return broken(format!(
+            "acked term {}, recovered {}",
+            acked.term, found.term
+        ));
     }
     if found.term == acked.term && acked.vote.is_some() && found.vote != acked.vote {
-        return Err(format!("the vote in term {} was lost", acked.term).into());
+        return broken(format!("the vote in term {} was lost", acked.term));
     }
     Ok(())
 }
 
-fn check_snapshot(store: &StoreModel, contents: &Contents) -> Result<(), Seen> {
+fn check_snapshot(store: &StoreModel, contents: &Contents) -> Checked {
     let Some(acked) = store.snapshot() else {
         return Ok(());
     };
     let Some((last_index, last_term, crc)) = contents.snapshot else {
-        return Err(format!(
+        return broken(format!(
             "acked a snapshot up to {}, recovered none",
             acked.last_index
-        )
-        .into());
+        ));
     };
     if last_index < acked.last_index {
-        return Err(format!(
+        return broken(format!(
             "acked a snapshot up to {}, recovered one up to {last_index}",
             acked.last_index
-        )
-        .into());
+        ));
     }
     let same = last_term == acked.last_term && acked.crc.is_none_or(|acked| acked == crc);
     if last_index == acked.last_index && !same {
-        return Err(format!("the snapshot up to {last_index} is another").into());
+        return broken(format!("the snapshot up to {last_index} is another"));
     }
     Ok(())
 }
 
 /// A snapshot that is newer than the last acknowledged one replaces the acknowledged entries that
 /// it covers only if it belongs to the same history.
-fn check_cover(store: &StoreModel, contents: &Contents) -> Result<(), Seen> {
+fn check_cover(store: &StoreModel, contents: &Contents) -> Checked {
     let Some((last_index, last_term, _)) = contents.snapshot else {
         return Ok(());
     };
     let acked = store.durable_index();
     let covers_acked = last_index > store.snapshot_index() && acked > store.snapshot_index();
     if covers_acked && store.term(last_index) != Some(last_term) {
-        return Err(format!(
+        return broken(format!(
             "acked up to {acked}, recovered a snapshot {last_term}/{last_index} of another log"
-        )
-        .into());
+        ));
     }
     Ok(())
 }
 
-fn check_not_older(store: &StoreModel, meta: &SnapshotMeta) -> Result<(), Seen> {
+fn check_not_older(store: &StoreModel, meta: &SnapshotMeta) -> Checked {
     if meta.last_index < store.snapshot_index() {
-        return Err(format!(
+        return broken(format!(
             "the snapshot up to {} was replaced by one up to {}",
             store.snapshot_index(),
             meta.last_index
-        )
-        .into());
+        ));
     }
     Ok(())
 }
 
 /// If the log contains the snapshot's last entry, an install must keep the entries after it: the
 /// cluster may have committed them because this node acknowledged them.
-fn check_install(store: &StoreModel, meta: &SnapshotMeta, kept_suffix: bool) -> Result<(), Seen> {
+fn check_install(store: &StoreModel, meta: &SnapshotMeta, kept_suffix: bool) -> Checked {
     let agrees = store.term(meta.last_index) == Some(meta.last_term);
     if !kept_suffix && agrees && store.durable_index() > meta.last_index {
-        return Err(format!(
+        return broken(format!(
             "an install up to {} discarded acked entries up to {} that it agrees with",
             meta.last_index,
             store.durable_index()
-        )
-        .into());
+        ));
     }
     Ok(())
 }
@@ -168,15 +162,10 @@ fn extent(contents: &Contents) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::AckedDurable as RULE;
 
     fn acked() -> Stream {
-        Stream::new()
-            .up(1, empty())
-            .append(1, "1/1..3")
-            .durable(1, 2)
-            .power_cut(1)
-            .boot(1)
+        new_store().append(1, "1/1..3").durable(1, 2).reboot(1)
     }
 
     #[test]
@@ -189,7 +178,7 @@ mod tests {
 
     #[test]
     fn nothing_is_promised_before_durable() {
-        let stream = Stream::new().up(1, empty()).append(1, "1/1");
+        let stream = new_store().append(1, "1/1");
         stream.boot(1).up(1, empty()).passes();
     }
 
@@ -197,20 +186,15 @@ mod tests {
     fn what_recovery_reported_stays() {
         let recovered = log("1/1..3");
         let stream = acked().up(1, recovered.clone()).killed(1).boot(1);
-        stream.clone().up(1, recovered).passes();
+        stream.up(1, recovered).passes();
         stream.up(1, log("1/1..2")).breaks(RULE);
     }
 
     #[test]
     fn a_requested_truncation_releases_the_suffix_and_no_more() {
-        let stream = Stream::new()
-            .up(1, empty())
-            .append(1, "1/1..3")
-            .durable(1, 3)
-            .truncate(1, 3)
-            .boot(1);
-        stream.clone().up(1, log("1/1..2")).passes();
-        stream.clone().up(1, log("1/1..3")).passes();
+        let stream = acked_three().truncate(1, 3).boot(1);
+        stream.up(1, log("1/1..2")).passes();
+        stream.up(1, log("1/1..3")).passes();
         stream.up(1, log("1/1")).breaks(RULE);
     }
 
@@ -218,49 +202,42 @@ mod tests {
     fn a_durable_event_covers_the_entries_that_replaced_others() {
         // Issue #351 of d-engine, another Raft log: an entry was replaced, and the durable index
         // still covered its index. So nothing synced the new entry.
-        let stream = Stream::new()
-            .up(1, empty())
+        let stream = new_store()
             .append(1, "1/1..2")
             .durable(1, 2)
             .append(1, "2/2")
             .durable(1, 2)
-            .power_cut(1)
-            .boot(1);
-        stream.clone().up(1, log("1/1 2/2")).passes();
+            .reboot(1);
+        stream.up(1, log("1/1 2/2")).passes();
         stream.up(1, log("1/1..2")).breaks(RULE);
     }
 
     #[test]
     fn the_hard_state_survives() {
         // The last acknowledged state must be there, or the one that was submitted after it.
-        let stream = Stream::new()
-            .up(1, empty())
+        let stream = new_store()
             .hard_state(1, 2, Some(2))
             .submitted(1, 3, None)
             .hard_state(1, 3, Some(2))
             .submitted(1, 4, None)
-            .power_cut(1)
-            .boot(1);
-        stream.clone().up(1, voted(empty(), 3, Some(2))).passes();
-        stream.clone().up(1, voted(empty(), 4, None)).passes();
-        stream.clone().up(1, voted(empty(), 3, None)).breaks(RULE);
+            .reboot(1);
+        stream.up(1, voted(empty(), 3, Some(2))).passes();
+        stream.up(1, voted(empty(), 4, None)).passes();
+        stream.up(1, voted(empty(), 3, None)).breaks(RULE);
         stream.up(1, voted(empty(), 2, Some(2))).breaks(RULE);
     }
 
     #[test]
     fn a_snapshot_covers_and_survives() {
-        let stream = acked_three().saved(1, "1/2").power_cut(1).boot(1);
+        let stream = acked_three().saved(1, "1/2").reboot(1);
         let whole = snapshot(log("1/1..3"), "1/2", 7);
         let purged = snapshot(log("1/3"), "1/2", 7);
-        stream.clone().up(1, whole.clone()).passes();
-        stream.clone().up(1, purged.clone()).passes();
-        stream
-            .clone()
-            .up(1, snapshot(empty_from(3), "1/2", 7))
-            .breaks(RULE);
-        stream.clone().up(1, log("1/3")).breaks(RULE);
+        stream.up(1, whole.clone()).passes();
+        stream.up(1, purged.clone()).passes();
+        stream.up(1, snapshot(empty_from(3), "1/2", 7)).breaks(RULE);
+        stream.up(1, log("1/3")).breaks(RULE);
         let again = stream.up(1, whole).boot(1);
-        again.clone().up(1, purged).passes();
+        again.up(1, purged).passes();
         again.up(1, snapshot(log("1/3"), "1/2", 8)).breaks(RULE);
     }
 
@@ -282,7 +259,7 @@ mod tests {
     fn an_install_may_become_durable_before_it_is_reported() {
         let discarded = snapshot(empty_from(10), "2/9", 7);
         let announced = || acked_three().truncate(1, 10);
-        let crash = |stream: Stream| stream.power_cut(1).boot(1).up(1, discarded.clone());
+        let crash = |stream: Stream| stream.reboot(1).up(1, discarded.clone());
         crash(announced()).passes();
         // The install was not announced; or it failed, and the log continued.
         crash(acked_three()).breaks(RULE);
@@ -290,13 +267,6 @@ mod tests {
         crash(continued).breaks(RULE);
         // If the log contains the snapshot's last entry, the log stays.
         let lost = snapshot(empty_from(3), "1/2", 7);
-        acked_three().power_cut(1).boot(1).up(1, lost).breaks(RULE);
-    }
-
-    fn acked_three() -> Stream {
-        Stream::new()
-            .up(1, empty())
-            .append(1, "1/1..3")
-            .durable(1, 3)
+        acked_three().reboot(1).up(1, lost).breaks(RULE);
     }
 }

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{Index, NodeId, Term};
 
-use super::{Checker, Model, State, broken, violation};
+use super::{Checked, Checker, Model, State, broken};
 use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant::Converges as RULE, Violation};
 
 /// This applies only to runs whose faults ended, and to the nodes that are members at the end. A
 /// member with a bad disk need not be up, and need not catch up. A run may end its faults for a
@@ -31,67 +30,60 @@ struct Final {
 }
 
 impl Checker for Converges {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        match (&record.what, record.node) {
-            (TraceEvent::Healed { core }, _) => {
+    fn record(&mut self, record: &Record, model: &Model) -> Checked {
+        match &record.what {
+            TraceEvent::Healed { core } => {
                 self.have_faults_ended = true;
                 if let Some(core) = core
                     && !model.is_quorum(|id| core.contains(&id) && model.is_healthy(id))
                     && model.has_healthy_quorum(None)
                 {
-                    return broken(RULE, "the core that is healed is no quorum");
+                    return broken("the core that is healed is no quorum");
                 }
                 self.core.clone_from(core);
             }
-            (TraceEvent::Converged { within_us: None }, _) => {
+            TraceEvent::Converged { within_us: None } => {
                 if !model.has_healthy_quorum(None) {
                     return Ok(());
                 }
-                return broken(
-                    RULE,
-                    format!("the cluster did not converge{}", self.nodes_down(model)),
-                );
+                return broken(format!(
+                    "the cluster did not converge{}",
+                    self.nodes_down(model)
+                ));
             }
-            (TraceEvent::Converged { within_us: Some(_) }, _) => {
+            TraceEvent::Converged { within_us: Some(_) } => {
                 self.has_converged = true;
                 let down = self.nodes_down(model);
                 if !down.is_empty() {
-                    return broken(RULE, format!("said to have converged{down}"));
+                    return broken(format!("said to have converged{down}"));
                 }
             }
-            (
-                TraceEvent::Final {
+            &TraceEvent::Final {
+                leader,
+                term,
+                applied,
+                state,
+                ..
+            } => {
+                let last = Final {
                     leader,
                     term,
                     applied,
                     state,
-                    ..
-                },
-                Some(id),
-            ) => {
-                let (leader, term, applied, state) = (*leader, *term, *applied, *state);
-                self.finals.insert(
-                    id,
-                    Final {
-                        leader,
-                        term,
-                        applied,
-                        state,
-                    },
-                );
+                };
+                self.finals.extend(record.node.map(|id| (id, last)));
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn finish(&mut self, model: &Model) -> Result<(), Violation> {
+    fn finish(&mut self, model: &Model) -> Checked {
         let applies = self.have_faults_ended || self.has_converged;
         if !applies || !model.has_healthy_quorum(None) {
             return Ok(());
         }
         self.check_finals(model)
-            .map_err(|what| violation(RULE, what))
     }
 }
 
@@ -118,24 +110,24 @@ impl Converges {
     }
 
     /// Checks that there is one leader, and that the nodes ended in the same state.
-    fn check_finals(&self, model: &Model) -> Result<(), String> {
+    fn check_finals(&self, model: &Model) -> Checked {
         if !self.has_converged {
-            return Err("the run ended before the cluster converged".to_owned());
+            return broken("the run ended before the cluster converged");
         }
         let must_converge = |id: &NodeId| self.must_converge(model, *id);
         let mut nodes = model.nodes.keys().filter(|id| must_converge(id));
         if let Some(id) = nodes.find(|id| !self.finals.contains_key(id)) {
-            return Err(format!("n{id} did not report its final state"));
+            return broken(format!("n{id} did not report its final state"));
         }
         let members = || self.finals.iter().filter(|(id, _)| model.is_member(**id));
         let Some((first_id, first)) = self.finals.iter().find(|(id, _)| must_converge(id)) else {
-            return Err("no member reported its final state".to_owned());
+            return broken("no member reported its final state");
         };
         let newest_term = members().map(|(_, f)| f.term).max();
         let leads = |f: &Final| f.leader && Some(f.term) == newest_term;
         let leaders = members().filter(|(_, f)| leads(f)).count();
         if leaders != 1 {
-            return Err(format!("{leaders} leaders in the highest term"));
+            return broken(format!("{leaders} leaders in the highest term"));
         }
         for (id, other) in &self.finals {
             if other.applied != first.applied {
@@ -143,13 +135,13 @@ impl Converges {
                 if !must_converge(id) {
                     continue;
                 }
-                return Err(format!(
+                return broken(format!(
                     "n{first_id} applied up to {}, n{id} up to {}",
                     first.applied, other.applied
                 ));
             }
             if other.state != first.state {
-                return Err(format!(
+                return broken(format!(
                     "n{first_id} and n{id} applied up to {} and differ",
                     first.applied
                 ));
@@ -162,14 +154,14 @@ impl Converges {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::Converges as RULE;
 
     fn two() -> Stream {
-        Stream::new().up(1, empty()).up(2, empty()).healed()
+        new_store().up(2, empty()).healed()
     }
 
     fn three() -> Stream {
-        let members = Stream::new().up(1, empty()).up(2, empty());
+        let members = new_store().up(2, empty());
         members.up(3, empty()).healed()
     }
 
@@ -181,8 +173,8 @@ mod tests {
             one.last(2, false, 3, 9, 7)
         };
         both(bad().killed(3)).passes();
-        let behind = || both(bad()).last(3, false, 3, 8, 6);
-        behind().passes();
+        let behind = both(bad()).last(3, false, 3, 8, 6);
+        behind.passes();
         // But what it has applied must agree.
         both(bad()).last(3, false, 3, 9, 6).breaks(RULE);
         bad().killed(1).converged(true).breaks(RULE);
@@ -191,39 +183,35 @@ mod tests {
 
     #[test]
     fn a_cluster_without_a_healthy_quorum_need_not_converge() {
-        let most = || three().rotten(2).rotten(3);
-        most().converged(false).passes();
-        most().killed(2).passes();
+        let most = three().rotten(2).rotten(3);
+        most.converged(false).passes();
+        most.killed(2).passes();
         two().rotten(2).converged(false).passes();
     }
 
     #[test]
     fn healed_clusters_converge() {
-        let done = || two().converged(true).last(1, true, 3, 9, 7);
-        done().last(2, false, 3, 9, 7).passes();
-        done().last(2, true, 2, 9, 7).passes();
-        done().last(2, true, 3, 9, 7).breaks(RULE);
-        done().last(2, false, 4, 9, 7).breaks(RULE);
-        done().last(2, false, 3, 8, 7).breaks(RULE);
-        done().last(2, false, 3, 9, 6).breaks(RULE);
-        done().breaks(RULE);
+        let done = two().converged(true).last(1, true, 3, 9, 7);
+        done.last(2, false, 3, 9, 7).passes();
+        done.last(2, true, 2, 9, 7).passes();
+        done.last(2, true, 3, 9, 7).breaks(RULE);
+        done.last(2, false, 4, 9, 7).breaks(RULE);
+        done.last(2, false, 3, 8, 7).breaks(RULE);
+        done.last(2, false, 3, 9, 6).breaks(RULE);
+        done.breaks(RULE);
     }
 
     #[test]
     fn a_run_must_report_that_it_converged() {
         two().breaks(RULE);
         two().converged(false).breaks(RULE);
-        Stream::new().up(1, empty()).passes();
+        new_store().passes();
     }
 
     #[test]
     fn the_members_at_the_end_agree() {
-        let start = || {
-            let all = Stream::new().members(&[1, 2, 3]).boot(1).up(1, empty());
-            let all = all.boot(2).up(2, empty()).boot(3).up(3, empty());
-            // n3 is removed.
-            all.append(1, "1/1").append(2, "1/1")
-        };
+        let start = || three_members().append(1, "1/1").append(2, "1/1");
+        // n3 is removed.
         let removed = || start().changed(1, 1, &[1, 2]).committed(1, 1, 1);
         let ends = |stream: Stream| {
             let stream = stream.healed().converged(true);
@@ -241,30 +229,23 @@ mod tests {
 
     #[test]
     fn only_the_core_must_converge() {
-        let all = || {
-            let all = Stream::new().members(&[1, 2, 3]).boot(1).up(1, empty());
-            all.boot(2).up(2, empty()).boot(3).up(3, empty()).killed(3)
-        };
+        let all = three_members().killed(3);
         let ends = |stream: Stream| {
             let stream = stream.converged(true);
             stream.last(1, true, 1, 1, 7).last(2, false, 1, 1, 7)
         };
-        ends(all().healed_core(&[1, 2])).passes();
-        all().healed_core(&[1, 2]).converged(false).breaks(RULE);
-        all().healed().converged(true).breaks(RULE);
-        all().healed_core(&[1]).breaks(RULE);
+        ends(all.healed_core(&[1, 2])).passes();
+        all.healed_core(&[1, 2]).converged(false).breaks(RULE);
+        all.healed().converged(true).breaks(RULE);
+        all.healed_core(&[1]).breaks(RULE);
     }
 
     /// A restarting member may still have a change of the membership in its log. Until it reports
     /// what its log has, a quorum must be one by either membership.
     #[test]
     fn a_core_is_a_quorum_of_every_membership_that_may_be_in_force() {
-        let starting = || {
-            let all = Stream::new().members(&[1, 2, 3]).boot(1).up(1, empty());
-            let all = all.boot(2).up(2, empty()).boot(3).up(3, empty());
-            let removed = all.append(1, "1/1").changed(1, 1, &[1, 3]);
-            removed.killed(1).boot(1).killed(1).boot(1)
-        };
+        let removed = three_members().append(1, "1/1").changed(1, 1, &[1, 3]);
+        let starting = || removed.killed(1).boot(1).killed(1).boot(1);
         let is_quorum = |stream: Stream, core: [u64; 2]| {
             let model = stream.model();
             model.is_quorum(|id| core.contains(&id.0))
@@ -279,6 +260,6 @@ mod tests {
     #[test]
     fn a_node_that_stays_down_is_a_failure() {
         two().power_cut(2).converged(true).breaks(RULE);
-        two().power_cut(2).boot(2).converged(true).breaks(RULE);
+        two().reboot(2).converged(true).breaks(RULE);
     }
 }

@@ -7,11 +7,10 @@ use afterimage_engine::store::Report;
 use afterimage_engine::{Event, Index, NodeId};
 
 use super::{
-    Checker, DiskDamage, Model, NodeModel, Seen, State, StoreModel, acked_durable, no_resurrection,
-    violation,
+    Checked, Checker, DiskDamage, Model, NodeModel, State, StoreModel, acked_durable, broken,
+    no_resurrection,
 };
-use crate::trace::{Contents, Record, TraceEvent};
-use crate::verdict::{Invariant::CorruptionReported as RULE, Violation};
+use crate::trace::{Contents, TraceEvent};
 
 /// For a store whose disk has gone bad, this replaces `acked-durable` and `recovery-available`.
 /// Such a store may
@@ -28,6 +27,7 @@ pub struct CorruptionReported {
     nodes: BTreeMap<NodeId, Store>,
 }
 
+/// What is remembered of one node.
 #[derive(Default, Clone)]
 struct Store {
     reported: Reported,
@@ -93,13 +93,11 @@ impl Reported {
 }
 
 impl Checker for CorruptionReported {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let Some((id, node)) = model.node_of(record) else {
-            return Ok(());
-        };
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+        let node = model.node(id);
         let store = self.nodes.entry(id).or_default();
-        store.faults += u32::from(DiskDamage::of(&record.what) != DiskDamage::None);
-        match &record.what {
+        store.faults += u32::from(DiskDamage::of(what) != DiskDamage::None);
+        match what {
             TraceEvent::Boot { .. } => store.reported = Reported::default(),
             TraceEvent::Engine(Event::Recovered(report)) => store.reported = Reported::by(report),
             TraceEvent::Engine(event) if node.state == State::Up => {
@@ -107,21 +105,21 @@ impl Checker for CorruptionReported {
             }
             _ => {}
         }
-        let checked = store.judge(record, node);
-        if let TraceEvent::Up(contents) = &record.what {
+        let checked = store.judge(what, node);
+        if let TraceEvent::Up(contents) = what {
             store.proof.batches.clear();
             store.proof.cut(contents.last_index.next());
         }
-        checked.map_err(|seen| violation(RULE, seen.on(id)))
+        checked
     }
 }
 
 impl Store {
-    fn judge(&mut self, record: &Record, node: &NodeModel) -> Result<(), Seen> {
+    fn judge(&mut self, what: &TraceEvent, node: &NodeModel) -> Checked {
         if node.disk_damage == DiskDamage::None {
             return Ok(());
         }
-        match &record.what {
+        match what {
             TraceEvent::Up(contents) => self.check(&node.store, contents, node.disk_damage),
             // What an open reported does not excuse a later loss.
             TraceEvent::Read(contents) => {
@@ -137,17 +135,12 @@ impl Store {
                 error,
                 excused: false,
                 corrupt: false,
-            } => Err(format!("an error that names no corruption: {error}").into()),
+            } => broken(format!("an error that names no corruption: {error}")),
             _ => Ok(()),
         }
     }
 
-    fn check(
-        &self,
-        store: &StoreModel,
-        contents: &Contents,
-        disk_damage: DiskDamage,
-    ) -> Result<(), Seen> {
+    fn check(&self, store: &StoreModel, contents: &Contents, disk_damage: DiskDamage) -> Checked {
         no_resurrection::check(store, contents)?;
         let lost_a_write = disk_damage == DiskDamage::Unseen;
         if !self.reported.bad_slot && !lost_a_write {
@@ -157,7 +150,7 @@ impl Store {
         match &contents.unreadable {
             // Reading stopped with an error; what was read before it was right.
             Some(_) if contents.corrupt => return Ok(()),
-            Some(why) => return Err(format!("an error that names no corruption: {why}").into()),
+            Some(why) => return broken(format!("an error that names no corruption: {why}")),
             None => {}
         }
         // The entries up to `upto` must be there.
@@ -182,18 +175,17 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
     use crate::trace::Contents;
     use crate::verdict::Invariant;
+    use crate::verdict::Invariant::CorruptionReported as RULE;
 
     /// 1/1..3 and a vote were acknowledged. Then a bit on the disk flipped.
     fn rotten() -> Stream {
-        acked().rotten(1).power_cut(1).boot(1)
+        acked().rotten(1).reboot(1)
     }
 
     fn acked() -> Stream {
-        Stream::new()
-            .up(1, empty())
+        new_store()
             .hard_state(1, 2, None)
             .hard_state(1, 3, Some(2))
             .append(1, "1/1..3")
@@ -226,18 +218,16 @@ mod tests {
         rotten().open_failed(1, true).passes();
         rotten().up(1, unreadable(true)).passes();
         rotten().up(1, unreadable(false)).breaks(RULE);
-        let up = || rotten().up(1, whole());
-        up().died(1, false).breaks(RULE);
-        up().read_back(1, unreadable(true)).passes();
+        let up = rotten().up(1, whole());
+        up.died(1, false).breaks(RULE);
+        up.read_back(1, unreadable(true)).passes();
     }
 
     #[test]
     fn without_corruption_such_an_error_is_a_failure() {
-        let healthy = || acked().power_cut(1).boot(1);
-        healthy()
-            .open_refused(1)
-            .breaks(Invariant::RecoveryAvailable);
-        healthy()
+        let healthy = acked().reboot(1);
+        healthy.open_refused(1).breaks(Invariant::RecoveryAvailable);
+        healthy
             .up(1, unreadable(true))
             .breaks(Invariant::AckedDurable);
     }
@@ -252,7 +242,7 @@ mod tests {
             .breaks(RULE);
         rotten().recovered(1, true, false).up(1, short()).passes();
         // The report was about another open, and about the end of the log, not its beginning.
-        let again = rotten().recovered(1, true, false).power_cut(1).boot(1);
+        let again = rotten().recovered(1, true, false).reboot(1);
         again.recovered(1, false, false).up(1, short()).breaks(RULE);
         let headless = voted(log("1/2..3"), 3, Some(2));
         let tail = rotten().recovered(1, true, false);
@@ -263,13 +253,7 @@ mod tests {
     fn an_ambiguous_tail_ends_where_a_later_record_proves_the_log() {
         // 1/4 was written when 1..3 were durable, and is durable itself.
         let proven = || acked().append(1, "1/4").durable(1, 4);
-        let rot = |stream: Stream| {
-            stream
-                .rotten(1)
-                .power_cut(1)
-                .boot(1)
-                .recovered(1, true, false)
-        };
+        let rot = |stream: Stream| stream.rotten(1).reboot(1).recovered(1, true, false);
         rot(proven()).up(1, whole()).passes();
         rot(proven()).up(1, short()).breaks(RULE);
         // A second fault may have damaged the proof.
@@ -283,7 +267,7 @@ mod tests {
     #[test]
     fn the_report_of_an_open_does_not_excuse_a_later_loss() {
         let up = rotten().recovered(1, true, false).up(1, whole());
-        up.clone().read_back(1, whole()).passes();
+        up.read_back(1, whole()).passes();
         up.read_back(1, short()).breaks(RULE);
     }
 
@@ -303,7 +287,7 @@ mod tests {
         let forged = || voted(log("1/1..2 1/3-forged"), 3, Some(2));
         let all_reported = |stream: Stream| stream.recovered(1, true, true);
         all_reported(rotten()).up(1, forged()).breaks(RULE);
-        let lost = acked().lost_write(1).power_cut(1).boot(1);
+        let lost = acked().lost_write(1).reboot(1);
         all_reported(lost).up(1, forged()).breaks(RULE);
         let other = snapshot(whole(), "1/2", 8);
         let saved = acked()
@@ -316,9 +300,9 @@ mod tests {
 
     #[test]
     fn a_write_that_the_disk_lost_need_not_be_reported() {
-        let lost = || acked().lost_write(1).power_cut(1).boot(1);
-        lost().up(1, short()).passes();
-        lost().up(1, voted(whole(), 2, None)).passes();
-        lost().open_failed(1, false).breaks(RULE);
+        let lost = acked().lost_write(1).reboot(1);
+        lost.up(1, short()).passes();
+        lost.up(1, voted(whole(), 2, None)).passes();
+        lost.open_failed(1, false).breaks(RULE);
     }
 }

@@ -3,12 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{Event, NodeId, Role, Term};
+use afterimage_engine::{NodeId, Term};
 
-use super::{Checker, Model, broken};
+use super::{Checked, Checker, Model, broken};
 use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant::ElectionSafety as RULE, Violation};
 
 /// A node counts as a leader if it reports that role or sends messages as a leader.
 #[derive(Default, Clone)]
@@ -17,25 +16,15 @@ pub struct ElectionSafety {
 }
 
 impl Checker for ElectionSafety {
-    fn record(&mut self, record: &Record, _: &Model) -> Result<(), Violation> {
-        match (&record.what, record.node) {
-            (
-                TraceEvent::Engine(Event::RoleChanged {
-                    term,
-                    role: Role::Leader,
-                    ..
-                })
-                // A protocol without terms reports term 0.
-                | TraceEvent::Leads {
-                    term: term @ Term(1..),
-                },
-                Some(id),
-            ) => self.leads(*term, id),
+    fn record(&mut self, record: &Record, _: &Model) -> Checked {
+        match (record.what.leads(), record.node) {
+            // A protocol without terms reports term 0.
+            (Some(term @ Term(1..)), Some(id)) => self.leads(term, id),
             _ => Ok(()),
         }
     }
 
-    fn message(&mut self, record: &Record, _: &Model) -> Result<(), Violation> {
+    fn message(&mut self, record: &Record, _: &Model) -> Checked {
         match &record.what {
             TraceEvent::Sent(sent) => match sent.claim {
                 Claim::Leads(term, _) => self.leads(term, sent.from),
@@ -47,10 +36,10 @@ impl Checker for ElectionSafety {
 }
 
 impl ElectionSafety {
-    fn leads(&mut self, term: Term, node: NodeId) -> Result<(), Violation> {
+    fn leads(&mut self, term: Term, node: NodeId) -> Checked {
         let leader = *self.leaders.entry(term).or_insert(node);
         if leader != node {
-            return broken(RULE, format!("n{leader} and n{node} lead in term {term}"));
+            return broken(format!("n{leader} and n{node} lead in term {term}"));
         }
         Ok(())
     }
@@ -59,32 +48,25 @@ impl ElectionSafety {
 #[cfg(test)]
 mod tests {
     use afterimage_engine::Role::{Candidate, Leader};
-    use afterimage_engine::{Index, raft::Body};
 
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::ElectionSafety as RULE;
 
     #[test]
     fn one_leader_a_term() {
-        let start = || Stream::new().role(1, 2, Leader);
-        start().role(2, 3, Leader).role(1, 4, Leader).passes();
-        start().role(2, 2, Candidate).passes();
-        start().role(2, 2, Leader).breaks(RULE);
+        let start = Stream::new().role(1, 2, Leader);
+        start.role(2, 3, Leader).role(1, 4, Leader).passes();
+        start.role(2, 2, Candidate).passes();
+        start.role(2, 2, Leader).breaks(RULE);
     }
 
     #[test]
     fn a_node_that_sends_as_a_leader_is_one() {
-        let heartbeat = || Body::Heartbeat {
-            commit: Index(0),
-            round: 1,
-        };
-        let start = || {
-            Stream::new()
-                .hard_state(1, 2, None)
-                .hard_state(2, 3, None)
-                .sent(1, 3, 2, heartbeat())
-        };
-        start().sent(2, 3, 3, heartbeat()).passes();
-        start().sent(2, 3, 2, heartbeat()).breaks(RULE);
+        let start = Stream::new()
+            .hard_state(1, 2, None)
+            .hard_state(2, 3, None)
+            .sent(1, 3, 2, heartbeat());
+        start.sent(2, 3, 3, heartbeat()).passes();
+        start.sent(2, 3, 2, heartbeat()).breaks(RULE);
     }
 }

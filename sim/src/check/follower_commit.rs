@@ -8,10 +8,9 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{Event, Index, NodeId, Role, Term};
 
-use super::{Checker, Model, broken};
+use super::{Checked, Checker, Model, broken};
 use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant::StateMachineSafety as RULE, Violation};
 
 #[derive(Default, Clone)]
 pub struct FollowerCommit {
@@ -23,11 +22,9 @@ pub struct FollowerCommit {
 }
 
 impl Checker for FollowerCommit {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let Some((id, node)) = model.node_of(record) else {
-            return Ok(());
-        };
-        match &record.what {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+        let node = model.node(id);
+        match what {
             TraceEvent::Engine(Event::RoleChanged { term, role, .. }) => {
                 self.followers.remove(&id);
                 if *role != Role::Leader {
@@ -47,8 +44,7 @@ impl Checker for FollowerCommit {
                 // Entries from a snapshot need no comparison.
                 let shown = shown.unwrap_or_default().max(node.store.snapshot_index());
                 if *index > shown {
-                    let what = format!("n{id}: commits {index}, its leader showed {shown}");
-                    return broken(RULE, what);
+                    return broken(format!("commits {index}, its leader showed {shown}"));
                 }
                 Ok(())
             }
@@ -56,7 +52,7 @@ impl Checker for FollowerCommit {
         }
     }
 
-    fn message(&mut self, record: &Record, _: &Model) -> Result<(), Violation> {
+    fn message(&mut self, record: &Record, _: &Model) -> Checked {
         if let TraceEvent::Sent(sent) = &record.what
             && let Claim::Leads(term, Some(end)) = sent.claim
         {
@@ -81,7 +77,7 @@ mod tests {
     use afterimage_engine::{Index, Term};
 
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::StateMachineSafety as RULE;
 
     #[test]
     fn a_follower_commits_what_it_was_shown() {
@@ -93,25 +89,23 @@ mod tests {
                 entries: Vec::new(),
             }
         }
-        let start = || {
-            Stream::new()
-                .append(1, "1/1..3")
-                .role(1, 2, Follower)
-                .hard_state(2, 2, None)
-                .sent(2, 1, 2, up_to(2))
-        };
-        start().committed(1, 2, 2).passes();
-        start().committed(1, 3, 2).breaks(RULE);
+        let start = Stream::new()
+            .append(1, "1/1..3")
+            .role(1, 2, Follower)
+            .hard_state(2, 2, None)
+            .sent(2, 1, 2, up_to(2));
+        start.committed(1, 2, 2).passes();
+        start.committed(1, 3, 2).breaks(RULE);
         // What the leader of an earlier term showed does not count.
-        start().role(1, 3, Follower).committed(1, 2, 3).breaks(RULE);
+        start.role(1, 3, Follower).committed(1, 2, 3).breaks(RULE);
         // It counts again after a restart that has forgotten the later term.
-        let back = start()
+        let back = start
             .hard_state(1, 2, None)
             .role(1, 3, Follower)
             .boot(1)
             .up(1, voted(log("1/1..3"), 2, None))
             .role(1, 2, Follower);
-        back.clone().committed(1, 2, 2).passes();
+        back.committed(1, 2, 2).passes();
         back.committed(1, 3, 2).breaks(RULE);
     }
 }

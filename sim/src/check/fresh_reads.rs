@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::node::Reply;
 
-use super::{Checker, Model, violation};
-use crate::trace::{Operation, Record, TraceEvent};
-use crate::verdict::{Invariant::FreshReads as RULE, Violation};
+use super::{Checked, Checker, Model, broken};
+use crate::trace::{Answer, Operation, Record, TraceEvent};
 
 /// Each answer contains the version of the value: the log index of its put. So the order of the
 /// puts is known, and no search for a linearization is needed.
@@ -43,7 +42,7 @@ struct Put {
 }
 
 impl Checker for FreshReads {
-    fn record(&mut self, record: &Record, _: &Model) -> Result<(), Violation> {
+    fn record(&mut self, record: &Record, _: &Model) -> Checked {
         match &record.what {
             TraceEvent::Invoke {
                 client,
@@ -60,7 +59,7 @@ impl Checker for FreshReads {
                 reply: Reply::Done(body),
             } => self
                 .answered((*client, *sequence), body)
-                .map_err(|what| violation(RULE, format!("c{client}#{sequence}: {what}"))),
+                .map_err(|seen| seen.prefixed(&format!("c{client}#{sequence}"))),
             _ => Ok(()),
         }
     }
@@ -86,21 +85,18 @@ impl FreshReads {
         self.pending.insert(id, pending);
     }
 
-    fn answered(&mut self, id: (u64, u64), body: &[u8]) -> Result<(), String> {
+    fn answered(&mut self, id: (u64, u64), body: &[u8]) -> Checked {
         // A second answer to the same operation tells nothing new.
         let Some(pending) = self.pending.remove(&id) else {
             return Ok(());
         };
-        let (words, rest) = body.as_chunks::<8>();
-        let word = |i: usize| u64::from_le_bytes(words[i]);
-        match pending {
-            Pending::Put { value } if words.len() == 1 && rest.is_empty() => {
-                self.check_version(word(0), value, None)
+        match (pending, Answer::decode(body)) {
+            (Pending::Put { value }, Some(Answer::Put { version })) => {
+                self.check_version(version, value, None)
             }
-            Pending::Get { key, floor } if words.len() == 2 && rest.is_empty() => {
-                let (version, value) = (word(0), word(1));
+            (Pending::Get { key, floor }, Some(Answer::Get { version, value })) => {
                 if version < floor {
-                    return Err(format!(
+                    return broken(format!(
                         "read version {version} of k{key}, {floor} was shown before it began"
                     ));
                 }
@@ -109,33 +105,28 @@ impl FreshReads {
                 }
                 self.check_version(version, value, Some(key))
             }
-            _ => Err(format!("an answer of {} bytes", body.len())),
+            _ => broken(format!("an answer of {} bytes", body.len())),
         }
     }
 
     /// Checks an answer that gives `value` the version `version`, against all answers before it.
-    fn check_version(
-        &mut self,
-        version: u64,
-        value: u64,
-        read_from: Option<u32>,
-    ) -> Result<(), String> {
+    fn check_version(&mut self, version: u64, value: u64, read_from: Option<u32>) -> Checked {
         let Some(put) = self.puts.get_mut(&value) else {
-            return Err(format!("read {value}, which nobody wrote"));
+            return broken(format!("read {value}, which nobody wrote"));
         };
         if let Some(key) = read_from.filter(|key| *key != put.key) {
-            return Err(format!(
+            return broken(format!(
                 "read {value} of k{key}, it was written to k{}",
                 put.key
             ));
         }
         let known = *put.version.get_or_insert(version);
         if known != version {
-            return Err(format!("{value} is version {known} and version {version}"));
+            return broken(format!("{value} is version {known} and version {version}"));
         }
         let other = *self.values.entry(version).or_insert(value);
         if other != value {
-            return Err(format!("version {version} is {other} and {value}"));
+            return broken(format!("version {version} is {other} and {value}"));
         }
         let newest = self.newest.entry(put.key).or_default();
         *newest = version.max(*newest);
@@ -146,7 +137,7 @@ impl FreshReads {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::FreshReads as RULE;
 
     /// 10 was written to k1 as version 5, 11 as version 7.
     fn start() -> Stream {
@@ -167,24 +158,22 @@ mod tests {
 
     #[test]
     fn a_write_under_way_may_be_seen_or_not() {
-        let before = || Stream::new().put(1, 1, 1, 10).get(2, 1, 1).wrote(1, 1, 5);
-        before().read(2, 1, 0, 0).passes();
-        before().read(2, 1, 5, 10).passes();
-        before().get(2, 1, 1).read(2, 1, 0, 0).passes();
-        before().get(2, 2, 1).read(2, 2, 0, 0).breaks(RULE);
+        let before = Stream::new().put(1, 1, 1, 10).get(2, 1, 1).wrote(1, 1, 5);
+        before.read(2, 1, 0, 0).passes();
+        before.read(2, 1, 5, 10).passes();
+        before.get(2, 1, 1).read(2, 1, 0, 0).passes();
+        before.get(2, 2, 1).read(2, 2, 0, 0).breaks(RULE);
     }
 
     #[test]
     fn reads_do_not_go_back() {
-        let start = || {
-            Stream::new()
-                .put(1, 1, 1, 10)
-                .get(2, 1, 1)
-                .read(2, 1, 5, 10)
-                .get(3, 1, 1)
-        };
-        start().read(3, 1, 5, 10).passes();
-        start().read(3, 1, 0, 0).breaks(RULE);
+        let start = Stream::new()
+            .put(1, 1, 1, 10)
+            .get(2, 1, 1)
+            .read(2, 1, 5, 10)
+            .get(3, 1, 1);
+        start.read(3, 1, 5, 10).passes();
+        start.read(3, 1, 0, 0).breaks(RULE);
     }
 
     #[test]

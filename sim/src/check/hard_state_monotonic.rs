@@ -7,12 +7,11 @@ use std::hash::Hash;
 use afterimage_engine::{Event, HardState, NodeId, Role, Term};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Checker, Model, violation};
-use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant::HardStateMonotonic as RULE, Violation};
+use super::{Checked, Checker, Model, broken};
+use crate::trace::TraceEvent;
 
-/// This holds on the disk over the whole run, and in memory within an incarnation. (`acked-durable`
-/// judges what a crash does to the hard state.)
+/// This holds on the disk over the whole run, and in memory within an incarnation: from the start of
+/// a process to its end. (`acked-durable` judges what a crash does to the hard state.)
 #[derive(Default, Clone)]
 pub struct HardStateMonotonic {
     nodes: BTreeMap<NodeId, Newest>,
@@ -27,12 +26,9 @@ struct Newest {
 }
 
 impl Checker for HardStateMonotonic {
-    fn record(&mut self, record: &Record, _: &Model) -> Result<(), Violation> {
-        let Some(id) = record.node else {
-            return Ok(());
-        };
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, _: &Model) -> Checked {
         let newest = self.nodes.entry(id).or_default();
-        let checked = match &record.what {
+        match what {
             TraceEvent::Boot { .. } => {
                 newest.memory = HardState::default();
                 Ok(())
@@ -55,8 +51,7 @@ impl Checker for HardStateMonotonic {
                 advance(&mut newest.memory, in_term(*term, vote))
             }
             _ => Ok(()),
-        };
-        checked.map_err(|what| violation(RULE, format!("n{id}: {what}")))
+        }
     }
 
     fn hash_memory(&self, hasher: &mut Xxh3) {
@@ -68,15 +63,15 @@ fn in_term(term: Term, vote: Option<NodeId>) -> HardState {
     HardState { term, vote }
 }
 
-fn advance(old: &mut HardState, new: HardState) -> Result<(), String> {
+fn advance(old: &mut HardState, new: HardState) -> Checked {
     if new.term < old.term {
-        return Err(format!(
+        return broken(format!(
             "the term went from {} back to {}",
             old.term, new.term
         ));
     }
     if new.term == old.term && old.vote.is_some() && new.vote != old.vote {
-        return Err(format!("the vote in term {} changed", new.term));
+        return broken(format!("the vote in term {} changed", new.term));
     }
     *old = new;
     Ok(())
@@ -85,36 +80,33 @@ fn advance(old: &mut HardState, new: HardState) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::HardStateMonotonic as RULE;
 
     #[test]
     fn on_disk() {
-        let start = || Stream::new().up(1, empty()).hard_state(1, 2, Some(3));
-        start().hard_state(1, 3, None).passes();
-        start().hard_state(1, 2, Some(3)).passes();
-        start().hard_state(1, 1, None).breaks(RULE);
-        start().hard_state(1, 2, Some(1)).breaks(RULE);
-        start().hard_state(1, 2, None).breaks(RULE);
+        let start = new_store().hard_state(1, 2, Some(3));
+        start.hard_state(1, 3, None).passes();
+        start.hard_state(1, 2, Some(3)).passes();
+        start.hard_state(1, 1, None).breaks(RULE);
+        start.hard_state(1, 2, Some(1)).breaks(RULE);
+        start.hard_state(1, 2, None).breaks(RULE);
     }
 
     #[test]
     fn in_memory() {
         use afterimage_engine::Role::{Candidate, Follower, PreCandidate};
-        let start = || Stream::new().up(1, empty()).voted(1, 2, 3);
-        start().voted(1, 2, 3).voted(1, 3, 1).passes();
-        start().voted(1, 2, 1).breaks(RULE);
-        start().voted(1, 1, 1).breaks(RULE);
-        start().role(1, 3, Candidate).voted(1, 3, 1).passes();
-        start().role(1, 2, Follower).voted(1, 2, 1).breaks(RULE);
-        start().role(1, 1, Follower).breaks(RULE);
-        start()
-            .role(1, 3, PreCandidate)
-            .role(1, 2, Follower)
-            .passes();
+        let start = new_store().voted(1, 2, 3);
+        start.voted(1, 2, 3).voted(1, 3, 1).passes();
+        start.voted(1, 2, 1).breaks(RULE);
+        start.voted(1, 1, 1).breaks(RULE);
+        start.role(1, 3, Candidate).voted(1, 3, 1).passes();
+        start.role(1, 2, Follower).voted(1, 2, 1).breaks(RULE);
+        start.role(1, 1, Follower).breaks(RULE);
+        start.role(1, 3, PreCandidate).role(1, 2, Follower).passes();
         // A state that was not durable is forgotten with the process.
-        start().boot(1).up(1, empty()).voted(1, 2, 1).passes();
+        start.boot(1).up(1, empty()).voted(1, 2, 1).passes();
         let recovered = voted(empty(), 2, Some(3));
-        start()
+        start
             .submitted(1, 2, Some(3))
             .boot(1)
             .up(1, recovered)

@@ -1,13 +1,10 @@
 //! Checks the rule `leader-completeness`: a leader has every entry committed in earlier terms
 //! (Raft thesis, figure 3.2).
 
-use std::collections::BTreeMap;
-
 use afterimage_engine::{Event, Index, NodeId, Role, Term};
 
-use super::{Checker, Model, NodeModel, Seen, violation};
-use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant::LeaderCompleteness as RULE, Violation};
+use super::{Checked, Checker, Model, NodeModel, Seen};
+use crate::trace::TraceEvent;
 
 /// This is checked when a node becomes leader. The leader may lack an entry that was committed in a
 /// later term than its own, because it won with votes that were given before that.
@@ -16,40 +13,25 @@ use crate::verdict::{Invariant::LeaderCompleteness as RULE, Violation};
 /// index. An entry of an older term may be on a quorum and still be replaced by a later leader
 /// (thesis, 3.6.2; figure 8 of the paper). A random run hardly ever shows this.
 #[derive(Default, Clone)]
-pub struct LeaderCompleteness {
-    /// The nodes that lead, each with its term.
-    leaders: BTreeMap<NodeId, Term>,
-}
+pub struct LeaderCompleteness;
 
 impl Checker for LeaderCompleteness {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let Some((id, node)) = model.node_of(record) else {
-            return Ok(());
-        };
-        let checked = match &record.what {
-            TraceEvent::Boot { .. } => {
-                self.leaders.remove(&id);
-                Ok(())
-            }
-            TraceEvent::Engine(Event::RoleChanged { term, role, .. }) => {
-                self.leaders.remove(&id);
-                if *role != Role::Leader {
-                    return Ok(());
-                }
-                self.leaders.insert(id, *term);
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+        let node = model.node(id);
+        match what {
+            TraceEvent::Engine(Event::RoleChanged { term, role, .. }) if *role == Role::Leader => {
                 check_entries(model, node, *term)
             }
-            TraceEvent::Engine(Event::Committed { index, .. }) => match self.leaders.get(&id) {
-                Some(term) => check_commit(node, *index, *term),
+            TraceEvent::Engine(Event::Committed { index, .. }) => match node.leads {
+                Some(term) => check_commit(node, *index, term),
                 None => Ok(()),
             },
             _ => Ok(()),
-        };
-        checked.map_err(|seen| violation(RULE, seen.on(id)))
+        }
     }
 }
 
-fn check_commit(node: &NodeModel, index: Index, term: Term) -> Result<(), Seen> {
+fn check_commit(node: &NodeModel, index: Index, term: Term) -> Checked {
     match node.store.entry(index) {
         Some(entry) if entry.term != term => {
             let older = entry.term;
@@ -61,7 +43,7 @@ fn check_commit(node: &NodeModel, index: Index, term: Term) -> Result<(), Seen> 
     }
 }
 
-fn check_entries(model: &Model, node: &NodeModel, term: Term) -> Result<(), Seen> {
+fn check_entries(model: &Model, node: &NodeModel, term: Term) -> Checked {
     let uncovered = node.store.snapshot_index().next();
     for (index, committed) in model.committed.iter_from(uncovered) {
         if committed.term >= term {
@@ -84,7 +66,7 @@ mod tests {
     use afterimage_engine::Role::Leader;
 
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::LeaderCompleteness as RULE;
 
     fn start() -> Stream {
         Stream::new().append(1, "1/1..2").committed(1, 2, 1)
@@ -92,30 +74,25 @@ mod tests {
 
     #[test]
     fn a_leader_has_what_was_committed() {
-        let full = || start().append(2, "1/1..2");
-        full().role(2, 2, Leader).passes();
-        full().append(2, "2/3").role(2, 2, Leader).passes();
+        let full = start().append(2, "1/1..2");
+        full.role(2, 2, Leader).passes();
+        full.append(2, "2/3").role(2, 2, Leader).passes();
         start().append(2, "1/1").role(2, 2, Leader).breaks(RULE);
         start().append(2, "1/1 2/2").role(2, 2, Leader).breaks(RULE);
     }
 
     #[test]
     fn a_leader_commits_by_an_entry_of_its_own_term() {
-        let leader = || Stream::new().append(1, "1/1").role(1, 2, Leader);
-        leader().append(1, "2/2").committed(1, 2, 2).passes();
-        leader().committed(1, 1, 2).breaks(RULE);
+        let leader = Stream::new().append(1, "1/1").role(1, 2, Leader);
+        leader.append(1, "2/2").committed(1, 2, 2).passes();
+        leader.committed(1, 1, 2).breaks(RULE);
     }
 
     #[test]
     fn a_snapshot_replaces_the_entries_that_it_covers() {
-        start()
-            .installed(2, "1/2", false)
-            .role(2, 2, Leader)
-            .passes();
-        start()
-            .installed(2, "1/1", false)
-            .role(2, 2, Leader)
-            .breaks(RULE);
+        let leads_with = |last| start().installed(2, last, false).role(2, 2, Leader);
+        leads_with("1/2").passes();
+        leads_with("1/1").breaks(RULE);
     }
 
     #[test]

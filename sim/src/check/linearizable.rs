@@ -2,9 +2,8 @@
 
 use crate::linear::{self, Outcome};
 use crate::trace::{History, Record};
-use crate::verdict::{Invariant::Linearizable as RULE, Violation};
 
-use super::{Checker, Model, broken};
+use super::{Checked, Checker, Model, broken};
 
 /// The only checker that relies on nothing but what the clients saw. It reports at the end of the
 /// run. `fresh-reads` trusts the versions that the store gives its values, and reports at once. So
@@ -15,20 +14,19 @@ pub struct Linearizable {
 }
 
 impl Checker for Linearizable {
-    fn record(&mut self, record: &Record, _: &Model) -> Result<(), Violation> {
+    fn record(&mut self, record: &Record, _: &Model) -> Checked {
         self.history.record(record);
         Ok(())
     }
 
-    fn finish(&mut self, _: &Model) -> Result<(), Violation> {
+    fn finish(&mut self, _: &Model) -> Checked {
         let history = std::mem::take(&mut self.history).finish();
         match linear::check(&history) {
             Outcome::Linearizable => Ok(()),
-            Outcome::Fails(explanation) => broken(RULE, explanation.to_string()),
-            Outcome::Undecided { configurations } => broken(
-                RULE,
-                format!("not decided after {configurations} configurations"),
-            ),
+            Outcome::Fails(explanation) => broken(explanation.to_string()),
+            Outcome::Undecided { configurations } => {
+                broken(format!("not decided after {configurations} configurations"))
+            }
         }
     }
 }
@@ -36,13 +34,13 @@ impl Checker for Linearizable {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::Linearizable as RULE;
 
     #[test]
     fn what_clients_saw_has_an_order() {
-        let start = || Stream::new().put(1, 1, 7, 10).get(2, 1, 7);
-        start().wrote(1, 1, 5).read(2, 1, 0, 0).passes();
-        start().wrote(1, 1, 5).read(2, 1, 5, 10).passes();
+        let start = Stream::new().put(1, 1, 7, 10).get(2, 1, 7);
+        start.wrote(1, 1, 5).read(2, 1, 0, 0).passes();
+        start.wrote(1, 1, 5).read(2, 1, 5, 10).passes();
     }
 
     /// The versions that the store gives the two puts are consistent; their order in time is not.

@@ -1,56 +1,52 @@
 //! Checks the rule `log-contiguous`: indexes have no gap, terms never decrease.
 
-use afterimage_engine::{EntryId, Event, Index, Term};
+use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
-use super::{Checker, Model, StoreModel, violation};
-use crate::trace::{Contents, Record, TraceEvent};
-use crate::verdict::{Invariant::LogContiguous as RULE, Violation};
+use super::{Checked, Checker, Model, StoreModel, broken};
+use crate::trace::{Contents, TraceEvent};
 
 /// This holds for appended entries and for recovered ones.
-#[derive(Clone)]
+#[derive(Default, Clone)]
 pub struct LogContiguous;
 
 impl Checker for LogContiguous {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let Some((id, node)) = model.node_of(record) else {
-            return Ok(());
-        };
-        let checked = match &record.what {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+        let node = model.node(id);
+        match what {
             TraceEvent::Engine(Event::Appended { entries }) => check_appended(&node.store, entries),
             TraceEvent::Up(contents) => check_contents(contents),
             TraceEvent::Read(contents) => {
                 check_contents(contents).and_then(|()| check_end(&node.store, contents))
             }
             _ => Ok(()),
-        };
-        checked.map_err(|what| violation(RULE, format!("n{id}: {what}")))
+        }
     }
 }
 
-fn check_appended(store: &StoreModel, entries: &[EntryId]) -> Result<(), String> {
+fn check_appended(store: &StoreModel, entries: &[EntryId]) -> Checked {
     let Some(first) = entries.first() else {
         return Ok(());
     };
     let end = store.last_index().max(store.snapshot_index());
     if first.index > end.next() {
-        return Err(format!("{} was appended to a log up to {end}", first.index));
+        return broken(format!("{} was appended to a log up to {end}", first.index));
     }
-    check_run(store.term(first.index.prev()), first.index, entries)
+    check_consecutive(store.term(first.index.prev()), first.index, entries)
 }
 
-fn check_contents(contents: &Contents) -> Result<(), String> {
+fn check_contents(contents: &Contents) -> Checked {
     let before = contents
         .snapshot
         .filter(|(last, ..)| *last == contents.first_index.prev())
         .map(|(_, term, _)| term);
-    check_run(before, contents.first_index, &contents.entries)?;
+    check_consecutive(before, contents.first_index, &contents.entries)?;
     let end = contents
         .entries
         .last()
         .map_or(contents.first_index.prev(), |e| e.index);
     // If reading stopped early, another rule judges the end.
     if contents.unreadable.is_none() && end != contents.last_index {
-        return Err(format!(
+        return broken(format!(
             "the last index is {}, but the entries end at {end}",
             contents.last_index
         ));
@@ -59,10 +55,10 @@ fn check_contents(contents: &Contents) -> Result<(), String> {
 }
 
 /// A running store shows all that was appended.
-fn check_end(store: &StoreModel, contents: &Contents) -> Result<(), String> {
+fn check_end(store: &StoreModel, contents: &Contents) -> Checked {
     let end = store.last_index().max(store.snapshot_index());
     if contents.last_index != end {
-        return Err(format!(
+        return broken(format!(
             "the log was appended up to {end} and reads up to {}",
             contents.last_index
         ));
@@ -71,14 +67,14 @@ fn check_end(store: &StoreModel, contents: &Contents) -> Result<(), String> {
 }
 
 /// The entries must follow one another from `first` on, after an entry of the term `before`.
-fn check_run(before: Option<Term>, first: Index, entries: &[EntryId]) -> Result<(), String> {
+fn check_consecutive(before: Option<Term>, first: Index, entries: &[EntryId]) -> Checked {
     let (mut term, mut index) = (before.unwrap_or_default(), first);
     for entry in entries {
         if entry.index != index {
-            return Err(format!("{} stands where {index} should", entry.index));
+            return broken(format!("{} stands where {index} should", entry.index));
         }
         if entry.term < term {
-            return Err(format!("{}/{index} follows term {term}", entry.term));
+            return broken(format!("{}/{index} follows term {term}", entry.term));
         }
         (term, index) = (entry.term, index.next());
     }
@@ -88,58 +84,41 @@ fn check_run(before: Option<Term>, first: Index, entries: &[EntryId]) -> Result<
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
-
-    fn check_append(entries: &str, holds: bool) {
-        let stream = Stream::new()
-            .up(1, empty())
-            .append(1, "1/1 2/2")
-            .append(1, entries);
-        if holds {
-            stream.passes();
-        } else {
-            stream.breaks(RULE);
-        }
-    }
+    use crate::verdict::Invariant::LogContiguous as RULE;
 
     #[test]
     fn appends_continue_the_log() {
-        check_append("2/3 3/4", true);
-        check_append("1/2", true);
-        check_append("2/4", false);
-        check_append("1/3", false);
-        check_append("3/3 2/4", false);
-        check_append("3/3 3/5", false);
+        let start = new_store().append(1, "1/1 2/2");
+        start.append(1, "2/3 3/4").passes();
+        start.append(1, "1/2").passes();
+        start.append(1, "2/4").breaks(RULE);
+        start.append(1, "1/3").breaks(RULE);
+        start.append(1, "3/3 2/4").breaks(RULE);
+        start.append(1, "3/3 3/5").breaks(RULE);
     }
 
     #[test]
     fn a_running_store_shows_all_that_was_appended() {
-        let start = || Stream::new().up(1, empty()).append(1, "1/1..2");
-        start().read_back(1, log("1/1..2")).passes();
-        start().read_back(1, log("1/1")).breaks(RULE);
+        let start = new_store().append(1, "1/1..2");
+        start.read_back(1, log("1/1..2")).passes();
+        start.read_back(1, log("1/1")).breaks(RULE);
     }
 
     #[test]
     fn recovered_logs_have_no_gap() {
-        let start = || {
-            Stream::new()
-                .up(1, empty())
-                .append(1, "1/1 2/2..3")
-                .saved(1, "1/1")
-                .boot(1)
-        };
+        let start = new_store().append(1, "1/1 2/2..3").saved(1, "1/1").boot(1);
         let whole = snapshot(log("1/1 2/2..3"), "1/1", 7);
-        start().up(1, whole.clone()).passes();
+        start.up(1, whole.clone()).passes();
         let mut short = whole.clone();
         short.entries.pop();
-        start().up(1, short.clone()).breaks(RULE);
+        start.up(1, short.clone()).breaks(RULE);
         // Contents that can't be read are reported under the rule that they break.
         short.unreadable = Some("bad record".to_owned().into());
-        start()
+        start
             .up(1, short)
             .breaks(crate::verdict::Invariant::SnapshotCoversLog);
         let mut shifted = whole;
         shifted.first_index = afterimage_engine::Index(2);
-        start().up(1, shifted).breaks(RULE);
+        start.up(1, shifted).breaks(RULE);
     }
 }

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{EntryId, Event, Index, Term};
+use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
-use super::{Checker, Model, Seen, StoreModel, violation};
-use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant::LogMatching as RULE, Violation};
+use super::{Checked, Checker, Model, Seen, StoreModel};
+use crate::trace::TraceEvent;
 
 /// By induction it is enough that an entry's index and term determine its content and the term of
 /// the entry before it. (Recovered entries were appended before, or they break `no-resurrection`.)
@@ -25,30 +24,26 @@ struct Known {
 }
 
 impl Checker for LogMatching {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let Some((id, node)) = model.node_of(record) else {
-            return Ok(());
-        };
-        let checked = match &record.what {
-            TraceEvent::Engine(Event::Appended { entries }) => self.appended(&node.store, entries),
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+        let node = model.node(id);
+        match what {
+            TraceEvent::Engine(Event::Appended { entries }) => {
+                self.check_appended(&node.store, entries)
+            }
             TraceEvent::Engine(Event::SnapshotSaved { .. } | Event::SnapshotInstalled { .. }) => {
                 let keep = (model.snapshot_everywhere(), Term(0));
                 self.known = self.known.split_off(&keep);
                 Ok(())
             }
             _ => Ok(()),
-        };
-        checked.map_err(|seen| violation(RULE, seen.on(id)))
+        }
     }
 }
 
 impl LogMatching {
-    fn appended(&mut self, store: &StoreModel, entries: &[EntryId]) -> Result<(), Seen> {
+    fn check_appended(&mut self, store: &StoreModel, entries: &[EntryId]) -> Checked {
         let first = entries.first().map_or(Index(1), |e| e.index);
-        self.check(store.term(first.prev()), entries)
-    }
-
-    fn check(&mut self, mut before: Option<Term>, entries: &[EntryId]) -> Result<(), Seen> {
+        let mut before = store.term(first.prev());
         for entry in entries {
             let known = self
                 .known
@@ -79,7 +74,7 @@ impl LogMatching {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::LogMatching as RULE;
 
     fn start() -> Stream {
         Stream::new().append(1, "1/1..2 3/3")

@@ -9,16 +9,15 @@ use afterimage_engine::{
     EntryId, Event, HardState, Index, Membership, NodeId, Role, SnapshotMeta, Term,
 };
 
-use super::{Checker, DiskDamage, Model, NodeModel, violation};
-use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant::MembershipSafety as RULE, Violation};
+use super::model::is_majority;
+use super::{Checked, Checker, DiskDamage, Model, NodeModel, broken};
+use crate::trace::TraceEvent;
+use crate::trace::names::node_names;
 
 /// This checks each decision, not its consequences: two disjoint quorums hardly ever get to
 /// contradict each other in a random run.
 #[derive(Default, Clone)]
 pub struct MembershipSafety {
-    /// The nodes that lead, each with its term.
-    leaders: BTreeMap<NodeId, Term>,
     /// Durable votes: for each term, the candidate that each node votes for.
     votes: BTreeMap<Term, BTreeMap<NodeId, NodeId>>,
     /// Entries that change the membership, with the new membership.
@@ -30,78 +29,62 @@ pub struct MembershipSafety {
 }
 
 impl Checker for MembershipSafety {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
         if let Some((index, membership)) = &model.members
             && !self.history.contains_key(index)
         {
             self.history.insert(*index, membership.clone());
         }
-        let Some((id, node)) = model.node_of(record) else {
-            return Ok(());
-        };
-        let checked = match &record.what {
-            TraceEvent::Boot { .. } => {
-                self.leaders.remove(&id);
-                self.proposed.remove(&id);
-                Ok(())
-            }
-            TraceEvent::Engine(Event::Appended { entries }) => {
-                self.note_entries(id, entries);
-                Ok(())
-            }
-            TraceEvent::Engine(
-                Event::SnapshotSaved { meta } | Event::SnapshotInstalled { meta, .. },
-            ) => self.check_snapshot(meta),
-            TraceEvent::Up(contents) => {
-                self.note_vote(id, contents.hard_state);
-                Ok(())
-            }
-            TraceEvent::Engine(Event::HardStateDurable { hard_state }) => {
-                self.note_vote(id, *hard_state);
-                Ok(())
-            }
-            TraceEvent::Engine(Event::RoleChanged { term, role, .. }) => {
-                self.leaders.remove(&id);
-                if *role != Role::Leader {
-                    return Ok(());
-                }
-                self.leaders.insert(id, *term);
-                let election = self.check_election(id, node, *term);
-                election.and_then(|()| self.check_uses_its_log(node))
-            }
-            TraceEvent::Engine(Event::MembershipChanged { index, membership }) => {
-                self.note_change(id, node, *index, membership);
-                match (self.leaders.get(&id), &node.membership) {
-                    (Some(term), Some(former)) => check_change(node, *term, former, membership),
-                    _ => Ok(()),
-                }
-            }
-            TraceEvent::Engine(Event::Committed { index, .. })
-                if self.leaders.contains_key(&id) =>
-            {
-                let quorum = check_commit(model, node, *index);
-                quorum
-                    .and_then(|()| self.check_uses_its_log(node))
-                    .and_then(|()| check_not_removed(id, node))
-            }
-            _ => Ok(()),
-        };
-        checked.map_err(|what| violation(RULE, format!("n{id}: {what}")))
+        match what {
+            TraceEvent::Boot { .. } => drop(self.proposed.remove(&id)),
+            TraceEvent::Up(contents) => self.note_vote(id, contents.hard_state),
+            TraceEvent::Engine(event) => self.check_event(id, event, model)?,
+            _ => {}
+        }
+        Ok(())
     }
 }
 
 impl MembershipSafety {
+    fn check_event(&mut self, id: NodeId, event: &Event, model: &Model) -> Checked {
+        let node = model.node(id);
+        match event {
+            Event::Appended { entries } => self.note_entries(id, entries),
+            Event::HardStateDurable { hard_state } => self.note_vote(id, *hard_state),
+            Event::SnapshotSaved { meta } | Event::SnapshotInstalled { meta, .. } => {
+                self.check_snapshot(meta)?;
+            }
+            Event::RoleChanged { term, role, .. } if *role == Role::Leader => {
+                self.check_election(id, node, *term)?;
+                self.check_uses_its_log(node)?;
+            }
+            Event::MembershipChanged { index, membership } => {
+                self.note_change(id, node, *index, membership);
+                if let (Some(term), Some(former)) = (node.leads, &node.membership) {
+                    check_change(node, term, former, membership)?;
+                }
+            }
+            Event::Committed { index, .. } if node.leads.is_some() => {
+                check_commit(model, node, *index)?;
+                self.check_uses_its_log(node)?;
+                check_not_removed(id, node)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     fn note_vote(&mut self, id: NodeId, HardState { term, vote }: HardState) {
         if let Some(candidate) = vote {
             self.votes.entry(term).or_default().insert(id, candidate);
         }
     }
 
-    fn check_election(&self, id: NodeId, node: &NodeModel, term: Term) -> Result<(), String> {
+    fn check_election(&self, id: NodeId, node: &NodeModel, term: Term) -> Checked {
         let votes = self.votes.get(&term);
         let voted = |voter: NodeId| votes.and_then(|votes| votes.get(&voter)) == Some(&id);
         match &node.membership {
-            Some((_, membership)) if !is_quorum(membership, voted) => Err(format!(
+            Some((_, membership)) if !is_majority(membership, voted) => broken(format!(
                 "leads in term {term} without the votes of a quorum"
             )),
             _ => Ok(()),
@@ -111,7 +94,7 @@ impl MembershipSafety {
     /// Notes a leader's new membership. The leader's own entry at that index holds it, and may not
     /// be in its store yet.
     fn note_change(&mut self, id: NodeId, node: &NodeModel, index: Index, membership: &Membership) {
-        if !self.leaders.contains_key(&id) {
+        if node.leads.is_none() {
             return;
         }
         match node.store.entry(index) {
@@ -131,7 +114,7 @@ impl MembershipSafety {
 
     /// A membership counts from the moment its entry is in the log, committed or
     /// not, until it is truncated.
-    fn check_uses_its_log(&self, node: &NodeModel) -> Result<(), String> {
+    fn check_uses_its_log(&self, node: &NodeModel) -> Checked {
         let Some((_, own)) = &node.membership else {
             return Ok(());
         };
@@ -142,7 +125,7 @@ impl MembershipSafety {
             None => self.membership_at(node.store.snapshot_index()),
         };
         match logged {
-            Some((index, membership)) if membership != own => Err(format!(
+            Some((index, membership)) if membership != own => broken(format!(
                 "leads by {}, and its log has {} of index {index}",
                 in_words(own),
                 in_words(membership)
@@ -154,7 +137,7 @@ impl MembershipSafety {
     /// A snapshot must hold the membership that was in force at its last entry. A member that
     /// joined later does not know the founders, so its snapshots hold no members up to the first
     /// change.
-    fn check_snapshot(&self, meta: &SnapshotMeta) -> Result<(), String> {
+    fn check_snapshot(&self, meta: &SnapshotMeta) -> Checked {
         let Some((index, membership)) = self.membership_at(meta.last_index) else {
             return Ok(());
         };
@@ -163,7 +146,7 @@ impl MembershipSafety {
         if unknown || *membership == meta.membership {
             return Ok(());
         }
-        Err(format!(
+        broken(format!(
             "a snapshot up to {} has {}, but {} counts from {index} on",
             meta.last_index,
             in_words(&meta.membership),
@@ -179,30 +162,21 @@ impl MembershipSafety {
 }
 
 /// A leader that is removed leads until its removal is committed, and commits nothing after that.
-fn check_not_removed(id: NodeId, node: &NodeModel) -> Result<(), String> {
+fn check_not_removed(id: NodeId, node: &NodeModel) -> Checked {
     match &node.membership {
         Some((index, membership)) if *index <= node.commit && !membership.voters.contains(&id) => {
-            Err(format!("leads on, though removed with index {index}"))
+            broken(format!("leads on, though removed with index {index}"))
         }
         _ => Ok(()),
     }
 }
 
+/// `(n1 n2)`, or with a learner `(n1 n2 | n3)`.
 fn in_words(membership: &Membership) -> String {
-    let ids = |ids: &[NodeId]| {
-        ids.iter()
-            .map(|id| format!("n{id}"))
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
-    if membership.learners.is_empty() {
-        format!("({})", ids(&membership.voters))
-    } else {
-        format!(
-            "({} | {})",
-            ids(&membership.voters),
-            ids(&membership.learners)
-        )
+    let voters = node_names(&membership.voters).join(" ");
+    match &membership.learners[..] {
+        [] => format!("({voters})"),
+        learners => format!("({voters} | {})", node_names(learners).join(" ")),
     }
 }
 
@@ -212,12 +186,12 @@ fn check_change(
     term: Term,
     (former_at, former): &(Index, Membership),
     next: &Membership,
-) -> Result<(), String> {
+) -> Checked {
     if !quorums_overlap(&former.voters, &next.voters) {
-        return Err("a quorum of the new membership shares nobody with one of the former".into());
+        return broken("a quorum of the new membership shares nobody with one of the former");
     }
     if *former_at > node.commit {
-        return Err(format!(
+        return broken(format!(
             "changes the membership of index {former_at}, committed is {}",
             node.commit
         ));
@@ -225,7 +199,7 @@ fn check_change(
     // Without this rule, two leaders could change the same membership in ways that differ by two
     // servers.
     match node.store.term(node.commit) {
-        Some(committed) if committed < term => Err(format!(
+        Some(committed) if committed < term => broken(format!(
             "changes the membership in term {term} without a committed entry of it"
         )),
         _ => Ok(()),
@@ -234,7 +208,7 @@ fn check_change(
 
 /// When a leader commits an entry, a quorum must have it durable. A voter with a bad disk counts,
 /// because it may have had the entry.
-fn check_commit(model: &Model, node: &NodeModel, index: Index) -> Result<(), String> {
+fn check_commit(model: &Model, node: &NodeModel, index: Index) -> Checked {
     let Some((_, membership)) = &node.membership else {
         return Ok(());
     };
@@ -245,15 +219,10 @@ fn check_commit(model: &Model, node: &NodeModel, index: Index) -> Result<(), Str
         let same = store.snapshot_index() >= index || store.entry(index) == entry;
         other.disk_damage != DiskDamage::None || (store.durable_index() >= index && same)
     };
-    if is_quorum(membership, has) {
+    if is_majority(membership, has) {
         return Ok(());
     }
-    Err(format!("commits {index}, which is not on a quorum"))
-}
-
-fn is_quorum(membership: &Membership, belongs: impl Fn(NodeId) -> bool) -> bool {
-    let voters = &membership.voters;
-    voters.iter().filter(|id| belongs(**id)).count() * 2 > voters.len()
+    broken(format!("commits {index}, which is not on a quorum"))
 }
 
 /// Whether every majority of one set shares a member with every majority of the other. The worst
@@ -273,7 +242,8 @@ mod tests {
     use afterimage_engine::Role::Leader;
 
     use super::super::testing::*;
-    use super::{RULE, quorums_overlap};
+    use super::quorums_overlap;
+    use crate::verdict::Invariant::MembershipSafety as RULE;
 
     #[test]
     fn quorums_overlap_one_server_apart() {
@@ -301,15 +271,25 @@ mod tests {
     }
 
     fn elected(by: &[u64]) -> Stream {
-        let mut stream = Stream::new().members(&[1, 2, 3]);
+        let mut stream = three_members();
         for id in 1..=3 {
-            stream = stream.boot(id).up(id, empty()).append(id, "1/1");
-            stream = stream.durable(id, 1);
+            stream = stream.append(id, "1/1").durable(id, 1);
         }
         for id in by {
             stream = stream.hard_state(*id, 2, Some(1));
         }
         stream.role(1, 2, Leader)
+    }
+
+    /// The leader has committed 2/2, an entry of its own term, with n2.
+    fn settled() -> Stream {
+        let own = leader().append(1, "2/2").durable(1, 2);
+        own.append(2, "2/2").durable(2, 2).committed(1, 2, 2)
+    }
+
+    fn n2_wins(term: u64, stream: Stream) -> Stream {
+        let voted = (1..=3).fold(stream, |stream, id| stream.hard_state(id, term, Some(2)));
+        voted.role(2, term, Leader)
     }
 
     #[test]
@@ -320,70 +300,54 @@ mod tests {
 
     #[test]
     fn a_committed_entry_is_on_a_quorum() {
-        let own = || leader().append(1, "2/2").durable(1, 2);
-        own().committed(1, 2, 2).breaks(RULE);
-        let two = || own().append(2, "2/2");
-        two().committed(1, 2, 2).breaks(RULE);
-        two().durable(2, 2).committed(1, 2, 2).passes();
-        own().installed(2, "2/2", false).committed(1, 2, 2).passes();
-        let other = || own().append(2, "1/2").durable(2, 2);
-        other().committed(1, 2, 2).breaks(RULE);
+        let own = leader().append(1, "2/2").durable(1, 2);
+        own.committed(1, 2, 2).breaks(RULE);
+        let two = own.append(2, "2/2");
+        two.committed(1, 2, 2).breaks(RULE);
+        two.durable(2, 2).committed(1, 2, 2).passes();
+        own.installed(2, "2/2", false).committed(1, 2, 2).passes();
+        let other = own.append(2, "1/2").durable(2, 2);
+        other.committed(1, 2, 2).breaks(RULE);
         // A node with a bad disk may have had the entry.
-        own().rotten(2).committed(1, 2, 2).passes();
+        own.rotten(2).committed(1, 2, 2).passes();
     }
 
     #[test]
     fn a_leader_that_left_does_not_count() {
-        let both = || {
-            let own = leader().append(1, "2/2").durable(1, 2);
-            own.append(2, "2/2").durable(2, 2).committed(1, 2, 2)
-        };
         let left = || {
-            let left = both().changed(1, 3, &[2, 3]).append(1, "2/3");
+            let left = settled().changed(1, 3, &[2, 3]).append(1, "2/3");
             left.durable(1, 3).append(2, "2/3").durable(2, 3)
         };
         left().committed(1, 3, 2).breaks(RULE);
-        let third = || left().append(3, "2/2..3");
-        third().durable(3, 3).committed(1, 3, 2).passes();
+        let third = left().append(3, "2/2..3");
+        third.durable(3, 3).committed(1, 3, 2).passes();
     }
 
     #[test]
     fn a_leader_changes_one_member_at_a_time_after_a_commit_in_its_term() {
         leader().changed(1, 2, &[1, 2, 3, 4]).breaks(RULE);
-        let ready = || {
-            let own = leader().append(1, "2/2").durable(1, 2);
-            own.append(2, "2/2").durable(2, 2).committed(1, 2, 2)
-        };
-        let changed = || ready().changed(1, 3, &[1, 2, 3, 4]).append(1, "2/3");
-        changed().passes();
-        changed().changed(1, 4, &[1, 2, 3, 4, 5]).breaks(RULE);
-        ready().changed(1, 3, &[1, 2, 3, 4, 5]).breaks(RULE);
+        let changed = settled().changed(1, 3, &[1, 2, 3, 4]).append(1, "2/3");
+        changed.passes();
+        changed.changed(1, 4, &[1, 2, 3, 4, 5]).breaks(RULE);
+        settled().changed(1, 3, &[1, 2, 3, 4, 5]).breaks(RULE);
         // A follower takes the membership that it is sent, and goes back when its entry is
         // truncated.
-        let followed = || ready().changed(3, 3, &[1, 2, 3, 4, 5]);
-        followed().changed(3, 0, &[1, 2, 3]).passes();
+        let followed = settled().changed(3, 3, &[1, 2, 3, 4, 5]);
+        followed.changed(3, 0, &[1, 2, 3]).passes();
     }
 
     /// n1 leads in term 2, has committed 2/2, and proposes to add n4 with 2/3, which n2 also has
     /// and n3 does not.
     fn proposed() -> Stream {
-        let own = leader().append(1, "2/2").durable(1, 2);
-        let both = own.append(2, "2/2").durable(2, 2).committed(1, 2, 2);
-        let changed = both.changed(1, 3, &[1, 2, 3, 4]).append(1, "2/3");
+        let changed = settled().changed(1, 3, &[1, 2, 3, 4]).append(1, "2/3");
         let own = changed.durable(1, 3);
         own.append(2, "2/3").durable(2, 3)
     }
 
     #[test]
     fn a_change_counts_as_soon_as_it_is_in_the_log() {
-        let next = |stream: Stream| {
-            let voted = [1, 2, 3]
-                .iter()
-                .fold(stream, |stream, id| stream.hard_state(*id, 3, Some(2)));
-            voted.role(2, 3, Leader)
-        };
-        next(proposed()).breaks(RULE);
-        next(proposed().changed(2, 3, &[1, 2, 3, 4])).passes();
+        n2_wins(3, proposed()).breaks(RULE);
+        n2_wins(3, proposed().changed(2, 3, &[1, 2, 3, 4])).passes();
     }
 
     #[test]
@@ -394,22 +358,14 @@ mod tests {
             let cut = taken.truncate(2, 3).append(2, "3/3");
             cut.truncated(2, 3).durable(2, 3)
         };
-        let next = |stream: Stream| {
-            let voted = [1, 2, 3]
-                .iter()
-                .fold(stream, |stream, id| stream.hard_state(*id, 4, Some(2)));
-            voted.role(2, 4, Leader)
-        };
-        next(replaced()).breaks(RULE);
-        next(replaced().changed(2, 0, &[1, 2, 3])).passes();
+        n2_wins(4, replaced()).breaks(RULE);
+        n2_wins(4, replaced().changed(2, 0, &[1, 2, 3])).passes();
     }
 
     #[test]
     fn a_removed_leader_leads_until_its_removal_is_committed() {
         let left = || {
-            let own = leader().append(1, "2/2").durable(1, 2);
-            let both = own.append(2, "2/2").durable(2, 2).committed(1, 2, 2);
-            let left = both.changed(1, 3, &[2, 3]).append(1, "2/3..4");
+            let left = settled().changed(1, 3, &[2, 3]).append(1, "2/3..4");
             (2..=3).fold(left, |stream, id| {
                 let missing = if id == 2 { "2/3..4" } else { "2/2..4" };
                 stream.append(id, missing).durable(id, 4)

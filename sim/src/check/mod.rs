@@ -38,39 +38,43 @@ pub use model::{Committed, DISK_LOST, DiskDamage, Model, NodeModel, State};
 pub use span::Span;
 pub use store_model::{Snapshot, StoreModel};
 
-use afterimage_engine::Event;
+use afterimage_engine::{Event, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
-use self::seen::Seen;
+use self::seen::{Checked, Seen, broken};
 use crate::trace::names::short;
 use crate::trace::{Record, TraceEvent};
 use crate::verdict::{Invariant, Particulars, Violation};
 
-/// Watches a run and reports when its rule is broken.
-pub trait Checker: Fork + Send + Sync {
-    /// Judges one record that is not a message. `model` is the state before the record. The only
-    /// file operations passed here are those that damage the disk silently. The others are judged
-    /// by what is read back.
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation>;
+/// Watches a run and reports when its rule is broken. Each checker implements the methods that it
+/// needs. `model` is the state before the record.
+trait Checker: Fork + Send + Sync {
+    /// Judges one record that is not a message. The only file operations passed here are those
+    /// that damage the disk silently. The others are judged by what is read back.
+    fn record(&mut self, record: &Record, model: &Model) -> Checked {
+        let Some(id) = record.node else { return Ok(()) };
+        let checked = self.on_node(id, &record.what, model);
+        checked.map_err(|seen| seen.prefixed(&format!("n{id}")))
+    }
+    /// Takes the place of [`Checker::record`] in a checker that needs only the records of nodes.
+    fn on_node(&mut self, _id: NodeId, _what: &TraceEvent, _model: &Model) -> Checked {
+        Ok(())
+    }
     /// Judges a message that was sent, delivered or dropped. Only checkers of a cluster are called.
-    fn message(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let (_, _) = (record, model);
+    fn message(&mut self, _record: &Record, _model: &Model) -> Checked {
         Ok(())
     }
     /// Judges the whole run when it is over. `model` is the state at the end.
-    fn finish(&mut self, model: &Model) -> Result<(), Violation> {
-        let _ = model;
+    fn finish(&mut self, _model: &Model) -> Checked {
         Ok(())
     }
     /// Hashes what the checker remembers besides the model, if it affects what one store may show:
     /// see [`Checkers::fingerprint`].
-    fn hash_memory(&self, hasher: &mut Xxh3) {
-        let _ = hasher;
-    }
+    fn hash_memory(&self, _hasher: &mut Xxh3) {}
 }
 
 /// A checker that can be copied, to judge several possible continuations of a run.
-pub trait Fork {
+trait Fork {
     fn fork(&self) -> Box<dyn Checker>;
 }
 
@@ -80,41 +84,55 @@ impl<T: Checker + Clone + 'static> Fork for T {
     }
 }
 
+impl Clone for Box<dyn Checker> {
+    fn clone(&self) -> Self {
+        (**self).fork()
+    }
+}
+
+/// A checker, and the rule under whose name it reports.
+type Rule = (Invariant, Box<dyn Checker>);
+
+fn rule<C: Checker + Default + 'static>(invariant: Invariant) -> Rule {
+    (invariant, Box::new(C::default()))
+}
+
 /// The checkers that look at one store at a time. They judge before the others, and in this order:
 /// if one record breaks several rules, the first checker names the failure.
-fn store_checkers() -> Vec<Box<dyn Checker>> {
+fn store_checkers() -> Vec<Rule> {
     vec![
-        Box::new(corruption_reported::CorruptionReported::default()),
-        Box::new(acked_durable::AckedDurable),
-        Box::new(no_resurrection::NoResurrection),
-        Box::new(log_contiguous::LogContiguous),
-        Box::new(snapshot_covers_log::SnapshotCoversLog),
-        Box::new(recovery_idempotent::RecoveryIdempotent::default()),
-        Box::new(recovery_available::RecoveryAvailable),
-        Box::new(hard_state_monotonic::HardStateMonotonic::default()),
+        rule::<corruption_reported::CorruptionReported>(Invariant::CorruptionReported),
+        rule::<acked_durable::AckedDurable>(Invariant::AckedDurable),
+        rule::<no_resurrection::NoResurrection>(Invariant::NoResurrection),
+        rule::<log_contiguous::LogContiguous>(Invariant::LogContiguous),
+        rule::<snapshot_covers_log::SnapshotCoversLog>(Invariant::SnapshotCoversLog),
+        rule::<recovery_idempotent::RecoveryIdempotent>(Invariant::RecoveryIdempotent),
+        rule::<recovery_available::RecoveryAvailable>(Invariant::RecoveryAvailable),
+        rule::<hard_state_monotonic::HardStateMonotonic>(Invariant::HardStateMonotonic),
     ]
 }
 
-fn cluster_checkers() -> Vec<Box<dyn Checker>> {
+fn cluster_checkers() -> Vec<Rule> {
     vec![
-        Box::new(persist_before_send::PersistBeforeSend),
-        Box::new(election_safety::ElectionSafety::default()),
-        Box::new(log_matching::LogMatching::default()),
-        Box::new(leader_completeness::LeaderCompleteness::default()),
-        Box::new(membership_safety::MembershipSafety::default()),
-        Box::new(state_machine_safety::StateMachineSafety::default()),
-        Box::new(follower_commit::FollowerCommit::default()),
-        Box::new(newer_term::NewerTerm::default()),
-        Box::new(fresh_reads::FreshReads::default()),
-        Box::new(converges::Converges::default()),
-        Box::new(linearizable::Linearizable::default()),
+        rule::<persist_before_send::PersistBeforeSend>(Invariant::PersistBeforeSend),
+        rule::<election_safety::ElectionSafety>(Invariant::ElectionSafety),
+        rule::<log_matching::LogMatching>(Invariant::LogMatching),
+        rule::<leader_completeness::LeaderCompleteness>(Invariant::LeaderCompleteness),
+        rule::<membership_safety::MembershipSafety>(Invariant::MembershipSafety),
+        rule::<state_machine_safety::StateMachineSafety>(Invariant::StateMachineSafety),
+        rule::<follower_commit::FollowerCommit>(Invariant::StateMachineSafety),
+        rule::<newer_term::NewerTerm>(Invariant::HardStateMonotonic),
+        rule::<fresh_reads::FreshReads>(Invariant::FreshReads),
+        rule::<converges::Converges>(Invariant::Converges),
+        rule::<linearizable::Linearizable>(Invariant::Linearizable),
     ]
 }
 
 /// All checkers and their shared model. Only the first violation is kept: a run is not judged any
 /// further after that, because one broken rule breaks others.
+#[derive(Clone)]
 pub struct Checkers {
-    checkers: Vec<Box<dyn Checker>>,
+    checkers: Vec<Rule>,
     /// The place in the list from which on the checkers are those of a cluster.
     cluster_from: usize,
     model: Model,
@@ -131,7 +149,7 @@ impl Checkers {
         Checkers::with(store_checkers(), Vec::new())
     }
 
-    fn with(mut checkers: Vec<Box<dyn Checker>>, of_a_cluster: Vec<Box<dyn Checker>>) -> Self {
+    fn with(mut checkers: Vec<Rule>, of_a_cluster: Vec<Rule>) -> Self {
         let cluster_from = checkers.len();
         checkers.extend(of_a_cluster);
         Checkers {
@@ -152,7 +170,7 @@ impl Checkers {
             node.store.hash(&mut memory);
             node.disk_damage.hash(&mut memory);
         }
-        for checker in &self.checkers {
+        for (_, checker) in &self.checkers {
             checker.hash_memory(&mut memory);
         }
         memory.digest()
@@ -163,17 +181,15 @@ impl Checkers {
         if self.violation.is_none() {
             let model = &self.model;
             // Messages and file operations are most of the records, and few checkers need them.
-            let judged = match &record.what {
+            let found = match &record.what {
                 TraceEvent::Sent(_) | TraceEvent::Delivered { .. } | TraceEvent::Dropped { .. } => {
-                    let mut of_a_cluster = self.checkers[self.cluster_from..].iter_mut();
-                    of_a_cluster.try_for_each(|checker| checker.message(record, model))
+                    let of_a_cluster = &mut self.checkers[self.cluster_from..];
+                    first_violation(of_a_cluster, |checker| checker.message(record, model))
                 }
-                TraceEvent::Disk(_) if DiskDamage::of(&record.what) == DiskDamage::None => Ok(()),
-                _ => {
-                    (self.checkers.iter_mut()).try_for_each(|checker| checker.record(record, model))
-                }
+                TraceEvent::Disk(_) if DiskDamage::of(&record.what) == DiskDamage::None => None,
+                _ => first_violation(&mut self.checkers, |checker| checker.record(record, model)),
             };
-            if let Err(mut violation) = judged {
+            if let Some(mut violation) = found {
                 let about = particulars(record);
                 // The checker may know better which entry is wrong.
                 let entry = violation.about.entry.or(about.entry);
@@ -189,13 +205,9 @@ impl Checkers {
 
     /// Ends the run. Returns its first violation.
     pub fn finish(mut self) -> Option<Violation> {
-        if self.violation.is_none() {
-            self.violation = self
-                .checkers
-                .iter_mut()
-                .find_map(|checker| checker.finish(&self.model).err());
-        }
+        let at_the_end = |checker: &mut dyn Checker| checker.finish(&self.model);
         self.violation
+            .or_else(|| first_violation(&mut self.checkers, at_the_end))
     }
 
     /// What the records have shown of the cluster. It ends before the one that broke a rule.
@@ -206,17 +218,6 @@ impl Checkers {
     /// The first violation so far.
     pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
-    }
-}
-
-impl Clone for Checkers {
-    fn clone(&self) -> Self {
-        Checkers {
-            checkers: self.checkers.iter().map(|checker| checker.fork()).collect(),
-            cluster_from: self.cluster_from,
-            model: self.model.clone(),
-            violation: self.violation.clone(),
-        }
     }
 }
 
@@ -234,16 +235,17 @@ impl fmt::Debug for Checkers {
     }
 }
 
-/// The same as [`violation`], as the result of a check.
-fn broken(invariant: Invariant, seen: impl Into<Seen>) -> Result<(), Violation> {
-    Err(violation(invariant, seen))
-}
-
-fn violation(invariant: Invariant, seen: impl Into<Seen>) -> Violation {
-    let Seen { text, entry } = seen.into();
-    let mut violation = Violation::new(invariant, text);
-    violation.about.entry = entry;
-    violation
+/// Asks the checkers in their order, until one finds its rule broken.
+fn first_violation(
+    rules: &mut [Rule],
+    ask: impl Fn(&mut dyn Checker) -> Checked,
+) -> Option<Violation> {
+    rules.iter_mut().find_map(|(invariant, checker)| {
+        let Seen { text, entry } = ask(checker.as_mut()).err()?;
+        let mut violation = Violation::new(*invariant, text);
+        violation.about.entry = entry;
+        Some(violation)
+    })
 }
 
 /// The node, message or other details that a record is about.

@@ -38,7 +38,9 @@ pub struct Committed {
 pub struct NodeModel {
     pub store: StoreModel,
     pub state: State,
-    /// The commit index of this incarnation.
+    /// The term in which it leads, if that is the last role that it reported since its boot.
+    pub leads: Option<Term>,
+    /// Its commit index. A boot resets it.
     pub commit: Index,
     /// The worst damage to its disk so far.
     pub disk_damage: DiskDamage,
@@ -97,11 +99,6 @@ impl Model {
         self.nodes.get(&id).unwrap_or(&self.unknown)
     }
 
-    /// The node this record is about, with its id.
-    pub fn node_of(&self, record: &Record) -> Option<(NodeId, &NodeModel)> {
-        record.node.map(|id| (id, self.node(id)))
-    }
-
     /// The index up to which every node has a snapshot, or 0.
     pub fn snapshot_everywhere(&self) -> Index {
         self.nodes
@@ -147,8 +144,8 @@ impl Model {
         let newer = known
             .flat_map(|(_, node)| node.membership.iter().chain(&node.former))
             .filter(|(at, _)| at > committed_at);
-        let mut all = newer.map(|(_, m)| m).chain([committed]);
-        all.all(|m| m.voters.iter().filter(|id| belongs(**id)).count() * 2 > m.voters.len())
+        let mut memberships = newer.map(|(_, membership)| membership).chain([committed]);
+        memberships.all(|membership| is_majority(membership, &belongs))
     }
 
     pub fn apply(&mut self, record: &Record) {
@@ -162,6 +159,7 @@ impl Model {
         match &record.what {
             TraceEvent::Boot { .. } => {
                 node.state = State::Opening;
+                node.leads = None;
                 node.commit = Index(0);
                 // Until the node reports what its log has, only the founding membership
                 // counts for it. `former` keeps the one that it had.
@@ -199,6 +197,7 @@ impl Model {
                 node.membership = Some((*index, membership.clone()));
                 node.former = None;
             }
+            TraceEvent::Engine(Event::RoleChanged { .. }) => node.leads = record.what.leads(),
             TraceEvent::Engine(_) if node.state == State::Opening => {}
             TraceEvent::Engine(Event::Committed { index, term }) => {
                 node.commit = node.commit.max(*index);
@@ -226,6 +225,12 @@ impl Model {
             _ => {}
         }
     }
+}
+
+/// Whether `belongs` holds for more than half of the voters.
+pub(super) fn is_majority(membership: &Membership, belongs: impl Fn(NodeId) -> bool) -> bool {
+    let voters = &membership.voters;
+    voters.iter().filter(|id| belongs(**id)).count() * 2 > voters.len()
 }
 
 /// Whether the node is a voter or a learner.

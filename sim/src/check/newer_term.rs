@@ -8,10 +8,9 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{NodeId, Term};
 
-use super::{Checker, Model, broken};
+use super::{Checked, Checker, Model, broken};
 use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant::HardStateMonotonic as RULE, Violation};
 
 #[derive(Default, Clone)]
 pub struct NewerTerm {
@@ -20,14 +19,14 @@ pub struct NewerTerm {
 }
 
 impl Checker for NewerTerm {
-    fn record(&mut self, record: &Record, _: &Model) -> Result<(), Violation> {
-        if let (TraceEvent::Boot { .. }, Some(id)) = (&record.what, record.node) {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, _: &Model) -> Checked {
+        if let TraceEvent::Boot { .. } = what {
             self.answered.remove(&id);
         }
         Ok(())
     }
 
-    fn message(&mut self, record: &Record, _: &Model) -> Result<(), Violation> {
+    fn message(&mut self, record: &Record, _: &Model) -> Checked {
         let Some(id) = record.node else {
             return Ok(());
         };
@@ -44,7 +43,7 @@ impl Checker for NewerTerm {
                     && term < newest
                 {
                     let what = format!("n{id}: leads in term {term}, answered in term {newest}");
-                    return broken(RULE, what);
+                    return broken(what);
                 }
             }
             _ => {}
@@ -64,43 +63,23 @@ fn answer(claim: Claim, id: NodeId) -> Option<Term> {
 
 #[cfg(test)]
 mod tests {
-    use afterimage_engine::Index;
     use afterimage_engine::Role::Leader;
-    use afterimage_engine::raft::Body;
 
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::HardStateMonotonic as RULE;
 
     #[test]
     fn a_leader_heeds_a_newer_term_in_an_answer() {
-        fn heartbeat() -> Body {
-            Body::Heartbeat {
-                commit: Index(0),
-                round: 1,
-            }
-        }
-        let start = || {
-            Stream::new()
-                .up(1, empty())
-                .hard_state(1, 2, Some(1))
-                .role(1, 2, Leader)
-        };
-        let answered = |kind, term| start().delivered(1, 2, kind, term);
-        answered("heartbeat-reply", 2)
-            .sent(1, 2, 2, heartbeat())
-            .passes();
+        let start = new_store().hard_state(1, 2, Some(1)).role(1, 2, Leader);
+        let leads_on = |stream: Stream| stream.sent(1, 2, 2, heartbeat());
+        let answered = |kind, term| start.delivered(1, 2, kind, term);
+        leads_on(answered("heartbeat-reply", 2)).passes();
         answered("heartbeat-reply", 3).passes();
-        answered("heartbeat-reply", 3)
-            .sent(1, 2, 2, heartbeat())
-            .breaks(RULE);
+        leads_on(answered("heartbeat-reply", 3)).breaks(RULE);
         // The term of a pre-vote may never begin.
-        answered("pre-vote-reply", 3)
-            .sent(1, 2, 2, heartbeat())
-            .passes();
+        leads_on(answered("pre-vote-reply", 3)).passes();
         // A restart forgets what was not durable.
         let back = answered("vote-reply", 3).boot(1);
-        back.up(1, voted(empty(), 2, Some(1)))
-            .sent(1, 2, 2, heartbeat())
-            .passes();
+        leads_on(back.up(1, voted(empty(), 2, Some(1)))).passes();
     }
 }

@@ -1,23 +1,21 @@
 //! Checks the rule `no-resurrection`: recovery brings back nothing that was never appended, or
 //! whose truncation was acknowledged.
 
-use afterimage_engine::{EntryId, Event, Index, SnapshotMeta};
+use afterimage_engine::{EntryId, Event, Index, NodeId, SnapshotMeta};
 
-use super::{Checker, Model, Seen, Span, StoreModel, violation};
-use crate::trace::{Contents, Record, TraceEvent};
-use crate::verdict::{Invariant::NoResurrection as RULE, Violation};
+use super::{Checked, Checker, Model, Seen, Span, StoreModel, broken};
+use crate::trace::names::EntryName;
+use crate::trace::{Contents, TraceEvent};
 
 /// Recovery must find a prefix of a log that this store had at some moment since its last durable
 /// truncation, never a mixture of two logs.
-#[derive(Clone)]
+#[derive(Default, Clone)]
 pub struct NoResurrection;
 
 impl Checker for NoResurrection {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let Some((id, node)) = model.node_of(record) else {
-            return Ok(());
-        };
-        let checked = match &record.what {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+        let node = model.node(id);
+        match what {
             TraceEvent::Up(contents) => check(&node.store, contents),
             TraceEvent::Read(contents) => check_read(&node.store, contents),
             TraceEvent::Engine(Event::SnapshotInstalled {
@@ -25,24 +23,22 @@ impl Checker for NoResurrection {
                 kept_suffix: true,
             }) => check_kept(&node.store, meta),
             _ => Ok(()),
-        };
-        checked.map_err(|seen| violation(RULE, seen.on(id)))
+        }
     }
 }
 
 /// Checks that all of `contents` may be there.
-pub(super) fn check(store: &StoreModel, contents: &Contents) -> Result<(), Seen> {
+pub(super) fn check(store: &StoreModel, contents: &Contents) -> Checked {
     let found = contents.hard_state;
     if !store.was_given(found) {
         let vote = (found.vote).map_or("no vote".to_owned(), |id| format!("a vote for n{id}"));
-        return Err(format!("term {} with {vote} was never written", found.term).into());
+        return broken(format!("term {} with {vote} was never written", found.term));
     }
     let unknown = contents.snapshot.filter(|s| !store.was_given_snapshot(*s));
     if let Some((last_index, last_term, _)) = unknown {
-        return Err(format!(
+        return broken(format!(
             "the snapshot up to {last_term}/{last_index} has other bytes than were ever given"
-        )
-        .into());
+        ));
     }
     let floor = if store.discarded_by(contents) {
         contents.snapshot.map_or(Index(0), |(last, ..)| last.next())
@@ -50,21 +46,17 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> Result<(), Seen>
         store.floor()
     };
     if let Some(entry) = contents.entries.iter().find(|e| e.index < floor) {
-        let what = format!(
-            "{}/{} came back, although an install discarded the log before {floor}",
-            entry.term, entry.index
-        );
-        return Err(Seen::of(entry, what));
+        let what = format!("came back, although an install discarded the log before {floor}");
+        return wrong_entry(entry, &what);
     }
     // An install that discarded the log leaves no entries after the snapshot's end.
     if store.discarded_by(contents)
         && let Some(entry) = contents.entries.first()
     {
-        let what = format!(
-            "{}/{} came back behind a snapshot that it does not continue",
-            entry.term, entry.index
+        return wrong_entry(
+            entry,
+            "came back behind a snapshot that it does not continue",
         );
-        return Err(Seen::of(entry, what));
     }
     let logs = store.possible_logs();
     let mut unexpected: Vec<&EntryId> = Vec::new();
@@ -82,45 +74,42 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> Result<(), Seen>
         Some(current) => format!("{}/{} was there", current.term, current.index),
         None => format!("the log ended at {}", store.last_index()),
     };
-    let what = format!(
-        "{}/{} came back: {expected}, and no log since the last durable truncation had it",
-        entry.term, entry.index
-    );
-    Err(Seen::of(entry, what))
+    let what =
+        format!("came back: {expected}, and no log since the last durable truncation had it");
+    wrong_entry(entry, &what)
 }
 
 /// A running store shows the newest log and nothing of an older one.
-fn check_read(store: &StoreModel, contents: &Contents) -> Result<(), Seen> {
+fn check_read(store: &StoreModel, contents: &Contents) -> Checked {
     check(store, contents)?;
     let Some(entry) = first_unexpected(&store.possible_logs()[0], contents) else {
         return Ok(());
     };
-    let what = format!(
-        "{}/{} is read although it was replaced",
-        entry.term, entry.index
-    );
-    Err(Seen::of(entry, what))
+    wrong_entry(entry, "is read although it was replaced")
+}
+
+/// Blames the entry. `what` continues a sentence that begins with its name.
+fn wrong_entry(entry: &EntryId, what: &str) -> Checked {
+    let name = EntryName::from(entry);
+    Err(Seen::of(name, format!("{name} {what}")))
 }
 
 /// The first recovered entry that is not in this log.
 fn first_unexpected<'c>(log: &Span<EntryId>, contents: &'c Contents) -> Option<&'c EntryId> {
     // The model no longer knows the entries below its first index, which two snapshots have
     // covered.
-    let known = contents.entries.iter().filter(|e| e.index >= log.first());
-    known
-        .into_iter()
-        .find(|entry| log.get(entry.index) != Some(entry))
+    let mut known = contents.entries.iter().filter(|e| e.index >= log.first());
+    known.find(|entry| log.get(entry.index) != Some(entry))
 }
 
 /// Entries after one that the snapshot contradicts belong to another history.
-fn check_kept(store: &StoreModel, meta: &SnapshotMeta) -> Result<(), Seen> {
+fn check_kept(store: &StoreModel, meta: &SnapshotMeta) -> Checked {
     let agrees = store.term(meta.last_index) == Some(meta.last_term);
     if store.last_index() > meta.last_index && !agrees {
-        return Err(format!(
+        return broken(format!(
             "an install up to {}/{} kept a suffix that does not continue it",
             meta.last_term, meta.last_index
-        )
-        .into());
+        ));
     }
     Ok(())
 }
@@ -128,13 +117,12 @@ fn check_kept(store: &StoreModel, meta: &SnapshotMeta) -> Result<(), Seen> {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
     use crate::verdict::Invariant;
+    use crate::verdict::Invariant::NoResurrection as RULE;
 
     /// 1/1..4 durable; 2/3 and 2/4 replace the end, 3/4 replaces it again.
     fn twice_replaced() -> Stream {
-        Stream::new()
-            .up(1, empty())
+        new_store()
             .append(1, "1/1..4")
             .durable(1, 4)
             .append(1, "2/3..4")
@@ -158,11 +146,7 @@ mod tests {
     #[test]
     fn a_snapshot_is_one_that_was_handed_over() {
         let found = || snapshot(log("1/3"), "1/2", 7);
-        let start = |crc: u32| {
-            let start = Stream::new().up(1, empty());
-            let start = start.append(1, "1/1..3").durable(1, 3);
-            start.snapshot_given(1, "1/2", crc)
-        };
+        let start = |crc| acked_three().snapshot_given(1, "1/2", crc);
         start(7).boot(1).up(1, found()).passes();
         start(8).boot(1).up(1, found()).breaks(RULE);
         start(7)
@@ -177,7 +161,7 @@ mod tests {
     #[test]
     fn a_hard_state_is_one_that_was_handed_over() {
         let start = || {
-            let start = Stream::new().up(1, empty()).hard_state(1, 2, None);
+            let start = new_store().hard_state(1, 2, None);
             start.submitted(1, 3, Some(2)).boot(1)
         };
         start().up(1, voted(empty(), 2, None)).passes();
@@ -186,7 +170,7 @@ mod tests {
         start().up(1, voted(empty(), 4, None)).breaks(RULE);
         // The model does not know what an old store was given.
         let first = Stream::new().up(1, voted(empty(), 7, Some(1)));
-        first.clone().passes();
+        first.passes();
         first.boot(1).up(1, voted(empty(), 8, Some(1))).breaks(RULE);
     }
 
@@ -209,86 +193,72 @@ mod tests {
         let old = log("1/1..3");
         let middle = log("1/1..2 2/3..4");
         let once = twice_replaced().truncated(1, 3).boot(1);
-        once.clone().up(1, old.clone()).breaks(RULE);
+        once.up(1, old.clone()).breaks(RULE);
         once.up(1, middle.clone()).passes();
         let twice = twice_replaced().truncated(1, 3).truncated(1, 4).boot(1);
-        twice.clone().up(1, middle).breaks(RULE);
+        twice.up(1, middle).breaks(RULE);
         twice.up(1, log("1/1..2 2/3")).passes();
         // A durable replacement has the same effect.
         let covered = twice_replaced().durable(1, 3).boot(1);
-        covered.clone().up(1, old).breaks(Invariant::AckedDurable);
+        covered.up(1, old).breaks(Invariant::AckedDurable);
         let stale = log("1/1..2 2/3..4");
         covered.up(1, stale).passes();
     }
 
     #[test]
     fn recovery_finds_only_what_was_appended() {
-        let stream = Stream::new().up(1, empty()).append(1, "1/1").boot(1);
-        stream.clone().up(1, log("1/1")).passes();
-        stream.clone().up(1, log("1/1-forged")).breaks(RULE);
+        let stream = new_store().append(1, "1/1").boot(1);
+        stream.up(1, log("1/1")).passes();
+        stream.up(1, log("1/1-forged")).breaks(RULE);
         stream.up(1, log("1/1..2")).breaks(RULE);
     }
 
     #[test]
     fn what_was_lost_once_stays_lost() {
-        let stream = Stream::new()
-            .up(1, empty())
+        let stream = new_store()
             .append(1, "1/1..2")
             .durable(1, 1)
-            .power_cut(1)
-            .boot(1)
+            .reboot(1)
             .up(1, log("1/1"))
             .killed(1)
             .boot(1);
-        stream.clone().up(1, log("1/1")).passes();
+        stream.up(1, log("1/1")).passes();
         stream.up(1, log("1/1..2")).breaks(RULE);
     }
 
     #[test]
     fn a_discarding_install_ends_the_whole_log() {
-        let stream = Stream::new()
-            .up(1, empty())
-            .append(1, "1/1..3")
-            .durable(1, 3)
-            .installed(1, "2/2", false)
-            .boot(1);
+        let stream = acked_three().installed(1, "2/2", false).boot(1);
         let nothing = snapshot(empty_from(3), "2/2", 7);
-        stream.clone().up(1, nothing.clone()).passes();
+        stream.up(1, nothing.clone()).passes();
         // This happened in dqlite-raft (#373).
         let behind = snapshot(log("1/3"), "2/2", 7);
-        stream.clone().up(1, behind.clone()).breaks(RULE);
+        stream.up(1, behind.clone()).breaks(RULE);
         let below = snapshot(log("1/1..2"), "2/2", 7);
-        stream.clone().up(1, below.clone()).breaks(RULE);
+        stream.up(1, below.clone()).breaks(RULE);
         let again = stream.up(1, nothing).boot(1);
         again.up(1, below).breaks(RULE);
         // The same if the process ended before it reported the install as durable.
-        let silent = Stream::new()
-            .up(1, empty())
-            .append(1, "1/1..3")
-            .truncate(1, 3)
-            .boot(1);
+        let silent = new_store().append(1, "1/1..3").truncate(1, 3).boot(1);
         silent.up(1, behind).breaks(RULE);
     }
 
     #[test]
     fn an_install_keeps_only_what_continues_it() {
-        let stream = Stream::new().up(1, empty()).append(1, "1/1..3");
-        stream.clone().installed(1, "1/2", true).passes();
+        let stream = new_store().append(1, "1/1..3");
+        stream.installed(1, "1/2", true).passes();
         stream.installed(1, "2/2", true).breaks(RULE);
     }
 
     #[test]
     fn segments_below_the_snapshot_may_come_back_as_they_were() {
-        let saved = Stream::new()
-            .up(1, empty())
-            .append(1, "1/1..3")
-            .durable(1, 3)
+        let saved = acked_three()
             .saved(1, "1/2")
             .boot(1)
             .up(1, snapshot(log("1/3"), "1/2", 7))
             .boot(1);
         let all = snapshot(log("1/1..3"), "1/2", 7);
-        saved.clone().up(1, all).passes();
+        saved.up(1, all).passes();
         let other = snapshot(log("1/1 1/2-forged 1/3"), "1/2", 7);
         saved.up(1, other).breaks(RULE);
     }

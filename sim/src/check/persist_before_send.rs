@@ -1,48 +1,43 @@
 //! Checks the rule `persist-before-send`: no message promises anything that is not durable.
 
-use super::{Checker, Model, StoreModel, violation};
+use super::{Checked, Checker, Model, StoreModel, broken};
 use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
-use crate::verdict::{Invariant::PersistBeforeSend as RULE, Violation};
 
 /// Raft, figure 2: "updated on stable storage before responding to RPCs".
-#[derive(Clone)]
+#[derive(Default, Clone)]
 pub struct PersistBeforeSend;
 
 impl Checker for PersistBeforeSend {
-    fn record(&mut self, _: &Record, _: &Model) -> Result<(), Violation> {
-        Ok(())
-    }
-
-    fn message(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
+    fn message(&mut self, record: &Record, model: &Model) -> Checked {
         let TraceEvent::Sent(sent) = &record.what else {
             return Ok(());
         };
-        check(&model.node(sent.from).store, sent.claim).map_err(|what| {
+        check(&model.node(sent.from).store, sent.claim).map_err(|seen| {
             let kind = sent.message.kind();
             let (from, to) = (sent.from, sent.to);
-            violation(RULE, format!("n{from}: {kind} to n{to}: {what}"))
+            seen.prefixed(&format!("n{from}: {kind} to n{to}"))
         })
     }
 }
 
-fn check(store: &StoreModel, claim: Claim) -> Result<(), String> {
+fn check(store: &StoreModel, claim: Claim) -> Checked {
     let Some(term) = claim.term() else {
         return Ok(());
     };
     let durable = store.hard_state();
     if durable.term < term {
         let durable = durable.term;
-        return Err(format!("speaks in term {term}, durable is {durable}"));
+        return broken(format!("speaks in term {term}, durable is {durable}"));
     }
     match claim {
         // If a later term is durable, no other vote in the earlier term can follow.
         Claim::Votes(_, candidate) if durable.term == term && durable.vote != Some(candidate) => {
-            Err(format!("the vote in term {term} is not durable"))
+            broken(format!("the vote in term {term} is not durable"))
         }
         Claim::Accepts(_, index) if index > store.durable_index() => {
             let durable = store.durable_index();
-            Err(format!("accepts up to {index}, durable up to {durable}"))
+            broken(format!("accepts up to {index}, durable up to {durable}"))
         }
         _ => Ok(()),
     }
@@ -54,62 +49,46 @@ mod tests {
     use afterimage_engine::{Index, Term};
 
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::PersistBeforeSend as RULE;
 
     /// In term 2 with a vote for n3, 2/1 durable and 2/2 not.
-    fn check(term: u64, to: u64, body: Body, holds: bool) {
-        let stream = Stream::new()
-            .up(1, empty())
-            .hard_state(1, 2, Some(3))
+    fn sends(term: u64, to: u64, body: Body) -> Stream {
+        let voted = new_store().hard_state(1, 2, Some(3));
+        voted
             .append(1, "2/1..2")
             .durable(1, 1)
-            .sent(1, to, term, body);
-        if holds {
-            stream.passes();
-        } else {
-            stream.breaks(RULE);
-        }
+            .sent(1, to, term, body)
     }
 
     #[test]
     fn a_term_is_durable_before_a_message_names_it() {
         let (round, granted) = (1, true);
-        check(2, 2, Body::HeartbeatReply { round }, true);
-        check(1, 2, Body::HeartbeatReply { round }, true);
-        check(3, 2, Body::HeartbeatReply { round }, false);
-        check(3, 2, Body::VoteReply { granted: false }, false);
-        check(3, 2, Body::PreVoteReply { granted }, true);
-        let (last_index, last_term) = (Index(1), Term(2));
-        check(
-            3,
-            2,
-            Body::PreVote {
-                last_index,
-                last_term,
-            },
-            true,
-        );
+        sends(2, 2, Body::HeartbeatReply { round }).passes();
+        sends(1, 2, Body::HeartbeatReply { round }).passes();
+        sends(3, 2, Body::HeartbeatReply { round }).breaks(RULE);
+        sends(3, 2, Body::VoteReply { granted: false }).breaks(RULE);
+        sends(3, 2, Body::PreVoteReply { granted }).passes();
+        let request = Body::PreVote {
+            last_index: Index(1),
+            last_term: Term(2),
+        };
+        sends(3, 2, request).passes();
     }
 
     #[test]
     fn a_vote_is_durable_before_it_is_given() {
         let granted = true;
-        check(2, 3, Body::VoteReply { granted }, true);
-        check(2, 2, Body::VoteReply { granted }, false);
-        check(2, 2, Body::VoteReply { granted: false }, true);
-        check(1, 2, Body::VoteReply { granted }, true);
+        sends(2, 3, Body::VoteReply { granted }).passes();
+        sends(2, 2, Body::VoteReply { granted }).breaks(RULE);
+        sends(2, 2, Body::VoteReply { granted: false }).passes();
+        sends(1, 2, Body::VoteReply { granted }).passes();
         // A candidate's request rests on its vote for itself.
-        let (last_index, last_term) = (Index(1), Term(2));
-        check(
-            2,
-            2,
-            Body::Vote {
-                last_index,
-                last_term,
-                handover: false,
-            },
-            false,
-        );
+        let request = Body::Vote {
+            last_index: Index(1),
+            last_term: Term(2),
+            handover: false,
+        };
+        sends(2, 2, request).breaks(RULE);
     }
 
     #[test]
@@ -117,12 +96,11 @@ mod tests {
         let accepted = |index| Body::AppendAccepted {
             match_index: Index(index),
         };
-        check(2, 3, accepted(1), true);
-        check(2, 3, accepted(2), false);
-        check(3, 3, accepted(1), false);
+        sends(2, 3, accepted(1)).passes();
+        sends(2, 3, accepted(2)).breaks(RULE);
+        sends(3, 3, accepted(1)).breaks(RULE);
         // A replaced entry no longer counts.
-        Stream::new()
-            .up(1, empty())
+        new_store()
             .hard_state(1, 2, None)
             .append(1, "1/1")
             .durable(1, 1)
@@ -130,8 +108,7 @@ mod tests {
             .sent(1, 3, 2, accepted(1))
             .breaks(RULE);
         // An entry that the snapshot covers counts.
-        Stream::new()
-            .up(1, empty())
+        new_store()
             .hard_state(1, 2, None)
             .installed(1, "1/5", false)
             .sent(1, 3, 2, accepted(5))

@@ -7,11 +7,8 @@ use std::hash::Hash;
 use afterimage_engine::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{
-    Checker, DiskDamage, Model, Seen, StoreModel, acked_durable, no_resurrection, violation,
-};
-use crate::trace::{Complaint, Contents, Record, TraceEvent};
-use crate::verdict::{Invariant::RecoveryIdempotent as RULE, Violation};
+use super::{Checked, Checker, DiskDamage, Model, StoreModel, acked_durable, no_resurrection};
+use crate::trace::{Complaint, Contents, TraceEvent};
 
 /// After a power cut nothing is pending, so all opens until the node runs again must agree in
 /// everything. After a kill the cache may hold data that was never promised. An open that is itself
@@ -35,22 +32,17 @@ struct Boot {
 }
 
 impl Checker for RecoveryIdempotent {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let Some((id, node)) = model.node_of(record) else {
-            return Ok(());
-        };
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+        let node = model.node(id);
         let boot = self.nodes.entry(id).or_default();
-        if DiskDamage::of(&record.what) != DiskDamage::None {
+        if DiskDamage::of(what) != DiskDamage::None {
             // The disk image has changed, and the cache may hide the change.
-            *boot = Boot {
-                is_changed: true,
-                is_settled: false,
-                first_open: None,
-                ..std::mem::take(boot)
-            };
+            boot.is_changed = true;
+            boot.is_settled = false;
+            boot.first_open = None;
         }
         let bad_disk = node.disk_damage != DiskDamage::None;
-        let checked = match &record.what {
+        match what {
             TraceEvent::Boot { .. } => {
                 boot.is_settled = !boot.is_changed;
                 boot.promised = node.store.clone();
@@ -79,8 +71,7 @@ impl Checker for RecoveryIdempotent {
                 }
             }
             _ => Ok(()),
-        };
-        checked.map_err(|seen| violation(RULE, seen.on(id)))
+        }
     }
 
     fn hash_memory(&self, hasher: &mut Xxh3) {
@@ -89,7 +80,7 @@ impl Checker for RecoveryIdempotent {
 }
 
 impl Boot {
-    fn reopened(&mut self, contents: &Result<Contents, Complaint>) -> Result<(), Seen> {
+    fn reopened(&mut self, contents: &Result<Contents, Complaint>) -> Checked {
         let contents = contents
             .as_ref()
             .map_err(|why| format!("opening again failed: {why}"))?;
@@ -101,7 +92,7 @@ impl Boot {
             .map_err(|seen| seen.prefixed("opened again"))
     }
 
-    fn compare(&mut self, contents: &Contents) -> Result<(), Seen> {
+    fn compare(&mut self, contents: &Contents) -> Checked {
         match &self.first_open {
             Some(first) if first != contents => Err(difference(first, contents).into()),
             Some(_) => Ok(()),
@@ -134,7 +125,7 @@ fn difference(one: &Contents, other: &Contents) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::RecoveryIdempotent as RULE;
 
     /// 1/1 is durable, 1/2 is not.
     fn ran() -> Stream {
@@ -153,13 +144,12 @@ mod tests {
 
     #[test]
     fn opens_of_one_image_agree() {
-        let cut = || ran().power_cut(1).boot(1);
-        cut().reopened(1, short()).up(1, short()).passes();
-        cut().up(1, short()).reopened(1, short()).passes();
-        cut().reopened(1, short()).up(1, long()).breaks(RULE);
-        cut().up(1, long()).reopened(1, short()).breaks(RULE);
-        cut()
-            .reopened(1, voted(short(), 1, None))
+        let cut = ran().reboot(1);
+        cut.reopened(1, short()).up(1, short()).passes();
+        cut.up(1, short()).reopened(1, short()).passes();
+        cut.reopened(1, short()).up(1, long()).breaks(RULE);
+        cut.up(1, long()).reopened(1, short()).breaks(RULE);
+        cut.reopened(1, voted(short(), 1, None))
             .up(1, short())
             .breaks(RULE);
     }
@@ -167,46 +157,37 @@ mod tests {
     /// This also holds if the disk does not report the damage.
     #[test]
     fn a_damaged_disk_is_another_image() {
-        let cut = || ran().power_cut(1).boot(1).reopened(1, short());
-        cut().up(1, long()).breaks(RULE);
-        cut().lost_write(1).up(1, long()).passes();
-        cut().rotten(1).up(1, long()).passes();
+        let cut = ran().reboot(1).reopened(1, short());
+        cut.up(1, long()).breaks(RULE);
+        cut.lost_write(1).up(1, long()).passes();
+        cut.rotten(1).up(1, long()).passes();
     }
 
     #[test]
     fn an_interrupted_open_and_the_next_one_agree() {
-        let cut = || {
-            ran()
-                .power_cut(1)
-                .boot(1)
-                .reopened(1, long())
-                .power_cut(1)
-                .boot(1)
-        };
-        cut().up(1, long()).passes();
-        cut().up(1, short()).breaks(RULE);
+        let cut = ran().reboot(1).reopened(1, long()).reboot(1);
+        cut.up(1, long()).passes();
+        cut.up(1, short()).breaks(RULE);
         // Another image may give another result.
-        cut()
-            .up(1, long())
+        cut.up(1, long())
             .append(1, "1/3")
-            .power_cut(1)
-            .boot(1)
+            .reboot(1)
             .up(1, log("1/1..3"))
             .passes();
     }
 
     #[test]
     fn after_a_kill_only_promised_data_must_be_there() {
-        let killed = || ran().killed(1).boot(1);
-        killed().reopened(1, short()).up(1, long()).passes();
-        killed().up(1, long()).reopened(1, short()).passes();
-        killed().up(1, long()).reopened(1, empty()).breaks(RULE);
-        killed().reopened(1, log("1/1-forged")).breaks(RULE);
+        let killed = ran().killed(1).boot(1);
+        killed.reopened(1, short()).up(1, long()).passes();
+        killed.up(1, long()).reopened(1, short()).passes();
+        killed.up(1, long()).reopened(1, empty()).breaks(RULE);
+        killed.reopened(1, log("1/1-forged")).breaks(RULE);
     }
 
     #[test]
     fn opening_again_never_fails() {
-        ran().power_cut(1).boot(1).reopen_failed(1).breaks(RULE);
+        ran().reboot(1).reopen_failed(1).breaks(RULE);
         ran().killed(1).boot(1).reopen_failed(1).breaks(RULE);
     }
 }

@@ -1,8 +1,14 @@
 //! What a checker saw when a rule was broken.
 
-use afterimage_engine::NodeId;
-
 use crate::trace::names::EntryName;
+
+/// The result of a check.
+pub type Checked = Result<(), Seen>;
+
+/// The result of a check that saw this, and blames no particular entry.
+pub fn broken(text: impl Into<String>) -> Checked {
+    Err(Seen::from(text.into()))
+}
 
 /// A description in words, and the entry that it is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,6 +18,7 @@ pub struct Seen {
 }
 
 impl Seen {
+    /// `text` is about this entry.
     pub fn of(entry: impl Into<EntryName>, text: String) -> Self {
         Seen {
             text,
@@ -19,10 +26,7 @@ impl Seen {
         }
     }
 
-    pub fn on(self, node: NodeId) -> Self {
-        self.prefixed(&format!("n{node}"))
-    }
-
+    /// Puts `prefix` and a colon before the text.
     pub fn prefixed(self, prefix: &str) -> Self {
         Seen {
             text: format!("{prefix}: {}", self.text),
@@ -34,11 +38,5 @@ impl Seen {
 impl From<String> for Seen {
     fn from(text: String) -> Self {
         Seen { text, entry: None }
-    }
-}
-
-impl From<&str> for Seen {
-    fn from(text: &str) -> Self {
-        text.to_owned().into()
     }
 }

@@ -1,42 +1,37 @@
 //! Checks the rule `snapshot-covers-log`: the log starts at most one entry after the snapshot's
 //! end, and everything can be read.
 
-use afterimage_engine::Index;
+use afterimage_engine::NodeId;
 
-use super::{Checker, DiskDamage, Model, violation};
-use crate::trace::{Contents, Record};
-use crate::verdict::{Invariant::SnapshotCoversLog as RULE, Violation};
+use super::{Checked, Checker, Model, broken};
+use crate::trace::{Contents, TraceEvent};
 
-#[derive(Clone)]
+#[derive(Default, Clone)]
 pub struct SnapshotCoversLog;
 
 impl Checker for SnapshotCoversLog {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let (Some(contents), Some((id, node))) = (record.what.contents(), model.node_of(record))
-        else {
-            return Ok(());
-        };
-        // Bad disks are judged by `corruption-reported`.
-        if contents.corrupt && node.disk_damage != DiskDamage::None {
-            return Ok(());
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+        match what.contents() {
+            // Bad disks are judged by `corruption-reported`.
+            Some(contents) if !contents.corrupt || model.is_healthy(id) => check(contents),
+            _ => Ok(()),
         }
-        check(contents).map_err(|what| violation(RULE, format!("n{id}: {what}")))
     }
 }
 
-fn check(contents: &Contents) -> Result<(), String> {
+fn check(contents: &Contents) -> Checked {
     if let Some(why) = &contents.unreadable {
-        return Err(format!("the store can't be read back: {why}"));
+        return broken(format!("the store can't be read back: {why}"));
     }
-    let covered = contents.snapshot.map_or(Index(0), |(last, ..)| last);
+    let covered = contents.snapshot_index();
     if contents.first_index > covered.next() {
-        return Err(format!(
+        return broken(format!(
             "the log starts at {}, the snapshot ends at {covered}",
             contents.first_index
         ));
     }
     if contents.last_index < covered {
-        return Err(format!(
+        return broken(format!(
             "the log ends at {}, before the snapshot's end {covered}",
             contents.last_index
         ));
@@ -47,10 +42,10 @@ fn check(contents: &Contents) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::SnapshotCoversLog as RULE;
 
     fn start() -> Stream {
-        Stream::new().up(1, empty()).append(1, "1/1..4").boot(1)
+        new_store().append(1, "1/1..4").boot(1)
     }
 
     #[test]

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
-use super::{Checker, Model, NodeModel, Seen, violation};
-use crate::trace::{Contents, Record, TraceEvent};
-use crate::verdict::{Invariant::StateMachineSafety as RULE, Violation};
+use super::{Checked, Checker, Model, NodeModel, Seen, broken};
+use crate::trace::{Contents, TraceEvent};
 
 /// The same holds for committed entries and for the states in snapshots. Each node must also apply
 /// entries in order, without a gap. Entries that every node has in a snapshot are forgotten.
@@ -22,31 +21,22 @@ pub struct StateMachineSafety {
 }
 
 impl Checker for StateMachineSafety {
-    fn record(&mut self, record: &Record, model: &Model) -> Result<(), Violation> {
-        let Some((id, node)) = model.node_of(record) else {
-            return Ok(());
-        };
-        let checked = match &record.what {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+        match what {
             TraceEvent::Boot { .. } => {
                 self.last_applied.insert(id, Index(0));
                 Ok(())
             }
             TraceEvent::Up(contents) => self.check_recovered(id, model, contents),
-            TraceEvent::Engine(event) => self.check_event(id, model, node, event),
+            TraceEvent::Engine(event) => self.check_event(id, model, event),
             _ => Ok(()),
-        };
-        checked.map_err(|seen| violation(RULE, seen.on(id)))
+        }
     }
 }
 
 impl StateMachineSafety {
-    fn check_event(
-        &mut self,
-        id: NodeId,
-        model: &Model,
-        node: &NodeModel,
-        event: &Event,
-    ) -> Result<(), Seen> {
+    fn check_event(&mut self, id: NodeId, model: &Model, event: &Event) -> Checked {
+        let node = model.node(id);
         match event {
             Event::Committed { index, .. } => check_commit(model, node, *index),
             Event::Appended { entries } => match entries.first() {
@@ -72,95 +62,88 @@ impl StateMachineSafety {
         }
     }
 
-    fn check_applied(&mut self, id: NodeId, model: &Model, entry: EntryId) -> Result<(), Seen> {
-        let at = self.last_applied.entry(id).or_default();
-        if entry.index != at.next() {
-            return Err(format!("applied {} after {at}", entry.index).into());
+    fn check_applied(&mut self, id: NodeId, model: &Model, entry: EntryId) -> Checked {
+        let position = self.last_applied.entry(id).or_default();
+        if entry.index != position.next() {
+            return broken(format!("applied {} after {position}", entry.index));
         }
-        *at = entry.index;
+        *position = entry.index;
         let committed = model.committed.get(entry.index).map(|c| c.entry);
         let agreed = *self.applied.entry(entry.index).or_insert(entry);
         match committed.filter(|c| *c != entry).or(Some(agreed)) {
-            Some(other) if other != entry => Err(format!(
+            Some(other) if other != entry => broken(format!(
                 "applied {}, others {}",
                 name(entry),
                 name_beside(other, entry)
-            )
-            .into()),
+            )),
             _ => Ok(()),
         }
     }
 
-    fn check_recovered(
-        &mut self,
-        id: NodeId,
-        model: &Model,
-        contents: &Contents,
-    ) -> Result<(), Seen> {
+    fn check_recovered(&mut self, id: NodeId, model: &Model, contents: &Contents) -> Checked {
         let Some((last_index, last_term, crc)) = contents.snapshot else {
             return Ok(());
         };
         // The state machine starts from the snapshot.
-        let at = self.last_applied.entry(id).or_default();
-        *at = last_index.max(*at);
+        let position = self.last_applied.entry(id).or_default();
+        *position = last_index.max(*position);
         let state = (last_term, crc);
         if *self.snapshots.entry(last_index).or_insert(state) != state {
-            return Err(
-                format!("its snapshot up to {last_index} holds another state than others").into(),
-            );
+            return broken(format!(
+                "its snapshot up to {last_index} holds another state than others"
+            ));
         }
         match model.committed.get(last_index) {
-            Some(c) if c.entry.term != last_term => Err(format!(
+            Some(c) if c.entry.term != last_term => broken(format!(
                 "its snapshot ends with {last_term}/{last_index}, committed was {}",
                 name(c.entry)
-            )
-            .into()),
+            )),
             _ => Ok(()),
         }
     }
 }
 
-fn check_commit(model: &Model, node: &NodeModel, index: Index) -> Result<(), Seen> {
-    let mut at = node.commit.max(node.store.snapshot_index()).next();
-    while at <= index {
-        let Some(entry) = node.store.entry(at) else {
-            return Err(format!(
+fn check_commit(model: &Model, node: &NodeModel, index: Index) -> Checked {
+    let mut position = node.commit.max(node.store.snapshot_index()).next();
+    while position <= index {
+        let Some(entry) = node.store.entry(position) else {
+            return broken(format!(
                 "committed {index}, its log ends at {}",
                 node.store.last_index()
-            )
-            .into());
+            ));
         };
-        if let Some(c) = model.committed.get(at)
+        if let Some(c) = model.committed.get(position)
             && c.entry != entry
         {
             let others = name_beside(c.entry, entry);
             let what = format!("committed {}, others {others}", name(entry));
             return Err(Seen::of(&entry, what));
         }
-        at = at.next();
+        position = position.next();
     }
     Ok(())
 }
 
-fn check_truncation(node: &NodeModel, from: Index) -> Result<(), Seen> {
+fn check_truncation(node: &NodeModel, from: Index) -> Checked {
     if from <= node.commit && from <= node.store.last_index() {
-        return Err(format!("truncated from {from}, committed up to {}", node.commit).into());
+        return broken(format!(
+            "truncated from {from}, committed up to {}",
+            node.commit
+        ));
     }
     Ok(())
 }
 
-fn check_restored(model: &Model, last_index: Index, last_term: Term) -> Result<(), Seen> {
+fn check_restored(model: &Model, last_index: Index, last_term: Term) -> Checked {
     match model.committed.get(last_index) {
-        Some(c) if c.entry.term != last_term => Err(format!(
+        Some(c) if c.entry.term != last_term => broken(format!(
             "restored {last_term}/{last_index}, committed was {}",
             name(c.entry)
-        )
-        .into()),
-        None if last_index > model.committed.last() => Err(format!(
+        )),
+        None if last_index > model.committed.last() => broken(format!(
             "restored {last_term}/{last_index}, committed up to {}",
             model.committed.last()
-        )
-        .into()),
+        )),
         _ => Ok(()),
     }
 }
@@ -181,7 +164,7 @@ fn name_beside(other: EntryId, entry: EntryId) -> String {
 #[cfg(test)]
 mod tests {
     use super::super::testing::*;
-    use super::RULE;
+    use crate::verdict::Invariant::StateMachineSafety as RULE;
 
     fn start() -> Stream {
         Stream::new()
@@ -202,9 +185,9 @@ mod tests {
     fn one_applied_entry_an_index() {
         start().applied(1, "1/1").applied(2, "1/1").passes();
         start().applied(2, "1/1").applied(2, "2/2").breaks(RULE);
-        let uncommitted = || Stream::new().applied(1, "1/1");
-        uncommitted().applied(2, "2/1").breaks(RULE);
-        uncommitted().applied(2, "1/1-forged").breaks(RULE);
+        let uncommitted = Stream::new().applied(1, "1/1");
+        uncommitted.applied(2, "2/1").breaks(RULE);
+        uncommitted.applied(2, "1/1-forged").breaks(RULE);
     }
 
     #[test]
@@ -214,13 +197,13 @@ mod tests {
         start().applied(1, "1/1").applied(1, "1/1").breaks(RULE);
         start().restored(1, "1/1").applied(1, "1/2").passes();
         start().applied(1, "1/1").boot(1).applied(1, "1/1").passes();
-        let snapshotted = || start().saved(1, "1/1").boot(1);
+        let snapshotted = start().saved(1, "1/1").boot(1);
         let contents = snapshot(log("1/1..2"), "1/1", 7);
-        snapshotted()
+        snapshotted
             .up(1, contents.clone())
             .applied(1, "1/2")
             .passes();
-        snapshotted().up(1, contents).applied(1, "1/1").breaks(RULE);
+        snapshotted.up(1, contents).applied(1, "1/1").breaks(RULE);
     }
 
     #[test]

@@ -15,9 +15,10 @@ use super::{Checkers, Model};
 use crate::disk::{CrashReport, DamageKind, FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::member::{Claim, Sent};
 use crate::trace::{Contents, Operation, Record, TraceEvent};
-use crate::verdict::{Invariant, Violation};
+use crate::verdict::Invariant;
 
-/// A run, written down record by record.
+/// A run, written down record by record. Each method returns a longer copy, so that one
+/// beginning can be continued in several ways.
 #[derive(Clone, Default)]
 pub struct Stream(Vec<Record>);
 
@@ -104,6 +105,39 @@ fn membership(voters: &[u64]) -> Membership {
     Membership::of(voters.iter().copied().map(NodeId))
 }
 
+pub fn heartbeat() -> Body {
+    Body::Heartbeat {
+        commit: Index(0),
+        round: 1,
+    }
+}
+
+/// n1 is up, with an empty store.
+pub fn new_store() -> Stream {
+    Stream::new().up(1, empty())
+}
+
+/// n1 has acknowledged 1/1..3 as durable.
+pub fn acked_three() -> Stream {
+    new_store().append(1, "1/1..3").durable(1, 3)
+}
+
+/// n1, n2 and n3 found a cluster, and are up with empty stores.
+pub fn three_members() -> Stream {
+    let founded = Stream::new().members(&[1, 2, 3]);
+    (1..=3).fold(founded, |stream, id| stream.boot(id).up(id, empty()))
+}
+
+/// The checkers after these records, none of which may break a rule.
+#[track_caller]
+fn accepted(records: &[Record]) -> Checkers {
+    let mut checkers = Checkers::new();
+    for record in records {
+        assert_eq!(checkers.record(record), None);
+    }
+    checkers
+}
+
 impl Stream {
     pub fn new() -> Self {
         Stream::default()
@@ -111,30 +145,24 @@ impl Stream {
 
     /// Asserts that no checker reports a violation.
     #[track_caller]
-    pub fn passes(self) {
-        assert_eq!(self.violation(), None);
+    pub fn passes(&self) {
+        assert_eq!(accepted(&self.0).finish(), None);
     }
 
-    /// Asserts that the last record breaks this rule, and that no record before it breaks any.
+    /// Asserts that the last record or the end of the run breaks this rule, and nothing before.
     #[track_caller]
-    pub fn breaks(mut self, rule: Invariant) {
-        let found = self.clone().violation();
+    pub fn breaks(&self, rule: Invariant) {
+        let (last, before) = self.0.split_last().expect("a record");
+        let mut checkers = accepted(before);
+        checkers.record(last);
+        let found = checkers.finish();
         assert_eq!(found.as_ref().map(|v| v.invariant), Some(rule), "{found:?}");
-        self.0.pop();
-        let mut checkers = Checkers::new();
-        for record in &self.0 {
-            assert_eq!(checkers.record(record), None);
-        }
     }
 
     /// Asserts that the rule is broken, and that this shows only when the run is over.
     #[track_caller]
-    pub fn breaks_at_the_end(self, rule: Invariant) {
-        let mut checkers = Checkers::new();
-        for record in &self.0 {
-            assert_eq!(checkers.record(record), None);
-        }
-        assert_eq!(checkers.finish().map(|v| v.invariant), Some(rule));
+    pub fn breaks_at_the_end(&self, rule: Invariant) {
+        assert_eq!(accepted(&self.0).finish().map(|v| v.invariant), Some(rule));
     }
 
     /// The model after all records of the stream.
@@ -144,33 +172,26 @@ impl Stream {
         model
     }
 
-    fn violation(self) -> Option<Violation> {
-        let mut checkers = Checkers::new();
-        for record in &self.0 {
-            checkers.record(record);
-        }
-        checkers.finish()
+    pub fn records(&self) -> Vec<Record> {
+        self.0.clone()
     }
 
-    pub fn records(self) -> Vec<Record> {
-        self.0
-    }
-
-    pub fn push(mut self, node: Option<u64>, what: TraceEvent) -> Self {
-        self.0.push(Record {
+    pub fn push(&self, node: Option<u64>, what: TraceEvent) -> Self {
+        let mut longer = self.clone();
+        longer.0.push(Record {
             time_us: self.0.len() as u64,
             node: node.map(NodeId),
             what,
         });
-        self
+        longer
     }
 
-    pub fn event(self, node: u64, event: Event) -> Self {
+    pub fn event(&self, node: u64, event: Event) -> Self {
         self.push(Some(node), TraceEvent::Engine(event))
     }
 
     /// The members at the beginning.
-    pub fn members(self, voters: &[u64]) -> Self {
+    pub fn members(&self, voters: &[u64]) -> Self {
         self.push(None, TraceEvent::Members(membership(voters)))
     }
     fn founders(&self) -> Membership {
@@ -180,7 +201,7 @@ impl Stream {
         });
         found.unwrap_or_default()
     }
-    pub fn changed(self, node: u64, index: u64, voters: &[u64]) -> Self {
+    pub fn changed(&self, node: u64, index: u64, voters: &[u64]) -> Self {
         let event = Event::MembershipChanged {
             index: Index(index),
             membership: membership(voters),
@@ -188,7 +209,7 @@ impl Stream {
         self.event(node, event)
     }
 
-    pub fn learner(self, node: u64, index: u64, voters: &[u64], learner: u64) -> Self {
+    pub fn learner(&self, node: u64, index: u64, voters: &[u64], learner: u64) -> Self {
         let event = Event::MembershipChanged {
             index: Index(index),
             membership: Membership {
@@ -200,47 +221,43 @@ impl Stream {
     }
 
     // --- a node's life
-    pub fn boot(self, node: u64) -> Self {
+    pub fn boot(&self, node: u64) -> Self {
         self.push(Some(node), TraceEvent::Boot { incarnation: 1 })
     }
-    pub fn read_back(self, node: u64, contents: Contents) -> Self {
+    pub fn read_back(&self, node: u64, contents: Contents) -> Self {
         self.push(Some(node), TraceEvent::Read(contents))
     }
-    pub fn up(self, node: u64, contents: Contents) -> Self {
+    pub fn up(&self, node: u64, contents: Contents) -> Self {
         self.push(Some(node), TraceEvent::Up(contents))
     }
-    pub fn power_cut(self, node: u64) -> Self {
+    pub fn power_cut(&self, node: u64) -> Self {
         self.push(Some(node), TraceEvent::PowerCut(CrashReport::default()))
     }
-    pub fn killed(self, node: u64) -> Self {
+    /// The power is cut, and the node begins to open its store again.
+    pub fn reboot(&self, node: u64) -> Self {
+        self.power_cut(node).boot(node)
+    }
+    pub fn killed(&self, node: u64) -> Self {
         self.push(Some(node), TraceEvent::Killed)
     }
-    pub fn open_failed(self, node: u64, excused: bool) -> Self {
-        let error = "bad".to_owned().into();
-        let corrupt = false;
-        self.push(
-            Some(node),
-            TraceEvent::OpenFailed {
-                error,
-                excused,
-                corrupt,
-            },
-        )
+    pub fn open_failed(&self, node: u64, excused: bool) -> Self {
+        let what = TraceEvent::OpenFailed {
+            error: "bad".to_owned().into(),
+            excused,
+            corrupt: false,
+        };
+        self.push(Some(node), what)
     }
-    pub fn died(self, node: u64, excused: bool) -> Self {
-        let error = "bad".to_owned().into();
-        let corrupt = false;
-        self.push(
-            Some(node),
-            TraceEvent::Died {
-                error,
-                excused,
-                corrupt,
-            },
-        )
+    pub fn died(&self, node: u64, excused: bool) -> Self {
+        let what = TraceEvent::Died {
+            error: "bad".to_owned().into(),
+            excused,
+            corrupt: false,
+        };
+        self.push(Some(node), what)
     }
     /// The open fails with an error that names a corruption.
-    pub fn open_refused(self, node: u64) -> Self {
+    pub fn open_refused(&self, node: u64) -> Self {
         let what = TraceEvent::OpenFailed {
             error: "log-1 is corrupt at offset 512".to_owned().into(),
             excused: false,
@@ -249,12 +266,12 @@ impl Stream {
         self.push(Some(node), what)
     }
     /// A bit on its disk flips.
-    pub fn rotten(self, node: u64) -> Self {
+    pub fn rotten(&self, node: u64) -> Self {
         let kind = DamageKind::Rot.observed();
         self.push(Some(node), TraceEvent::Fault { kind })
     }
     /// A write of its disk is acknowledged and lost.
-    pub fn lost_write(self, node: u64) -> Self {
+    pub fn lost_write(&self, node: u64) -> Self {
         let op = OpRecord {
             n: 1,
             kind: OpKind::Sync,
@@ -268,7 +285,7 @@ impl Stream {
         self.push(Some(node), TraceEvent::Disk(op))
     }
     /// The report of an open.
-    pub fn recovered(self, node: u64, ambiguous_tail: bool, bad_hard_state_slot: bool) -> Self {
+    pub fn recovered(&self, node: u64, ambiguous_tail: bool, bad_hard_state_slot: bool) -> Self {
         let report = Report {
             ambiguous_tail,
             bad_hard_state_slot,
@@ -276,41 +293,41 @@ impl Stream {
         };
         self.event(node, Event::Recovered(Box::new(report)))
     }
-    pub fn reopened(self, node: u64, contents: Contents) -> Self {
+    pub fn reopened(&self, node: u64, contents: Contents) -> Self {
         let contents = Ok(contents);
         self.push(Some(node), TraceEvent::Reopened { contents })
     }
-    pub fn reopen_failed(self, node: u64) -> Self {
+    pub fn reopen_failed(&self, node: u64) -> Self {
         let contents = Err("bad".to_owned().into());
         self.push(Some(node), TraceEvent::Reopened { contents })
     }
 
     // --- its store
-    pub fn append(self, node: u64, names: &str) -> Self {
+    pub fn append(&self, node: u64, names: &str) -> Self {
         let entries = entries(names);
         self.event(node, Event::Appended { entries })
     }
-    pub fn truncate(self, node: u64, from: u64) -> Self {
+    pub fn truncate(&self, node: u64, from: u64) -> Self {
         let from = Index(from);
         self.event(node, Event::TruncateRequested { from })
     }
-    pub fn truncated(self, node: u64, from: u64) -> Self {
+    pub fn truncated(&self, node: u64, from: u64) -> Self {
         let from = Index(from);
         self.event(node, Event::Truncated { from })
     }
-    pub fn durable(self, node: u64, index: u64) -> Self {
+    pub fn durable(&self, node: u64, index: u64) -> Self {
         let index = Index(index);
         self.event(node, Event::Durable { index })
     }
-    pub fn submitted(self, node: u64, term: u64, vote: Option<u64>) -> Self {
+    pub fn submitted(&self, node: u64, term: u64, vote: Option<u64>) -> Self {
         let hard_state = hard_state(term, vote);
         self.event(node, Event::HardStateSubmitted { hard_state })
     }
-    pub fn hard_state(self, node: u64, term: u64, vote: Option<u64>) -> Self {
+    pub fn hard_state(&self, node: u64, term: u64, vote: Option<u64>) -> Self {
         let hard_state = hard_state(term, vote);
         self.event(node, Event::HardStateDurable { hard_state })
     }
-    pub fn snapshot_given(self, node: u64, last: &str, crc: u32) -> Self {
+    pub fn snapshot_given(&self, node: u64, last: &str, crc: u32) -> Self {
         let last = entry(last);
         let what = TraceEvent::SnapshotGiven {
             last_index: last.index,
@@ -319,45 +336,42 @@ impl Stream {
         };
         self.push(Some(node), what)
     }
-    pub fn saved(self, node: u64, last: &str) -> Self {
+    pub fn saved(&self, node: u64, last: &str) -> Self {
         let meta = meta(last, self.founders());
         self.event(node, Event::SnapshotSaved { meta })
     }
-    pub fn saved_with(self, node: u64, last: &str, voters: &[u64]) -> Self {
+    pub fn saved_with(&self, node: u64, last: &str, voters: &[u64]) -> Self {
         let meta = meta(last, membership(voters));
         self.event(node, Event::SnapshotSaved { meta })
     }
-    pub fn installed(self, node: u64, last: &str, kept_suffix: bool) -> Self {
+    pub fn installed(&self, node: u64, last: &str, kept_suffix: bool) -> Self {
         let meta = meta(last, self.founders());
         self.event(node, Event::SnapshotInstalled { meta, kept_suffix })
     }
 
     // --- its Raft
-    pub fn role(self, node: u64, term: u64, role: Role) -> Self {
-        let (term, leader) = (Term(term), None);
-        self.event(
-            node,
-            Event::RoleChanged {
-                term,
-                role,
-                leader,
-                why: None,
-            },
-        )
+    pub fn role(&self, node: u64, term: u64, role: Role) -> Self {
+        let event = Event::RoleChanged {
+            term: Term(term),
+            role,
+            leader: None,
+            why: None,
+        };
+        self.event(node, event)
     }
-    pub fn voted(self, node: u64, term: u64, candidate: u64) -> Self {
+    pub fn voted(&self, node: u64, term: u64, candidate: u64) -> Self {
         let (term, candidate) = (Term(term), NodeId(candidate));
         self.event(node, Event::Voted { term, candidate })
     }
-    pub fn committed(self, node: u64, index: u64, term: u64) -> Self {
+    pub fn committed(&self, node: u64, index: u64, term: u64) -> Self {
         let (index, term) = (Index(index), Term(term));
         self.event(node, Event::Committed { index, term })
     }
-    pub fn applied(self, node: u64, name: &str) -> Self {
+    pub fn applied(&self, node: u64, name: &str) -> Self {
         let entry = entry(name);
         self.event(node, Event::Applied { entry })
     }
-    pub fn restored(self, node: u64, last: &str) -> Self {
+    pub fn restored(&self, node: u64, last: &str) -> Self {
         let last = entry(last);
         let event = Event::Restored {
             last_index: last.index,
@@ -365,7 +379,7 @@ impl Stream {
         };
         self.event(node, event)
     }
-    pub fn sent(self, from: u64, to: u64, term: u64, body: Body) -> Self {
+    pub fn sent(&self, from: u64, to: u64, term: u64, body: Body) -> Self {
         let message = Message {
             from: NodeId(from),
             to: NodeId(to),
@@ -377,7 +391,7 @@ impl Stream {
             TraceEvent::Sent(Sent::new(message.from, message.to, message)),
         )
     }
-    pub fn delivered(self, to: u64, from: u64, kind: &'static str, term: u64) -> Self {
+    pub fn delivered(&self, to: u64, from: u64, kind: &'static str, term: u64) -> Self {
         let delivered = TraceEvent::Delivered {
             from: NodeId(from),
             kind,
@@ -390,13 +404,13 @@ impl Stream {
     }
 
     // --- its clients
-    pub fn put(self, client: u64, sequence: u64, key: u32, value: u64) -> Self {
+    pub fn put(&self, client: u64, sequence: u64, key: u32, value: u64) -> Self {
         self.invoke(client, sequence, Operation::Put { key, value })
     }
-    pub fn get(self, client: u64, sequence: u64, key: u32) -> Self {
+    pub fn get(&self, client: u64, sequence: u64, key: u32) -> Self {
         self.invoke(client, sequence, Operation::Get { key })
     }
-    fn invoke(self, client: u64, sequence: u64, operation: Operation) -> Self {
+    fn invoke(&self, client: u64, sequence: u64, operation: Operation) -> Self {
         let kind = match operation {
             Operation::Put { .. } => RequestKind::Command,
             Operation::Get { .. } => RequestKind::Query,
@@ -409,17 +423,17 @@ impl Stream {
         };
         self.push(None, what)
     }
-    pub fn wrote(self, client: u64, sequence: u64, version: u64) -> Self {
+    pub fn wrote(&self, client: u64, sequence: u64, version: u64) -> Self {
         self.answer(client, sequence, version.to_le_bytes().to_vec())
     }
-    pub fn read(self, client: u64, sequence: u64, version: u64, value: u64) -> Self {
+    pub fn read(&self, client: u64, sequence: u64, version: u64, value: u64) -> Self {
         let words = [version.to_le_bytes(), value.to_le_bytes()];
         self.answer(client, sequence, words.concat())
     }
-    pub fn answer(self, client: u64, sequence: u64, body: Vec<u8>) -> Self {
+    pub fn answer(&self, client: u64, sequence: u64, body: Vec<u8>) -> Self {
         self.reply(client, sequence, Reply::Done(body))
     }
-    pub fn reply(self, client: u64, sequence: u64, reply: Reply) -> Self {
+    pub fn reply(&self, client: u64, sequence: u64, reply: Reply) -> Self {
         let what = TraceEvent::Reply {
             client,
             sequence,
@@ -429,20 +443,20 @@ impl Stream {
     }
 
     // --- its end
-    pub fn healed(self) -> Self {
+    pub fn healed(&self) -> Self {
         self.push(None, TraceEvent::Healed { core: None })
     }
     /// Only these are healed.
-    pub fn healed_core(self, core: &[u64]) -> Self {
+    pub fn healed_core(&self, core: &[u64]) -> Self {
         let core = core.iter().copied().map(NodeId).collect();
         self.push(None, TraceEvent::Healed { core: Some(core) })
     }
-    pub fn converged(self, yes: bool) -> Self {
+    pub fn converged(&self, yes: bool) -> Self {
         let within_us = yes.then_some(1);
         self.push(None, TraceEvent::Converged { within_us })
     }
     /// The node's state at the end of the run.
-    pub fn last(self, node: u64, leader: bool, term: u64, applied: u64, state: u64) -> Self {
+    pub fn last(&self, node: u64, leader: bool, term: u64, applied: u64, state: u64) -> Self {
         let what = TraceEvent::Final {
             leader,
             term: Term(term),
