@@ -5,13 +5,13 @@ use std::path::Path;
 
 use afterimage_sim::linear::{self, Explanation, History, Outcome};
 
+use crate::campaign::summary::{GREEN, RED, plural, seconds, styled};
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::json;
 use crate::out::{Out, Outputs};
 use crate::status::Status;
-use crate::summary::{GREEN, RED, plural, seconds, styled};
 
 pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     let text = read(&args.file)?;

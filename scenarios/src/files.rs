@@ -13,7 +13,7 @@ use afterimage_sim::verdict::Verdict;
 
 use crate::cli::{called, name};
 use crate::error::{Error, one_line};
-use crate::packed;
+use crate::out::packed;
 use crate::seed::PLAN;
 
 /// The directory for the plans of failing runs, unless `--out` names another one.

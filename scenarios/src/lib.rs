@@ -2,25 +2,16 @@
 //! seeds, planted bugs. It only prints and counts. `afterimage_sim` carries out the runs and judges
 //! them.
 
-mod again;
 mod campaign;
 mod causes;
 mod check;
 mod cli;
 mod clock;
-mod digest;
 mod error;
-mod explained;
 mod explore;
-mod explored;
-mod failure;
 mod files;
-mod github;
-mod hunt;
 mod interrupt;
 mod json;
-mod junit;
-mod keep;
 mod list;
 mod litmus;
 mod log;
@@ -28,22 +19,13 @@ mod merge;
 mod mutants;
 mod openraft;
 mod out;
-mod packed;
 mod page;
-mod perfetto;
 mod pool;
 mod program;
-mod progress;
-mod regress;
 mod replay;
-mod run;
 mod seed;
-mod shell;
 mod shrink;
 mod status;
-mod summary;
-mod totals;
-mod twice;
 
 use std::process::ExitCode;
 
@@ -108,21 +90,21 @@ fn dispatch(command: Command) -> Result<Status, Error> {
         Command::Test(args) => program::test(&args),
         Command::Record(args) => program::record(&args),
         Command::Kill(args) => program::kill(&args),
-        Command::Run(args) => run::run(&args),
+        Command::Run(args) => campaign::run::run(&args),
         Command::Merge(args) => merge::merge(&args),
         Command::Replay(args) => replay::replay(&args),
         Command::Explore(args) => explore::explore(&args),
         Command::Shrink(args) => shrink::command(&args),
-        Command::Keep(args) => keep::keep(&args),
-        Command::Regress(args) => regress::regress(&args),
+        Command::Keep(args) => seed::keep::keep(&args),
+        Command::Regress(args) => seed::regress::regress(&args),
         Command::Mutants(args) => mutants::mutants(&args),
         Command::Check(args) => check::check(&args),
         Command::Litmus(args) => litmus::litmus(&args),
         Command::List(args) => list::list(&args),
         Command::Log(command) => log::log(&command),
-        Command::Completions(args) => shell::completions(&args),
-        Command::Man(args) => shell::man(&args),
-        Command::Again(args) => again::again(&args),
+        Command::Completions(args) => cli::manual::completions(&args),
+        Command::Man(args) => cli::manual::man(&args),
+        Command::Again(args) => campaign::again::again(&args),
     }
 }
 

@@ -12,13 +12,13 @@ use afterimage_sim::verdict::Invariant;
 use anstyle::Style;
 use clap::ValueEnum;
 
+use crate::campaign::summary::styled;
 use crate::cli::ListArgs;
 use crate::error::Error;
 use crate::json;
 use crate::openraft;
 use crate::out::{Out, Outputs};
 use crate::status::Status;
-use crate::summary::styled;
 
 pub fn list(args: &ListArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(args.json.as_deref(), None)?;

@@ -4,12 +4,12 @@ use std::io::Write;
 
 use afterimage_disk::litmus::{self, Row, Suite};
 
+use crate::campaign::summary::{GREEN, RED, plural, styled};
 use crate::cli::{self, LitmusArgs};
 use crate::error::Error;
 use crate::json;
 use crate::out::{Out, Outputs};
 use crate::status::Status;
-use crate::summary::{GREEN, RED, plural, styled};
 
 pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
     let text = std::fs::read_to_string(&args.file).map_err(Error::io("read", &args.file))?;

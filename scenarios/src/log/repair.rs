@@ -12,12 +12,12 @@ use afterimage_engine::threads::SystemEnv;
 
 use super::json::{ActionItem, ProblemItem, RepairReport, VerifyReport};
 use super::verify;
+use crate::campaign::summary::plural;
 use crate::cli::LogRepairArgs;
 use crate::error::Error;
 use crate::json;
 use crate::out::{Out, Outputs};
 use crate::status::Status;
-use crate::summary::plural;
 
 pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
     let mut inspector = if args.yes {

@@ -6,12 +6,12 @@ use std::path::Path;
 use afterimage_engine::inspect::{Problem, Verified};
 
 use super::json::VerifyReport;
+use crate::campaign::summary::{GREEN, RED, plural, styled};
 use crate::cli::LogArgs;
 use crate::error::Error;
 use crate::json;
 use crate::out::{Out, Outputs};
 use crate::status::Status;
-use crate::summary::{GREEN, RED, plural, styled};
 
 pub fn verify(args: &LogArgs) -> Result<Status, Error> {
     let inspector = super::open_to_read(&args.dir)?;

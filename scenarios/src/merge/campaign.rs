@@ -11,13 +11,13 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{File, Shards, no_shard, of_another_search};
-use crate::digest::{CampaignDigest, hex};
+use crate::campaign::digest::{CampaignDigest, hex};
+use crate::campaign::summary::{grouped, plural};
+use crate::campaign::totals::{Reached, unreached};
 use crate::error::Error;
 use crate::json::Unreached;
 use crate::out::Outputs;
 use crate::status::Status;
-use crate::summary::{grouped, plural};
-use crate::totals::{Reached, unreached};
 
 /// The additional data in a shard's report: see [`json::Part`](crate::json::Part).
 #[derive(Deserialize)]

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::cli::MergeArgs;
 use crate::error::Error;
-use crate::explored::Explored;
+use crate::explore::report::Explored;
 use crate::out::Outputs;
 use crate::program::json::Test;
 use crate::status::Status;

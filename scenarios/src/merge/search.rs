@@ -14,7 +14,7 @@ use super::{ANOTHER_SEARCH, File, Shards, no_shard};
 use crate::causes::Cause;
 use crate::error::Error;
 use crate::explore;
-use crate::explored::{Explored, print_total};
+use crate::explore::report::{Explored, print_total};
 use crate::out::{Out, Outputs};
 use crate::program::json::Test;
 use crate::status::Status;

@@ -10,7 +10,7 @@ mod run;
 use serde_json::Value;
 
 use crate::error::Error;
-use crate::packed;
+use crate::out::packed;
 
 pub use program::{Commands, of_program};
 pub use run::of_run;

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::Page;
 use crate::error::Error;
-use crate::explained::Explained;
+use crate::replay::explained::Explained;
 
 /// `document` is what [`Explained::document`] returns.
 pub fn of_run(run: &Explained, document: &Value) -> Result<String, Error> {

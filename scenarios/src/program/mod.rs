@@ -20,17 +20,17 @@ use afterimage_recorder::{
 };
 use afterimage_sim::explore::Level;
 
+use crate::campaign::summary::grouped;
 use crate::cli::{self, CrashCheckArgs, ExploreArgs, KillArgs, RecordArgs, SearchArgs, TestArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
+use crate::out::progress::Progress;
 use crate::out::{Out, Sink, sinks};
 use crate::page::{self, Commands};
-use crate::progress::Progress;
 use crate::seed::SeedOrFile;
 use crate::status::Status;
-use crate::summary::grouped;
 
 /// How long a search takes if no time is given.
 const TIME: Duration = Duration::from_secs(60);
@@ -94,7 +94,7 @@ pub fn kill(args: &KillArgs) -> Result<Status, Error> {
             Ok(Status::Ok)
         }
         Killed::Ended { operations, .. } => {
-            let made = crate::summary::plural(operations.into(), "file operation");
+            let made = crate::campaign::summary::plural(operations.into(), "file operation");
             crate::error::complain(&format!("it made {made} and was not killed"));
             Ok(Status::Unproven)
         }

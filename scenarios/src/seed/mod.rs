@@ -1,5 +1,8 @@
 //! Seeds: how they are read and shown.
 
+pub mod keep;
+pub mod regress;
+
 use std::path::PathBuf;
 use std::str::FromStr;
 

@@ -1,6 +1,8 @@
 //! `afterimage explore`: cuts the power at every crash point of a workload, and checks every state
 //! that this may leave on the disk.
 
+pub mod report;
+
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -11,19 +13,19 @@ use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::verdict::Verdict;
 
+use self::report::{Explored, Violation, print_total};
+use crate::campaign::summary::grouped;
 use crate::causes::Cause;
 use crate::cli::{self, ExploreArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
-use crate::explored::{Explored, Violation, print_total};
 use crate::files;
 use crate::interrupt;
 use crate::json;
 use crate::out::Outputs;
+use crate::out::progress::Progress;
 use crate::program;
-use crate::progress::Progress;
 use crate::status::Status;
-use crate::summary::grouped;
 
 pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
     if let Some(file) = args.scenarios.iter().find(|name| name.contains(['/', '.'])) {

@@ -1,5 +1,8 @@
 //! The output of a command: to the terminal, or to a pipe that may be closed at any time.
 
+pub mod packed;
+pub mod progress;
+
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 

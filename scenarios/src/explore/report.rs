@@ -7,11 +7,11 @@ use afterimage_disk::explain::kind_of;
 use afterimage_disk::shard::Shard;
 use serde::{Deserialize, Serialize};
 
+use crate::campaign::summary::{GREEN, RED, grouped, plural, seconds, styled};
 use crate::causes::{self, Cause};
 use crate::error::Error;
 use crate::files;
 use crate::out::Out;
-use crate::summary::{GREEN, RED, grouped, plural, seconds, styled};
 
 /// The names of the fields are a stable interface. `explore --json` writes a list of these.
 #[derive(Debug, Serialize, Deserialize)]

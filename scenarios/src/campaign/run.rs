@@ -8,22 +8,22 @@ use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::verdict::Verdict;
 
+use super::digest::hex;
+use super::failure::Failure;
+use super::github;
+use super::junit::Junit;
+use super::summary::{self, YELLOW, plural, styled};
+use super::totals::Totals;
 use crate::campaign::{Campaign, SeedRun};
 use crate::cli::{self, RunArgs, SEEDS_DEFAULT};
 use crate::clock::Stopwatch;
-use crate::digest::hex;
 use crate::error::Error;
-use crate::failure::Failure;
 use crate::files;
-use crate::github;
 use crate::interrupt;
 use crate::json;
-use crate::junit::Junit;
+use crate::out::progress::Progress;
 use crate::out::{Out, Outputs};
-use crate::progress::Progress;
 use crate::status::Status;
-use crate::summary::{self, YELLOW, plural, styled};
-use crate::totals::Totals;
 
 /// At most this many failures are reported in full: the first of each kind.
 const SHOWN_MAX: usize = 5;

@@ -1,22 +1,24 @@
 //! `afterimage mutants`: shows which planted bugs are found, and how.
 
+mod hunt;
+
 use std::io::Write;
 use std::time::Duration;
 
 use afterimage_sim::mutants::{MutantInfo, catalogue, impossible};
 use afterimage_sim::verdict::Invariant;
 
+use self::hunt::Hunt;
+use crate::campaign::summary::{GREEN, RED, grouped, plural, seconds, styled};
 use crate::causes::Missing;
 use crate::cli::MutantsArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
-use crate::hunt::{self, Hunt};
 use crate::interrupt;
 use crate::json;
+use crate::out::progress::Progress;
 use crate::out::{Out, Outputs};
-use crate::progress::Progress;
 use crate::status::Status;
-use crate::summary::{GREEN, RED, grouped, plural, seconds, styled};
 
 pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(args.json.as_deref(), None)?;

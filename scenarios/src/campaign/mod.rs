@@ -1,6 +1,16 @@
 //! A campaign: many seeds of some scenarios, run on several threads until all are done or the time
 //! is up.
 
+pub mod again;
+pub mod digest;
+pub mod failure;
+mod github;
+mod junit;
+pub mod run;
+pub mod summary;
+pub mod totals;
+pub mod twice;
+
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -13,11 +23,11 @@ use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions, run_fresh};
 use afterimage_sim::verdict::Verdict;
 
+use self::twice::Difference;
 use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::interrupt;
 use crate::pool;
-use crate::twice::{self, Difference};
 
 #[derive(Debug)]
 pub struct Campaign {

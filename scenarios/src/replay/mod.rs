@@ -1,5 +1,8 @@
 //! `afterimage replay`: repeats one run, given by its seed or by a file with its plan.
 
+pub mod explained;
+mod perfetto;
+
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -11,21 +14,20 @@ use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, SCENARIOS, run_fresh};
 use afterimage_sim::verdict::{Invariant, Verdict};
 
+use self::explained::{Explained, json_lines};
+use crate::campaign::digest::hex;
+use crate::campaign::summary::{GREEN, RED, YELLOW, grouped, seconds, styled};
 use crate::campaign::{draw, options};
 use crate::cli::{self, ReplayArgs};
 use crate::clock::Stopwatch;
-use crate::digest::hex;
 use crate::error::Error;
-use crate::explained::{Explained, json_lines};
 use crate::files::{self, DEFAULT_DIR};
 use crate::json;
 use crate::out::{Out, Sink, sinks};
 use crate::page;
-use crate::perfetto;
 use crate::program;
 use crate::seed::{PLAN, Seed, SeedOrFile};
 use crate::status::Status;
-use crate::summary::{GREEN, RED, YELLOW, grouped, seconds, styled};
 
 /// A plan to run, and where it came from.
 pub struct LoadedPlan {

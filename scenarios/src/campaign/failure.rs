@@ -8,15 +8,15 @@ use afterimage_sim::run::WATCHDOG;
 use afterimage_sim::shrink::End;
 use afterimage_sim::verdict::Invariant;
 
+use super::summary::{RED, plural, styled};
 use crate::campaign::{Campaign, SeedRun};
 use crate::cli::RunArgs;
 use crate::error::Error;
-use crate::explained::Explained;
 use crate::files;
+use crate::out::progress::Progress;
 use crate::page;
-use crate::progress::Progress;
+use crate::replay::explained::Explained;
 use crate::shrink::{self, Goal};
-use crate::summary::{RED, plural, styled};
 
 /// The maximum number of candidates when a failure is shrunk: for the first run of a scenario that
 /// breaks an invariant, and for each later one. This is a count and not a time, so that a

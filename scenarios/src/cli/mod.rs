@@ -1,6 +1,8 @@
 //! The commands and their arguments. Names and defaults are a contract: scripts depend on them. The
 //! doc comments of arguments are the texts that `--help` shows.
 
+pub mod manual;
+
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};

@@ -9,17 +9,17 @@ use afterimage_sim::run::run_fresh;
 use afterimage_sim::verdict::Verdict;
 use clap::Parser;
 
+use super::regress;
 use crate::campaign::options;
+use crate::campaign::summary::plural;
 use crate::cli::{self, KeepArgs};
 use crate::error::Error;
 use crate::files;
 use crate::out::Out;
-use crate::progress::Progress;
-use crate::regress;
+use crate::out::progress::Progress;
 use crate::replay::load_plan;
 use crate::shrink::{self, Goal};
 use crate::status::Status;
-use crate::summary::plural;
 
 pub fn keep(args: &KeepArgs) -> Result<Status, Error> {
     if args.seed_or_file != "-" {

@@ -10,16 +10,16 @@ use afterimage_sim::run::run_fresh;
 use afterimage_sim::verdict::Verdict;
 
 use crate::campaign::options;
+use crate::campaign::summary::{GREEN, RED, plural, styled};
 use crate::cli::{self, RegressArgs};
 use crate::error::Error;
 use crate::files;
 use crate::interrupt;
 use crate::json::{self, Missed};
 use crate::out::Outputs;
+use crate::out::progress::Progress;
 use crate::pool;
-use crate::progress::Progress;
 use crate::status::Status;
-use crate::summary::{GREEN, RED, plural, styled};
 
 /// One expectation of one file.
 struct Case<'a> {

@@ -15,18 +15,18 @@ use afterimage_sim::shrink::{End, Shrunk, Tried, shrink};
 use afterimage_sim::verdict::{Invariant, Verdict};
 
 use crate::campaign::options;
+use crate::campaign::summary::{RED, plural, seconds, styled};
 use crate::cli::{self, ShrinkArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
 use crate::json;
+use crate::out::progress::Progress;
 use crate::out::{Out, Outputs, Sink, note};
 use crate::pool;
-use crate::progress::Progress;
 use crate::replay::{LoadedPlan, load_plan};
 use crate::status::Status;
-use crate::summary::{RED, plural, seconds, styled};
 
 type Mutant = Option<&'static MutantInfo>;
 

@@ -13,8 +13,8 @@ use afterimage_sim::run::{Detail, run_fresh};
 use afterimage_sim::trace::first_difference;
 use afterimage_sim::verdict::Verdict;
 
+use super::digest::hex;
 use crate::campaign::options;
-use crate::digest::hex;
 use crate::error::Error;
 
 /// The running program itself: its path may have a newer build by now.

@@ -5,12 +5,12 @@ use std::io::Write;
 
 use afterimage_sim::run::{Detail, run_fresh};
 
+use super::twice::Fingerprint;
 use crate::campaign::{draw, options};
 use crate::cli::{self, AgainArgs};
 use crate::error::Error;
 use crate::out::Out;
 use crate::status::Status;
-use crate::twice::Fingerprint;
 
 pub fn again(args: &AgainArgs) -> Result<Status, Error> {
     let mutant = cli::mutant(args.mutant.as_deref());

@@ -9,10 +9,10 @@ pub use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::mutants::catalogue;
 use anstyle::{AnsiColor, Style};
 
+use super::digest::hex;
+use super::totals::Totals;
 use crate::campaign::Campaign;
-use crate::digest::hex;
 use crate::json::Planned;
-use crate::totals::Totals;
 
 pub const GREEN: Style = Style::new()
     .bold()

@@ -6,9 +6,9 @@ use afterimage_disk::shard::Shard;
 use afterimage_sim::run::{ENOUGH_SEEDS, SCENARIOS};
 use afterimage_sim::verdict::Verdict;
 
+use super::digest::CampaignDigest;
+use super::failure::Failure;
 use crate::campaign::{Campaign, SeedRun};
-use crate::digest::CampaignDigest;
-use crate::failure::Failure;
 use crate::json::{Planned, Unreached};
 use crate::status::Status;
 
