@@ -2,9 +2,12 @@
 //! and commands print what the pages show.
 #![allow(clippy::disallowed_methods)] // The pages are real files.
 
+mod shell;
+
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+
+use crate::shell::{Shell, root};
 
 fn pages(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a directory") {
@@ -17,10 +20,6 @@ fn pages(dir: &Path, found: &mut Vec<PathBuf>) {
             found.push(path);
         }
     }
-}
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
 /// What stands in the text blocks of a page.
@@ -101,35 +100,6 @@ fn every_page_is_in_the_book() {
     assert!(missing.is_empty(), "not in docs/SUMMARY.md: {missing:?}");
 }
 
-/// A directory to run in, from which the repository's files are found.
-struct Shell(tempfile::TempDir);
-
-impl Shell {
-    fn new() -> Self {
-        let shell = Shell(tempfile::tempdir().expect("a directory"));
-        for name in ["seeds", "sim"] {
-            let link = std::os::unix::fs::symlink(root().join(name), shell.0.path().join(name));
-            link.expect("a link");
-        }
-        shell
-    }
-
-    fn put(&self, name: &str, text: &str) {
-        fs::write(self.0.path().join(name), text).expect("it is written");
-    }
-
-    /// As `cargo sim` starts it.
-    fn run(&self, arguments: &str) -> Output {
-        Command::new(env!("CARGO_BIN_EXE_afterimage"))
-            .args(arguments.split_whitespace())
-            .env("CARGO", "cargo")
-            .current_dir(self.0.path())
-            .stdin(Stdio::null())
-            .output()
-            .expect("it starts")
-    }
-}
-
 /// `...` in what is shown stands for anything, and so does its end.
 fn shows(shown: &str, told: &str) -> bool {
     let mut pieces = shown.trim_end().split("...");
@@ -150,7 +120,7 @@ fn commands_print_what_the_pages_show() {
     let of_pages = all.iter().flat_map(|page| blocks(page));
     let mut commands = 0;
     for block in of_pages {
-        let shell = Shell::new();
+        let shell = Shell::with_repository();
         for part in block.split("$ ").skip(1) {
             let (command, shown) = part.split_once('\n').unwrap_or((part, ""));
             if let Some(file) = command.strip_prefix("cat ") {
@@ -175,7 +145,7 @@ fn commands_print_what_the_pages_show() {
 /// Its plans can be run, and each step that there is has its words in it.
 #[test]
 fn the_catalogue_of_faults_is_whole() {
-    let shell = Shell::new();
+    let shell = Shell::with_repository();
     let page = root().join("docs/faults.md");
     let plans = blocks(&page);
     assert!(plans.len() > 1, "{plans:?}");

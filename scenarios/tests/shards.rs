@@ -1,0 +1,101 @@
+//! `--shard` and `merge` from outside: the reports of the parts add up to that of the whole.
+
+mod shell;
+
+use serde_json::{Value, json};
+
+use crate::shell::{Shell, same_fields};
+
+#[test]
+fn the_shards_of_a_campaign_add_up_to_it() {
+    let shell = Shell::new();
+    let line = "run --scenario store --scenario append --seeds 10 --mutant ack-before-sync \
+                --keep-going --no-shrink";
+    let whole = shell.json(line, 1);
+    for shard in 0..3 {
+        // One of them may have no failure.
+        shell.run(&format!("{line} --shard {shard}/3 --json {shard}.json"));
+    }
+    let merged = shell.json("merge 2.json 0.json 1.json 0.json", 1);
+    same_fields(
+        &merged,
+        &whole,
+        "seeds passed vacuous digest faults sometimes kinds watermarks simulated_s fs_ops \
+         crashes missed",
+    );
+    let seeds = |report: &Value| {
+        let failures = report["failures"].as_array().expect("a list").iter();
+        let mut seeds: Vec<String> = failures
+            .map(|failure| format!("{} {}", failure["scenario"], failure["seed"]))
+            .collect();
+        seeds.sort();
+        seeds
+    };
+    assert_eq!(seeds(&merged), seeds(&whole));
+    let told = shell.text("merge 0.json 2.json", 1);
+    assert!(told.contains("absent    1/3"), "{told}");
+    shell.run(&format!(
+        "{line} --first-seed 5 --shard 1/3 --json other.json"
+    ));
+    shell.refuses("merge 0.json other.json", "something else");
+    shell.run(&format!(
+        "{} --shard 0/3 --json longer.json",
+        line.replace("10", "12")
+    ));
+    shell.refuses("merge 0.json longer.json", "another run of shard 0");
+    shell.put("no.json", "{}");
+    shell.refuses("merge no.json", "not the report of a shard");
+    shell.refuses("run --shard 3/3", "from 0 to N-1");
+}
+
+#[test]
+fn the_shards_of_an_exploration_add_up_to_it() {
+    let shell = Shell::new();
+    let line = "explore append roll --level 1 --mutant segment-name-not-synced";
+    let whole = shell.json(line, 1);
+    for shard in 0..2 {
+        shell.run(&format!("{line} --shard {shard}/2 --json {shard}.json"));
+    }
+    let merged = shell.json("merge 0.json 1.json 1.json", 1);
+    let about = |report: &Value| {
+        let entries = report.as_array().expect("a list").iter();
+        let about = entries.map(|entry| {
+            let cause = &entry["causes"][0];
+            let broken = &entry["violations"][0]["invariant"];
+            json!([entry["scenario"], broken, cause["missing"], cause["places"]])
+        });
+        about.collect::<Vec<Value>>()
+    };
+    assert_eq!(about(&merged), about(&whole));
+    let sound = "explore roll --level 1";
+    let parts = (0..2).map(|shard| {
+        let part = shell.json(&format!("{sound} --shard {shard}/2"), 0);
+        shell.put(&format!("{shard}.json"), &part.to_string());
+        part[0]["states"].as_u64().expect("a number")
+    });
+    let states: u64 = parts.sum();
+    let merged = shell.json("merge 0.json 1.json", 0);
+    assert_eq!(
+        (&merged[0]["complete"], &merged[0]["states"]),
+        (&json!(true), &json!(states))
+    );
+    let half = shell.json("merge 0.json", 3);
+    assert_eq!(half[0]["complete"], false);
+    shell.run("explore roll --shard 1/2 --profile xfs --json xfs.json");
+    shell.refuses("merge 0.json xfs.json", "something else");
+    shell.refuses("merge 0.json no.json", "no.json");
+}
+
+#[test]
+fn an_absent_shard_is_status_3_unless_another_one_failed() {
+    let shell = Shell::new();
+    let line = "run --scenario store --seeds 20 --no-shrink";
+    shell.run(&format!("{line} --shard 0/2 --json 0.json"));
+    assert_eq!(shell.json("merge 0.json", 3)["passed"], 10);
+    shell.run(&format!("{line} --shard 1/2 --json 1.json"));
+    shell.json("merge 0.json 1.json", 0);
+    shell.run(&format!(
+        "{line} --mutant ack-before-sync --shard 1/2 --json failed.json"
+    ));
+    shell.json("merge failed.json", 1);
+}

@@ -1,0 +1,122 @@
+//! Starts the program as a user does, for the tests of the command line.
+#![allow(dead_code, reason = "each file of tests uses a part of this")]
+#![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// A directory to run in, so that `target/afterimage` is its own.
+pub struct Shell(TempDir);
+
+impl Shell {
+    pub fn new() -> Self {
+        Shell(tempfile::tempdir().expect("a directory"))
+    }
+
+    /// With links to the repository's `seeds` and `sim`.
+    pub fn with_repository() -> Self {
+        let shell = Shell::new();
+        for name in ["seeds", "sim"] {
+            std::os::unix::fs::symlink(root().join(name), shell.path(name)).expect("a link");
+        }
+        shell
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    pub fn put(&self, name: &str, text: &str) {
+        fs::write(self.path(name), text).expect("it is written");
+    }
+
+    pub fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).expect(name)
+    }
+
+    /// The program with the arguments in `line`, as `cargo sim` starts it.
+    pub fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_afterimage"));
+        command
+            .args(line.split_whitespace())
+            .env("CARGO", "cargo")
+            .current_dir(self.0.path())
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        command
+    }
+
+    pub fn run(&self, line: &str) -> Output {
+        let alone = alone();
+        let child = self.command(line).spawn().expect("it starts");
+        drop(alone);
+        child.wait_with_output().expect("it ends")
+    }
+
+    /// Runs, checks the exit status, and returns the standard output.
+    #[track_caller]
+    pub fn text(&self, line: &str, status: i32) -> String {
+        let output = self.run(line);
+        assert_eq!(output.status.code(), Some(status), "{line}: {output:?}");
+        String::from_utf8(output.stdout).expect("text")
+    }
+
+    /// The same with `--json -`: returns the report.
+    #[track_caller]
+    pub fn json(&self, line: &str, status: i32) -> Value {
+        let text = self.text(&format!("{line} --json -"), status);
+        serde_json::from_str(&text).expect("standard output is JSON alone")
+    }
+
+    /// Checks that the command is refused before it does anything.
+    #[track_caller]
+    pub fn refuses(&self, line: &str, expected: &str) {
+        let output = self.run(line);
+        check_error(&output, expected);
+        assert!(output.stdout.is_empty(), "{line}: it ran");
+    }
+}
+
+/// Checks for status 2, and for one line on standard error that has `expected` in it.
+#[track_caller]
+pub fn check_error(output: &Output, expected: &str) {
+    let told = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{expected}: {told}");
+    assert_eq!(told.lines().count(), 1, "{expected}: {told}");
+    assert!(told.contains(expected), "{expected}: {told}");
+}
+
+/// Checks that the report has these fields, whose names are separated by spaces.
+#[track_caller]
+pub fn has_fields(report: &Value, names: &str) {
+    for name in names.split(' ') {
+        assert!(report.get(name).is_some(), "no field `{name}` in {report}");
+    }
+}
+
+/// Checks that two reports have these fields, and agree in them.
+#[track_caller]
+pub fn same_fields(one: &Value, other: &Value, names: &str) {
+    has_fields(one, names);
+    for name in names.split(' ') {
+        assert_eq!(one[name], other[name], "{name}");
+    }
+}
+
+/// The repository.
+pub fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// Held while a test has a store open, and while a process starts: between its fork and its exec,
+/// the new process has whatever files this one has open, and so holds their locks.
+pub fn alone() -> MutexGuard<'static, ()> {
+    static ALONE: Mutex<()> = Mutex::new(());
+    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,99 @@
+//! The story of a failure, the few events that explain it, names its cause.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use afterimage_sim::mutants::{self, MutantInfo};
+use afterimage_sim::plan::seed_file::SeedFile;
+use afterimage_sim::plan::{Plan, STORE, generate};
+use afterimage_sim::run::{Detail, RunOptions, run_fresh};
+use afterimage_sim::walkthrough::{Told, Tone};
+
+/// Every planted bug where `seeds/` keeps it, and else where the first seed finds it.
+fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
+    let mut all = Vec::new();
+    let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds");
+    let files = fs::read_dir(seeds).expect("the directory of the seeds");
+    let mut files: Vec<PathBuf> = files.map(|file| file.expect("a file").path()).collect();
+    files.sort();
+    for path in files {
+        if path.extension().is_none_or(|end| end != "toml") {
+            continue;
+        }
+        let text = fs::read_to_string(&path).expect("a text");
+        let file = SeedFile::parse(&text).expect("a seed file");
+        let Some(mutant) = file.expect.iter().find_map(|one| one.mutant.as_deref()) else {
+            continue;
+        };
+        let name = path.file_stem().expect("a name").to_string_lossy();
+        let mutant = mutants::find(mutant).expect("a known bug");
+        all.push((name.into_owned(), file.plan, mutant));
+    }
+    let kept: BTreeSet<&str> = all.iter().map(|(.., mutant)| mutant.name).collect();
+    for bug in mutants::catalogue().filter(|bug| bug.seeds > 0 && !kept.contains(bug.name)) {
+        let plan = generate(bug.scenario, bug.seeds).expect("a known scenario");
+        all.push((format!("{} at seed {}", bug.name, bug.seeds), plan, bug));
+    }
+    all
+}
+
+#[test]
+fn nearly_every_story_contains_the_cause() {
+    let (mut missed, mut unmarked) = (Vec::new(), Vec::new());
+    let failures = planted_failures();
+    let all = failures.len();
+    assert!(all > 90, "only {all} failures");
+    for (name, plan, mutant) in failures {
+        let options = RunOptions {
+            mutant: Some(mutant),
+            trace: Some(Detail::Story),
+            ..RunOptions::default()
+        };
+        let report = run_fresh(&plan, options);
+        let events = report.walkthrough.as_ref().expect("comes with the trace");
+        let story = events.story(&report).expect("it fails");
+        assert!(story.told.len() <= 16, "{name}: {}", story.told.len());
+        let is_cause = |told: &&Told| {
+            let mut places = told.also.iter().chain([&told.at]);
+            places.any(|at| events.events[*at].text.contains(mutant.cause))
+        };
+        let causes: Vec<&Told> = story.told.iter().filter(is_cause).collect();
+        if causes.is_empty() {
+            missed.push(name);
+        } else if !causes.iter().any(|told| told.tone == Tone::Wrong) {
+            unmarked.push(name);
+        }
+    }
+    println!("of {all}, without the cause: {missed:#?}; not marked as wrong: {unmarked:#?}");
+    assert!(missed.len() * 20 <= all, "of {all}: {missed:#?}");
+    assert!(unmarked.len() * 3 <= all, "of {all}: {unmarked:#?}");
+}
+
+/// Several entries may be back, and one of them can't be there.
+#[test]
+fn a_story_is_about_the_entry_that_the_checker_names() {
+    let mut stories = 0;
+    for seed in 100..=170 {
+        let plan = generate(STORE, seed).expect("a known scenario");
+        let options = RunOptions {
+            mutant: mutants::find("accept-torn-record"),
+            trace: Some(Detail::Story),
+            ..RunOptions::default()
+        };
+        let report = run_fresh(&plan, options);
+        let detail = report.violation.as_ref().map(|found| &found.detail);
+        let Some(detail) = detail.filter(|detail| detail.contains(" came back: ")) else {
+            continue;
+        };
+        let events = report.walkthrough.as_ref().expect("comes with the trace");
+        let story = events.story(&report).expect("it fails");
+        let entry = story.entry.expect("it is about one");
+        assert!(
+            detail.contains(&format!(" {entry} came back")),
+            "{seed}: {entry}, but {detail}"
+        );
+        stories += 1;
+    }
+    assert!(stories > 3, "{stories} stories");
+}
