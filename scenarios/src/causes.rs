@@ -1,5 +1,7 @@
-//! The causes of failures in JSON. The form is the same wherever a failure is explained. The fields
-//! are a stable interface.
+//! Why crashes do harm, in JSON: what is lost, and which sync is missing. The reports of `test`,
+//! `explore` and `mutants` all have this form. The fields are a stable interface.
+
+use std::fmt;
 
 use afterimage_disk::explain::{Finding, kind_of, user_frame};
 use afterimage_disk::recording::{Outline, Recording};
@@ -37,6 +39,13 @@ pub struct Missing {
     pub after: String,
     pub before: String,
     source: Option<String>,
+}
+
+impl fmt::Display for Missing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (sync, after, before) = (&self.sync, &self.after, &self.before);
+        write!(f, "{sync}, after {after}, before {before}")
+    }
 }
 
 impl Cause {

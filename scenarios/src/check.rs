@@ -1,25 +1,25 @@
 //! `afterimage check`: is a client history linearizable?
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::path::Path;
 
+use afterimage_disk::numbers::{plural, seconds};
 use afterimage_sim::linear::{self, Explanation, History, Outcome};
+use serde::Serialize;
 
-use crate::campaign::summary::{GREEN, RED, plural, seconds, styled};
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::json;
-use crate::out::{Out, Outputs};
+use crate::out::Out;
+use crate::out::style::{GREEN, RED, styled};
 use crate::status::Status;
 
 pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     let text = read(&args.file)?;
-    let history = History::parse(&text, args.model).map_err(|error| Error::History {
-        path: args.file.clone(),
-        what: error.to_string(),
-    })?;
-    let outputs = Outputs::open(args.json.as_deref(), None)?;
+    let history =
+        History::parse(&text, args.model).map_err(|error| Error::in_file(&args.file, error))?;
+    let (json, mut out) = args.json.open()?;
     let clock = Stopwatch::start();
     let outcome = linear::check(&history);
     let wall = clock.elapsed();
@@ -27,14 +27,12 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
         Outcome::Linearizable => None,
         Outcome::Fails(explanation) => Some(explanation),
         Outcome::Undecided { configurations } => {
-            return Err(Error::Undecided {
-                path: args.file.clone(),
-                configurations,
-            });
+            let what =
+                format!("not decided: gave up after {configurations} configurations of one key");
+            return Err(Error::in_file(&args.file, what));
         }
     };
 
-    let mut out = outputs.out;
     let operations = history.operations.len() as u64;
     let verdict = match failure {
         None => styled(GREEN, "linearizable"),
@@ -47,33 +45,58 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
         print(&mut out, explanation)?;
     }
     out.flush()?;
-    json::write(
-        outputs.json,
-        &json::Check {
-            linearizable: failure.is_none(),
-            operations,
-            wall_s: json::seconds(wall),
-            model: args.model.name(),
-            prefix: failure.as_ref().map(prefix),
-        },
-    )?;
-    Ok(match failure {
-        None => Status::Ok,
-        Some(_) => Status::Broken,
-    })
+    let json_report = JsonReport {
+        linearizable: failure.is_none(),
+        operations,
+        wall_s: json::seconds(wall),
+        model: args.model.name(),
+        prefix: failure.as_ref().map(prefix),
+    };
+    json::write(json, &json_report)?;
+    Ok(Status::broken_if(failure.is_some()))
+}
+
+/// What `--json` writes.
+#[derive(Serialize)]
+struct JsonReport<'a> {
+    linearizable: bool,
+    /// The number of invocations.
+    operations: u64,
+    wall_s: f64,
+    model: &'static str,
+    /// The smallest prefix that fails, as far as a limited search can tell.
+    prefix: Option<Prefix<'a>>,
+}
+
+#[derive(Serialize)]
+struct Prefix<'a> {
+    /// The number of lines in the prefix.
+    lines: usize,
+    operations: usize,
+    completions: usize,
+    key: Option<&'a str>,
+    /// These cannot be ordered, whatever the others did.
+    stuck: Vec<Stuck<'a>>,
+}
+
+#[derive(Serialize)]
+struct Stuck<'a> {
+    process: &'a str,
+    f: &'static str,
+    what: String,
+    /// Line numbers.
+    invoked: usize,
+    ended: Option<usize>,
 }
 
 /// Reads the whole history; `-` is standard input.
 fn read(path: &Path) -> Result<String, Error> {
-    let mut text = String::new();
-    if path == Path::new("-") {
-        io::stdin().read_to_string(&mut text)
+    let text = if path == Path::new("-") {
+        io::read_to_string(io::stdin())
     } else {
-        #[allow(clippy::disallowed_methods)] // A history is a real file.
-        std::fs::File::open(path).and_then(|mut file| file.read_to_string(&mut text))
-    }
-    .map_err(Error::io("read", path))?;
-    Ok(text)
+        std::fs::read_to_string(path)
+    };
+    text.map_err(Error::io("read", path))
 }
 
 /// Prints where the history fails, and which operations cannot be ordered.
@@ -100,9 +123,9 @@ fn print(out: &mut Out, explanation: &Explanation) -> Result<(), Error> {
     Ok(())
 }
 
-fn prefix(explanation: &Explanation) -> json::Prefix<'_> {
+fn prefix(explanation: &Explanation) -> Prefix<'_> {
     let model = explanation.model;
-    json::Prefix {
+    Prefix {
         lines: explanation.line,
         operations: explanation.operations,
         completions: explanation.completions,
@@ -110,7 +133,7 @@ fn prefix(explanation: &Explanation) -> json::Prefix<'_> {
         stuck: explanation
             .stuck
             .iter()
-            .map(|operation| json::Stuck {
+            .map(|operation| Stuck {
                 process: &operation.process,
                 f: operation.call.name(model),
                 what: operation.describe(model),

@@ -1,11 +1,10 @@
 //! Errors that stop a command: wrong input, or a file that cannot be read or written.
 
 use std::io;
-use std::path::PathBuf;
-
-use anstyle::{AnsiColor, Style};
+use std::path::{Path, PathBuf};
 
 use crate::out;
+use crate::out::style::RED;
 
 /// An error ends the process with status 2. A verdict is a value, never an error.
 #[derive(Debug, thiserror::Error)]
@@ -27,12 +26,7 @@ pub enum Error {
         path: PathBuf,
     },
     #[error("{}: {what}", .path.display())]
-    SeedFile { path: PathBuf, what: String },
-    #[error("{}: {source}", .path.display())]
-    Litmus {
-        path: PathBuf,
-        source: afterimage_disk::litmus::Error,
-    },
+    File { path: PathBuf, what: String },
     #[error("no *.toml file in {}", .0.display())]
     NoSeedFiles(PathBuf),
     #[error("the file is a plan for {of}, not for {asked}: leave out --scenario")]
@@ -49,13 +43,6 @@ pub enum Error {
         seed: u64,
         what: String,
     },
-    #[error("{}: {what}", .path.display())]
-    History { path: PathBuf, what: String },
-    #[error(
-        "{}: not decided: gave up after {configurations} configurations of one key",
-        .path.display()
-    )]
-    Undecided { path: PathBuf, configurations: u64 },
     #[error(transparent)]
     Record(#[from] afterimage_recorder::RecordError),
     #[error("{}: {source}", .path.display())]
@@ -72,6 +59,15 @@ pub enum Error {
 }
 
 impl Error {
+    /// Something is wrong with the content of this file.
+    pub fn in_file(path: &Path, what: impl ToString) -> Error {
+        Error::File {
+            path: path.to_owned(),
+            what: what.to_string(),
+        }
+    }
+
+    /// For `map_err`. `doing` follows "cannot": `read`, `write to`.
     pub fn io(doing: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Error {
         let path = path.into();
         move |source| Error::Io {
@@ -84,11 +80,10 @@ impl Error {
 
 /// Prints one line on standard error, whatever the message looks like.
 pub fn complain(message: &str) {
-    let red = Style::new().bold().fg_color(Some(AnsiColor::Red.into()));
-    out::note(&format!("{red}afterimage{red:#}: {}", one_line(message)));
+    out::note(&format!("{RED}afterimage{RED:#}: {}", one_line(message)));
 }
 
-/// Puts a message of several lines (parsers like to draw) on one line.
+/// Puts a message of several lines (such as that of a parser) on one line.
 pub fn one_line(message: &str) -> String {
     message.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -104,7 +104,7 @@ fn dispatch(command: Command) -> Result<Status, Error> {
         Command::Log(command) => log::log(&command),
         Command::Completions(args) => cli::manual::completions(&args),
         Command::Man(args) => cli::manual::man(&args),
-        Command::Again(args) => campaign::again::again(&args),
+        Command::Again(args) => campaign::twice::again(&args),
     }
 }
 

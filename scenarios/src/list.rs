@@ -11,35 +11,56 @@ use afterimage_sim::stories;
 use afterimage_sim::verdict::Invariant;
 use anstyle::Style;
 use clap::ValueEnum;
+use serde::Serialize;
 
-use crate::campaign::summary::styled;
-use crate::cli::ListArgs;
+use crate::cli::{Kind, ListArgs};
 use crate::error::Error;
 use crate::json;
 use crate::openraft;
-use crate::out::{Out, Outputs};
+use crate::out::Out;
+use crate::out::style::styled;
 use crate::status::Status;
 
 pub fn list(args: &ListArgs) -> Result<Status, Error> {
-    let outputs = Outputs::open(args.json.as_deref(), None)?;
-    let mut out = outputs.out;
+    let (json, mut out) = args.json.open()?;
     for kind in Kind::value_variants() {
         if args.kind.is_none_or(|asked| asked == *kind) {
             print(&mut out, *kind)?;
         }
     }
     out.flush()?;
-    json::write(outputs.json, &names())?;
+    json::write(json, &names())?;
     Ok(Status::Ok)
 }
 
-/// What has names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Kind {
-    Scenarios,
-    Profiles,
-    Invariants,
-    Mutants,
+/// What `--json` writes.
+#[derive(Serialize)]
+struct JsonReport {
+    scenarios: Vec<ListedScenario>,
+    profiles: Vec<Described>,
+    invariants: Vec<Described>,
+    mutants: Vec<ListedMutant>,
+}
+
+#[derive(Serialize)]
+struct ListedScenario {
+    name: &'static str,
+    about: &'static str,
+    /// Whether it is run when no scenario is named.
+    default: bool,
+}
+
+#[derive(Serialize)]
+struct Described {
+    name: &'static str,
+    about: &'static str,
+}
+
+#[derive(Serialize)]
+struct ListedMutant {
+    name: &'static str,
+    source: &'static str,
+    what: &'static str,
 }
 
 fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
@@ -109,37 +130,37 @@ fn section<'a>(
     Ok(())
 }
 
-fn names() -> json::List {
-    json::List {
+fn names() -> JsonReport {
+    JsonReport {
         scenarios: SCENARIOS
             .iter()
-            .map(|scenario| json::ListedScenario {
+            .map(|scenario| ListedScenario {
                 name: scenario.name,
-                about: scenario.about.clone(),
+                about: &scenario.about,
                 default: scenario.default,
             })
-            .chain(openraft::name().map(|name| json::ListedScenario {
+            .chain(openraft::name().map(|name| ListedScenario {
                 name,
-                about: openraft::ABOUT.to_owned(),
+                about: openraft::ABOUT,
                 default: false,
             }))
             .collect(),
         profiles: Profile::ALL
             .iter()
-            .map(|profile| json::ListedProfile {
+            .map(|profile| Described {
                 name: profile.name,
                 about: profile.about,
             })
             .collect(),
         invariants: Invariant::ALL
             .iter()
-            .map(|invariant| json::ListedInvariant {
+            .map(|invariant| Described {
                 name: invariant.name(),
                 about: invariant.about(),
             })
             .collect(),
         mutants: catalogue()
-            .map(|mutant| json::ListedMutant {
+            .map(|mutant| ListedMutant {
                 name: mutant.name,
                 source: mutant.source,
                 what: mutant.what,

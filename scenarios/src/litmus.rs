@@ -1,28 +1,27 @@
-//! `afterimage litmus`: can a profile leave what real filesystems left?
+//! `afterimage litmus`: compares the simulated disk with real ones. A litmus test is a few file
+//! operations, with the files that real filesystems left after power cuts in them. A profile of the
+//! simulated disk must be able to leave each of these outcomes.
 
 use std::io::Write;
 
 use afterimage_disk::litmus::{self, Row, Suite};
+use afterimage_disk::numbers::plural;
+use serde::Serialize;
 
-use crate::campaign::summary::{GREEN, RED, plural, styled};
-use crate::cli::{self, LitmusArgs};
+use crate::cli::LitmusArgs;
 use crate::error::Error;
 use crate::json;
-use crate::out::{Out, Outputs};
+use crate::out::Out;
+use crate::out::style::{GREEN, RED, styled};
 use crate::status::Status;
 
 pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
     let text = std::fs::read_to_string(&args.file).map_err(Error::io("read", &args.file))?;
-    let wrong = |source| Error::Litmus {
-        path: args.file.clone(),
-        source,
-    };
+    let wrong = |error: litmus::Error| Error::in_file(&args.file, error);
     let suite: Suite = text.parse().map_err(wrong)?;
-    let profile = args.profile.as_deref().map(|name| cli::profile(Some(name)));
-    let outputs = Outputs::open(args.json.as_deref(), None)?;
-    let rows = litmus::compare(&suite, profile).map_err(wrong)?;
+    let (json, mut out) = args.json.open()?;
+    let rows = litmus::compare(&suite, args.profile).map_err(wrong)?;
 
-    let mut out = outputs.out;
     for of_test in rows.chunk_by(|a, b| a.name == b.name) {
         table(&mut out, of_test)?;
     }
@@ -38,18 +37,30 @@ pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
         },
     )?;
     out.flush()?;
-    let tests = rows.into_iter().map(|row| json::LitmusTest {
+    let tests = rows.into_iter().map(|row| LitmusTest {
         never_seen: row.never_seen(),
         row,
     });
-    let report = json::Litmus {
+    let report = JsonReport {
         tests: tests.collect(),
     };
-    json::write(outputs.json, &report)?;
-    Ok(match missing {
-        0 => Status::Ok,
-        _ => Status::Broken,
-    })
+    json::write(json, &report)?;
+    Ok(Status::broken_if(missing > 0))
+}
+
+/// What `--json` writes.
+#[derive(Serialize)]
+struct JsonReport {
+    tests: Vec<LitmusTest>,
+}
+
+/// The outcomes of one test on one filesystem, against one profile.
+#[derive(Serialize)]
+struct LitmusTest {
+    #[serde(flatten)]
+    row: Row,
+    /// The number of outcomes that are reachable and were never observed.
+    never_seen: Option<usize>,
 }
 
 /// Prints the results of one test on each filesystem.

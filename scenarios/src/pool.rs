@@ -11,14 +11,14 @@ use std::thread;
 /// do not depend on the number of threads.
 ///
 /// Once `more` returns false, nothing new is started. Work under way is finished, and its results
-/// are taken. If `take` breaks, all later results are dropped.
-pub fn in_order<T: Send>(
+/// are taken. If `take` breaks, all later results are dropped, and its value is returned.
+pub fn in_order<T: Send, B>(
     jobs: usize,
     total: u64,
     more: impl Fn() -> bool + Sync,
     work: impl Fn(u64) -> T + Sync,
-    mut take: impl FnMut(u64, T) -> ControlFlow<()>,
-) {
+    mut take: impl FnMut(u64, T) -> ControlFlow<B>,
+) -> Option<B> {
     let stop = AtomicBool::new(false);
     let next = Mutex::new(0_u64);
     // Asking and counting are under one lock, so that every number that is given out is run.
@@ -52,14 +52,15 @@ pub fn in_order<T: Send>(
         for (number, result) in receiver {
             early.insert(number, result);
             while let Some(result) = early.remove(&due) {
-                if take(due, result).is_break() {
+                if let ControlFlow::Break(value) = take(due, result) {
                     stop.store(true, Ordering::Relaxed);
-                    return;
+                    return Some(value);
                 }
                 due += 1;
             }
         }
-    });
+        None
+    })
 }
 
 /// Stops the other threads if one panics. Otherwise they might run for an hour before the panic is
@@ -124,7 +125,7 @@ mod tests {
             |number, _| {
                 assert_eq!(number, taken);
                 taken += 1;
-                ControlFlow::Continue(())
+                ControlFlow::<()>::Continue(())
             },
         );
         assert_eq!(taken, started.into_inner());
@@ -139,7 +140,7 @@ mod tests {
             u64::MAX,
             || true,
             |number| assert!(number != 10, "planted"),
-            |_, ()| ControlFlow::Continue(()),
+            |_, ()| ControlFlow::<()>::Continue(()),
         );
     }
 }

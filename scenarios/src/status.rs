@@ -27,6 +27,10 @@ impl Status {
             Status::Interrupted => 130,
         }
     }
+    /// `Broken` if something was found, else `Ok`.
+    pub fn broken_if(found: bool) -> Self {
+        if found { Status::Broken } else { Status::Ok }
+    }
     /// This status, or the other one if this one is `Ok`.
     pub fn or(self, other: Self) -> Self {
         match self {
@@ -46,5 +50,16 @@ impl Status {
 impl From<Status> for ExitCode {
     fn from(status: Status) -> Self {
         ExitCode::from(status.code())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_invariant_outranks_what_is_unproven() {
+        assert_eq!(Status::Ok.or(Status::Unproven), Status::Unproven);
+        assert_eq!(Status::Broken.or(Status::Unproven), Status::Broken);
     }
 }

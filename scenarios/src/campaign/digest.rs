@@ -17,9 +17,3 @@ impl CampaignDigest {
         self.0.digest()
     }
 }
-
-/// The digest as it is shown everywhere. It is text, because many readers of JSON would round a
-/// number of 64 bits.
-pub fn hex(digest: u64) -> String {
-    format!("{digest:#018x}")
-}

@@ -1,22 +1,24 @@
 //! Keeps and shrinks the plans of runs that broke an invariant, and explains the first failure of
 //! each kind.
 
-use std::path::PathBuf;
-
-use afterimage_sim::plan::Plan;
+use afterimage_disk::numbers::plural;
 use afterimage_sim::run::WATCHDOG;
 use afterimage_sim::shrink::End;
 use afterimage_sim::verdict::Invariant;
+use serde::{Deserialize, Serialize};
 
-use super::summary::{RED, plural, styled};
-use crate::campaign::{Campaign, SeedRun};
-use crate::cli::RunArgs;
+use super::{Campaign, SeedRun};
+use crate::cli::{self, RunArgs};
 use crate::error::Error;
 use crate::files;
+use crate::json::Number;
 use crate::out::progress::Progress;
+use crate::out::style::{RED, styled};
 use crate::page;
 use crate::replay::explained::Explained;
-use crate::shrink::{self, Goal};
+use crate::seed;
+use crate::shrink;
+use crate::shrink::search::{Goal, smallest};
 
 /// The maximum number of candidates when a failure is shrunk: for the first run of a scenario that
 /// breaks an invariant, and for each later one. This is a count and not a time, so that a
@@ -24,34 +26,35 @@ use crate::shrink::{self, Goal};
 const CANDIDATES_FIRST: u64 = 200;
 const CANDIDATES_MORE: u64 = 40;
 
-/// A run that broke an invariant.
-#[derive(Debug)]
+/// A run that broke an invariant, as the JSON report has it.
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Failure {
-    pub seed: u64,
-    pub scenario: &'static str,
-    pub invariant: Invariant,
+    pub seed: Number,
+    pub scenario: String,
+    pub invariant: String,
+    /// The seed file that replays the failure.
+    pub file: String,
+    /// The page that explains it; `null` if an earlier failure of the same kind is explained.
+    page: Option<String>,
     /// What was seen in the run that the file replays.
     pub detail: String,
-    /// The seed file that replays the failure.
-    pub file: PathBuf,
-    /// Set if the plan was shrunk.
-    pub shrunk: Option<ShrunkFrom>,
-    /// The page that explains the failure in a browser.
-    pub page: Option<PathBuf>,
+    /// `null` with `--no-shrink`, or if the run was too slow to be repeated.
+    shrunk: Option<ShrunkFrom>,
     /// The explanation for the terminal; empty if an earlier failure of the same kind was
     /// explained.
+    #[serde(skip)]
     story: Vec<String>,
 }
 
 /// What a failure was before it was shrunk.
-#[derive(Debug)]
-pub struct ShrunkFrom {
-    pub steps_before: usize,
-    pub steps: usize,
+#[derive(Debug, Serialize, Deserialize)]
+struct ShrunkFrom {
+    steps_before: usize,
+    steps: usize,
     /// No single part of the plan can be left out.
-    pub minimal: bool,
+    minimal: bool,
     /// The seed file of the original plan.
-    pub original: PathBuf,
+    original: String,
 }
 
 impl Failure {
@@ -65,83 +68,64 @@ impl Failure {
         first: bool,
         progress: &mut Progress,
     ) -> Result<Failure, Error> {
-        let (plan, mutant) = (&run.report.resolved, campaign.mutant);
-        let mut failure = Failure {
-            seed: run.seed,
-            scenario: run.scenario,
-            invariant,
-            detail: run.detail().to_owned(),
-            file: files::write(&args.out, plan, mutant, run.verdict(), run.detail())?,
-            shrunk: None,
-            page: None,
-            story: Vec::new(),
-        };
-        // If the watchdog had to stop the run, each candidate would take as long.
-        if run.wall >= WATCHDOG {
-            return Ok(failure);
-        }
-        let mut plan = plan.clone();
-        if !args.no_shrink {
+        let (mut report, mutant) = (run.report.clone(), campaign.mutant);
+        let mut path = args.out.join(seed::file::name(&report.resolved, mutant));
+        files::write(&path, &seed::file::of_failure(&report, mutant))?;
+        // If the watchdog had to stop the run, each repetition would take as long.
+        let can_be_repeated = run.wall < WATCHDOG;
+
+        let mut shrunk = None;
+        if can_be_repeated && !args.no_shrink {
+            let goal = Goal {
+                mutant,
+                invariant,
+                others: Vec::new(),
+            };
             let budget = if first {
                 CANDIDATES_FIRST
             } else {
                 CANDIDATES_MORE
             };
-            plan = failure.shrink(campaign, run, budget, progress)?;
+            let smallest = smallest(&goal, report, campaign.jobs, budget, |steps| {
+                let left = plural(steps as u64, "step");
+                progress.say(|| format!(", shrinking a failure: {left} left"));
+            });
+            report = smallest.report;
+            shrunk = Some(ShrunkFrom {
+                steps_before: run.report.resolved.steps.len(),
+                steps: report.resolved.steps.len(),
+                minimal: smallest.end == End::Minimum,
+                original: path.display().to_string(),
+            });
+            path = seed::file::path_of_shrunk(&path);
+            files::write(&path, &seed::file::of_failure(&report, mutant))?;
         }
-        if first {
+
+        let mut failure = Failure {
+            seed: Number(run.seed),
+            scenario: run.scenario.to_owned(),
+            invariant: invariant.to_string(),
+            file: path.display().to_string(),
+            page: None,
+            detail: report.detail().to_owned(),
+            shrunk,
+            story: Vec::new(),
+        };
+        if can_be_repeated && first {
             progress.say(|| ", explaining a failure".to_owned());
-            failure.explain(campaign, &plan)?;
+            let replay = cli::replay_command(&path, mutant.map(|mutant| mutant.name));
+            let explained = Explained::run(&report.resolved, mutant, replay);
+            let page = path.with_extension("html");
+            files::write(&page, &page::of_run(&explained, &explained.document())?)?;
+            failure.page = Some(page.display().to_string());
+            failure.story = explained.text();
         }
         Ok(failure)
     }
 
-    /// Keeps the smallest plan that was found, next to the original one.
-    fn shrink(
-        &mut self,
-        campaign: &Campaign,
-        run: &SeedRun,
-        budget: u64,
-        progress: &mut Progress,
-    ) -> Result<Plan, Error> {
-        let goal = Goal {
-            mutant: campaign.mutant,
-            invariant: self.invariant,
-            others: Vec::new(),
-        };
-        let told = |steps| {
-            let left = plural(steps as u64, "step");
-            format!(", shrinking a failure: {left} left")
-        };
-        let shrink = |steps| progress.say(|| told(steps));
-        let smallest = shrink::smallest(&goal, run.report.clone(), campaign.jobs, budget, shrink);
-        let (plan, verdict) = (smallest.report.resolved.clone(), smallest.report.verdict);
-        let file = shrink::path_of_shrunk(&self.file);
-        self.detail = shrink::detail(&smallest.report).to_owned();
-        self.shrunk = Some(ShrunkFrom {
-            steps_before: run.report.resolved.steps.len(),
-            steps: plan.steps.len(),
-            minimal: smallest.end == End::Minimum,
-            original: std::mem::replace(&mut self.file, file),
-        });
-        let file = files::failing(&plan, campaign.mutant, verdict, &self.detail);
-        files::write_as(&self.file, &file)?;
-        Ok(plan)
-    }
-
-    fn explain(&mut self, campaign: &Campaign, plan: &Plan) -> Result<(), Error> {
-        let replay = files::replay_command(&self.file, campaign.mutant.map(|mutant| mutant.name));
-        let run = Explained::run(plan, campaign.mutant, replay);
-        self.story = run.text();
-        let path = self.file.with_extension("html");
-        files::write_text(&path, &page::of_run(&run, &run.document())?)?;
-        self.page = Some(path);
-        Ok(())
-    }
-
     /// The text for a terminal: what broke and why, and what to do next.
     pub fn text(&self, mutant: Option<&str>) -> String {
-        let (scenario, seed, invariant) = (self.scenario, self.seed, self.invariant);
+        let (scenario, seed, invariant) = (&self.scenario, self.seed.0, &self.invariant);
         let fail = styled(RED, "FAIL");
         let mut lines = vec![format!(
             "{fail} {scenario} {seed:#x} {invariant}: {}",
@@ -155,15 +139,15 @@ impl Failure {
                 ", which may not be the end of it"
             };
             let from_to = shrink::from_to(shrunk.steps_before, shrunk.steps);
-            let original = shrunk.original.display();
+            let original = &shrunk.original;
             lines.push(format!(
                 "  shrunk    {from_to}{not_all}; as it was: {original}"
             ));
         }
         if let Some(page) = &self.page {
-            lines.push(format!("  page      {}", page.display()));
+            lines.push(format!("  page      {page}"));
         }
-        let replay = files::replay_command(&self.file, mutant);
+        let replay = cli::replay_command(self.file.as_ref(), mutant);
         lines.push(format!("  replay    {replay}"));
         lines.join("\n")
     }

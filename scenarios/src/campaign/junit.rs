@@ -6,7 +6,7 @@ use std::time::Duration;
 use afterimage_sim::verdict::Verdict;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
-use crate::campaign::SeedRun;
+use super::SeedRun;
 use crate::error::Error;
 use crate::out::Sink;
 
@@ -34,7 +34,7 @@ impl Junit {
                     _ => NonSuccessKind::Error,
                 };
                 // Without a broken invariant, the first line shown says what is wrong.
-                let message = match run.detail() {
+                let message = match run.report.detail() {
                     "" => shown.lines().next().unwrap_or_default(),
                     detail => detail,
                 };

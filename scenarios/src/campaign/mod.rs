@@ -1,14 +1,14 @@
 //! A campaign: many seeds of some scenarios, run on several threads until all are done or the time
 //! is up.
 
-pub mod again;
 pub mod digest;
-pub mod failure;
+mod failure;
 mod github;
 mod junit;
+pub mod labels;
+pub mod report;
 pub mod run;
-pub mod summary;
-pub mod totals;
+mod summary;
 pub mod twice;
 
 use std::ops::ControlFlow;
@@ -17,8 +17,6 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::Plan;
-use afterimage_sim::plan::generate::{generate, generate_unbounded};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions, run_fresh};
 use afterimage_sim::verdict::Verdict;
@@ -28,6 +26,7 @@ use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::interrupt;
 use crate::pool;
+use crate::seed::load::draw;
 
 #[derive(Debug)]
 pub struct Campaign {
@@ -51,6 +50,8 @@ pub struct Campaign {
 /// The run of one seed.
 #[derive(Debug)]
 pub struct SeedRun {
+    /// Its number in the whole campaign, with the runs of other shards.
+    pub number: u64,
     pub scenario: &'static str,
     pub seed: u64,
     pub report: RunReport,
@@ -66,13 +67,6 @@ impl SeedRun {
             fail @ Verdict::Fail(_) => fail,
             _ if self.difference.is_some() => Verdict::Nondeterministic,
             verdict => verdict,
-        }
-    }
-    /// How the invariant broke, in words; empty if none did.
-    pub fn detail(&self) -> &str {
-        match &self.report.violation {
-            Some(violation) => &violation.detail,
-            None => "",
         }
     }
 }
@@ -92,14 +86,6 @@ impl Campaign {
         self.mutant.is_none() && self.profile == Profile::POSIX_WORST && !self.unbounded
     }
 
-    /// The number of a run in the whole campaign.
-    pub fn number_of(&self, run: &SeedRun) -> u64 {
-        let mut scenarios = self.scenarios.iter();
-        let turn = scenarios.position(|scenario| *scenario == run.scenario);
-        let round = run.seed.wrapping_sub(self.first_seed);
-        round * self.scenarios.len() as u64 + turn.expect("it is one of them") as u64
-    }
-
     /// Runs the campaign, and hands over each run in the order of the seeds, whatever the number of
     /// threads. Ends at `Break`, after the last seed, when the time is up, or after Ctrl-C. The
     /// seeds under way are always finished.
@@ -109,29 +95,23 @@ impl Campaign {
     ) -> Result<(), Error> {
         let clock = Stopwatch::start();
         let in_time = || self.time.is_none_or(|time| clock.elapsed() < time);
-        let mut result = Ok(());
-        pool::in_order(
+        let stopped = pool::in_order(
             self.jobs,
             self.total().unwrap_or(u64::MAX),
             || in_time() && !interrupt::requested(),
             |number| self.run_one(number),
-            |_, result_of_seed| match result_of_seed.and_then(&mut take) {
-                Ok(flow) => flow,
-                Err(error) => {
-                    result = Err(error);
-                    ControlFlow::Break(())
-                }
+            |_, run| match run.and_then(&mut take) {
+                Ok(flow) => flow.map_break(Ok),
+                Err(error) => ControlFlow::Break(Err(error)),
             },
         );
-        result
+        stopped.unwrap_or(Ok(()))
     }
 
     /// Runs the seed with this number in the shard.
     fn run_one(&self, number: u64) -> Result<SeedRun, Error> {
         let number = self.shard.number + number * self.shard.of;
-        let scenarios = self.scenarios.len() as u64;
-        let scenario = self.scenarios[(number % scenarios) as usize];
-        let seed = self.first_seed.wrapping_add(number / scenarios);
+        let (&scenario, seed) = scenario_and_seed(&self.scenarios, self.first_seed, number);
         let clock = Stopwatch::start();
         let plan = draw(scenario, seed, self.profile, self.unbounded)?;
         let report = run_fresh(&plan, options(self.mutant, None));
@@ -141,6 +121,7 @@ impl Campaign {
             None
         };
         Ok(SeedRun {
+            number,
             scenario,
             seed,
             report,
@@ -150,23 +131,18 @@ impl Campaign {
     }
 }
 
+/// What the run with this number in a campaign is. The scenarios take turns.
+pub fn scenario_and_seed<S>(scenarios: &[S], first_seed: u64, number: u64) -> (&S, u64) {
+    let turns = scenarios.len() as u64;
+    let seed = first_seed.wrapping_add(number / turns);
+    (&scenarios[(number % turns) as usize], seed)
+}
+
+/// The options of a run with this planted bug, and with this much of its trace.
 pub fn options(mutant: Option<&'static MutantInfo>, trace: Option<Detail>) -> RunOptions {
     RunOptions {
         mutant,
         trace,
-        history: false,
-        mercy: None,
+        ..RunOptions::default()
     }
-}
-
-/// The plan of a seed, on disks of this profile.
-pub fn draw(scenario: &str, seed: u64, profile: Profile, unbounded: bool) -> Result<Plan, Error> {
-    let drawn = if unbounded {
-        generate_unbounded(scenario, seed)
-    } else {
-        generate(scenario, seed)
-    };
-    let mut plan = drawn.map_err(|error| Error::Generate(error.to_string()))?;
-    plan.disk.profile = profile;
-    Ok(plan)
 }

@@ -2,65 +2,74 @@
 
 use std::io::Write;
 use std::ops::ControlFlow;
-use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
+use afterimage_disk::numbers::plural;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::verdict::Verdict;
 
-use super::digest::hex;
+use super::digest::CampaignDigest;
 use super::failure::Failure;
 use super::github;
 use super::junit::Junit;
-use super::summary::{self, YELLOW, plural, styled};
-use super::totals::Totals;
-use crate::campaign::{Campaign, SeedRun};
-use crate::cli::{self, RunArgs, SEEDS_DEFAULT};
+use super::labels::{self, Reached};
+use super::report::{CampaignReport, ShardRuns, Totals};
+use super::summary;
+use super::{Campaign, SeedRun};
+use crate::cli::{self, RunArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::files;
 use crate::interrupt;
-use crate::json;
+use crate::json::{self, Number, hex};
 use crate::out::progress::Progress;
-use crate::out::{Out, Outputs};
+use crate::out::style::{YELLOW, styled};
+use crate::out::{Out, sinks};
 use crate::status::Status;
+
+/// Seeds of each scenario in a campaign: well under a minute on two cores.
+const SEEDS_DEFAULT: u64 = 300;
 
 /// At most this many failures are reported in full: the first of each kind.
 const SHOWN_MAX: usize = 5;
 
 pub fn run(args: &RunArgs) -> Result<Status, Error> {
-    let seeds = match (args.seeds, args.time) {
-        (Some(seeds), _) => Some(seeds),
-        (None, Some(_)) => None,
-        (None, None) => Some(SEEDS_DEFAULT),
-    };
+    let default_seeds = args.time.is_none().then_some(SEEDS_DEFAULT);
     let campaign = Campaign {
         scenarios: cli::scenarios(&args.scenario),
         first_seed: args.first_seed.value(),
-        seeds,
+        seeds: args.seeds.or(default_seeds),
         time: args.time,
         jobs: cli::jobs(args.jobs),
-        profile: cli::profile(args.profile.as_deref()),
-        mutant: cli::mutant(args.mutant.as_deref()),
+        profile: args.profile.unwrap_or_default(),
+        mutant: args.planted.mutant,
         twice: args.twice,
         unbounded: args.unbounded,
         shard: args.shard.unwrap_or(Shard::ALL),
     };
-    let outputs = Outputs::open(args.json.as_deref(), args.junit.as_deref())?;
+    let ([json, junit], mut out) = sinks([
+        ("--json", args.json.path.as_deref()),
+        ("--junit", args.junit.as_deref()),
+    ])?;
     files::prepare_dir(&args.out)?;
 
-    let mut out = outputs.out;
-    let mut junit = outputs.junit.map(Junit::new);
+    let mut junit = junit.map(Junit::new);
     let mut totals = Totals::default();
     // Runs that did not pass, with what is shown of them.
     let mut bad = Vec::new();
     let mut digests = Vec::new();
+    let mut digest = CampaignDigest::default();
+    let mut reached = Reached::new();
     let clock = Stopwatch::start();
     let mut progress = Progress::new("seeds", campaign.total());
     campaign.run(|run| {
         let shown = count_and_keep(&campaign, args, &run, &mut totals, &mut progress)?;
+        let labels = run.report.sometimes.iter().filter(|(_, count)| **count > 0);
+        let of_scenario = reached.entry(run.scenario.into()).or_default();
+        of_scenario.extend(labels.map(|(&label, _)| label.into()));
+        digest.add(run.scenario, run.seed, run.report.digest);
         if args.shard.is_some() {
-            digests.push((campaign.number_of(&run), hex(run.report.digest)));
+            digests.push((run.number, hex(run.report.digest)));
         }
         if let Some(junit) = &mut junit {
             junit.add(&run, &shown);
@@ -83,28 +92,32 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
     drop(progress);
     let wall = clock.elapsed();
 
-    summary::print(&mut out, &campaign, &totals, wall, args.stats)?;
-    print_failures(&mut out, &bad, args.keep_going)?;
-    github::notify(&mut out, bad.iter().map(|(.., shown)| shown.as_str()))?;
-    let mut report = report(&campaign, &totals, wall);
-    report.shard = args.shard.map(|shard| {
-        let reached = totals.reached.iter();
-        let reached = reached.map(|(scenario, (_, labels))| (*scenario, labels));
-        json::Part {
+    assert!(totals.is_consistent(), "each seed has one verdict");
+    totals.wall_s = json::seconds(wall);
+    totals.missed = labels::missed(&campaign, &reached, totals.seeds);
+    let report = CampaignReport {
+        totals,
+        digest: hex(digest.value()),
+        scenarios: campaign.scenarios.iter().map(|&name| name.into()).collect(),
+        first_seed: Number(campaign.first_seed),
+        profile: campaign.profile.name.into(),
+        mutant: campaign.mutant.map(|mutant| mutant.name.into()),
+        jobs: campaign.jobs,
+        interrupted: interrupt::requested(),
+        shard: args.shard.map(|shard| ShardRuns {
             shard,
             runs: digests,
-            reached: campaign.must_reach_labels().then(|| reached.collect()),
-        }
-    });
-    json::write(outputs.json, &report)?;
+            reached: campaign.must_reach_labels().then_some(reached),
+        }),
+    };
+    summary::print(&mut out, &campaign, &report, args.stats)?;
+    print_failures(&mut out, &bad, args.keep_going)?;
+    github::notify(&mut out, bad.iter().map(|(.., shown)| shown.as_str()))?;
+    json::write(json, &report)?;
     if let Some(junit) = junit {
         junit.write(wall)?;
     }
-    Ok(if totals.missed(&campaign).is_empty() {
-        totals.status()
-    } else {
-        totals.status().or(Status::Unproven)
-    })
+    Ok(report.totals.status())
 }
 
 /// Prints the first failure of each kind in full, at the end. `listed`: each of them was already
@@ -147,10 +160,7 @@ fn command_for_seed(campaign: &Campaign, run: &SeedRun, twice: bool) -> String {
     if campaign.unbounded {
         command += " --unbounded";
     }
-    if let Some(mutant) = campaign.mutant {
-        command += &format!(" --mutant {}", mutant.name);
-    }
-    command
+    command + &cli::option("mutant", campaign.mutant.map(|mutant| mutant.name))
 }
 
 /// Counts a run, and keeps the plan of a failing one. Returns the text to print, which is empty for
@@ -162,13 +172,14 @@ fn count_and_keep(
     totals: &mut Totals,
     progress: &mut Progress,
 ) -> Result<String, Error> {
-    totals.add(run);
+    totals.add(Totals::of_run(run));
     let (scenario, seed, verdict) = (run.scenario, run.seed, run.verdict());
     let mutant = campaign.mutant.map(|mutant| mutant.name);
     let mut shown = match verdict {
         Verdict::Pass => return Ok(String::new()),
         Verdict::Fail(invariant) => {
-            let like = |other: &Failure| other.scenario == scenario && other.invariant == invariant;
+            let like =
+                |other: &Failure| other.scenario == scenario && other.invariant == invariant.name();
             let first = !totals.failures.iter().any(like);
             let failure = Failure::keep(campaign, args, run, invariant, first, progress)?;
             let shown = format!(
@@ -206,49 +217,4 @@ fn failures_so_far(totals: &Totals) -> String {
         note += &format!(", {unproven} unproven");
     }
     note
-}
-
-fn report<'a>(campaign: &'a Campaign, totals: &'a Totals, wall: Duration) -> json::Run<'a> {
-    let failure = |failure: &'a Failure| json::RunFailure {
-        seed: failure.seed,
-        scenario: failure.scenario,
-        invariant: failure.invariant.name(),
-        file: failure.file.to_string_lossy().into_owned(),
-        page: (failure.page.as_ref()).map(|page| page.to_string_lossy().into_owned()),
-        detail: &failure.detail,
-        shrunk: failure.shrunk.as_ref().map(|shrunk| json::ShrunkFrom {
-            steps_before: shrunk.steps_before,
-            steps: shrunk.steps,
-            minimal: shrunk.minimal,
-            original: shrunk.original.to_string_lossy().into_owned(),
-        }),
-    };
-    json::Run {
-        seeds: totals.seeds,
-        passed: totals.passed,
-        failures: totals.failures.iter().map(failure).collect(),
-        vacuous: totals.vacuous,
-        nondeterministic: totals.nondeterministic,
-        simulated_s: json::micros(totals.simulated_us),
-        wall_s: json::seconds(wall),
-        fs_ops: totals.fs_ops,
-        messages: totals.messages,
-        crashes: totals.crashes,
-        kills: totals.kills,
-        elections: totals.elections,
-        client_ops: totals.client_ops,
-        faults: &totals.faults,
-        sometimes: &totals.sometimes,
-        missed: totals.missed(campaign),
-        kinds: &totals.kinds,
-        watermarks: &totals.watermarks,
-        digest: hex(totals.digest.value()),
-        scenarios: &campaign.scenarios,
-        first_seed: campaign.first_seed,
-        profile: campaign.profile.name,
-        mutant: campaign.mutant.map(|mutant| mutant.name),
-        jobs: campaign.jobs,
-        interrupted: interrupt::requested(),
-        shard: None,
-    }
 }

@@ -5,32 +5,18 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
-pub use afterimage_disk::numbers::{grouped, plural, seconds};
+use afterimage_disk::lines::WIDTH;
+use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::mutants::catalogue;
-use anstyle::{AnsiColor, Style};
+use anstyle::Style;
 
-use super::digest::hex;
-use super::totals::Totals;
-use crate::campaign::Campaign;
-use crate::json::Planned;
+use super::Campaign;
+use super::labels::Name;
+use super::report::{CampaignReport, Counts, Planned, Totals};
+use crate::out::style::{RED, YELLOW, styled};
 
-pub const GREEN: Style = Style::new()
-    .bold()
-    .fg_color(Some(anstyle::Color::Ansi(AnsiColor::Green)));
-pub const RED: Style = Style::new()
-    .bold()
-    .fg_color(Some(anstyle::Color::Ansi(AnsiColor::Red)));
-pub const YELLOW: Style = Style::new()
-    .bold()
-    .fg_color(Some(anstyle::Color::Ansi(AnsiColor::Yellow)));
-
-const WIDTH: usize = 80;
+/// The width of the column with the names of the rows.
 const INDENT: usize = 12;
-
-/// `word` in its style.
-pub fn styled(style: Style, word: &str) -> String {
-    format!("{style}{word}{style:#}")
-}
 
 /// If a campaign has more scenarios than this, they are only counted.
 const NAMED_MAX: usize = 6;
@@ -39,10 +25,11 @@ const NAMED_MAX: usize = 6;
 pub fn print(
     out: &mut impl Write,
     campaign: &Campaign,
-    totals: &Totals,
-    wall: Duration,
+    report: &CampaignReport,
     stats: bool,
 ) -> io::Result<()> {
+    let totals = &report.totals;
+    let wall = Duration::from_secs_f64(totals.wall_s);
     let scenarios = match &campaign.scenarios[..] {
         [only] => (*only).to_owned(),
         [first @ .., last] if first.len() < NAMED_MAX => {
@@ -70,25 +57,25 @@ pub fn print(
     let mut row = |name: &str, text: &str| writeln!(out, "  {name:<10}{text}");
     row("verdicts", &verdicts(totals))?;
     // A single store has no clock, no network and no clients.
-    if totals.simulated_us > 0 {
-        row("time", &ratio(totals.simulated_us, wall))?;
+    if totals.simulated_us() > 0 {
+        row("time", &ratio(totals.simulated_us(), wall))?;
     }
     row(
         "disk",
         &[
-            plural(totals.fs_ops, "file operation"),
-            plural(totals.crashes, "power cut"),
-            plural(totals.kills, "kill"),
+            plural(totals.activity.fs_ops, "file operation"),
+            plural(totals.activity.crashes, "power cut"),
+            plural(totals.activity.kills, "kill"),
         ]
         .join(", "),
     )?;
-    if totals.messages > 0 {
-        let elections = plural(totals.elections, "election");
-        let messages = plural(totals.messages, "message");
+    if totals.activity.messages > 0 {
+        let elections = plural(totals.activity.elections, "election");
+        let messages = plural(totals.activity.messages, "message");
         row("network", &format!("{messages}, {elections}"))?;
     }
-    if totals.client_ops > 0 {
-        row("clients", &plural(totals.client_ops, "operation"))?;
+    if totals.activity.client_ops > 0 {
+        row("clients", &plural(totals.activity.client_ops, "operation"))?;
     }
     if let Some(worth) = worth(campaign, totals) {
         row("worth", &worth)?;
@@ -96,16 +83,10 @@ pub fn print(
     if stats {
         print_stats(&mut row, totals)?;
     }
-    for missed in totals.missed(campaign) {
-        row(
-            &format!("{RED}missed{RED:#}    "),
-            &format!(
-                "{} requires {}, and never reached it",
-                missed.scenario, missed.label
-            ),
-        )?;
+    for missed in &totals.missed {
+        row(&format!("{RED}missed{RED:#}    "), &missed.to_string())?;
     }
-    row("digest", &hex(totals.digest.value()))?;
+    row("digest", &report.digest)?;
     out.flush()
 }
 
@@ -140,7 +121,7 @@ fn print_stats(
         .sometimes
         .iter()
         .filter(|&(_, &n)| n == 0)
-        .map(|(label, _)| (*label).to_owned())
+        .map(|(label, _)| label.to_string())
         .collect();
     if !never.is_empty() && totals.seeds > 0 {
         row(&format!("{YELLOW}never{YELLOW:#}     "), &wrap(&never))?;
@@ -174,24 +155,18 @@ fn ratio(simulated_us: u64, wall: Duration) -> String {
     )
 }
 
-fn counts(counts: &BTreeMap<&'static str, u64>, shown: impl Fn(u64) -> bool) -> String {
+fn counts(counts: &Counts, shown: impl Fn(u64) -> bool) -> String {
     let items: Vec<String> = counts
         .iter()
         .filter(|&(_, &n)| shown(n))
         .map(|(label, &n)| format!("{label} {}", grouped(n)))
         .collect();
-    if items.is_empty() {
-        return "none".to_owned();
-    }
     wrap(&items)
 }
 
 /// For each kind of fault, in how many of the seeds that planned it it had an effect.
-fn kinds(kinds: &BTreeMap<&'static str, Planned>) -> String {
-    if kinds.is_empty() {
-        return "none".to_owned();
-    }
-    let item = |(name, planned): (&&str, &Planned)| {
+fn kinds(kinds: &BTreeMap<Name, Planned>) -> String {
+    let item = |(name, planned): (&Name, &Planned)| {
         format!("{name} {}/{}", grouped(planned.effect), grouped(planned.on))
     };
     let items: Vec<String> = kinds.iter().map(item).collect();
@@ -200,6 +175,9 @@ fn kinds(kinds: &BTreeMap<&'static str, Planned>) -> String {
 
 /// The items with commas, in lines that fit, after the first column.
 fn wrap(items: &[String]) -> String {
+    if items.is_empty() {
+        return "none".to_owned();
+    }
     let mut text = String::new();
     let mut column = INDENT;
     for (i, item) in items.iter().enumerate() {

@@ -1,7 +1,7 @@
 //! `--twice`: runs a seed again in another process, and checks that both runs are the same.
 
 use std::fmt;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::str::FromStr;
@@ -13,9 +13,13 @@ use afterimage_sim::run::{Detail, run_fresh};
 use afterimage_sim::trace::first_difference;
 use afterimage_sim::verdict::Verdict;
 
-use super::digest::hex;
-use crate::campaign::options;
+use super::options;
+use crate::cli::AgainArgs;
 use crate::error::Error;
+use crate::json::hex;
+use crate::out::Out;
+use crate::seed::load::draw;
+use crate::status::Status;
 
 /// The running program itself: its path may have a newer build by now.
 const SELF: &str = "/proc/self/exe";
@@ -106,7 +110,7 @@ pub fn compare(
     }))
 }
 
-/// Starts this program as `afterimage again`, which runs one seed (see `again.rs`). The arguments
+/// Starts this program as `afterimage again`, which runs one seed (see [`again`]). The arguments
 /// are those from which it draws the same plan. Returns the fingerprint, and the trace if `options`
 /// ask for it.
 fn second_process(
@@ -139,6 +143,22 @@ fn second_process(
     let text = String::from_utf8(output.stdout).map_err(|error| error.to_string())?;
     let (line, trace) = text.split_once('\n').unwrap_or((&text, ""));
     Ok((line.parse()?, trace.to_owned()))
+}
+
+/// The second process: runs one seed, and prints its fingerprint and, with `--trace`, its trace.
+pub fn again(args: &AgainArgs) -> Result<Status, Error> {
+    let profile = args.profile.unwrap_or_default();
+    let plan = draw(&args.scenario, args.seed, profile, args.unbounded)?;
+    let trace = args.trace.then_some(Detail::Everything);
+    let report = run_fresh(&plan, options(args.mutant, trace));
+    let mut out = Out::stdout();
+    writeln!(out, "{}", Fingerprint::from(&report))?;
+    if let Some(trace) = &report.trace {
+        out.write_all(trace.as_bytes())?;
+    }
+    out.flush()?;
+    // The verdict does not matter here: it is in the fingerprint.
+    Ok(Status::Ok)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! `afterimage explore`: cuts the power at every crash point of a workload, and checks every state
-//! that this may leave on the disk.
+//! that this may leave on the disk. A workload is a short plan for one store, and a crash point a
+//! place between or within its file operations. A recorded program is passed on to `program`.
 
 pub mod report;
 
@@ -7,14 +8,14 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::explain::Report;
+use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::explore::{self, Bounds, Counterexample, Level, SCENARIOS, Scenario};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::verdict::Verdict;
 
-use self::report::{Explored, Violation, print_total};
-use crate::campaign::summary::grouped;
+use self::report::{Explored, Violation, print_total, status};
 use crate::causes::Cause;
 use crate::cli::{self, ExploreArgs};
 use crate::clock::Stopwatch;
@@ -22,7 +23,6 @@ use crate::error::Error;
 use crate::files;
 use crate::interrupt;
 use crate::json;
-use crate::out::Outputs;
 use crate::out::progress::Progress;
 use crate::program;
 use crate::status::Status;
@@ -37,11 +37,10 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
             "--html is for a recorded program, so give its file".to_owned(),
         ));
     }
-    let outputs = Outputs::open(search.json.as_deref(), None)?;
-    let mut out = outputs.out;
+    let (json, mut out) = search.json.open()?;
     files::prepare_dir(&args.out)?;
-    let mutant = cli::mutant(args.mutant.as_deref());
-    let profile = cli::profile(search.profile.as_deref());
+    let mutant = args.planted.mutant;
+    let profile = search.profile.unwrap_or_default();
     let chosen: Vec<&Scenario> = SCENARIOS
         .iter()
         .filter(|s| args.scenarios.is_empty() || args.scenarios.iter().any(|n| n == s.name))
@@ -121,17 +120,8 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
 
     print_total(&mut out, &report, clock.elapsed())?;
     out.flush()?;
-    json::write(outputs.json, &report)?;
+    json::write(json, &report)?;
     Ok(status(&report))
-}
-
-/// The status of a report on workloads.
-pub fn status(report: &[Explored]) -> Status {
-    if report.iter().all(|entry| entry.violations.is_empty()) {
-        Status::Ok
-    } else {
-        Status::Broken
-    }
 }
 
 /// Writes the plan of a violation, as a seed file that expects it.
@@ -156,8 +146,14 @@ fn write_plan(
         }],
         plan: found.plan.clone(),
     };
-    let of = mutant.map_or(String::new(), |mutant| format!("-{}", mutant.name));
+    let planted = mutant.map_or(String::new(), |mutant| format!("-{}", mutant.name));
     let shard = args.search.shard.map_or(String::new(), Shard::in_file_name);
-    let name = format!("explore-{}{of}{shard}-{}.toml", scenario.name, number + 1);
-    files::write_as(&args.out.join(name), &file)
+    let name = format!(
+        "explore-{}{planted}{shard}-{}.toml",
+        scenario.name,
+        number + 1
+    );
+    let path = args.out.join(name);
+    files::write(&path, &file)?;
+    Ok(path)
 }

@@ -4,14 +4,16 @@ use std::io::Write;
 use std::time::Duration;
 
 use afterimage_disk::explain::kind_of;
+use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_disk::shard::Shard;
 use serde::{Deserialize, Serialize};
 
-use crate::campaign::summary::{GREEN, RED, grouped, plural, seconds, styled};
 use crate::causes::{self, Cause};
+use crate::cli;
 use crate::error::Error;
-use crate::files;
 use crate::out::Out;
+use crate::out::style::{GREEN, RED, styled};
+use crate::status::Status;
 
 /// The names of the fields are a stable interface. `explore --json` writes a list of these.
 #[derive(Debug, Serialize, Deserialize)]
@@ -117,7 +119,7 @@ impl Violation {
         if self.replayed != format!("fail({})", self.invariant) {
             writeln!(out, "      a replay comes to {}", self.replayed)?;
         }
-        let command = files::replay_command(self.file.as_ref(), mutant);
+        let command = cli::replay_command(self.file.as_ref(), mutant);
         writeln!(out, "      {command} --trace")?;
         Ok(())
     }
@@ -129,9 +131,14 @@ impl Violation {
     }
 }
 
+/// The status of a report on workloads.
+pub fn status(report: &[Explored]) -> Status {
+    Status::broken_if(report.iter().any(|entry| !entry.violations.is_empty()))
+}
+
 /// Prints the last line: what all explorations came to.
 pub fn print_total(out: &mut Out, all: &[Explored], wall: Duration) -> Result<(), Error> {
-    let sum = |of: fn(&Explored) -> u64| all.iter().map(of).sum::<u64>();
+    let sum = |count: fn(&Explored) -> u64| all.iter().map(count).sum::<u64>();
     writeln!(
         out,
         "{}: {} at {}, {} images, {} recoveries, {} in {}",

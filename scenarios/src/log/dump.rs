@@ -1,25 +1,22 @@
-//! `afterimage log dump`: prints everything in a directory, as it is read. The JSON is one
-//! document, written piece by piece, with one record per line.
+//! `afterimage log dump`: prints everything in a directory, as it is read: the two slots of the
+//! hard state, the snapshot and its chunks, the segments and their records (see `docs/format.md`).
 
 use std::io::Write;
 
 use afterimage_engine::inspect::{Item, Piece, SegmentFile, SegmentState};
 use afterimage_engine::{Membership, NodeId};
-use serde::Serialize;
 
-use super::json::{
-    ChunkItem, PieceItem, SegmentItem, SlotItem, SnapshotItem, kind, segment_state, state,
-};
+use super::dump_json::Document;
+use super::words::{kind, segment_state, state};
 use crate::cli::LogArgs;
 use crate::error::Error;
-use crate::out::{Out, Outputs, Stream};
+use crate::out::Out;
 use crate::status::Status;
 
 pub fn dump(args: &LogArgs) -> Result<Status, Error> {
     let inspector = super::open_to_read(&args.dir)?;
-    let outputs = Outputs::open(args.json.as_deref(), None)?;
-    let mut out = outputs.out;
-    if let Some(sink) = outputs.json {
+    let (json, mut out) = args.json.open()?;
+    if let Some(sink) = json {
         let dir = inspector.dir().to_string_lossy().into_owned();
         let mut document = Document::begin(sink.into_stream()?, &dir)?;
         let mut items = 0;
@@ -135,9 +132,9 @@ impl Text<'_> {
             SegmentState::Live { until } => (until.map(|index| index.0), true),
             SegmentState::Hidden | SegmentState::Dead => (None, false),
         };
-        let until = self.hidden_from.map(|index| format!(" below {index}"));
-        let until = until.unwrap_or_default();
-        writeln!(self.out, "{}  {len} B, {word}{until}, {says}", segment.name)?;
+        let below = self.hidden_from.map(|index| format!(" below {index}"));
+        let below = below.unwrap_or_default();
+        writeln!(self.out, "{}  {len} B, {word}{below}, {says}", segment.name)?;
         if segment.header.good().is_some() {
             writeln!(
                 self.out,
@@ -210,143 +207,4 @@ fn members(membership: Option<&Membership>) -> String {
         list(&membership.voters),
         list(&membership.learners)
     )
-}
-
-/// A JSON document that is written with at most one item in memory.
-struct Document {
-    stream: Stream,
-    section: Section,
-    /// The innermost list is still empty.
-    is_empty: bool,
-}
-
-/// The list that is open. The order is that of the document.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Section {
-    Slots,
-    Chunks,
-    Segments,
-    Records,
-    Others,
-}
-
-impl Document {
-    fn begin(mut stream: Stream, dir: &str) -> Result<Self, Error> {
-        stream.put(&format!("{{\"dir\":{},\n\"hard_state\":[", text(&dir)))?;
-        Ok(Document {
-            stream,
-            section: Section::Slots,
-            is_empty: true,
-        })
-    }
-
-    fn write_item(&mut self, item: &Item<'_>) -> Result<(), Error> {
-        match item {
-            Item::Slot {
-                number,
-                slot,
-                counts,
-            } => self.element(&SlotItem::new(*number, slot, *counts)),
-            Item::Snapshot {
-                len,
-                header,
-                membership,
-            } => self.snapshot(&SnapshotItem::new(*len, header, *membership)),
-            Item::BadSnapshot(found) => self.snapshot(&SnapshotItem::bad(state(found))),
-            Item::Chunk {
-                number,
-                offset,
-                len,
-                is_good,
-            } => self.element(&ChunkItem {
-                number: *number,
-                offset: *offset,
-                bytes: *len,
-                crc_ok: *is_good,
-            }),
-            Item::Segment { len, segment } => {
-                self.advance(Section::Segments)?;
-                self.open(&SegmentItem::new(*len, segment), "records")?;
-                self.section = Section::Records;
-                Ok(())
-            }
-            Item::Piece(piece) => self.element(&PieceItem::new(piece)),
-            Item::Unreadable(error) => self.element(&Unreadable {
-                unreadable: error.to_string(),
-            }),
-            Item::Other { name } => {
-                self.advance(Section::Others)?;
-                self.element(name)
-            }
-        }
-    }
-
-    fn snapshot(&mut self, snapshot: &SnapshotItem) -> Result<(), Error> {
-        self.stream.put("],\n\"snapshot\":")?;
-        self.is_empty = true;
-        self.open(snapshot, "chunks")?;
-        self.section = Section::Chunks;
-        Ok(())
-    }
-
-    /// Writes an object whose last field is a list that stays open.
-    fn open(&mut self, object: &impl Serialize, list: &str) -> Result<(), Error> {
-        let object = text(object);
-        let fields = object.strip_suffix('}').expect("an object");
-        let comma = if self.is_empty { "" } else { "," };
-        let line = if self.section >= Section::Segments {
-            "\n"
-        } else {
-            ""
-        };
-        self.stream
-            .put(&format!("{comma}{line}{fields},\"{list}\":["))?;
-        self.is_empty = true;
-        Ok(())
-    }
-
-    fn element(&mut self, element: &impl Serialize) -> Result<(), Error> {
-        let comma = if self.is_empty { "" } else { "," };
-        self.is_empty = false;
-        self.stream.put(&format!("{comma}\n{}", text(element)))
-    }
-
-    /// Ends and begins lists until this one is open. Each segment has a list of records of its own.
-    fn advance(&mut self, to: Section) -> Result<(), Error> {
-        while self.section < to || (self.section, to) == (Section::Records, Section::Segments) {
-            let (punctuation, next, is_empty) = match self.section {
-                Section::Slots => (
-                    "],\n\"snapshot\":null,\n\"segments\":[",
-                    Section::Segments,
-                    true,
-                ),
-                Section::Chunks => ("]},\n\"segments\":[", Section::Segments, true),
-                Section::Records => ("]}", Section::Segments, false),
-                Section::Segments => ("],\n\"others\":[", Section::Others, true),
-                Section::Others => unreachable!("the last one"),
-            };
-            self.stream.put(punctuation)?;
-            self.section = next;
-            self.is_empty = is_empty;
-            if self.section == to {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    fn end(mut self) -> Result<(), Error> {
-        self.advance(Section::Others)?;
-        self.stream.put("]}\n")?;
-        self.stream.finish()
-    }
-}
-
-#[derive(Serialize)]
-struct Unreadable {
-    unreadable: String,
-}
-
-fn text(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("names are strings")
 }

@@ -2,9 +2,10 @@
 //! out what is in it, and what is wrong with it.
 
 mod dump;
-mod json;
+mod dump_json;
 mod repair;
 mod verify;
+mod words;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -6,17 +6,17 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use afterimage_disk::numbers::plural;
 use afterimage_engine::fs::OsFs;
-use afterimage_engine::inspect::{Action, Inspector, Loss, Repair, Verified};
+use afterimage_engine::inspect::{Action, Inspector, Loss, Repair};
 use afterimage_engine::threads::SystemEnv;
+use serde::Serialize;
 
-use super::json::{ActionItem, ProblemItem, RepairReport, VerifyReport};
-use super::verify;
-use crate::campaign::summary::plural;
+use super::verify::{self, ProblemItem, VerifyReport};
 use crate::cli::LogRepairArgs;
 use crate::error::Error;
-use crate::json;
-use crate::out::{Out, Outputs};
+use crate::json::{self, Number};
+use crate::out::Out;
 use crate::status::Status;
 
 pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
@@ -25,8 +25,7 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
     } else {
         super::open_to_read(&args.log.dir)?
     };
-    let outputs = Outputs::open(args.log.json.as_deref(), None)?;
-    let mut out = outputs.out;
+    let (json, mut out) = args.log.json.open()?;
     let verified = inspector.verify()?;
     let repair = inspector.propose()?;
     let needed = !repair.actions.is_empty();
@@ -55,8 +54,17 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
         writeln!(out, "  {} to {}", dir.display(), backup.display())?;
     }
     out.flush()?;
-    let report = report(&inspector, &repair, backup, after.as_ref());
-    json::write(outputs.json, &report)?;
+    let report = RepairReport {
+        dir: inspector.dir().to_string_lossy().into_owned(),
+        done: after.is_some(),
+        possible: repair.is_possible(),
+        actions: repair.actions.iter().map(ActionItem::new).collect(),
+        loss: repair.loss.map(Into::into),
+        unmended: repair.unmended.iter().map(ProblemItem::new).collect(),
+        backup: backup.map(|path| path.to_string_lossy().into_owned()),
+        after: (after.as_ref()).map(|after| VerifyReport::new(inspector.dir(), after)),
+    };
+    json::write(json, &report)?;
     Ok(verify::status(after.as_ref().unwrap_or(&verified)))
 }
 
@@ -154,22 +162,75 @@ fn print_loss(out: &mut Out, loss: &Loss) -> Result<(), Error> {
     Ok(())
 }
 
-fn report(
-    inspector: &Inspector,
-    repair: &Repair,
-    backup: Option<PathBuf>,
-    after: Option<&Verified>,
-) -> RepairReport {
-    let dir = inspector.dir();
-    let actions = repair.actions.iter();
-    RepairReport {
-        dir: dir.to_string_lossy().into_owned(),
-        done: after.is_some(),
-        possible: repair.is_possible(),
-        actions: actions.map(|a| ActionItem::new(a, in_words(a))).collect(),
-        loss: repair.loss.map(Into::into),
-        unmended: repair.unmended.iter().map(ProblemItem::new).collect(),
-        backup: backup.map(|path| path.to_string_lossy().into_owned()),
-        after: after.map(|verified| VerifyReport::new(dir, verified)),
+/// What `--json` writes.
+#[derive(Serialize)]
+struct RepairReport {
+    dir: String,
+    /// Whether the repair was carried out.
+    done: bool,
+    /// Whether the store opens after the repair.
+    possible: bool,
+    actions: Vec<ActionItem>,
+    loss: Option<LossItem>,
+    unmended: Vec<ProblemItem>,
+    backup: Option<String>,
+    /// The result of a verify after the repair.
+    after: Option<VerifyReport>,
+}
+
+#[derive(Serialize)]
+struct ActionItem {
+    /// One of: rewrite-slot, end-log, remove.
+    action: &'static str,
+    file: Option<String>,
+    /// The first index that is no longer in the log.
+    before: Option<Number>,
+    text: String,
+}
+
+impl ActionItem {
+    fn new(action: &Action) -> Self {
+        let (name, file, before) = match action {
+            Action::RewriteSlot { .. } => ("rewrite-slot", Some("hardstate".to_owned()), None),
+            Action::EndLog { before, last, .. } => {
+                let file = last.as_ref().map(|(name, _)| name.clone());
+                ("end-log", file, Some(Number(before.0)))
+            }
+            Action::Remove { name, .. } => ("remove", Some(name.clone()), None),
+        };
+        ActionItem {
+            action: name,
+            file,
+            before,
+            text: in_words(action),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct LossItem {
+    from: Number,
+    /// If this is below `from`, no record after that can be read.
+    to: Number,
+    records: u64,
+    bytes: u64,
+    term_min: Option<Number>,
+    term_max: Option<Number>,
+    /// The log is known to have been durable up to here, so these entries were most likely
+    /// acknowledged.
+    durable_index: Number,
+}
+
+impl From<Loss> for LossItem {
+    fn from(loss: Loss) -> Self {
+        LossItem {
+            from: Number(loss.from.0),
+            to: Number(loss.to.0),
+            records: loss.records,
+            bytes: loss.bytes,
+            term_min: loss.terms.map(|(low, _)| Number(low.0)),
+            term_max: loss.terms.map(|(_, high)| Number(high.0)),
+            durable_index: Number(loss.durable_index.0),
+        }
     }
 }

@@ -3,33 +3,29 @@
 use std::io::Write;
 use std::path::Path;
 
-use afterimage_engine::inspect::{Problem, Verified};
+use afterimage_disk::numbers::plural;
+use afterimage_engine::inspect::{Effect, Problem, Verified};
+use serde::Serialize;
 
-use super::json::VerifyReport;
-use crate::campaign::summary::{GREEN, RED, plural, styled};
 use crate::cli::LogArgs;
 use crate::error::Error;
-use crate::json;
-use crate::out::{Out, Outputs};
+use crate::json::{self, Number};
+use crate::out::Out;
+use crate::out::style::{GREEN, RED, styled};
 use crate::status::Status;
 
 pub fn verify(args: &LogArgs) -> Result<Status, Error> {
     let inspector = super::open_to_read(&args.dir)?;
-    let outputs = Outputs::open(args.json.as_deref(), None)?;
+    let (json, mut out) = args.json.open()?;
     let verified = inspector.verify()?;
-    let mut out = outputs.out;
     print(&mut out, inspector.dir(), &verified)?;
     out.flush()?;
-    json::write(outputs.json, &VerifyReport::new(inspector.dir(), &verified))?;
+    json::write(json, &VerifyReport::new(inspector.dir(), &verified))?;
     Ok(status(&verified))
 }
 
 pub fn status(verified: &Verified) -> Status {
-    if verified.is_clean() {
-        Status::Ok
-    } else {
-        Status::Broken
-    }
+    Status::broken_if(!verified.is_clean())
 }
 
 /// Prints what an open would find, how much was read, the problems, and the files of no use.
@@ -76,7 +72,7 @@ pub fn print(out: &mut Out, dir: &Path, verified: &Verified) -> Result<(), Error
     Ok(())
 }
 
-pub fn print_problem(out: &mut Out, problem: &Problem) -> Result<(), Error> {
+fn print_problem(out: &mut Out, problem: &Problem) -> Result<(), Error> {
     let Problem {
         path,
         offset,
@@ -88,4 +84,92 @@ pub fn print_problem(out: &mut Out, problem: &Problem) -> Result<(), Error> {
     writeln!(out, "            the store {}", effect.as_str())?;
     writeln!(out, "            {}", what.remedy())?;
     Ok(())
+}
+
+/// What `--json` writes.
+#[derive(Serialize)]
+pub struct VerifyReport {
+    dir: String,
+    clean: bool,
+    opens: bool,
+    /// Why the store does not open.
+    refusal: Option<String>,
+    first_index: Option<Number>,
+    last_index: Option<Number>,
+    /// The files alone prove that the log was durable up to here.
+    proven_index: Option<Number>,
+    term: Option<Number>,
+    vote: Option<Number>,
+    snapshot_index: Option<Number>,
+    segments: usize,
+    records: u64,
+    bytes: u64,
+    problems: Vec<ProblemItem>,
+    garbage: Vec<GarbageItem>,
+}
+
+#[derive(Serialize)]
+pub struct ProblemItem {
+    file: String,
+    offset: u64,
+    what: String,
+    /// One of: refuses, lurks, heals.
+    effect: &'static str,
+    remedy: &'static str,
+}
+
+#[derive(Serialize)]
+struct GarbageItem {
+    file: String,
+    why: &'static str,
+}
+
+impl VerifyReport {
+    pub fn new(dir: &Path, verified: &Verified) -> Self {
+        let report = verified.opens.as_ref().ok();
+        VerifyReport {
+            dir: dir.to_string_lossy().into_owned(),
+            clean: verified.is_clean(),
+            opens: report.is_some(),
+            refusal: verified.opens.as_ref().err().map(ToString::to_string),
+            first_index: report.map(|report| Number(report.first_index.0)),
+            last_index: report.map(|report| Number(report.last_index.0)),
+            proven_index: report.map(|report| Number(report.proven_index.0)),
+            term: report.map(|report| Number(report.hard_state.term.0)),
+            vote: report
+                .and_then(|r| r.hard_state.vote)
+                .map(|id| Number(id.0)),
+            snapshot_index: report
+                .and_then(|r| r.snapshot.as_ref())
+                .map(|meta| Number(meta.last_index.0)),
+            segments: verified.segments,
+            records: verified.records,
+            bytes: verified.bytes,
+            problems: verified.problems.iter().map(ProblemItem::new).collect(),
+            garbage: verified
+                .garbage
+                .iter()
+                .map(|(file, why)| GarbageItem {
+                    file: file.clone(),
+                    why,
+                })
+                .collect(),
+        }
+    }
+}
+
+impl ProblemItem {
+    pub fn new(problem: &Problem) -> Self {
+        ProblemItem {
+            file: problem.path.to_string_lossy().into_owned(),
+            offset: problem.offset,
+            what: problem.what.to_string(),
+            effect: match problem.effect {
+                Effect::Refuses => "refuses",
+                Effect::Lurks => "lurks",
+                Effect::Heals => "heals",
+            },
+            remedy: problem.what.remedy(),
+        }
+    }
 }

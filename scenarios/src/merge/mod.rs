@@ -1,39 +1,91 @@
-//! `afterimage merge`: adds up the reports of shards, to a report like that of one machine.
+//! `afterimage merge`: adds up the reports of shards, to a report like that of one machine. A shard
+//! is the part of a campaign or of a search that one machine ran, with `--shard K/N`.
 
 mod campaign;
 mod search;
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::fs;
+use std::io::Write;
 use std::path::Path;
 
+use afterimage_disk::numbers::plural;
 use afterimage_disk::shard::Shard;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::campaign::report::CampaignReport;
 use crate::cli::MergeArgs;
 use crate::error::Error;
 use crate::explore::report::Explored;
-use crate::out::Outputs;
+use crate::json;
+use crate::out::Out;
 use crate::program::json::Test;
 use crate::status::Status;
 
 pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
-    let outputs = Outputs::open(args.json.as_deref(), None)?;
-    let read = |path| Ok((path, read(path)?));
-    let files: Vec<File<'_>> =
-        (args.files.iter().map(|path| read(path))).collect::<Result<_, Error>>()?;
-    let (_, first) = files.first().expect("the parser asks for a file");
+    let reports = args.files.iter().map(|path| read(path));
+    let reports: Vec<Value> = reports.collect::<Result<_, _>>()?;
+    let first = reports.first().expect("the parser asks for a file");
     if first.is_array() {
-        search::merge::<Vec<Explored>>(files, outputs)
+        merge_as::<Vec<Explored>>(args, reports)
     } else if first.get("checks").is_some() {
-        search::merge::<Test>(files, outputs)
+        merge_as::<Test>(args, reports)
     } else {
-        campaign::merge(files, outputs)
+        merge_as::<CampaignReport>(args, reports)
     }
 }
 
-/// A report, and the path of its file.
-type File<'a> = (&'a Path, Value);
+/// A report that can be added up.
+trait Report: Serialize + DeserializeOwned {
+    /// `None` if it is not the report of a shard.
+    fn shard(&self) -> Option<Shard>;
+    /// What another report is about, if it is no shard of the same campaign or search.
+    fn difference(&self, other: &Self) -> Option<&'static str>;
+    /// Whether a second report of a shard that was added already has other results.
+    fn contradicts(&self, _repeated: &Self) -> bool {
+        false
+    }
+    /// Adds another shard's report.
+    fn add(&mut self, other: Self);
+    /// Turns the sum into the report of the whole, and prints it.
+    fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error>;
+}
+
+/// `reports` are the contents of `args.files`.
+fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, Error> {
+    let (json, mut out) = args.json.open()?;
+    let mut shards = Shards::default();
+    let mut merged: Option<R> = None;
+    for (path, report) in args.files.iter().zip(reports) {
+        let report: R = serde_json::from_value(report).map_err(|_| no_shard(path))?;
+        let shard = report.shard().ok_or_else(|| no_shard(path))?;
+        let is_new = shards.add(path, shard)?;
+        let Some(merged) = &mut merged else {
+            merged = Some(report);
+            continue;
+        };
+        if let Some(what) = merged.difference(&report) {
+            return Err(Error::in_file(path, what));
+        }
+        if is_new {
+            merged.add(report);
+        } else if merged.contradicts(&report) {
+            let what = format!("another run of shard {} was given", shard.number);
+            return Err(Error::in_file(path, what));
+        }
+    }
+    let mut merged = merged.expect("the parser asks for a file");
+    let status = merged.conclude(&shards, &mut out)?;
+    out.flush()?;
+    json::write(json, &merged)?;
+    Ok(match shards.absent() {
+        Some(_) => status.or(Status::Unproven),
+        None => status,
+    })
+}
 
 #[allow(clippy::disallowed_methods)] // The command line's own files are real.
 fn read(path: &Path) -> Result<Value, Error> {
@@ -43,42 +95,45 @@ fn read(path: &Path) -> Result<Value, Error> {
 
 fn no_shard(path: &Path) -> Error {
     let what = "not the report of a shard, as `--shard K/N --json FILE` writes it";
-    Error::Other(format!("{}: {what}", path.display()))
+    Error::in_file(path, what)
 }
 
 const ANOTHER_SEARCH: &str = "a shard of something else than the first file";
 
-fn of_another_search(path: &Path) -> Error {
-    Error::Other(format!("{}: {ANOTHER_SEARCH}", path.display()))
-}
-
 /// The shards that were given.
 #[derive(Default)]
 struct Shards {
-    of: u64,
+    /// The N of `K/N`.
+    total: u64,
     given: BTreeSet<u64>,
 }
 
 impl Shards {
     /// Returns whether the shard is new.
     fn add(&mut self, path: &Path, shard: Shard) -> Result<bool, Error> {
-        if !self.given.is_empty() && self.of != shard.of {
-            return Err(Error::Other(format!(
-                "{}: a shard of {}, and others are of {}",
-                path.display(),
-                shard.of,
-                self.of
-            )));
+        if !self.given.is_empty() && self.total != shard.of {
+            let what = format!("a shard of {}, and others are of {}", shard.of, self.total);
+            return Err(Error::in_file(path, what));
         }
-        self.of = shard.of;
+        self.total = shard.of;
         Ok(self.given.insert(shard.number))
     }
 
     /// Those that are missing: `1/8, 5/8`. `None` if all were given.
     fn absent(&self) -> Option<String> {
-        let of = self.of;
-        let absent = (0..of).filter(|number| !self.given.contains(number));
-        let absent: Vec<String> = absent.map(|number| format!("{number}/{of}")).collect();
+        let total = self.total;
+        let absent = (0..total).filter(|number| !self.given.contains(number));
+        let absent: Vec<String> = absent.map(|number| format!("{number}/{total}")).collect();
         (!absent.is_empty()).then(|| absent.join(", "))
+    }
+}
+
+impl fmt::Display for Shards {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let given = plural(self.given.len() as u64, "shard");
+        match self.absent() {
+            Some(absent) => write!(f, "{given}; absent: {absent}"),
+            None => write!(f, "{given}: all of them"),
+        }
     }
 }

@@ -7,70 +7,18 @@ use std::time::Duration;
 use afterimage_disk::numbers::{plural, seconds};
 use afterimage_disk::shard::Shard;
 use afterimage_recorder::{set_aside, sound_headline};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use super::{ANOTHER_SEARCH, File, Shards, no_shard};
+use super::{ANOTHER_SEARCH, Report, Shards};
 use crate::causes::Cause;
 use crate::error::Error;
-use crate::explore;
-use crate::explore::report::{Explored, print_total};
-use crate::out::{Out, Outputs};
+use crate::explore::report::{Explored, print_total, status};
+use crate::out::Out;
 use crate::program::json::Test;
 use crate::status::Status;
 
-/// A report that can be added up.
-pub(super) trait Report: Serialize + DeserializeOwned {
-    /// Takes out which shard this is, because the report becomes that of all. `None` if it is none.
-    fn take_shard(&mut self) -> Option<Shard>;
-    /// What another report is about, if it is no shard of this search.
-    fn difference(&self, other: &Self) -> Option<&'static str>;
-    /// Adds another shard's report.
-    fn add(&mut self, other: Self);
-    /// Notes that not all shards were given.
-    fn mark_incomplete(&mut self);
-    fn print(&self, out: &mut Out) -> Result<Status, Error>;
-}
-
-pub(super) fn merge<R: Report>(files: Vec<File<'_>>, outputs: Outputs) -> Result<Status, Error> {
-    let mut shards = Shards::default();
-    let mut merged: Option<R> = None;
-    for (path, report) in files {
-        let mut report: R = serde_json::from_value(report).map_err(|_| no_shard(path))?;
-        let shard = report.take_shard().ok_or_else(|| no_shard(path))?;
-        let is_new = shards.add(path, shard)?;
-        match &mut merged {
-            Some(merged) => {
-                if let Some(what) = merged.difference(&report) {
-                    return Err(Error::Other(format!("{}: {what}", path.display())));
-                }
-                if is_new {
-                    merged.add(report);
-                }
-            }
-            None => merged = Some(report),
-        }
-    }
-    let mut merged = merged.expect("the parser asks for a file");
-    let absent = shards.absent();
-    if absent.is_some() {
-        merged.mark_incomplete();
-    }
-    let mut out = outputs.out;
-    let status = merged.print(&mut out)?;
-    let given = plural(shards.given.len() as u64, "shard");
-    match &absent {
-        Some(absent) => writeln!(out, "{given}; absent: {absent}")?,
-        None => writeln!(out, "{given}: all of them")?,
-    }
-    out.flush()?;
-    crate::json::write(outputs.json, &merged)?;
-    Ok(absent.map_or(status, |_| status.or(Status::Unproven)))
-}
-
 impl Report for Vec<Explored> {
-    fn take_shard(&mut self) -> Option<Shard> {
-        let shards = self.iter_mut().map(|entry| entry.shard.take());
+    fn shard(&self) -> Option<Shard> {
+        let shards = self.iter().map(|entry| entry.shard);
         shards.reduce(|one, other| one.filter(|_| one == other))?
     }
 
@@ -99,26 +47,23 @@ impl Report for Vec<Explored> {
         }
     }
 
-    fn mark_incomplete(&mut self) {
-        for entry in self {
-            entry.complete = false;
-        }
-    }
-
-    fn print(&self, out: &mut Out) -> Result<Status, Error> {
+    fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error> {
         let width = self.iter().map(|entry| entry.scenario.len()).max();
-        for entry in self {
+        for entry in self.iter_mut() {
+            entry.shard = None;
+            entry.complete &= shards.absent().is_none();
             entry.print(out, width.unwrap_or(0))?;
         }
         let wall = self.iter().map(|entry| entry.wall_s).sum();
         print_total(out, self, Duration::from_secs_f64(wall))?;
-        Ok(explore::status(self))
+        writeln!(out, "{shards}")?;
+        Ok(status(self))
     }
 }
 
 impl Report for Test {
-    fn take_shard(&mut self) -> Option<Shard> {
-        self.shard.take()
+    fn shard(&self) -> Option<Shard> {
+        self.shard
     }
 
     fn difference(&self, other: &Self) -> Option<&'static str> {
@@ -136,11 +81,9 @@ impl Report for Test {
         Test::add(self, other);
     }
 
-    fn mark_incomplete(&mut self) {
-        self.complete = false;
-    }
-
-    fn print(&self, out: &mut Out) -> Result<Status, Error> {
+    fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error> {
+        self.shard = None;
+        self.complete &= shards.absent().is_none();
         let second = "After a second power cut, in the recovery";
         let posix = "Only POSIX permits what follows";
         print_causes(out, &format!("On {}", self.profile), &self.causes)?;
@@ -178,7 +121,8 @@ impl Report for Test {
             )?;
             writeln!(out, "  {command} replay RECOVERY --crash ID --into DIR")?;
         }
-        Ok(if is_sound { Status::Ok } else { Status::Broken })
+        writeln!(out, "{shards}")?;
+        Ok(Status::broken_if(!is_sound))
     }
 }
 
@@ -191,9 +135,8 @@ fn print_causes(out: &mut Out, title: &str, causes: &[Cause]) -> Result<(), Erro
         write!(out, "{}. ", number + 1)?;
         match &cause.missing {
             Some(missing) => {
-                let (sync, after, before) = (&missing.sync, &missing.after, &missing.before);
                 let what = if missing.directory { "directory " } else { "" };
-                writeln!(out, "fsync {what}{sync}, after {after}, before {before}")?;
+                writeln!(out, "fsync {what}{missing}")?;
                 if let more @ 1.. = cause.places.saturating_sub(1) {
                     writeln!(out, "   and at {}", plural(more as u64, "more place"))?;
                 }

@@ -23,6 +23,7 @@ const SEEDS: u64 = 2000;
 const DEPTH: u32 = 2;
 
 /// The result of a search.
+#[derive(Default)]
 pub struct Hunt {
     /// The number of seeds or states that were tried up to the first catch.
     pub tried: u64,
@@ -30,16 +31,6 @@ pub struct Hunt {
     pub invariant: Option<Invariant>,
     /// The causes, if a recording shows them.
     pub causes: Vec<Cause>,
-}
-
-impl Hunt {
-    /// How much was tried, and whether that found the bug.
-    pub fn tried_in_words(&self, tried: String) -> String {
-        match self.invariant {
-            Some(_) => tried,
-            None => format!("not in {tried}"),
-        }
-    }
 }
 
 /// Tries all workloads with one crash, then with two in a row, until a rule breaks. `None` for a
@@ -51,7 +42,7 @@ pub fn by_exploring(
     if mutant.scenario != STORE {
         return Ok(None);
     }
-    let mut tried = 0;
+    let mut hunt = Hunt::default();
     for depth in 1..=DEPTH {
         for scenario in explore::SCENARIOS {
             let bounds = Bounds {
@@ -63,23 +54,17 @@ pub fn by_exploring(
             };
             let goes_on = &mut |_: &_| !interrupt::requested();
             let mut plan = scenario.plan();
-            plan.disk.profile = cli::profile(args.profile.as_deref());
+            plan.disk.profile = args.profile.unwrap_or_default();
             let explored = explore(&plan, Some(mutant), bounds, goes_on);
-            tried += explored.counts.states;
+            hunt.tried += explored.counts.states;
             if let Some(found) = explored.violations.first() {
-                return Ok(Some(Hunt {
-                    tried,
-                    invariant: Some(found.violation.invariant),
-                    causes: causes(found, mutant, bounds)?,
-                }));
+                hunt.invariant = Some(found.violation.invariant);
+                hunt.causes = causes(found, mutant, bounds)?;
+                return Ok(Some(hunt));
             }
         }
     }
-    Ok(Some(Hunt {
-        tried,
-        invariant: None,
-        causes: Vec::new(),
-    }))
+    Ok(Some(hunt))
 }
 
 /// Why a crash breaks a rule. A failure that takes two power cuts is explained only by its trace.
@@ -103,33 +88,24 @@ pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hun
             scenario => vec![scenario],
         },
         first_seed: FIRST_SEED,
-        seeds: None,
+        // A rare bug may take somewhat longer than it did when the catalogue was written.
+        seeds: Some(args.seeds.unwrap_or(SEEDS.max(2 * mutant.seeds))),
         time: None,
         jobs: cli::jobs(args.jobs),
-        profile: cli::profile(args.profile.as_deref()),
+        profile: args.profile.unwrap_or_default(),
         mutant: Some(mutant),
         twice: false,
         unbounded: false,
         shard: Shard::ALL,
     };
-    // A rare bug may take somewhat longer than it did when the catalogue was written.
-    let seeds = args.seeds.unwrap_or(SEEDS.max(2 * mutant.seeds));
-    let mut hunt = Hunt {
-        tried: 0,
-        invariant: None,
-        causes: Vec::new(),
-    };
+    let mut hunt = Hunt::default();
     campaign.run(|run| {
         hunt.tried += 1;
         if let Verdict::Fail(invariant) = run.verdict() {
             hunt.invariant = Some(invariant);
+            return Ok(ControlFlow::Break(()));
         }
-        let over = hunt.invariant.is_some() || hunt.tried == seeds;
-        Ok(if over {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        })
+        Ok(ControlFlow::Continue(()))
     })?;
     Ok(hunt)
 }

@@ -1,28 +1,29 @@
-//! `afterimage mutants`: shows which planted bugs are found, and how.
+//! `afterimage mutants`: plants each known bug (a mutant) in turn, and shows how soon it is found.
 
 mod hunt;
 
 use std::io::Write;
 use std::time::Duration;
 
+use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_sim::mutants::{MutantInfo, catalogue, impossible};
 use afterimage_sim::verdict::Invariant;
+use serde::Serialize;
 
 use self::hunt::Hunt;
-use crate::campaign::summary::{GREEN, RED, grouped, plural, seconds, styled};
-use crate::causes::Missing;
+use crate::causes::Cause;
 use crate::cli::MutantsArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::interrupt;
 use crate::json;
+use crate::out::Out;
 use crate::out::progress::Progress;
-use crate::out::{Out, Outputs};
+use crate::out::style::{GREEN, RED, styled};
 use crate::status::Status;
 
 pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
-    let outputs = Outputs::open(args.json.as_deref(), None)?;
-    let mut out = outputs.out;
+    let (json, mut out) = args.json.open()?;
     let asked = |name: &str| args.only.is_empty() || args.only.iter().any(|only| only == name);
     let chosen: Vec<_> = catalogue().filter(|mutant| asked(mutant.name)).collect();
     let impossible_bugs: Vec<_> = impossible().iter().filter(|bug| asked(bug.name)).collect();
@@ -30,36 +31,22 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
     let names = names.chain(impossible_bugs.iter().map(|bug| bug.name));
     let name_width = names.map(str::len).max().unwrap_or(0);
 
-    let mut report = json::Mutants {
-        mutants: Vec::new(),
-        survived: Vec::new(),
-    };
+    let mut report = JsonReport::default();
     let mut progress = Progress::new("planted bugs", Some(chosen.len() as u64));
     for mutant in chosen {
         let clock = Stopwatch::start();
         let explored = hunt::by_exploring(args, mutant)?;
         let run = hunt::by_running(args, mutant)?;
-        let caught = match &explored {
-            Some(explored) if explored.invariant.is_some() => explored.invariant,
-            _ => run.invariant,
-        };
+        let bug = Mutant::hunted(mutant, explored, &run, clock.elapsed());
         // If the search for a bug was interrupted, the bug was neither caught nor missed.
-        if caught.is_none() && interrupt::requested() {
+        if !bug.caught && interrupt::requested() {
             break;
         }
-        let wall = clock.elapsed();
-        if caught.is_none() {
+        if !bug.caught {
             report.survived.push(mutant.name);
         }
-        let bug = Hunted {
-            mutant,
-            explored,
-            run,
-            caught,
-            wall,
-        };
         progress.aside(|| bug.print(&mut out, name_width))?;
-        report.mutants.push(bug.into_json());
+        report.mutants.push(bug);
         progress.advance(|| format!(", {} survived", report.survived.len()));
     }
     drop(progress);
@@ -71,7 +58,13 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
             "{:<name_width$}  impossible: {}  {}",
             bug.name, bug.why, bug.source,
         )?;
-        report.mutants.push(json::Mutant::impossible(bug));
+        report.mutants.push(Mutant {
+            name: bug.name,
+            rows: bug.rows,
+            source: bug.source,
+            impossible: Some(bug.why),
+            ..Mutant::default()
+        });
     }
     let survived = report.survived.len() as u64;
     writeln!(
@@ -83,75 +76,58 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
         grouped(impossible_bugs.len() as u64),
     )?;
     out.flush()?;
-    json::write(outputs.json, &report)?;
-    Ok(match survived {
-        0 => Status::Ok,
-        _ => Status::Broken,
-    })
+    json::write(json, &report)?;
+    Ok(Status::broken_if(survived > 0))
 }
 
-/// A planted bug, and the results of the searches for it.
-struct Hunted {
-    mutant: &'static MutantInfo,
-    explored: Option<Hunt>,
-    run: Hunt,
-    caught: Option<Invariant>,
-    wall: Duration,
+/// What `--json` writes.
+#[derive(Default, Serialize)]
+struct JsonReport {
+    mutants: Vec<Mutant>,
+    survived: Vec<&'static str>,
 }
 
-impl Hunted {
-    fn print(&self, out: &mut Out, name_width: usize) -> Result<(), Error> {
-        let rules = Invariant::ALL.iter().map(|rule| rule.name().len());
-        let rule_width = rules.max().unwrap_or(0);
-        let verdict = match self.caught {
-            Some(rule) => styled(GREEN, &format!("{:<rule_width$}", rule.name())),
-            None => styled(RED, &format!("{:<rule_width$}", "SURVIVED")),
-        };
-        let states = self.explored.as_ref().map_or(String::new(), |explored| {
-            explored.tried_in_words(plural(explored.tried, "state"))
-        });
-        let seeds = self.run.tried_in_words(plural(self.run.tried, "seed"));
-        writeln!(
-            out,
-            "{:<name_width$}  {verdict}  {states:>18}  {seeds:>12}  {:>8}  {}",
-            self.mutant.name,
-            seconds(self.wall),
-            self.mutant.source,
-        )?;
-        let causes = self.explored.iter().flat_map(|explored| &explored.causes);
-        for missing in causes.flat_map(|cause| &cause.missing) {
-            let Missing {
-                sync,
-                after,
-                before,
-                ..
-            } = missing;
-            let line = format!("missing: fsync {sync}, after {after}, before {before}");
-            writeln!(out, "{:<name_width$}  {line}", "")?;
-        }
-        Ok(())
-    }
+/// A known bug, and the results of the searches for it.
+#[derive(Default, Serialize)]
+struct Mutant {
+    name: &'static str,
+    /// Its numbers in the list of known bugs.
+    rows: &'static [u8],
+    source: &'static str,
+    caught: bool,
+    /// The method that caught it.
+    by: Option<&'static str>,
+    /// The scenario in which the bug was searched for.
+    scenario: Option<&'static str>,
+    invariant: Option<&'static str>,
+    /// The number that was tried up to the first catch; `null` if that method was not used.
+    seeds: Option<u64>,
+    states: Option<u64>,
+    /// The rule that was broken, for each method.
+    by_run: Option<&'static str>,
+    by_explore: Option<&'static str>,
+    /// The causes, if the bug was caught by exploring.
+    causes: Vec<Cause>,
+    wall_s: f64,
+    /// Why this design cannot have the bug.
+    impossible: Option<&'static str>,
+}
 
-    fn into_json(self) -> json::Mutant {
-        let Hunted {
-            mutant,
-            explored,
-            run,
-            caught,
-            wall,
-        } = self;
+impl Mutant {
+    fn hunted(mutant: &MutantInfo, explored: Option<Hunt>, run: &Hunt, wall: Duration) -> Self {
         let by_explore = explored.as_ref().and_then(|explored| explored.invariant);
-        json::Mutant {
+        let invariant = by_explore.or(run.invariant);
+        Mutant {
             name: mutant.name,
             rows: mutant.rows,
             source: mutant.source,
-            caught: caught.is_some(),
+            caught: invariant.is_some(),
             by: match by_explore {
                 Some(_) => Some("explore"),
                 None => run.invariant.map(|_| "run"),
             },
             scenario: Some(mutant.scenario),
-            invariant: caught.map(Invariant::name),
+            invariant: invariant.map(Invariant::name),
             seeds: Some(run.tried),
             states: explored.as_ref().map(|explored| explored.tried),
             by_run: run.invariant.map(Invariant::name),
@@ -160,5 +136,32 @@ impl Hunted {
             wall_s: json::seconds(wall),
             impossible: None,
         }
+    }
+
+    fn print(&self, out: &mut Out, name_width: usize) -> Result<(), Error> {
+        let rules = Invariant::ALL.iter().map(|rule| rule.name().len());
+        let rule_width = rules.max().unwrap_or(0);
+        let verdict = match self.invariant {
+            Some(rule) => styled(GREEN, &format!("{rule:<rule_width$}")),
+            None => styled(RED, &format!("{:<rule_width$}", "SURVIVED")),
+        };
+        let tried = |count: Option<u64>, what, broken: Option<&str>| match (count, broken) {
+            (None, _) => String::new(),
+            (Some(count), Some(_)) => plural(count, what),
+            (Some(count), None) => format!("not in {}", plural(count, what)),
+        };
+        let states = tried(self.states, "state", self.by_explore);
+        let seeds = tried(self.seeds, "seed", self.by_run);
+        writeln!(
+            out,
+            "{:<name_width$}  {verdict}  {states:>18}  {seeds:>12}  {:>8}  {}",
+            self.name,
+            seconds(Duration::from_secs_f64(self.wall_s)),
+            self.source
+        )?;
+        for missing in self.causes.iter().flat_map(|cause| &cause.missing) {
+            writeln!(out, "{:<name_width$}  missing: fsync {missing}", "")?;
+        }
+        Ok(())
     }
 }

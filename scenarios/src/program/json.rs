@@ -44,7 +44,7 @@ impl Test {
         let events = told.recording.events.iter();
         let progress = &told.found.explained.progress;
         Test {
-            recording: crate::campaign::digest::hex(told.recording.fingerprint()),
+            recording: crate::json::hex(told.recording.fingerprint()),
             search,
             operations: events.filter(|event| !event.op.is_print()).count() as u64,
             crash_points: progress.crash_points,

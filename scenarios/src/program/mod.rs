@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explain::{Crash, CrashState, Finding, Kind, Options};
+use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
 use afterimage_recorder::kill::{Killed, kill_at};
 use afterimage_recorder::recording::{End, ReadError, Recording};
@@ -20,7 +21,6 @@ use afterimage_recorder::{
 };
 use afterimage_sim::explore::Level;
 
-use crate::campaign::summary::grouped;
 use crate::cli::{self, CrashCheckArgs, ExploreArgs, KillArgs, RecordArgs, SearchArgs, TestArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
@@ -47,7 +47,7 @@ struct Outputs {
 impl Outputs {
     fn open(args: &SearchArgs) -> Result<Self, Error> {
         let ([json, page], out) = sinks([
-            ("--json", args.json.as_deref()),
+            ("--json", args.json.path.as_deref()),
             ("--html", args.html.as_deref()),
         ])?;
         Ok(Outputs { json, page, out })
@@ -94,7 +94,7 @@ pub fn kill(args: &KillArgs) -> Result<Status, Error> {
             Ok(Status::Ok)
         }
         Killed::Ended { operations, .. } => {
-            let made = crate::campaign::summary::plural(operations.into(), "file operation");
+            let made = plural(operations.into(), "file operation");
             crate::error::complain(&format!("it made {made} and was not killed"));
             Ok(Status::Unproven)
         }
@@ -244,7 +244,7 @@ fn search_and_report(
 
 /// The command that writes the files of a crash, without the crash and the directory.
 fn replay_command(file: &Path) -> String {
-    let file = files::quoted(&file.to_string_lossy());
+    let file = cli::quoted(&file.to_string_lossy());
     format!("{} replay {file}", cli::called())
 }
 
@@ -259,11 +259,11 @@ fn search_plan(recording: &Recording, checks: &CrashCheckArgs, args: &SearchArgs
         (None, Some(server)) => Check::Server(server.clone()),
         (None, None) => Check::Restart(recording.command.iter().map(OsString::from).collect()),
     };
-    let profile = args.profile.as_deref();
+    let profile = args.profile;
     Explore {
         check,
         options: Options {
-            profile: profile.map_or(Profile::EXT4_ORDERED, |name| cli::profile(Some(name))),
+            profile: profile.unwrap_or(Profile::EXT4_ORDERED),
             then_posix: profile.is_none(),
             level: args.level.unwrap_or(Level::TwoFlips),
             jobs: cli::jobs(args.jobs),

@@ -1,5 +1,5 @@
-//! A run with its explanation: the few events that explain a failure, for the terminal, and all
-//! events, for the page and for other tools.
+//! A run with its explanation: its story (the few events that explain a failure) for the terminal,
+//! and all events, for the page and for other tools.
 
 use afterimage_disk::lines::wrapped;
 use afterimage_sim::mutants::MutantInfo;

@@ -4,49 +4,41 @@ pub mod explained;
 mod perfetto;
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use afterimage_disk::disk::Profile;
+use afterimage_disk::numbers::{grouped, seconds};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{Detail, SCENARIOS, run_fresh};
+use afterimage_sim::run::{Detail, run_fresh};
 use afterimage_sim::verdict::{Invariant, Verdict};
+use serde::Serialize;
 
 use self::explained::{Explained, json_lines};
-use crate::campaign::digest::hex;
-use crate::campaign::summary::{GREEN, RED, YELLOW, grouped, seconds, styled};
-use crate::campaign::{draw, options};
+use crate::campaign::options;
 use crate::cli::{self, ReplayArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
-use crate::json;
-use crate::out::{Out, Sink, sinks};
+use crate::json::{self, hex};
+use crate::out::style::{GREEN, RED, YELLOW, styled};
+use crate::out::{Out, Sink, packed, sinks};
 use crate::page;
 use crate::program;
-use crate::seed::{PLAN, Seed, SeedOrFile};
+use crate::seed::load::load_plan;
+use crate::seed::{self, PLAN, Seed, SeedOrFile};
 use crate::status::Status;
-
-/// A plan to run, and where it came from.
-pub struct LoadedPlan {
-    pub plan: Plan,
-    pub seed: Seed,
-    pub file: Option<PathBuf>,
-    /// What the file says about itself. `expect` has the verdicts that it expects.
-    pub about: String,
-    pub expect: Vec<Expectation>,
-}
 
 pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     if let (Some(crash), Some(into)) = (&args.crash, &args.into) {
         return program::replay(&args.seed_or_file, crash, into);
     }
-    let mutant = cli::mutant(args.mutant.as_deref());
-    let loaded = load(args)?;
+    let mutant = args.planted.mutant;
+    let mutant_name = mutant.map(|mutant| mutant.name);
+    let loaded = load_plan(&args.seed_or_file, args.scenario.as_deref(), args.profile)?;
     let ([json, history, page, events, perfetto], mut out) = sinks([
-        ("--json", args.json.as_deref()),
+        ("--json", args.json.path.as_deref()),
         ("--history", args.history.as_deref()),
         ("--html", args.html.as_deref()),
         ("--events", args.events.as_deref()),
@@ -67,39 +59,33 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         sink.write(history.to_string().as_bytes())?;
     }
 
-    let detail = report.violation.as_ref().map(|v| v.detail.clone());
-    let detail = detail.as_deref();
     let invariant = match report.verdict {
         Verdict::Fail(invariant) => Some(invariant),
         _ => None,
     };
-    let written = if loaded.file.is_none() && invariant.is_some() {
-        let (dir, detail) = (Path::new(DEFAULT_DIR), detail.unwrap_or(""));
-        let file = files::write(dir, &report.resolved, mutant, report.verdict, detail)?;
-        Some(file)
-    } else {
-        None
-    };
-    let command = match &written {
+    let (command, file) = if loaded.file.is_none() && invariant.is_some() {
+        let path = Path::new(DEFAULT_DIR).join(seed::file::name(&report.resolved, mutant));
+        files::write(&path, &seed::file::of_failure(&report, mutant))?;
         // The plan in this file names the disks that it ran on.
-        Some(file) => files::replay_command(file, args.mutant.as_deref()),
-        None => same_command(args, &report.resolved),
+        (cli::replay_command(&path, mutant_name), Some(path))
+    } else {
+        (same_command(args, &report.resolved), loaded.file.clone())
     };
-    let file = written.or_else(|| loaded.file.clone());
     let run = Explained::new(report, mutant, command);
     let report = &run.report;
 
-    let trace = report.trace.as_deref().filter(|_| args.trace);
-    print_trace(&mut out, trace)?;
+    if let Some(trace) = report.trace.as_ref().filter(|_| args.trace) {
+        writeln!(out, "{}", trace.trim_end_matches('\n'))?;
+    }
     for line in run.text() {
         writeln!(out, "{line}")?;
     }
-    let this = |expected: &&Expectation| expected.mutant == args.mutant;
+    let this = |expected: &&Expectation| expected.mutant.as_deref() == mutant_name;
     let expected = loaded.expect.iter().find(this).map(|e| e.verdict);
     print(&mut out, report, expected, &seconds(wall))?;
     let fails = |expected: &&Expectation| matches!(expected.verdict, Verdict::Fail(_));
     let planted = (loaded.expect.iter().find(fails)).and_then(|e| e.mutant.as_ref());
-    if let (None, Some(mutant), Verdict::Pass) = (&args.mutant, planted, report.verdict) {
+    if let (None, Some(mutant), Verdict::Pass) = (mutant, planted, report.verdict) {
         writeln!(
             out,
             "  planted   nothing; the file shows a bug with --mutant {mutant}"
@@ -109,7 +95,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         writeln!(out, "  replay    {}", run.replay)?;
         if loaded.file.is_some() {
             // Another machine does not have this file. It can draw the plan of a seed itself.
-            writeln!(out, "  anywhere  {}", packed(report, mutant)?)?;
+            writeln!(out, "  anywhere  {}", packed_command(report, mutant)?)?;
         }
     }
     write_events(&run, page, events, perfetto)?;
@@ -123,53 +109,50 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         }
     }
     out.flush()?;
-    json::write(
-        json,
-        &json::Replay {
-            scenario: &report.resolved.scenario,
-            seed: loaded.seed,
-            verdict: report.verdict.to_string(),
-            invariant: invariant.map(Invariant::name),
-            digest: hex(report.digest),
-            events: report.events,
-            file: file.map(|file| file.to_string_lossy().into_owned()),
-            detail,
-            mutant: mutant.map(|mutant| mutant.name),
-            simulated_s: json::micros(report.simulated_us),
-            wall_s: json::seconds(wall),
-        },
-    )?;
+    let json_report = JsonReport {
+        scenario: &report.resolved.scenario,
+        seed: loaded.seed,
+        verdict: report.verdict.to_string(),
+        invariant: invariant.map(Invariant::name),
+        digest: hex(report.digest),
+        events: report.events,
+        file: file.map(|file| file.to_string_lossy().into_owned()),
+        detail: invariant.map(|_| report.detail()),
+        mutant: mutant_name,
+        simulated_s: json::micros(report.simulated_us),
+        wall_s: json::seconds(wall),
+    };
+    json::write(json, &json_report)?;
     Ok(Status::of(report.verdict))
+}
+
+/// What `--json` writes.
+#[derive(Serialize)]
+struct JsonReport<'a> {
+    scenario: &'a str,
+    seed: Seed,
+    verdict: String,
+    invariant: Option<&'static str>,
+    digest: String,
+    events: u64,
+    /// The file that was replayed, or that the plan of a failure was written to.
+    file: Option<String>,
+    detail: Option<&'a str>,
+    mutant: Option<&'static str>,
+    simulated_s: f64,
+    wall_s: f64,
 }
 
 /// The command that was given, without its outputs.
 fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
     let what = match &args.seed_or_file {
         SeedOrFile::Seed(_) => format!("{:#x} --scenario {}", plan.seed, plan.scenario),
-        SeedOrFile::File(path) => files::quoted(&path.to_string_lossy()),
-        SeedOrFile::Packed(word) => files::shell_word(&format!("{PLAN}{word}")),
+        SeedOrFile::File(path) => cli::quoted(&path.to_string_lossy()),
+        SeedOrFile::Packed(word) => cli::shell_word(&format!("{PLAN}{word}")),
     };
-    let mut command = format!("{} replay {what}", cli::called());
-    for (option, value) in [("--mutant", &args.mutant), ("--profile", &args.profile)] {
-        if let Some(value) = value {
-            command += &format!(" {option} {value}");
-        }
-    }
-    command
-}
-
-/// The run that was asked for, on disks of the profile that was asked for.
-fn load(args: &ReplayArgs) -> Result<LoadedPlan, Error> {
-    let mut loaded = load_plan(&args.seed_or_file, args.scenario.as_deref())?;
-    if args.profile.is_some() {
-        let profile = cli::profile(args.profile.as_deref());
-        if loaded.plan.disk.profile != profile {
-            // The expectations of a file are valid only for the disks that it names.
-            loaded.expect.clear();
-        }
-        loaded.plan.disk.profile = profile;
-    }
-    Ok(loaded)
+    let mutant = cli::option("mutant", args.planted.mutant.map(|mutant| mutant.name));
+    let profile = cli::option("profile", args.profile);
+    format!("{} replay {what}{mutant}{profile}", cli::called())
 }
 
 /// Writes all events of the run, in the forms that were asked for.
@@ -187,7 +170,7 @@ fn write_events(
         sink.write(json_lines(&document).as_bytes())?;
     }
     if let Some(sink) = perfetto {
-        sink.write(perfetto::of(&document).to_string().as_bytes())?;
+        sink.write(perfetto::trace(&document).to_string().as_bytes())?;
     }
     if let Some(sink) = page {
         sink.write(page::of_run(run, &document)?.as_bytes())?;
@@ -195,55 +178,11 @@ fn write_events(
     Ok(())
 }
 
-pub fn load_plan(of: &SeedOrFile, scenario: Option<&str>) -> Result<LoadedPlan, Error> {
-    match of {
-        SeedOrFile::Seed(seed) => {
-            let scenario = scenario.unwrap_or(SCENARIOS[0].name);
-            Ok(LoadedPlan {
-                plan: draw(scenario, seed.value(), Profile::default(), false)?,
-                seed: seed.clone(),
-                file: None,
-                about: String::new(),
-                expect: Vec::new(),
-            })
-        }
-        SeedOrFile::File(_) | SeedOrFile::Packed(_) => {
-            let (file, path) = match of {
-                SeedOrFile::File(path) => (files::read(path)?, Some(path.clone())),
-                SeedOrFile::Packed(word) => (files::unpack(word)?, None),
-                SeedOrFile::Seed(_) => unreachable!("matched above"),
-            };
-            if let Some(asked) = scenario
-                && asked != file.plan.scenario
-            {
-                return Err(Error::OtherScenario {
-                    of: file.plan.scenario,
-                    asked: asked.to_owned(),
-                });
-            }
-            Ok(LoadedPlan {
-                seed: Seed::Number(file.plan.seed),
-                plan: file.plan,
-                file: path,
-                about: file.about,
-                expect: file.expect,
-            })
-        }
-    }
-}
-
-/// The command that contains the whole plan.
-fn packed(report: &RunReport, mutant: Option<&'static MutantInfo>) -> Result<String, Error> {
-    let detail = report.violation.as_ref().map_or("", |v| &v.detail);
-    let plan = files::failing(&report.resolved, mutant, report.verdict, detail);
-    files::packed_command(&plan, mutant.map(|mutant| mutant.name))
-}
-
-fn print_trace(out: &mut Out, trace: Option<&str>) -> Result<(), Error> {
-    if let Some(trace) = trace {
-        writeln!(out, "{}", trace.trim_end_matches('\n'))?;
-    }
-    Ok(())
+/// The command that contains the whole plan of a failed run, as one word.
+fn packed_command(failed: &RunReport, mutant: Option<&MutantInfo>) -> Result<String, Error> {
+    let word = packed::word(&seed::file::of_failure(failed, mutant).to_string())?;
+    let mutant = cli::option("mutant", mutant.map(|mutant| mutant.name));
+    Ok(format!("{} replay {PLAN}{word}{mutant}", cli::name()))
 }
 
 /// Prints the result of the run.

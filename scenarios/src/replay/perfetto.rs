@@ -16,8 +16,9 @@ const OTHERS: u64 = 2;
 const DISK: u64 = 3;
 const MESSAGES: u64 = 4;
 
-/// `document` has the form that `docs/events.md` describes.
-pub fn of(document: &Value) -> Value {
+/// `document` has the form that `docs/events.md` describes. In an event, `k` is its kind, `t` its
+/// time, `n` its node, `c` its client and `x` its text.
+pub fn trace(document: &Value) -> Value {
     let (run, events) = (&document["run"], document["events"].as_array());
     let events = events.map_or(&[][..], Vec::as_slice);
     let end = events.last().map_or(0, time);
@@ -111,8 +112,9 @@ fn shown(events: &[Value], at: usize, event: &Value, end: u64) -> Vec<Value> {
         }
         ("receive", Some(node)) => {
             let mut received = vec![slice(text, (node, MESSAGES), from, from + 1)];
-            received
-                .extend((event["msg"].as_u64()).map(|of| flow("f", of, (node, MESSAGES), from)));
+            received.extend(
+                (event["msg"].as_u64()).map(|sent| flow("f", sent, (node, MESSAGES), from)),
+            );
             received
         }
         ("io" | "crash", Some(node)) => vec![instant(text, (node, DISK), from)],
@@ -138,14 +140,14 @@ fn slice(text: &str, (process, track): (u64, u64), from: u64, to: u64) -> Value 
     json!({"ph": "X", "name": text, "pid": process, "tid": track, "ts": from, "dur": long})
 }
 
-fn instant(text: &str, (process, track): (u64, u64), at: u64) -> Value {
-    json!({"ph": "i", "s": "t", "name": text, "pid": process, "tid": track, "ts": at})
+fn instant(text: &str, (process, track): (u64, u64), time_us: u64) -> Value {
+    json!({"ph": "i", "s": "t", "name": text, "pid": process, "tid": track, "ts": time_us})
 }
 
 /// One end of an arrow between two slices.
-fn flow(end: &str, number: u64, (process, track): (u64, u64), at: u64) -> Value {
+fn flow(end: &str, number: u64, (process, track): (u64, u64), time_us: u64) -> Value {
     json!({
         "ph": end, "bp": "e", "cat": "message", "name": "message", "id": number,
-        "pid": process, "tid": track, "ts": at,
+        "pid": process, "tid": track, "ts": time_us,
     })
 }

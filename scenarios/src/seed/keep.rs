@@ -1,32 +1,31 @@
-//! `afterimage keep`: turns a failure into a regression seed.
+//! `afterimage keep`: turns a failure into a regression seed: a shrunk seed file, in the directory
+//! that `afterimage regress` runs.
 
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use afterimage_disk::numbers::plural;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::run::run_fresh;
 use afterimage_sim::verdict::Verdict;
 use clap::Parser;
 
-use super::regress;
+use super::file;
+use super::load::load_plan;
 use crate::campaign::options;
-use crate::campaign::summary::plural;
 use crate::cli::{self, KeepArgs};
 use crate::error::Error;
 use crate::files;
 use crate::out::Out;
-use crate::out::progress::Progress;
-use crate::replay::load_plan;
-use crate::shrink::{self, Goal};
+use crate::shrink::search::{Goal, with_progress};
 use crate::status::Status;
 
 pub fn keep(args: &KeepArgs) -> Result<Status, Error> {
     if args.seed_or_file != "-" {
         return keep_one(args);
     }
-    let mut log = String::new();
-    std::io::stdin().read_to_string(&mut log)?;
+    let log = std::io::read_to_string(std::io::stdin())?;
     let found = from_log(&log, args).ok_or_else(|| {
         let what = "no command in it that replays a failure: `cargo sim replay SEED ...`";
         Error::Other(what.to_owned())
@@ -36,11 +35,8 @@ pub fn keep(args: &KeepArgs) -> Result<Status, Error> {
 
 fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     let what = args.seed_or_file.parse().map_err(Error::Other)?;
-    let mut loaded = load_plan(&what, args.scenario.as_deref())?;
-    if args.profile.is_some() {
-        loaded.plan.disk.profile = cli::profile(args.profile.as_deref());
-    }
-    let mutant = cli::mutant(args.mutant.as_deref());
+    let loaded = load_plan(&what, args.scenario.as_deref(), args.profile)?;
+    let mutant = args.mutant;
     let failed = run_fresh(&loaded.plan, options(mutant, None));
     let Verdict::Fail(invariant) = failed.verdict else {
         let how = match failed.verdict {
@@ -61,15 +57,19 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         invariant,
         others,
     };
-    let mut progress = Progress::new("candidates", None);
-    let tried = |steps| progress.advance(|| format!(", {} left", plural(steps as u64, "step")));
-    let smallest = shrink::smallest(&goal, failed, cli::jobs(args.jobs), args.budget, tried);
-    drop(progress);
+    let smallest = with_progress(&goal, failed, cli::jobs(args.jobs), args.budget);
 
-    let detail = shrink::detail(&smallest.report);
+    let detail = smallest.report.detail();
     let plan = &smallest.report.resolved;
-    let mut file = files::failing(plan, mutant, smallest.report.verdict, detail);
-    file.expect = expected(mutant.map(|mutant| mutant.name), &goal);
+    let mut file = file::of_failure(&smallest.report, mutant);
+    // A planted bug must go on breaking the rule. A bug of the engine itself is to be fixed.
+    file.expect.retain(|expected| expected.mutant.is_some());
+    if mutant.is_none() || !goal.others.is_empty() {
+        file.expect.push(Expectation {
+            mutant: None,
+            verdict: Verdict::Pass,
+        });
+    }
     let mut out = Out::stdout();
     if let Some(known) = find(&args.dir, &file)? {
         writeln!(out, "{} has it already", known.display())?;
@@ -79,7 +79,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     std::fs::create_dir_all(&args.dir).map_err(Error::io("create", &args.dir))?;
     let name = mutant.map_or(invariant.name(), |mutant| mutant.name);
     let path = free_name(&args.dir, name, &plan.scenario);
-    files::write_as(&path, &file)?;
+    files::write(&path, &file)?;
     let steps = plural(plan.steps.len() as u64, "step");
     writeln!(out, "{}: {steps}, {invariant}: {detail}", path.display())?;
     if mutant.is_none() {
@@ -94,29 +94,12 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     Ok(Status::Ok)
 }
 
-/// The verdicts that the file expects: a planted bug breaks the rule, and any other bug is fixed.
-fn expected(mutant: Option<&str>, goal: &Goal) -> Vec<Expectation> {
-    let passes = Expectation {
-        mutant: None,
-        verdict: Verdict::Pass,
-    };
-    let Some(mutant) = mutant else {
-        return vec![passes];
-    };
-    let fails = Expectation {
-        mutant: Some(mutant.to_owned()),
-        verdict: Verdict::Fail(goal.invariant),
-    };
-    let passes = (!goal.others.is_empty()).then_some(passes);
-    [fails].into_iter().chain(passes).collect()
-}
-
 /// Finds a file with the same plan: another seed may shrink to it.
 fn find(dir: &Path, file: &SeedFile) -> Result<Option<PathBuf>, Error> {
     if !dir.exists() {
         return Ok(None);
     }
-    let known = match regress::read_all(dir) {
+    let known = match file::read_all(dir) {
         Err(Error::NoSeedFiles(_)) => return Ok(None),
         known => known?,
     };
@@ -190,7 +173,7 @@ mod tests {
         let found = from_log(log, &args).expect("a command");
         assert_eq!(found.seed_or_file, "0x7");
         assert_eq!(found.scenario.as_deref(), Some("raft-3"));
-        assert_eq!(found.mutant.as_deref(), Some("vote-twice"));
+        assert_eq!(found.mutant.map(|bug| bug.name), Some("vote-twice"));
         assert_eq!(found.dir, Path::new("seeds"));
         assert!(from_log("all is well", &args).is_none());
     }

@@ -1,6 +1,10 @@
-//! Seeds: how they are read and shown.
+//! Seeds and seed files. A seed is the number from which the plan of a run is drawn. A seed file
+//! holds a plan, and the verdicts that it must come to. This file reads the argument that names one
+//! or the other.
 
+pub mod file;
 pub mod keep;
+pub mod load;
 pub mod regress;
 
 use std::path::PathBuf;
@@ -8,6 +12,8 @@ use std::str::FromStr;
 
 use serde::{Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::json;
 
 /// A seed as the user gave it: a number, or any string (for example a commit hash).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,18 +62,9 @@ impl FromStr for Seed {
 impl Serialize for Seed {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Seed::Number(seed) => number(seed, serializer),
+            Seed::Number(seed) => json::Number(*seed).serialize(serializer),
             Seed::Text(text) => serializer.serialize_str(text),
         }
-    }
-}
-
-/// A seed above 2^53 is written as a string, because many readers of JSON would round it.
-pub fn number<S: Serializer>(seed: &u64, serializer: S) -> Result<S::Ok, S::Error> {
-    if *seed <= 1 << 53 {
-        serializer.serialize_u64(*seed)
-    } else {
-        serializer.collect_str(seed)
     }
 }
 

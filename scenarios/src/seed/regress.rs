@@ -4,20 +4,21 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
+use afterimage_disk::numbers::plural;
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::plan::seed_file::SeedFile;
 use afterimage_sim::run::run_fresh;
 use afterimage_sim::verdict::Verdict;
+use serde::Serialize;
 
+use super::file;
 use crate::campaign::options;
-use crate::campaign::summary::{GREEN, RED, plural, styled};
 use crate::cli::{self, RegressArgs};
 use crate::error::Error;
-use crate::files;
 use crate::interrupt;
-use crate::json::{self, Missed};
-use crate::out::Outputs;
+use crate::json;
 use crate::out::progress::Progress;
+use crate::out::style::{GREEN, RED, styled};
 use crate::pool;
 use crate::status::Status;
 
@@ -32,20 +33,15 @@ struct Case<'a> {
 }
 
 pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
-    let files = read_all(&args.dir)?;
+    // All are read before the first is run, so that a misspelt one is reported at once.
+    let files = file::read_all(&args.dir)?;
     let cases = cases(&files)?;
-    let outputs = Outputs::open(args.json.as_deref(), None)?;
+    let (json, mut out) = args.json.open()?;
 
-    let mut out = outputs.out;
-    let mut report = json::Regress {
-        files: 0,
-        passed: 0,
-        failures: Vec::new(),
-    };
+    let mut report = JsonReport::default();
     let mut progress = Progress::new("expectations", Some(cases.len() as u64));
     let mut missed = Vec::new();
-    let mut result = Ok(());
-    pool::in_order(
+    let unwritten = pool::in_order(
         cli::jobs(args.jobs),
         cases.len() as u64,
         || !interrupt::requested(),
@@ -66,15 +62,14 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
             report.passed += u64::from(missed.is_empty());
             let text = result_of_file(case, &missed);
             report.failures.append(&mut missed);
-            result = progress.aside(|| writeln!(out, "{text}"));
-            match result {
+            match progress.aside(|| writeln!(out, "{text}")) {
                 Ok(()) => ControlFlow::Continue(()),
-                Err(_) => ControlFlow::Break(()),
+                Err(error) => ControlFlow::Break(error),
             }
         },
     );
     drop(progress);
-    result?;
+    unwritten.map_or(Ok(()), Err)?;
 
     writeln!(
         out,
@@ -84,12 +79,27 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
         report.files - report.passed
     )?;
     out.flush()?;
-    json::write(outputs.json, &report)?;
-    Ok(if report.failures.is_empty() {
-        Status::Ok
-    } else {
-        Status::Broken
-    })
+    json::write(json, &report)?;
+    Ok(Status::broken_if(!report.failures.is_empty()))
+}
+
+/// What `--json` writes.
+#[derive(Default, Serialize)]
+struct JsonReport {
+    files: u64,
+    /// Files whose expectations were all met.
+    passed: u64,
+    failures: Vec<Missed>,
+}
+
+/// An expectation that was missed.
+#[derive(Serialize)]
+struct Missed {
+    file: String,
+    /// `null` for the engine itself.
+    mutant: Option<String>,
+    expected: String,
+    got: String,
 }
 
 impl Case<'_> {
@@ -115,53 +125,25 @@ fn result_of_file(case: &Case, missed: &[Missed]) -> String {
             "\n     on {on}: expected {}, got {}\n     {}",
             missed.expected,
             missed.got,
-            files::replay_command(case.path, missed.mutant.as_deref()),
+            cli::replay_command(case.path, missed.mutant.as_deref()),
         );
     }
     text
 }
 
-/// Reads all files before the first is run, so that a misspelt one is reported at once.
-pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, SeedFile)>, Error> {
-    let list = || -> std::io::Result<Vec<PathBuf>> {
-        std::fs::read_dir(dir)?
-            .map(|entry| Ok(entry?.path()))
-            .collect()
-    };
-    let mut paths = list().map_err(Error::io("read", dir))?;
-    paths.retain(|path| path.extension().is_some_and(|end| end == "toml"));
-    // A directory lists its files in no fixed order.
-    paths.sort();
-    if paths.is_empty() {
-        return Err(Error::NoSeedFiles(dir.to_owned()));
-    }
-    paths
-        .into_iter()
-        .map(|path| files::read(&path).map(|file| (path, file)))
-        .collect()
-}
-
 fn cases(files: &[(PathBuf, SeedFile)]) -> Result<Vec<Case<'_>>, Error> {
     let mut cases = Vec::new();
     for (path, file) in files {
-        let bad = |what: String| Error::SeedFile {
-            path: path.clone(),
-            what,
+        let find_mutant = |name: &str| {
+            let unknown = format!("unknown mutant `{name}`; `list mutants` names them");
+            mutants::find(name).ok_or_else(|| Error::in_file(path, unknown))
         };
         assert!(!file.expect.is_empty(), "a seed file expects something");
         for (i, expectation) in file.expect.iter().enumerate() {
-            let mutant = match &expectation.mutant {
-                None => None,
-                Some(name) => Some(mutants::find(name).ok_or_else(|| {
-                    bad(format!(
-                        "unknown mutant `{name}`; `list mutants` names them"
-                    ))
-                })?),
-            };
             cases.push(Case {
                 path,
                 file,
-                mutant,
+                mutant: expectation.mutant.as_deref().map(find_mutant).transpose()?,
                 expected: expectation.verdict,
                 last: i + 1 == file.expect.len(),
             });

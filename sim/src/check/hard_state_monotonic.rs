@@ -10,8 +10,8 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{Checked, Checker, Model, broken};
 use crate::trace::TraceEvent;
 
-/// This holds on the disk over the whole run, and in memory within an incarnation: from the start of
-/// a process to its end. (`acked-durable` judges what a crash does to the hard state.)
+/// This holds on the disk over the whole run, and in memory within an incarnation: from the start
+/// of a process to its end. (`acked-durable` judges what a crash does to the hard state.)
 #[derive(Default, Clone)]
 pub struct HardStateMonotonic {
     nodes: BTreeMap<NodeId, Newest>,

@@ -1,0 +1,107 @@
+//! Checks that a campaign was hard enough. Runs count the rare situations that they reach, such as
+//! a torn record, each under a label. A scenario requires some labels: if enough of its seeds never
+//! reach one, the campaign has proven too little.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use afterimage_disk::shard::Shard;
+use afterimage_sim::run::{ENOUGH_SEEDS, SCENARIOS};
+use serde::{Deserialize, Serialize};
+
+use super::Campaign;
+
+/// The name of a label, a scenario or the like. It is owned only if it was read from a report.
+pub type Name = std::borrow::Cow<'static, str>;
+
+/// For each scenario, the labels that its runs have reached.
+pub type Reached = BTreeMap<Name, BTreeSet<Name>>;
+
+/// A label that a scenario requires, and that none of its runs reached.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Unreached {
+    scenario: Name,
+    label: Name,
+}
+
+impl fmt::Display for Unreached {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Unreached { scenario, label } = self;
+        write!(f, "{scenario} requires {label}, and never reached it")
+    }
+}
+
+/// What a campaign missed in this many runs. Empty for a shard: `merge` judges them together.
+pub fn missed(campaign: &Campaign, reached: &Reached, runs: u64) -> Vec<Unreached> {
+    if campaign.must_reach_labels() && campaign.shard == Shard::ALL {
+        unreached(reached, runs)
+    } else {
+        Vec::new()
+    }
+}
+
+/// The required labels that were not reached, although the scenario had enough of these `runs`.
+pub fn unreached(reached: &Reached, runs: u64) -> Vec<Unreached> {
+    let scenarios = SCENARIOS.iter().filter(|s| reached.contains_key(s.name));
+    let mut missed = Vec::new();
+    for (turn, scenario) in (0..).zip(scenarios) {
+        // The scenarios take turns, in this order.
+        let seeds = runs.saturating_sub(turn).div_ceil(reached.len() as u64);
+        for &label in &scenario.required {
+            if seeds >= ENOUGH_SEEDS && !reached[scenario.name].contains(label) {
+                missed.push(Unreached {
+                    scenario: scenario.name.into(),
+                    label: label.into(),
+                });
+            }
+        }
+    }
+    missed
+}
+
+#[cfg(test)]
+mod tests {
+    use afterimage_disk::disk::Profile;
+
+    use super::*;
+
+    fn campaign() -> Campaign {
+        Campaign {
+            scenarios: vec!["raft-3"],
+            first_seed: 1,
+            seeds: Some(ENOUGH_SEEDS),
+            time: None,
+            jobs: 1,
+            profile: Profile::POSIX_WORST,
+            mutant: None,
+            twice: false,
+            unbounded: false,
+            shard: Shard::ALL,
+        }
+    }
+
+    #[track_caller]
+    fn check(seeds: u64, without: Option<&'static str>, campaign: &Campaign, expected: &[&str]) {
+        let required = SCENARIOS.iter().find(|s| s.name == "raft-3");
+        let required = required.map(|s| s.required.clone()).unwrap_or_default();
+        assert!(required.len() > 10);
+        let reached = required.into_iter().filter(|label| Some(*label) != without);
+        let reached = Reached::from([("raft-3".into(), reached.map(Name::from).collect())]);
+        let missed = missed(campaign, &reached, seeds);
+        let labels: Vec<&str> = missed.iter().map(|missed| &*missed.label).collect();
+        assert_eq!(labels, expected);
+    }
+
+    #[test]
+    fn a_required_label_is_missed() {
+        check(ENOUGH_SEEDS, None, &campaign(), &[]);
+        let label = "torn-record";
+        check(ENOUGH_SEEDS, Some(label), &campaign(), &[label]);
+        check(ENOUGH_SEEDS - 1, Some(label), &campaign(), &[]);
+        let unbounded = Campaign {
+            unbounded: true,
+            ..campaign()
+        };
+        check(ENOUGH_SEEDS, Some(label), &unbounded, &[]);
+    }
+}

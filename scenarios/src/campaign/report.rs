@@ -1,0 +1,151 @@
+//! The report of a campaign, as `run --json` writes it and `merge` reads it. The same sums add a
+//! run to a campaign, and a shard (the part that one machine ran) to other shards.
+
+use std::collections::BTreeMap;
+
+use afterimage_disk::shard::Shard;
+use afterimage_sim::report::Activity;
+use afterimage_sim::verdict::Verdict;
+use serde::{Deserialize, Serialize};
+
+use super::SeedRun;
+use super::failure::Failure;
+use super::labels::{Name, Reached, Unreached};
+use crate::json::{self, Number};
+use crate::status::Status;
+
+#[derive(Serialize, Deserialize)]
+pub struct CampaignReport {
+    #[serde(flatten)]
+    pub totals: Totals,
+    pub digest: String,
+    pub scenarios: Vec<Name>,
+    pub first_seed: Number,
+    pub profile: Name,
+    pub mutant: Option<Name>,
+    pub jobs: usize,
+    pub interrupted: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard: Option<ShardRuns>,
+}
+
+/// What `merge` needs of a shard besides its totals.
+#[derive(Serialize, Deserialize)]
+pub struct ShardRuns {
+    #[serde(flatten)]
+    pub shard: Shard,
+    /// The digest of each run, by the run's number in the campaign.
+    pub runs: Vec<(u64, String)>,
+    /// `null` if no label is required of this campaign.
+    pub reached: Option<Reached>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Totals {
+    /// The runs of all scenarios: `passed` + the number of `failures` + `vacuous` +
+    /// `nondeterministic`.
+    pub seeds: u64,
+    pub passed: u64,
+    pub failures: Vec<Failure>,
+    /// Runs in which no planned fault had an effect.
+    pub vacuous: u64,
+    pub nondeterministic: u64,
+    pub simulated_s: f64,
+    pub wall_s: f64,
+    #[serde(flatten)]
+    pub activity: Activity,
+    /// Faults that had an effect, by kind.
+    pub faults: Counts,
+    /// Rare situations, by label; 0 for one that was never reached.
+    pub sometimes: Counts,
+    /// Labels that a campaign with this many seeds should have reached. Set at its end.
+    pub missed: Vec<Unreached>,
+    /// By kind of fault.
+    pub kinds: BTreeMap<Name, Planned>,
+    /// The highest values that any run reached, by label.
+    pub watermarks: Counts,
+}
+
+pub type Counts = BTreeMap<Name, u64>;
+
+/// The number of seeds in which a kind of fault was planned (`on`), and in which it had an effect.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Planned {
+    pub on: u64,
+    pub effect: u64,
+}
+
+impl Totals {
+    /// The totals of one run. If it failed, the caller must add the failure.
+    pub fn of_run(run: &SeedRun) -> Totals {
+        let report = &run.report;
+        let named = |counts: &BTreeMap<&'static str, u64>| {
+            counts.iter().map(|(&name, &n)| (name.into(), n)).collect()
+        };
+        let kinds = report.kinds.iter().map(|(&kind, &had_effect)| {
+            let effect = had_effect.into();
+            (kind.into(), Planned { on: 1, effect })
+        });
+        Totals {
+            seeds: 1,
+            passed: (run.verdict() == Verdict::Pass).into(),
+            vacuous: (run.verdict() == Verdict::Vacuous).into(),
+            nondeterministic: (run.verdict() == Verdict::Nondeterministic).into(),
+            simulated_s: json::micros(report.simulated_us),
+            activity: report.activity,
+            faults: named(&report.faults),
+            sometimes: named(&report.sometimes),
+            kinds: kinds.collect(),
+            watermarks: named(&report.watermarks),
+            ..Totals::default()
+        }
+    }
+
+    pub fn add(&mut self, other: Totals) {
+        // Whole microseconds are added, so that no rounding error builds up.
+        self.simulated_s = json::micros(self.simulated_us() + other.simulated_us());
+        // Shards run at the same time.
+        self.wall_s = self.wall_s.max(other.wall_s);
+        self.seeds += other.seeds;
+        self.passed += other.passed;
+        self.failures.extend(other.failures);
+        self.vacuous += other.vacuous;
+        self.nondeterministic += other.nondeterministic;
+        self.activity += other.activity;
+        for (kind, count) in other.faults {
+            *self.faults.entry(kind).or_default() += count;
+        }
+        for (label, count) in other.sometimes {
+            *self.sometimes.entry(label).or_default() += count;
+        }
+        for (kind, more) in other.kinds {
+            let planned = self.kinds.entry(kind).or_default();
+            planned.on += more.on;
+            planned.effect += more.effect;
+        }
+        for (label, value) in other.watermarks {
+            let highest = self.watermarks.entry(label).or_default();
+            *highest = value.max(*highest);
+        }
+    }
+
+    pub fn simulated_us(&self) -> u64 {
+        (self.simulated_s * 1e6).round() as u64
+    }
+
+    /// Whether each seed has one verdict.
+    pub fn is_consistent(&self) -> bool {
+        let unproven = self.vacuous + self.nondeterministic;
+        self.passed + unproven + self.failures.len() as u64 == self.seeds
+    }
+
+    pub fn status(&self) -> Status {
+        if !self.failures.is_empty() {
+            Status::Broken
+        } else if self.passed < self.seeds || self.seeds == 0 || !self.missed.is_empty() {
+            Status::Unproven
+        } else {
+            Status::Ok
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Puts together the commands that reports print, so that they can be pasted into a shell.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use afterimage_sim::run::is_known;
+
+/// How this program was started, for the commands that it prints.
+pub fn called() -> String {
+    match std::env::var_os("CARGO") {
+        Some(_) => alias().to_owned(),
+        None => std::env::args()
+            .next()
+            .unwrap_or_else(|| "afterimage".to_owned()),
+    }
+}
+
+/// The same without a path: for the help, and for commands that another machine carries out.
+pub fn name() -> String {
+    let called = called();
+    match Path::new(&called).file_name() {
+        Some(name) => name.to_string_lossy().into_owned(),
+        None => called,
+    }
+}
+
+/// This command as a shell reads it.
+pub fn again() -> String {
+    let words = std::env::args_os().skip(1);
+    let words = words.map(|word| shell_word(&word.to_string_lossy()));
+    std::iter::once(called())
+        .chain(words)
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+/// The command with which cargo starts this program: in this repository there is an alias.
+fn alias() -> &'static str {
+    if is_known("raft-3") {
+        "cargo sim"
+    } else {
+        "cargo run --"
+    }
+}
+
+/// The command that replays a seed file.
+pub fn replay_command(file: &Path, mutant: Option<&str>) -> String {
+    let file = quoted(&file.to_string_lossy());
+    format!("{} replay {file}{}", called(), option("mutant", mutant))
+}
+
+/// ` --name value`, or nothing without a value.
+pub fn option(name: &str, value: Option<impl Display>) -> String {
+    value.map_or(String::new(), |value| format!(" --{name} {value}"))
+}
+
+/// A path as one word of a shell.
+pub fn quoted(path: &str) -> String {
+    // A path that looks like an option needs a directory in front.
+    if path.starts_with('-') {
+        shell_word(&format!("./{path}"))
+    } else {
+        shell_word(path)
+    }
+}
+
+/// A text as one word of a shell.
+pub fn shell_word(text: &str) -> String {
+    let plain = |c: char| c.is_alphanumeric() || "-_./=+:,@%".contains(c);
+    if !text.is_empty() && text.chars().all(plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(file: &str, mutant: Option<&str>, expected: &str) {
+        assert_eq!(replay_command(Path::new(file), mutant), expected);
+    }
+
+    #[test]
+    fn the_command_can_be_pasted_into_a_shell() {
+        check(
+            "target/afterimage/raft-3-0x2a.toml",
+            None,
+            "cargo sim replay target/afterimage/raft-3-0x2a.toml",
+        );
+        check(
+            "my seeds/it's.toml",
+            Some("vote-twice"),
+            r"cargo sim replay 'my seeds/it'\''s.toml' --mutant vote-twice",
+        );
+        check("-x/a.toml", None, "cargo sim replay ./-x/a.toml");
+    }
+}

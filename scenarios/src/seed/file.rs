@@ -1,0 +1,100 @@
+//! Reads seed files, and makes and names those of failed runs.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use afterimage_disk::disk::Profile;
+use afterimage_disk::recording;
+use afterimage_sim::mutants::MutantInfo;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
+use afterimage_sim::report::RunReport;
+use afterimage_sim::run::is_known;
+
+use crate::error::{Error, one_line};
+use crate::out::packed;
+
+#[allow(clippy::disallowed_methods)] // The command line's own files are real.
+pub fn read(path: &Path) -> Result<SeedFile, Error> {
+    let bytes = fs::read(path).map_err(Error::io("read", path))?;
+    match String::from_utf8(bytes) {
+        Ok(text) if !text.starts_with(recording::FORMAT) => parse(&text, path),
+        _ => Err(Error::in_file(
+            path,
+            "this is no plan; for a recording, say `explore FILE`, or \
+                   `replay FILE --crash ID --into DIR`",
+        )),
+    }
+}
+
+/// Reads all seed files of a directory, in the order of their names.
+pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, SeedFile)>, Error> {
+    let list = || -> std::io::Result<Vec<PathBuf>> {
+        std::fs::read_dir(dir)?
+            .map(|entry| Ok(entry?.path()))
+            .collect()
+    };
+    let mut paths = list().map_err(Error::io("read", dir))?;
+    paths.retain(|path| path.extension().is_some_and(|end| end == "toml"));
+    // A directory lists its files in no fixed order.
+    paths.sort();
+    if paths.is_empty() {
+        return Err(Error::NoSeedFiles(dir.to_owned()));
+    }
+    paths
+        .into_iter()
+        .map(|path| read(&path).map(|file| (path, file)))
+        .collect()
+}
+
+/// Reads a seed file that was given as one word, as `replay` prints it for other machines.
+pub fn unpack(word: &str) -> Result<SeedFile, Error> {
+    let name = Path::new("the plan");
+    let text = packed::unpack(word).map_err(Error::io("read", name))?;
+    parse(&text, name)
+}
+
+fn parse(text: &str, path: &Path) -> Result<SeedFile, Error> {
+    let bad = |what: String| Error::in_file(path, what);
+    let file = SeedFile::parse(text).map_err(|error| bad(error.to_string()))?;
+    let scenario = &file.plan.scenario;
+    if is_known(scenario) {
+        Ok(file)
+    } else {
+        Err(bad(format!("this program has no scenario `{scenario}`")))
+    }
+}
+
+/// The plan of a failed run as it was carried out, in a seed file that expects this failure.
+pub fn of_failure(failed: &RunReport, mutant: Option<&MutantInfo>) -> SeedFile {
+    let Plan { scenario, seed, .. } = &failed.resolved;
+    let (verdict, detail) = (failed.verdict, failed.detail());
+    SeedFile {
+        about: one_line(&format!("{scenario}, seed {seed:#x}: {verdict}: {detail}")),
+        expect: vec![Expectation {
+            mutant: mutant.map(|mutant| mutant.name.to_owned()),
+            verdict,
+        }],
+        plan: failed.resolved.clone(),
+    }
+}
+
+/// The file name for a failure of this plan. There is one for each scenario, seed, profile and
+/// planted bug, so a rerun replaces its file.
+pub fn name(plan: &Plan, mutant: Option<&MutantInfo>) -> String {
+    let Plan { scenario, seed, .. } = plan;
+    let mut stem = format!("{scenario}-{seed:#x}");
+    if plan.disk.profile != Profile::default() {
+        stem += &format!("-{}", plan.disk.profile);
+    }
+    if let Some(mutant) = mutant {
+        stem += &format!("-{}", mutant.name);
+    }
+    stem + ".toml"
+}
+
+/// The name of the file with the smallest plan, next to the file of the failure.
+pub fn path_of_shrunk(original: &Path) -> PathBuf {
+    let stem = original.file_stem().unwrap_or_default().to_string_lossy();
+    original.with_file_name(format!("{stem}-shrunk.toml"))
+}
