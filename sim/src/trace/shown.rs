@@ -1,7 +1,7 @@
 //! Writes the values that occur in a line of the trace: entries, hard states, memberships, the
 //! contents of a store, requests and replies. `text.rs` puts them into its columns.
 
-use std::fmt::{self, Display, Write};
+use std::fmt::{self, Display};
 
 use afterimage_engine::node::Reply;
 use afterimage_engine::store::Report;
