@@ -6,7 +6,7 @@ use afterimage_engine::{Event, NodeId, Role};
 use crate::check::{Checkers, Model};
 use crate::disk::OpOutcome;
 use crate::plan::{Plan, STORE, Step};
-use crate::report::RunReport;
+use crate::report::{Activity, RunReport};
 use crate::run::{Detail, RunOptions};
 use crate::trace::text::line;
 use crate::trace::{Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
@@ -184,7 +184,10 @@ impl Recorder {
             violation,
             digest: self.digest.value(),
             simulated_us,
-            fs_ops,
+            activity: Activity {
+                fs_ops,
+                ..self.report.activity
+            },
             kinds: resolved.kinds(&self.report.faults),
             sometimes: (self.sometimes).counts_with_spots(resolved.scenario == STORE),
             watermarks: self.watermarks.highest().clone(),
@@ -198,22 +201,22 @@ impl Recorder {
 
     fn count(&mut self, what: &TraceEvent) {
         match what {
-            TraceEvent::Sent(_) => self.report.messages += 1,
+            TraceEvent::Sent(_) => self.report.activity.messages += 1,
             TraceEvent::PowerCut(report) => {
-                self.report.crashes += 1;
+                self.report.activity.crashes += 1;
                 // A power cut without any pending effects tested nothing.
                 if report.lost > 0 || report.kept > 0 {
                     self.fault("power-cut");
                 }
             }
             TraceEvent::Killed => {
-                self.report.kills += 1;
+                self.report.activity.kills += 1;
                 self.fault("kill");
             }
-            TraceEvent::Reply { .. } => self.report.client_ops += 1,
-            TraceEvent::Leads { .. } => self.report.elections += 1,
+            TraceEvent::Reply { .. } => self.report.activity.client_ops += 1,
+            TraceEvent::Leads { .. } => self.report.activity.elections += 1,
             TraceEvent::Engine(Event::RoleChanged { role, .. }) => {
-                self.report.elections += u64::from(*role == Role::Leader);
+                self.report.activity.elections += u64::from(*role == Role::Leader);
             }
             TraceEvent::Fault { kind } => self.fault(kind),
             TraceEvent::Dropped { why, .. } => match *why {

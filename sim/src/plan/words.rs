@@ -167,7 +167,7 @@ impl Word for FaultKind {
         self.to_string()
     }
     fn read(text: &str) -> Result<Self, String> {
-        one_of(FaultKind::ALL, text)
+        one_of(&FaultKind::ALL, text)
     }
 }
 

@@ -1,0 +1,154 @@
+//! Keeps and shrinks the plans of runs that broke an invariant, and explains the first failure of
+//! each kind.
+
+use afterimage_disk::numbers::plural;
+use afterimage_sim::run::WATCHDOG;
+use afterimage_sim::shrink::End;
+use afterimage_sim::verdict::Invariant;
+use serde::{Deserialize, Serialize};
+
+use super::{Campaign, SeedRun};
+use crate::cli::{self, RunArgs};
+use crate::error::Error;
+use crate::files;
+use crate::json::Number;
+use crate::out::progress::Progress;
+use crate::out::style::{RED, styled};
+use crate::page;
+use crate::replay::explained::Explained;
+use crate::seed;
+use crate::shrink;
+use crate::shrink::search::{Goal, smallest};
+
+/// The maximum number of candidates when a failure is shrunk: for the first run of a scenario that
+/// breaks an invariant, and for each later one. This is a count and not a time, so that a
+/// campaign's report is the same every time.
+const CANDIDATES_FIRST: u64 = 200;
+const CANDIDATES_MORE: u64 = 40;
+
+/// A run that broke an invariant, as the JSON report has it.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Failure {
+    pub seed: Number,
+    pub scenario: String,
+    pub invariant: String,
+    /// The seed file that replays the failure.
+    pub file: String,
+    /// The page that explains it; `null` if an earlier failure of the same kind is explained.
+    page: Option<String>,
+    /// What was seen in the run that the file replays.
+    pub detail: String,
+    /// `null` with `--no-shrink`, or if the run was too slow to be repeated.
+    shrunk: Option<ShrunkFrom>,
+    /// The explanation for the terminal; empty if an earlier failure of the same kind was
+    /// explained.
+    #[serde(skip)]
+    story: Vec<String>,
+}
+
+/// What a failure was before it was shrunk.
+#[derive(Debug, Serialize, Deserialize)]
+struct ShrunkFrom {
+    steps_before: usize,
+    steps: usize,
+    /// No single part of the plan can be left out.
+    minimal: bool,
+    /// The seed file of the original plan.
+    original: String,
+}
+
+impl Failure {
+    /// Writes the plan of a failed run, shrinks it, and explains it if it is the `first`: no
+    /// earlier run of this scenario broke the same invariant.
+    pub fn keep(
+        campaign: &Campaign,
+        args: &RunArgs,
+        run: &SeedRun,
+        invariant: Invariant,
+        first: bool,
+        progress: &mut Progress,
+    ) -> Result<Failure, Error> {
+        let (mut report, mutant) = (run.report.clone(), campaign.mutant);
+        let mut path = args.out.join(seed::file::name(&report.resolved, mutant));
+        files::write(&path, &seed::file::of_failure(&report, mutant))?;
+        // If the watchdog had to stop the run, each repetition would take as long.
+        let can_be_repeated = run.wall < WATCHDOG;
+
+        let mut shrunk = None;
+        if can_be_repeated && !args.no_shrink {
+            let goal = Goal {
+                mutant,
+                invariant,
+                others: Vec::new(),
+            };
+            let budget = if first {
+                CANDIDATES_FIRST
+            } else {
+                CANDIDATES_MORE
+            };
+            let smallest = smallest(&goal, report, campaign.jobs, budget, |steps| {
+                let left = plural(steps as u64, "step");
+                progress.say(|| format!(", shrinking a failure: {left} left"));
+            });
+            report = smallest.report;
+            shrunk = Some(ShrunkFrom {
+                steps_before: run.report.resolved.steps.len(),
+                steps: report.resolved.steps.len(),
+                minimal: smallest.end == End::Minimum,
+                original: path.display().to_string(),
+            });
+            path = seed::file::path_of_shrunk(&path);
+            files::write(&path, &seed::file::of_failure(&report, mutant))?;
+        }
+
+        let mut failure = Failure {
+            seed: Number(run.seed),
+            scenario: run.scenario.to_owned(),
+            invariant: invariant.to_string(),
+            file: path.display().to_string(),
+            page: None,
+            detail: report.detail().to_owned(),
+            shrunk,
+            story: Vec::new(),
+        };
+        if can_be_repeated && first {
+            progress.say(|| ", explaining a failure".to_owned());
+            let replay = cli::replay_command(&path, mutant.map(|mutant| mutant.name));
+            let explained = Explained::run(&report.resolved, mutant, replay);
+            let page = path.with_extension("html");
+            files::write(&page, &page::of_run(&explained, &explained.document())?)?;
+            failure.page = Some(page.display().to_string());
+            failure.story = explained.text();
+        }
+        Ok(failure)
+    }
+
+    /// The text for a terminal: what broke and why, and what to do next.
+    pub fn text(&self, mutant: Option<&str>) -> String {
+        let (scenario, seed, invariant) = (&self.scenario, self.seed.0, &self.invariant);
+        let fail = styled(RED, "FAIL");
+        let mut lines = vec![format!(
+            "{fail} {scenario} {seed:#x} {invariant}: {}",
+            self.detail
+        )];
+        lines.extend(self.story.iter().cloned());
+        if let Some(shrunk) = &self.shrunk {
+            let not_all = if shrunk.minimal {
+                ""
+            } else {
+                ", which may not be the end of it"
+            };
+            let from_to = shrink::from_to(shrunk.steps_before, shrunk.steps);
+            let original = &shrunk.original;
+            lines.push(format!(
+                "  shrunk    {from_to}{not_all}; as it was: {original}"
+            ));
+        }
+        if let Some(page) = &self.page {
+            lines.push(format!("  page      {page}"));
+        }
+        let replay = cli::replay_command(self.file.as_ref(), mutant);
+        lines.push(format!("  replay    {replay}"));
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,65 @@
+//! The report of a campaign in JUnit's XML: one suite per scenario, one case per seed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use afterimage_sim::verdict::Verdict;
+use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
+
+use super::SeedRun;
+use crate::error::Error;
+use crate::out::Sink;
+
+/// The runs to report, kept only when a report is asked for.
+pub struct Junit {
+    sink: Sink,
+    suites: BTreeMap<&'static str, TestSuite>,
+}
+
+impl Junit {
+    pub fn new(sink: Sink) -> Self {
+        Junit {
+            sink,
+            suites: BTreeMap::new(),
+        }
+    }
+
+    /// `shown` is what the terminal shows of a run that did not pass.
+    pub fn add(&mut self, run: &SeedRun, shown: &str) {
+        let status = match run.verdict() {
+            Verdict::Pass => TestCaseStatus::success(),
+            verdict => {
+                let kind = match verdict {
+                    Verdict::Fail(_) => NonSuccessKind::Failure,
+                    _ => NonSuccessKind::Error,
+                };
+                // Without a broken invariant, the first line shown says what is wrong.
+                let message = match run.report.detail() {
+                    "" => shown.lines().next().unwrap_or_default(),
+                    detail => detail,
+                };
+                let mut status = TestCaseStatus::non_success(kind);
+                status
+                    .set_type(verdict.to_string())
+                    .set_message(message)
+                    .set_description(shown);
+                status
+            }
+        };
+        let mut case = TestCase::new(format!("{} {:#x}", run.scenario, run.seed), status);
+        case.set_classname(run.scenario).set_time(run.wall);
+        self.suites
+            .entry(run.scenario)
+            .or_insert_with(|| TestSuite::new(run.scenario))
+            .add_test_case(case);
+    }
+
+    pub fn write(self, wall: Duration) -> Result<(), Error> {
+        let mut report = Report::new("afterimage");
+        report
+            .set_time(wall)
+            .add_test_suites(self.suites.into_values());
+        let xml = report.to_string().expect("UTF-8 is all it needs");
+        self.sink.write(xml.as_bytes())
+    }
+}

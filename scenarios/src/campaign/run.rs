@@ -1,0 +1,220 @@
+//! `afterimage run`: runs a campaign, and reports as it goes.
+
+use std::io::Write;
+use std::ops::ControlFlow;
+
+use afterimage_disk::disk::Profile;
+use afterimage_disk::numbers::plural;
+use afterimage_disk::shard::Shard;
+use afterimage_sim::verdict::Verdict;
+
+use super::digest::CampaignDigest;
+use super::failure::Failure;
+use super::github;
+use super::junit::Junit;
+use super::labels::{self, Reached};
+use super::report::{CampaignReport, ShardRuns, Totals};
+use super::summary;
+use super::{Campaign, SeedRun};
+use crate::cli::{self, RunArgs};
+use crate::clock::Stopwatch;
+use crate::error::Error;
+use crate::files;
+use crate::interrupt;
+use crate::json::{self, Number, hex};
+use crate::out::progress::Progress;
+use crate::out::style::{YELLOW, styled};
+use crate::out::{Out, sinks};
+use crate::status::Status;
+
+/// Seeds of each scenario in a campaign: well under a minute on two cores.
+const SEEDS_DEFAULT: u64 = 300;
+
+/// At most this many failures are reported in full: the first of each kind.
+const SHOWN_MAX: usize = 5;
+
+pub fn run(args: &RunArgs) -> Result<Status, Error> {
+    let default_seeds = args.time.is_none().then_some(SEEDS_DEFAULT);
+    let campaign = Campaign {
+        scenarios: cli::scenarios(&args.scenario),
+        first_seed: args.first_seed.value(),
+        seeds: args.seeds.or(default_seeds),
+        time: args.time,
+        jobs: cli::jobs(args.jobs),
+        profile: args.profile.unwrap_or_default(),
+        mutant: args.planted.mutant,
+        twice: args.twice,
+        unbounded: args.unbounded,
+        shard: args.shard.unwrap_or(Shard::ALL),
+    };
+    let ([json, junit], mut out) = sinks([
+        ("--json", args.json.path.as_deref()),
+        ("--junit", args.junit.as_deref()),
+    ])?;
+    files::prepare_dir(&args.out)?;
+
+    let mut junit = junit.map(Junit::new);
+    let mut totals = Totals::default();
+    // Runs that did not pass, with what is shown of them.
+    let mut bad = Vec::new();
+    let mut digests = Vec::new();
+    let mut digest = CampaignDigest::default();
+    let mut reached = Reached::new();
+    let clock = Stopwatch::start();
+    let mut progress = Progress::new("seeds", campaign.total());
+    campaign.run(|run| {
+        let shown = count_and_keep(&campaign, args, &run, &mut totals, &mut progress)?;
+        let labels = run.report.sometimes.iter().filter(|(_, count)| **count > 0);
+        let of_scenario = reached.entry(run.scenario.into()).or_default();
+        of_scenario.extend(labels.map(|(&label, _)| label.into()));
+        digest.add(run.scenario, run.seed, run.report.digest);
+        if args.shard.is_some() {
+            digests.push((run.number, hex(run.report.digest)));
+        }
+        if let Some(junit) = &mut junit {
+            junit.add(&run, &shown);
+        }
+        if let Some(first) = shown.lines().next() {
+            if args.keep_going {
+                // The full text comes at the end, where users look for it.
+                progress.aside(|| writeln!(out, "{first}"))?;
+            }
+            bad.push((run.scenario, run.verdict(), shown));
+        }
+        progress.advance(|| failures_so_far(&totals));
+        let failed = matches!(run.verdict(), Verdict::Fail(_));
+        Ok(if failed && !args.keep_going {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        })
+    })?;
+    drop(progress);
+    let wall = clock.elapsed();
+
+    assert!(totals.is_consistent(), "each seed has one verdict");
+    totals.wall_s = json::seconds(wall);
+    totals.missed = labels::missed(&campaign, &reached, totals.seeds);
+    let report = CampaignReport {
+        totals,
+        digest: hex(digest.value()),
+        scenarios: campaign.scenarios.iter().map(|&name| name.into()).collect(),
+        first_seed: Number(campaign.first_seed),
+        profile: campaign.profile.name.into(),
+        mutant: campaign.mutant.map(|mutant| mutant.name.into()),
+        jobs: campaign.jobs,
+        interrupted: interrupt::requested(),
+        shard: args.shard.map(|shard| ShardRuns {
+            shard,
+            runs: digests,
+            reached: campaign.must_reach_labels().then_some(reached),
+        }),
+    };
+    summary::print(&mut out, &campaign, &report, args.stats)?;
+    print_failures(&mut out, &bad, args.keep_going)?;
+    github::notify(&mut out, bad.iter().map(|(.., shown)| shown.as_str()))?;
+    json::write(json, &report)?;
+    if let Some(junit) = junit {
+        junit.write(wall)?;
+    }
+    Ok(report.totals.status())
+}
+
+/// Prints the first failure of each kind in full, at the end. `listed`: each of them was already
+/// printed in one line.
+fn print_failures(
+    out: &mut Out,
+    bad: &[(&str, Verdict, String)],
+    listed: bool,
+) -> Result<(), Error> {
+    let mut kinds = Vec::new();
+    for (scenario, verdict, shown) in bad {
+        if kinds.len() < SHOWN_MAX && !kinds.contains(&(scenario, verdict)) {
+            kinds.push((scenario, verdict));
+            writeln!(out, "\n{shown}")?;
+        }
+    }
+    match bad.len() - kinds.len() {
+        0 => (),
+        more if listed => writeln!(out, "\nand {more} more, each listed above in one line")?,
+        more => writeln!(out, "\nand {more} more like these")?,
+    }
+    out.flush()?;
+    Ok(())
+}
+
+/// The command that repeats a run on any machine, from its seed alone.
+fn command_for_seed(campaign: &Campaign, run: &SeedRun, twice: bool) -> String {
+    let (command, scenario, seed) = (cli::name(), run.scenario, run.seed);
+    let mut command = if !(campaign.unbounded || twice) {
+        format!("{command} replay {seed:#x} --scenario {scenario}")
+    } else {
+        format!("{command} run --scenario {scenario} --first-seed {seed:#x} --seeds 1")
+    };
+    if twice {
+        command += " --twice";
+    }
+    if campaign.profile != Profile::POSIX_WORST {
+        command += &format!(" --profile {}", campaign.profile);
+    }
+    if campaign.unbounded {
+        command += " --unbounded";
+    }
+    command + &cli::option("mutant", campaign.mutant.map(|mutant| mutant.name))
+}
+
+/// Counts a run, and keeps the plan of a failing one. Returns the text to print, which is empty for
+/// a pass.
+fn count_and_keep(
+    campaign: &Campaign,
+    args: &RunArgs,
+    run: &SeedRun,
+    totals: &mut Totals,
+    progress: &mut Progress,
+) -> Result<String, Error> {
+    totals.add(Totals::of_run(run));
+    let (scenario, seed, verdict) = (run.scenario, run.seed, run.verdict());
+    let mutant = campaign.mutant.map(|mutant| mutant.name);
+    let mut shown = match verdict {
+        Verdict::Pass => return Ok(String::new()),
+        Verdict::Fail(invariant) => {
+            let like =
+                |other: &Failure| other.scenario == scenario && other.invariant == invariant.name();
+            let first = !totals.failures.iter().any(like);
+            let failure = Failure::keep(campaign, args, run, invariant, first, progress)?;
+            let shown = format!(
+                "{}\n  anywhere  {}",
+                failure.text(mutant),
+                command_for_seed(campaign, run, false),
+            );
+            totals.failures.push(failure);
+            shown
+        }
+        Verdict::Vacuous => format!(
+            "{} {scenario} {seed:#x}: no planned fault had an effect\n  replay    {}",
+            styled(YELLOW, "VACUOUS"),
+            command_for_seed(campaign, run, false),
+        ),
+        Verdict::Nondeterministic => format!(
+            "{} {scenario} {seed:#x}\n  replay    {}",
+            styled(YELLOW, "NONDETERMINISTIC"),
+            command_for_seed(campaign, run, true),
+        ),
+    };
+    if let Some(difference) = &run.difference {
+        shown += &format!(
+            "\nthe second run differs: {}, then {}\n{}",
+            difference.first, difference.second, difference.event
+        );
+    }
+    Ok(shown)
+}
+
+fn failures_so_far(totals: &Totals) -> String {
+    let unproven = totals.vacuous + totals.nondeterministic;
+    let mut note = format!(", {}", plural(totals.failures.len() as u64, "failure"));
+    if unproven > 0 {
+        note += &format!(", {unproven} unproven");
+    }
+    note
+}

@@ -1,0 +1,225 @@
+//! The results of a campaign, for human readers.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use afterimage_disk::disk::Profile;
+use afterimage_disk::lines::WIDTH;
+use afterimage_disk::numbers::{grouped, plural, seconds};
+use afterimage_sim::mutants::catalogue;
+use anstyle::Style;
+
+use super::Campaign;
+use super::labels::Name;
+use super::report::{CampaignReport, Counts, Planned, Totals};
+use crate::out::style::{RED, YELLOW, styled};
+
+/// The width of the column with the names of the rows.
+const INDENT: usize = 12;
+
+/// If a campaign has more scenarios than this, they are only counted.
+const NAMED_MAX: usize = 6;
+
+/// `stats`: also prints how often each fault and each rare situation came up.
+pub fn print(
+    out: &mut impl Write,
+    campaign: &Campaign,
+    report: &CampaignReport,
+    stats: bool,
+) -> io::Result<()> {
+    let totals = &report.totals;
+    let wall = Duration::from_secs_f64(totals.wall_s);
+    let scenarios = match &campaign.scenarios[..] {
+        [only] => (*only).to_owned(),
+        [first @ .., last] if first.len() < NAMED_MAX => {
+            format!("{} and {last}", first.join(", "))
+        }
+        many => plural(many.len() as u64, "scenario"),
+    };
+    writeln!(
+        out,
+        "{}: {} from {:#x}, in {}, {}{}{}",
+        scenarios,
+        plural(totals.seeds, "seed"),
+        campaign.first_seed,
+        seconds(wall),
+        plural(campaign.jobs as u64, "job"),
+        match campaign.profile {
+            Profile::POSIX_WORST => String::new(),
+            profile => format!(", on {profile}"),
+        },
+        match campaign.mutant {
+            Some(mutant) => format!(", with {} planted", mutant.name),
+            None => String::new(),
+        },
+    )?;
+    let mut row = |name: &str, text: &str| writeln!(out, "  {name:<10}{text}");
+    row("verdicts", &verdicts(totals))?;
+    // A single store has no clock, no network and no clients.
+    if totals.simulated_us() > 0 {
+        row("time", &ratio(totals.simulated_us(), wall))?;
+    }
+    row(
+        "disk",
+        &[
+            plural(totals.activity.fs_ops, "file operation"),
+            plural(totals.activity.crashes, "power cut"),
+            plural(totals.activity.kills, "kill"),
+        ]
+        .join(", "),
+    )?;
+    if totals.activity.messages > 0 {
+        let elections = plural(totals.activity.elections, "election");
+        let messages = plural(totals.activity.messages, "message");
+        row("network", &format!("{messages}, {elections}"))?;
+    }
+    if totals.activity.client_ops > 0 {
+        row("clients", &plural(totals.activity.client_ops, "operation"))?;
+    }
+    if let Some(worth) = worth(campaign, totals) {
+        row("worth", &worth)?;
+    }
+    if stats {
+        print_stats(&mut row, totals)?;
+    }
+    for missed in &totals.missed {
+        row(&format!("{RED}missed{RED:#}    "), &missed.to_string())?;
+    }
+    row("digest", &report.digest)?;
+    out.flush()
+}
+
+/// What it means that everything passed: the bugs that such a campaign would have found. That is
+/// known only for the disks on which the catalogue's seeds were counted.
+fn worth(campaign: &Campaign, totals: &Totals) -> Option<String> {
+    if campaign.mutant.is_some() || campaign.profile != Profile::POSIX_WORST {
+        return None;
+    }
+    if totals.seeds == 0 || totals.passed < totals.seeds {
+        return None;
+    }
+    let seeds = totals.seeds / campaign.scenarios.len() as u64;
+    let mut known = catalogue().filter(|bug| bug.seeds > 0).peekable();
+    known.peek()?;
+    let all = catalogue().count();
+    let found =
+        known.filter(|bug| bug.seeds <= seeds && campaign.scenarios.contains(&bug.scenario));
+    Some(format!(
+        "so many seeds find {} of {all} known bugs that can be planted",
+        found.count()
+    ))
+}
+
+fn print_stats(
+    row: &mut impl FnMut(&str, &str) -> io::Result<()>,
+    totals: &Totals,
+) -> io::Result<()> {
+    row("faults", &counts(&totals.faults, |_| true))?;
+    row("sometimes", &counts(&totals.sometimes, |n| n > 0))?;
+    let never: Vec<String> = totals
+        .sometimes
+        .iter()
+        .filter(|&(_, &n)| n == 0)
+        .map(|(label, _)| label.to_string())
+        .collect();
+    if !never.is_empty() && totals.seeds > 0 {
+        row(&format!("{YELLOW}never{YELLOW:#}     "), &wrap(&never))?;
+    }
+    row("kinds", &kinds(&totals.kinds))?;
+    row("most", &counts(&totals.watermarks, |_| true))
+}
+
+fn verdicts(totals: &Totals) -> String {
+    let bad = |n: u64, style: Style, what: &str| match n {
+        0 => format!("0 {what}"),
+        n => styled(style, &format!("{} {what}", grouped(n))),
+    };
+    format!(
+        "{} passed, {}, {}, {}",
+        grouped(totals.passed),
+        bad(totals.failures.len() as u64, RED, "failed"),
+        bad(totals.vacuous, YELLOW, "vacuous"),
+        bad(totals.nondeterministic, YELLOW, "nondeterministic"),
+    )
+}
+
+/// Simulated time, and how much faster than real time it passed.
+fn ratio(simulated_us: u64, wall: Duration) -> String {
+    let simulated = Duration::from_secs(simulated_us / 1_000_000);
+    let times = u128::from(simulated_us) / wall.as_micros().max(1);
+    format!(
+        "{} simulated, {} times as fast as real time",
+        humantime::format_duration(simulated),
+        grouped(u64::try_from(times).unwrap_or(u64::MAX)),
+    )
+}
+
+fn counts(counts: &Counts, shown: impl Fn(u64) -> bool) -> String {
+    let items: Vec<String> = counts
+        .iter()
+        .filter(|&(_, &n)| shown(n))
+        .map(|(label, &n)| format!("{label} {}", grouped(n)))
+        .collect();
+    wrap(&items)
+}
+
+/// For each kind of fault, in how many of the seeds that planned it it had an effect.
+fn kinds(kinds: &BTreeMap<Name, Planned>) -> String {
+    let item = |(name, planned): (&Name, &Planned)| {
+        format!("{name} {}/{}", grouped(planned.effect), grouped(planned.on))
+    };
+    let items: Vec<String> = kinds.iter().map(item).collect();
+    wrap(&items)
+}
+
+/// The items with commas, in lines that fit, after the first column.
+fn wrap(items: &[String]) -> String {
+    if items.is_empty() {
+        return "none".to_owned();
+    }
+    let mut text = String::new();
+    let mut column = INDENT;
+    for (i, item) in items.iter().enumerate() {
+        let last = i + 1 == items.len();
+        // The separator takes two more characters.
+        if column > INDENT && column + item.len() + 2 > WIDTH {
+            text += "\n";
+            text += &" ".repeat(INDENT);
+            column = INDENT;
+        } else if i > 0 {
+            text += " ";
+            column += 1;
+        }
+        text += item;
+        text += if last { "" } else { "," };
+        column += item.len() + 1;
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_fit_a_terminal() {
+        let items: Vec<String> = (0..40).map(|i| format!("label-{i} {}", i * 999)).collect();
+        let text = wrap(&items);
+        let mut lines = text.lines();
+        assert!(
+            lines
+                .next()
+                .is_some_and(|line| line.len() + INDENT <= WIDTH)
+        );
+        assert!(lines.clone().count() > 5);
+        for line in lines {
+            assert!(line.len() <= WIDTH, "{line}");
+            assert!(line.starts_with("            label"), "{line}");
+        }
+        assert_eq!(
+            text.split_whitespace().collect::<Vec<_>>().join(" "),
+            items.join(", ")
+        );
+    }
+}

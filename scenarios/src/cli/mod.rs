@@ -1,0 +1,218 @@
+//! The list of commands, and how a command line is parsed. Names and defaults are a contract:
+//! scripts depend on them. The doc comments of commands and arguments are the texts of `--help`.
+
+pub mod manual;
+mod options;
+mod programs;
+mod shell;
+mod simulation;
+mod tools;
+
+pub use programs::*;
+pub use shell::{again, called, name, option, quoted, replay_command, shell_word};
+pub use simulation::*;
+pub use tools::*;
+
+use std::ffi::OsString;
+use std::num::NonZeroUsize;
+use std::process::ExitCode;
+
+use afterimage_sim::run::SCENARIOS;
+use clap::error::ErrorKind;
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use crate::error;
+use crate::status::Status;
+
+/// Finds the bugs that lose data, before the power cut does.
+///
+/// `test -- PROGRAM` is for any program. Without a command it runs a campaign of simulated
+/// clusters: `run` with its defaults.
+#[derive(Debug, Parser)]
+#[command(name = "afterimage", version, args_conflicts_with_subcommands = true)]
+pub struct Cli {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    run: RunArgs,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Any program: record what it does to its files, cut its power everywhere, and
+    /// name the missing sync
+    Test(TestArgs),
+    /// Only record a program
+    Record(RecordArgs),
+    /// Run a program in this directory, without any recording, and kill it at its N-th
+    /// file operation
+    Kill(KillArgs),
+    /// Run many seeds and judge each
+    Run(RunArgs),
+    /// Add up the JSON reports of the shards of a campaign or a search
+    Merge(MergeArgs),
+    /// One run again, with its trace; or the files of a program after one crash
+    Replay(ReplayArgs),
+    /// Every crash point of a workload or of a recorded program, with every state that a
+    /// crash may leave
+    Explore(ExploreArgs),
+    /// Find the smallest plan that breaks the same invariant
+    Shrink(ShrinkArgs),
+    /// Make a failure a regression seed: shrunk, with what it must come to
+    Keep(KeepArgs),
+    /// Run every file of a directory of regression seeds, and compare
+    Regress(RegressArgs),
+    /// Plant each known bug in turn and count the seeds until it is caught
+    Mutants(MutantsArgs),
+    /// Is a client history linearizable?
+    Check(CheckArgs),
+    /// Hold the profiles of the disk against what real filesystems left
+    Litmus(LitmusArgs),
+    /// Name the scenarios, profiles, invariants and planted bugs
+    List(ListArgs),
+    /// Look into a real log directory, check it, or mend it
+    #[command(subcommand)]
+    Log(LogCommand),
+    /// Print what a shell needs to complete this command's words
+    Completions(CompletionsArgs),
+    /// Write manual pages, one for each command
+    Man(ManArgs),
+    /// One run for the `--twice` of another process
+    #[command(hide = true)]
+    Again(AgainArgs),
+}
+
+/// The scenarios to run, each once, in the order of [`SCENARIOS`], whatever the
+/// order they were named in: the digest of a campaign follows it.
+pub fn scenarios(named: &[String]) -> Vec<&'static str> {
+    SCENARIOS
+        .iter()
+        .filter(|scenario| match named {
+            [] => scenario.default,
+            named => named.iter().any(|name| name == scenario.name),
+        })
+        .map(|scenario| scenario.name)
+        .collect()
+}
+
+/// The number of threads: one for each core, unless `--jobs` says otherwise.
+pub fn jobs(asked: Option<usize>) -> usize {
+    asked.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, NonZeroUsize::get))
+}
+
+/// There is nothing to do: help was asked for, or the arguments are wrong.
+pub struct Stop(clap::Error);
+
+impl Stop {
+    /// Prints the help, or one line that says what is wrong.
+    pub fn exit(self) -> ExitCode {
+        match self.0.kind() {
+            ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match self.0.print() {
+                Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+                    Status::Usage.into()
+                }
+                _ => Status::Ok.into(),
+            },
+            _ => {
+                error::complain(&usage(&self.0.render().to_string()));
+                Status::Usage.into()
+            }
+        }
+    }
+}
+
+/// Turns clap's text of an error into one line: what is wrong, and its tips.
+fn usage(rendered: &str) -> String {
+    let message = rendered
+        .lines()
+        .map(str::trim)
+        .take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more"))
+        .filter(|line| !line.is_empty())
+        .map(|line| match line.strip_prefix("tip: ") {
+            Some(tip) => format!("({tip})"),
+            None if is_a_catalogue(line) => "(`list` has them all)".to_owned(),
+            None => line.to_owned(),
+        })
+        .collect::<Vec<_>>()
+        .join(" ");
+    message.trim_start_matches("error: ").to_owned() + "; see --help"
+}
+
+/// Whether the line lists all scenarios or mutants: too many names for an error.
+fn is_a_catalogue(line: &str) -> bool {
+    line.starts_with("[possible values:") && line.split(',').count() > 10
+}
+
+pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, Stop> {
+    let command = Cli::command().bin_name(name());
+    let matches = command.try_get_matches_from(args).map_err(Stop)?;
+    let cli = Cli::from_arg_matches(&matches).map_err(Stop)?;
+    Ok(cli.command.unwrap_or(Command::Run(cli.run)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::seed::Seed;
+
+    fn parsed(line: &str) -> Result<Command, String> {
+        parse(line.split_whitespace().map(OsString::from))
+            .map_err(|stop| usage(&stop.0.render().to_string()))
+    }
+
+    #[test]
+    fn run_is_the_default_command_and_takes_its_options() {
+        for line in ["afterimage --seeds 7", "afterimage run --seeds 7"] {
+            let Ok(Command::Run(args)) = parsed(line) else {
+                panic!("`{line}` is a run");
+            };
+            assert_eq!(args.seeds, Some(7));
+            assert_eq!(args.first_seed, Seed::Number(1));
+        }
+    }
+
+    #[test]
+    fn the_derived_definition_is_consistent() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn a_wrong_argument_is_one_line() {
+        #[track_caller]
+        fn check(line: &str, expected: &str) {
+            let message = parsed(line).expect_err("wrong usage");
+            assert!(!message.contains('\n'), "{message}");
+            assert!(message.contains(expected), "{message}");
+        }
+        check("afterimage --seeds 0", "'--seeds <N>': 0 is not in 1..");
+        check("afterimage --jobs 0", "'--jobs <J>': 0 is not in 1..");
+        check("afterimage --jobs 1000000", "not in 1..=1024");
+        check("afterimage --time soon", "5m");
+        check("afterimage --time 0s", "no time");
+        check(
+            "afterimage --scenario raft-33",
+            "a similar value exists: 'raft-3'",
+        );
+        check(
+            "afterimage --mutant no-such-bug",
+            "'--mutant <M>' (`list` has them all)",
+        );
+        check("afterimage --sedes 5", "similar argument");
+        check("afterimage repaly 5", "'replay'");
+        check("afterimage replay", "<SEED_OR_FILE>");
+    }
+
+    #[test]
+    fn scenarios_do_not_depend_on_the_order_of_arguments() {
+        let named = |names: &[&str]| {
+            let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+            scenarios(&names)
+        };
+        assert_eq!(named(&["raft-5", "raft-3", "raft-5"]), ["raft-3", "raft-5"]);
+        assert_eq!(named(&["raft-5"]), ["raft-5"]);
+        assert_eq!(
+            named(&[]).len(),
+            SCENARIOS.iter().filter(|s| s.default).count()
+        );
+    }
+}

@@ -1,0 +1,162 @@
+//! `afterimage explore`: cuts the power at every crash point of a workload, and checks every state
+//! that this may leave on the disk. A workload is a short plan for one store, and a crash point a
+//! place between or within its file operations. A recorded program is passed on to `program`.
+
+pub mod report;
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use afterimage_disk::explain::Report;
+use afterimage_disk::numbers::grouped;
+use afterimage_disk::shard::Shard;
+use afterimage_sim::explore::{self, Bounds, Counterexample, Level, SCENARIOS, Scenario};
+use afterimage_sim::mutants::MutantInfo;
+use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
+use afterimage_sim::verdict::Verdict;
+
+use self::report::{Explored, Violation, print_total, status};
+use crate::causes::Cause;
+use crate::cli::{self, ExploreArgs};
+use crate::clock::Stopwatch;
+use crate::error::Error;
+use crate::files;
+use crate::interrupt;
+use crate::json;
+use crate::out::progress::Progress;
+use crate::program;
+use crate::status::Status;
+
+pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
+    if let Some(file) = args.scenarios.iter().find(|name| name.contains(['/', '.'])) {
+        return program::explore(Path::new(file), args);
+    }
+    let search = &args.search;
+    if search.html.is_some() {
+        return Err(Error::Other(
+            "--html is for a recorded program, so give its file".to_owned(),
+        ));
+    }
+    let (json, mut out) = search.json.open()?;
+    files::prepare_dir(&args.out)?;
+    let mutant = args.planted.mutant;
+    let profile = search.profile.unwrap_or_default();
+    let chosen: Vec<&Scenario> = SCENARIOS
+        .iter()
+        .filter(|s| args.scenarios.is_empty() || args.scenarios.iter().any(|n| n == s.name))
+        .collect();
+    let width = chosen.iter().map(|s| s.name.len()).max().unwrap_or(0);
+
+    let mut report: Vec<Explored> = Vec::new();
+    let mut progress = Progress::new("recoveries", None);
+    let clock = Stopwatch::start();
+    for scenario in chosen {
+        if interrupt::requested() {
+            break;
+        }
+        let bounds = Bounds {
+            level: search
+                .level
+                .unwrap_or(Level::Torn)
+                .min(scenario.level_max()),
+            depth: search.depth.unwrap_or(2),
+            jobs: cli::jobs(search.jobs),
+            shard: search.shard.unwrap_or(Shard::ALL),
+            ..Bounds::default()
+        };
+        let started = Stopwatch::start();
+        let before: u64 = report.iter().map(|entry| entry.recoveries).sum();
+        let mut plan = scenario.plan();
+        plan.disk.profile = profile;
+        let explored = explore::explore(&plan, mutant, bounds, &mut |counts| {
+            let name = scenario.name;
+            progress.reach(before + counts.recoveries, || {
+                format!(", {name}: {} states", grouped(counts.states))
+            });
+            !interrupt::requested() && search.time.is_none_or(|time| clock.elapsed() < time)
+        });
+        let wall = started.elapsed();
+        let violations = explored.violations.iter().enumerate();
+        let violations = violations.map(|(number, found)| {
+            let file = write_plan(args, scenario, mutant, number, found)?;
+            Ok(Violation {
+                invariant: found.violation.invariant.name().to_owned(),
+                crash_point: found.crash_point(),
+                file: file.to_string_lossy().into_owned(),
+                detail: found.violation.detail.clone(),
+                replayed: found.replayed.to_string(),
+            })
+        });
+        let mut entry = Explored {
+            scenario: scenario.name.to_owned(),
+            profile: profile.name.to_owned(),
+            mutant: mutant.map(|mutant| mutant.name.to_owned()),
+            level: bounds.level.number(),
+            depth: bounds.depth,
+            crash_points: explored.counts.crash_points,
+            states: explored.counts.states,
+            distinct_images: explored.counts.distinct_images,
+            recoveries: explored.counts.recoveries,
+            violations: violations.collect::<Result<_, Error>>()?,
+            causes: Vec::new(),
+            complete: explored.complete,
+            wall_s: json::seconds(wall),
+            shard: search.shard,
+        };
+        progress.aside(|| entry.print(&mut out, width))?;
+        // A failure that takes two power cuts is explained only by its trace.
+        let mut unbroken = explored.violations.iter().flat_map(|found| &found.unbroken);
+        if let Some(plan) = unbroken.next() {
+            let (recording, explained) =
+                explore::explained(plan, mutant, bounds.level, bounds.jobs)?;
+            let findings = &explained.findings;
+            let report = Report {
+                recording: &recording,
+                findings,
+            };
+            progress.aside(|| writeln!(out, "\n{report}"))?;
+            entry.causes = Cause::all(&recording, findings);
+        }
+        report.push(entry);
+    }
+    drop(progress);
+
+    print_total(&mut out, &report, clock.elapsed())?;
+    out.flush()?;
+    json::write(json, &report)?;
+    Ok(status(&report))
+}
+
+/// Writes the plan of a violation, as a seed file that expects it.
+fn write_plan(
+    args: &ExploreArgs,
+    scenario: &Scenario,
+    mutant: Option<&MutantInfo>,
+    number: usize,
+    found: &Counterexample,
+) -> Result<PathBuf, Error> {
+    let verdict = Verdict::Fail(found.violation.invariant);
+    let file = SeedFile {
+        about: format!(
+            "explore {}: {verdict}: {}; {}",
+            scenario.name,
+            found.violation.detail,
+            found.crash_point()
+        ),
+        expect: vec![Expectation {
+            mutant: mutant.map(|mutant| mutant.name.to_owned()),
+            verdict: found.replayed,
+        }],
+        plan: found.plan.clone(),
+    };
+    let planted = mutant.map_or(String::new(), |mutant| format!("-{}", mutant.name));
+    let shard = args.search.shard.map_or(String::new(), Shard::in_file_name);
+    let name = format!(
+        "explore-{}{planted}{shard}-{}.toml",
+        scenario.name,
+        number + 1
+    );
+    let path = args.out.join(name);
+    files::write(&path, &file)?;
+    Ok(path)
+}

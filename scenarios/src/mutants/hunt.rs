@@ -1,0 +1,111 @@
+//! Searches for one planted bug: by exploring workloads, and by running seeds.
+
+use std::ops::ControlFlow;
+
+use afterimage_disk::shard::Shard;
+use afterimage_sim::explore::{self, Bounds, Counterexample, Level, explained, explore};
+use afterimage_sim::mutants::MutantInfo;
+use afterimage_sim::plan::STORE;
+use afterimage_sim::run::SCENARIOS;
+use afterimage_sim::verdict::{Invariant, Verdict};
+
+use crate::campaign::Campaign;
+use crate::causes::Cause;
+use crate::cli::{self, MutantsArgs};
+use crate::error::Error;
+use crate::interrupt;
+
+/// The first seed, the same for every bug.
+const FIRST_SEED: u64 = 1;
+/// The seeds after which a bug counts as survived.
+const SEEDS: u64 = 2000;
+/// The maximum number of crashes in a row.
+const DEPTH: u32 = 2;
+
+/// The result of a search.
+#[derive(Default)]
+pub struct Hunt {
+    /// The number of seeds or states that were tried up to the first catch.
+    pub tried: u64,
+    /// The rule that was broken, if any was.
+    pub invariant: Option<Invariant>,
+    /// The causes, if a recording shows them.
+    pub causes: Vec<Cause>,
+}
+
+/// Tries all workloads with one crash, then with two in a row, until a rule breaks. `None` for a
+/// bug that shows only in a cluster.
+pub fn by_exploring(
+    args: &MutantsArgs,
+    mutant: &'static MutantInfo,
+) -> Result<Option<Hunt>, Error> {
+    if mutant.scenario != STORE {
+        return Ok(None);
+    }
+    let mut hunt = Hunt::default();
+    for depth in 1..=DEPTH {
+        for scenario in explore::SCENARIOS {
+            let bounds = Bounds {
+                level: Level::Torn.min(scenario.level_max()),
+                depth,
+                jobs: cli::jobs(args.jobs),
+                violations: 1,
+                ..Bounds::default()
+            };
+            let goes_on = &mut |_: &_| !interrupt::requested();
+            let mut plan = scenario.plan();
+            plan.disk.profile = args.profile.unwrap_or_default();
+            let explored = explore(&plan, Some(mutant), bounds, goes_on);
+            hunt.tried += explored.counts.states;
+            if let Some(found) = explored.violations.first() {
+                hunt.invariant = Some(found.violation.invariant);
+                hunt.causes = causes(found, mutant, bounds)?;
+                return Ok(Some(hunt));
+            }
+        }
+    }
+    Ok(Some(hunt))
+}
+
+/// Why a crash breaks a rule. A failure that takes two power cuts is explained only by its trace.
+fn causes(
+    found: &Counterexample,
+    mutant: &'static MutantInfo,
+    bounds: Bounds,
+) -> Result<Vec<Cause>, Error> {
+    let Some(plan) = &found.unbroken else {
+        return Ok(Vec::new());
+    };
+    let (recording, explained) = explained(plan, Some(mutant), bounds.level, bounds.jobs)?;
+    Ok(Cause::all(&recording, &explained.findings))
+}
+
+/// Runs seeds until a rule breaks.
+pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hunt, Error> {
+    let campaign = Campaign {
+        scenarios: match mutant.scenario {
+            "" => vec![SCENARIOS[0].name],
+            scenario => vec![scenario],
+        },
+        first_seed: FIRST_SEED,
+        // A rare bug may take somewhat longer than it did when the catalogue was written.
+        seeds: Some(args.seeds.unwrap_or(SEEDS.max(2 * mutant.seeds))),
+        time: None,
+        jobs: cli::jobs(args.jobs),
+        profile: args.profile.unwrap_or_default(),
+        mutant: Some(mutant),
+        twice: false,
+        unbounded: false,
+        shard: Shard::ALL,
+    };
+    let mut hunt = Hunt::default();
+    campaign.run(|run| {
+        hunt.tried += 1;
+        if let Verdict::Fail(invariant) = run.verdict() {
+            hunt.invariant = Some(invariant);
+            return Ok(ControlFlow::Break(()));
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(hunt)
+}

@@ -1,0 +1,167 @@
+//! `afterimage mutants`: plants each known bug (a mutant) in turn, and shows how soon it is found.
+
+mod hunt;
+
+use std::io::Write;
+use std::time::Duration;
+
+use afterimage_disk::numbers::{grouped, plural, seconds};
+use afterimage_sim::mutants::{MutantInfo, catalogue, impossible};
+use afterimage_sim::verdict::Invariant;
+use serde::Serialize;
+
+use self::hunt::Hunt;
+use crate::causes::Cause;
+use crate::cli::MutantsArgs;
+use crate::clock::Stopwatch;
+use crate::error::Error;
+use crate::interrupt;
+use crate::json;
+use crate::out::Out;
+use crate::out::progress::Progress;
+use crate::out::style::{GREEN, RED, styled};
+use crate::status::Status;
+
+pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
+    let (json, mut out) = args.json.open()?;
+    let asked = |name: &str| args.only.is_empty() || args.only.iter().any(|only| only == name);
+    let chosen: Vec<_> = catalogue().filter(|mutant| asked(mutant.name)).collect();
+    let impossible_bugs: Vec<_> = impossible().iter().filter(|bug| asked(bug.name)).collect();
+    let names = chosen.iter().map(|mutant| mutant.name);
+    let names = names.chain(impossible_bugs.iter().map(|bug| bug.name));
+    let name_width = names.map(str::len).max().unwrap_or(0);
+
+    let mut report = JsonReport::default();
+    let mut progress = Progress::new("planted bugs", Some(chosen.len() as u64));
+    for mutant in chosen {
+        let clock = Stopwatch::start();
+        let explored = hunt::by_exploring(args, mutant)?;
+        let run = hunt::by_running(args, mutant)?;
+        let bug = Mutant::hunted(mutant, explored, &run, clock.elapsed());
+        // If the search for a bug was interrupted, the bug was neither caught nor missed.
+        if !bug.caught && interrupt::requested() {
+            break;
+        }
+        if !bug.caught {
+            report.survived.push(mutant.name);
+        }
+        progress.aside(|| bug.print(&mut out, name_width))?;
+        report.mutants.push(bug);
+        progress.advance(|| format!(", {} survived", report.survived.len()));
+    }
+    drop(progress);
+
+    let planted = report.mutants.len() as u64;
+    for bug in &impossible_bugs {
+        writeln!(
+            out,
+            "{:<name_width$}  impossible: {}  {}",
+            bug.name, bug.why, bug.source,
+        )?;
+        report.mutants.push(Mutant {
+            name: bug.name,
+            rows: bug.rows,
+            source: bug.source,
+            impossible: Some(bug.why),
+            ..Mutant::default()
+        });
+    }
+    let survived = report.survived.len() as u64;
+    writeln!(
+        out,
+        "{} planted: {} caught, {} survived; {} impossible here",
+        plural(planted, "known bug"),
+        grouped(planted - survived),
+        grouped(survived),
+        grouped(impossible_bugs.len() as u64),
+    )?;
+    out.flush()?;
+    json::write(json, &report)?;
+    Ok(Status::broken_if(survived > 0))
+}
+
+/// What `--json` writes.
+#[derive(Default, Serialize)]
+struct JsonReport {
+    mutants: Vec<Mutant>,
+    survived: Vec<&'static str>,
+}
+
+/// A known bug, and the results of the searches for it.
+#[derive(Default, Serialize)]
+struct Mutant {
+    name: &'static str,
+    /// Its numbers in the list of known bugs.
+    rows: &'static [u8],
+    source: &'static str,
+    caught: bool,
+    /// The method that caught it.
+    by: Option<&'static str>,
+    /// The scenario in which the bug was searched for.
+    scenario: Option<&'static str>,
+    invariant: Option<&'static str>,
+    /// The number that was tried up to the first catch; `null` if that method was not used.
+    seeds: Option<u64>,
+    states: Option<u64>,
+    /// The rule that was broken, for each method.
+    by_run: Option<&'static str>,
+    by_explore: Option<&'static str>,
+    /// The causes, if the bug was caught by exploring.
+    causes: Vec<Cause>,
+    wall_s: f64,
+    /// Why this design cannot have the bug.
+    impossible: Option<&'static str>,
+}
+
+impl Mutant {
+    fn hunted(mutant: &MutantInfo, explored: Option<Hunt>, run: &Hunt, wall: Duration) -> Self {
+        let by_explore = explored.as_ref().and_then(|explored| explored.invariant);
+        let invariant = by_explore.or(run.invariant);
+        Mutant {
+            name: mutant.name,
+            rows: mutant.rows,
+            source: mutant.source,
+            caught: invariant.is_some(),
+            by: match by_explore {
+                Some(_) => Some("explore"),
+                None => run.invariant.map(|_| "run"),
+            },
+            scenario: Some(mutant.scenario),
+            invariant: invariant.map(Invariant::name),
+            seeds: Some(run.tried),
+            states: explored.as_ref().map(|explored| explored.tried),
+            by_run: run.invariant.map(Invariant::name),
+            by_explore: by_explore.map(Invariant::name),
+            causes: explored.map_or(Vec::new(), |explored| explored.causes),
+            wall_s: json::seconds(wall),
+            impossible: None,
+        }
+    }
+
+    fn print(&self, out: &mut Out, name_width: usize) -> Result<(), Error> {
+        let rules = Invariant::ALL.iter().map(|rule| rule.name().len());
+        let rule_width = rules.max().unwrap_or(0);
+        let verdict = match self.invariant {
+            Some(rule) => styled(GREEN, &format!("{rule:<rule_width$}")),
+            None => styled(RED, &format!("{:<rule_width$}", "SURVIVED")),
+        };
+        let tried = |count: Option<u64>, what, broken: Option<&str>| match (count, broken) {
+            (None, _) => String::new(),
+            (Some(count), Some(_)) => plural(count, what),
+            (Some(count), None) => format!("not in {}", plural(count, what)),
+        };
+        let states = tried(self.states, "state", self.by_explore);
+        let seeds = tried(self.seeds, "seed", self.by_run);
+        writeln!(
+            out,
+            "{:<name_width$}  {verdict}  {states:>18}  {seeds:>12}  {:>8}  {}",
+            self.name,
+            seconds(Duration::from_secs_f64(self.wall_s)),
+            self.source
+        )?;
+        for missing in self.causes.iter().flat_map(|cause| &cause.missing) {
+            writeln!(out, "{:<name_width$}  missing: fsync {missing}", "")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! A run with its explanation: its story (the few events that explain a failure) for the terminal,
+//! and all events, for the page and for other tools.
+
+use afterimage_disk::lines::wrapped;
+use afterimage_sim::mutants::MutantInfo;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::report::RunReport;
+use afterimage_sim::run::{Detail, run_fresh};
+use afterimage_sim::walkthrough::{PassingRun, Story, Tone};
+use serde_json::Value;
+
+use crate::campaign::options;
+
+pub struct Explained {
+    pub report: RunReport,
+    /// `None` if the run did not fail.
+    pub story: Option<Story>,
+    pub mutant: Option<&'static MutantInfo>,
+    /// The command that repeats the run.
+    pub replay: String,
+}
+
+impl Explained {
+    /// `report` must include the trace.
+    pub fn new(report: RunReport, mutant: Option<&'static MutantInfo>, replay: String) -> Self {
+        let events = report.walkthrough.as_ref();
+        Explained {
+            story: events.and_then(|events| events.story(&report)),
+            report,
+            mutant,
+            replay,
+        }
+    }
+
+    /// Repeats the run, this time with its trace.
+    pub fn run(plan: &Plan, mutant: Option<&'static MutantInfo>, replay: String) -> Self {
+        let report = run_fresh(plan, options(mutant, Some(Detail::Story)));
+        Explained::new(report, mutant, replay)
+    }
+
+    /// What broke, and why.
+    pub fn finding(&self) -> Option<String> {
+        let story = self.story.as_ref()?;
+        Some(plain(&format!("{} {}", story.finding, story.reason)))
+    }
+
+    /// The events that explain the failure, for a terminal, and what to do. They have the same
+    /// numbers as on the page. `!` marks the mistake, `x` the event in which it showed.
+    pub fn story(&self) -> Vec<String> {
+        let (Some(story), Some(events)) = (&self.story, &self.report.walkthrough) else {
+            return Vec::new();
+        };
+        let mut lines = Vec::new();
+        for (number, told) in (1..).zip(&story.told) {
+            let time_us = events.events[told.at].record.time_us;
+            let mark = match told.tone {
+                Tone::Wrong => '!',
+                Tone::End => 'x',
+                _ => ' ',
+            };
+            let mut first = format!("{mark}{number:>2}  ");
+            if events.timed {
+                first += &format!("{:>6}.{:03} ms  ", time_us / 1000, time_us % 1000);
+            }
+            let next = " ".repeat(first.len());
+            lines.extend(wrapped(&first, &next, &plain(&told.text)));
+        }
+        let has = |tone| story.told.iter().any(|told| told.tone == tone);
+        let marks = match (has(Tone::Wrong), has(Tone::End)) {
+            (true, true) => "! is the mistake, x where it showed.",
+            (true, false) => "! is the mistake.",
+            (false, _) => "x is where it showed.",
+        };
+        lines.push(String::new());
+        lines.extend(wrapped(
+            "",
+            "",
+            format!("{marks} {}", story.notation()).trim_end(),
+        ));
+        if !story.fix.is_empty() {
+            lines.push(String::new());
+            lines.extend(wrapped("Fix: ", "     ", story.fix));
+        }
+        lines
+    }
+
+    /// The finding and its story, with an empty line after each; empty for a pass.
+    pub fn text(&self) -> Vec<String> {
+        let Some(finding) = self.finding() else {
+            return Vec::new();
+        };
+        let mut lines = wrapped("", "", &finding);
+        lines.push(String::new());
+        lines.extend(self.story());
+        lines.push(String::new());
+        lines
+    }
+
+    /// The document that `docs/events.md` describes.
+    pub fn document(&self) -> Value {
+        let nothing = Default::default();
+        let events = self.report.walkthrough.as_ref().unwrap_or(&nothing);
+        let beside = match self.story {
+            Some(_) => PassingRun::nearest(&self.report, self.mutant),
+            None => None,
+        };
+        let planted = self.mutant.map(|mutant| mutant.name);
+        events.data(
+            &self.report,
+            self.story.as_ref(),
+            beside.as_ref(),
+            &self.replay,
+            planted,
+        )
+    }
+}
+
+/// Removes the backticks around code, which a terminal does not interpret.
+fn plain(text: &str) -> String {
+    text.replace('`', "").trim_end().to_owned()
+}
+
+/// The document as JSON lines: the run first, then one event per line.
+pub fn json_lines(document: &Value) -> String {
+    let mut run = document.clone();
+    let events = run
+        .as_object_mut()
+        .and_then(|run| run.remove("events"))
+        .unwrap_or_default();
+    let mut lines = format!("{run}\n");
+    for event in events.as_array().into_iter().flatten() {
+        lines += &format!("{event}\n");
+    }
+    lines
+}

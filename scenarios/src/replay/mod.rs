@@ -1,0 +1,218 @@
+//! `afterimage replay`: repeats one run, given by its seed or by a file with its plan.
+
+pub mod explained;
+mod perfetto;
+
+use std::io::Write;
+use std::path::Path;
+
+use afterimage_disk::numbers::{grouped, seconds};
+use afterimage_sim::mutants::MutantInfo;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::plan::seed_file::Expectation;
+use afterimage_sim::report::RunReport;
+use afterimage_sim::run::{Detail, run_fresh};
+use afterimage_sim::verdict::{Invariant, Verdict};
+use serde::Serialize;
+
+use self::explained::{Explained, json_lines};
+use crate::campaign::options;
+use crate::cli::{self, ReplayArgs};
+use crate::clock::Stopwatch;
+use crate::error::Error;
+use crate::files::{self, DEFAULT_DIR};
+use crate::json::{self, hex};
+use crate::out::style::{GREEN, RED, YELLOW, styled};
+use crate::out::{Out, Sink, packed, sinks};
+use crate::page;
+use crate::program;
+use crate::seed::load::load_plan;
+use crate::seed::{self, PLAN, Seed, SeedOrFile};
+use crate::status::Status;
+
+pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
+    if let (Some(crash), Some(into)) = (&args.crash, &args.into) {
+        return program::replay(&args.seed_or_file, crash, into);
+    }
+    let mutant = args.planted.mutant;
+    let mutant_name = mutant.map(|mutant| mutant.name);
+    let loaded = load_plan(&args.seed_or_file, args.scenario.as_deref(), args.profile)?;
+    let ([json, history, page, events, perfetto], mut out) = sinks([
+        ("--json", args.json.path.as_deref()),
+        ("--history", args.history.as_deref()),
+        ("--html", args.html.as_deref()),
+        ("--events", args.events.as_deref()),
+        ("--perfetto", args.perfetto.as_deref()),
+    ])?;
+    if loaded.file.is_none() {
+        files::prepare_dir(Path::new(DEFAULT_DIR))?;
+    }
+
+    // The trace comes with what explains a failure.
+    let mut options = options(mutant, Some(Detail::Story));
+    options.history = history.is_some();
+    let clock = Stopwatch::start();
+    let report = run_fresh(&loaded.plan, options);
+    let wall = clock.elapsed();
+
+    if let (Some(sink), Some(history)) = (history, &report.history) {
+        sink.write(history.to_string().as_bytes())?;
+    }
+
+    let invariant = match report.verdict {
+        Verdict::Fail(invariant) => Some(invariant),
+        _ => None,
+    };
+    let (command, file) = if loaded.file.is_none() && invariant.is_some() {
+        let path = Path::new(DEFAULT_DIR).join(seed::file::name(&report.resolved, mutant));
+        files::write(&path, &seed::file::of_failure(&report, mutant))?;
+        // The plan in this file names the disks that it ran on.
+        (cli::replay_command(&path, mutant_name), Some(path))
+    } else {
+        (same_command(args, &report.resolved), loaded.file.clone())
+    };
+    let run = Explained::new(report, mutant, command);
+    let report = &run.report;
+
+    if let Some(trace) = report.trace.as_ref().filter(|_| args.trace) {
+        writeln!(out, "{}", trace.trim_end_matches('\n'))?;
+    }
+    for line in run.text() {
+        writeln!(out, "{line}")?;
+    }
+    let this = |expected: &&Expectation| expected.mutant.as_deref() == mutant_name;
+    let expected = loaded.expect.iter().find(this).map(|e| e.verdict);
+    print(&mut out, report, expected, &seconds(wall))?;
+    let fails = |expected: &&Expectation| matches!(expected.verdict, Verdict::Fail(_));
+    let planted = (loaded.expect.iter().find(fails)).and_then(|e| e.mutant.as_ref());
+    if let (None, Some(mutant), Verdict::Pass) = (mutant, planted, report.verdict) {
+        writeln!(
+            out,
+            "  planted   nothing; the file shows a bug with --mutant {mutant}"
+        )?;
+    }
+    if invariant.is_some() {
+        writeln!(out, "  replay    {}", run.replay)?;
+        if loaded.file.is_some() {
+            // Another machine does not have this file. It can draw the plan of a seed itself.
+            writeln!(out, "  anywhere  {}", packed_command(report, mutant)?)?;
+        }
+    }
+    write_events(&run, page, events, perfetto)?;
+    for (name, path) in [
+        ("events", &args.events),
+        ("perfetto", &args.perfetto),
+        ("page", &args.html),
+    ] {
+        if let Some(path) = path {
+            writeln!(out, "  {name:<10}{}", path.display())?;
+        }
+    }
+    out.flush()?;
+    let json_report = JsonReport {
+        scenario: &report.resolved.scenario,
+        seed: loaded.seed,
+        verdict: report.verdict.to_string(),
+        invariant: invariant.map(Invariant::name),
+        digest: hex(report.digest),
+        events: report.events,
+        file: file.map(|file| file.to_string_lossy().into_owned()),
+        detail: invariant.map(|_| report.detail()),
+        mutant: mutant_name,
+        simulated_s: json::micros(report.simulated_us),
+        wall_s: json::seconds(wall),
+    };
+    json::write(json, &json_report)?;
+    Ok(Status::of(report.verdict))
+}
+
+/// What `--json` writes.
+#[derive(Serialize)]
+struct JsonReport<'a> {
+    scenario: &'a str,
+    seed: Seed,
+    verdict: String,
+    invariant: Option<&'static str>,
+    digest: String,
+    events: u64,
+    /// The file that was replayed, or that the plan of a failure was written to.
+    file: Option<String>,
+    detail: Option<&'a str>,
+    mutant: Option<&'static str>,
+    simulated_s: f64,
+    wall_s: f64,
+}
+
+/// The command that was given, without its outputs.
+fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
+    let what = match &args.seed_or_file {
+        SeedOrFile::Seed(_) => format!("{:#x} --scenario {}", plan.seed, plan.scenario),
+        SeedOrFile::File(path) => cli::quoted(&path.to_string_lossy()),
+        SeedOrFile::Packed(word) => cli::shell_word(&format!("{PLAN}{word}")),
+    };
+    let mutant = cli::option("mutant", args.planted.mutant.map(|mutant| mutant.name));
+    let profile = cli::option("profile", args.profile);
+    format!("{} replay {what}{mutant}{profile}", cli::called())
+}
+
+/// Writes all events of the run, in the forms that were asked for.
+fn write_events(
+    run: &Explained,
+    page: Option<Sink>,
+    events: Option<Sink>,
+    perfetto: Option<Sink>,
+) -> Result<(), Error> {
+    if page.is_none() && events.is_none() && perfetto.is_none() {
+        return Ok(());
+    }
+    let document = run.document();
+    if let Some(sink) = events {
+        sink.write(json_lines(&document).as_bytes())?;
+    }
+    if let Some(sink) = perfetto {
+        sink.write(perfetto::trace(&document).to_string().as_bytes())?;
+    }
+    if let Some(sink) = page {
+        sink.write(page::of_run(run, &document)?.as_bytes())?;
+    }
+    Ok(())
+}
+
+/// The command that contains the whole plan of a failed run, as one word.
+fn packed_command(failed: &RunReport, mutant: Option<&MutantInfo>) -> Result<String, Error> {
+    let word = packed::word(&seed::file::of_failure(failed, mutant).to_string())?;
+    let mutant = cli::option("mutant", mutant.map(|mutant| mutant.name));
+    Ok(format!("{} replay {PLAN}{word}{mutant}", cli::name()))
+}
+
+/// Prints the result of the run.
+fn print(
+    out: &mut Out,
+    report: &RunReport,
+    expected: Option<Verdict>,
+    took: &str,
+) -> Result<(), Error> {
+    let style = match report.verdict {
+        Verdict::Pass => GREEN,
+        Verdict::Fail(_) => RED,
+        Verdict::Vacuous | Verdict::Nondeterministic => YELLOW,
+    };
+    let (scenario, seed) = (&report.resolved.scenario, report.resolved.seed);
+    let verdict = styled(style, &report.verdict.to_string());
+    writeln!(out, "{scenario} {seed:#x}: {verdict}")?;
+    if let Some(violation) = &report.violation {
+        writeln!(out, "  seen      {}", violation.detail)?;
+    }
+    if let Some(expected) = expected.filter(|expected| *expected != report.verdict) {
+        writeln!(out, "  expected  {expected}, says the file")?;
+    }
+    writeln!(
+        out,
+        "  run       {} events, {}.{:03} s simulated in {took}",
+        grouped(report.events),
+        report.simulated_us / 1_000_000,
+        report.simulated_us / 1_000 % 1_000,
+    )?;
+    writeln!(out, "  digest    {}", hex(report.digest))?;
+    Ok(())
+}

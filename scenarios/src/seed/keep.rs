@@ -1,0 +1,180 @@
+//! `afterimage keep`: turns a failure into a regression seed: a shrunk seed file, in the directory
+//! that `afterimage regress` runs.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use afterimage_disk::numbers::plural;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
+use afterimage_sim::run::run_fresh;
+use afterimage_sim::verdict::Verdict;
+use clap::Parser;
+
+use super::file;
+use super::load::load_plan;
+use crate::campaign::options;
+use crate::cli::{self, KeepArgs};
+use crate::error::Error;
+use crate::files;
+use crate::out::Out;
+use crate::shrink::search::{Goal, with_progress};
+use crate::status::Status;
+
+pub fn keep(args: &KeepArgs) -> Result<Status, Error> {
+    if args.seed_or_file != "-" {
+        return keep_one(args);
+    }
+    let log = std::io::read_to_string(std::io::stdin())?;
+    let found = from_log(&log, args).ok_or_else(|| {
+        let what = "no command in it that replays a failure: `cargo sim replay SEED ...`";
+        Error::Other(what.to_owned())
+    })?;
+    keep_one(&found)
+}
+
+fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
+    let what = args.seed_or_file.parse().map_err(Error::Other)?;
+    let loaded = load_plan(&what, args.scenario.as_deref(), args.profile)?;
+    let mutant = args.mutant;
+    let failed = run_fresh(&loaded.plan, options(mutant, None));
+    let Verdict::Fail(invariant) = failed.verdict else {
+        let how = match failed.verdict {
+            Verdict::Pass => "it passes here".to_owned(),
+            other => format!("it is {other} here"),
+        };
+        return Err(Error::Other(format!("{how}: nothing to keep")));
+    };
+    // If the engine itself passes this plan, it must also pass the smaller one.
+    let passes = |plan: &Plan| run_fresh(plan, options(None, None)).verdict == Verdict::Pass;
+    let others = if mutant.is_some() && passes(&failed.resolved) {
+        vec![(None, Verdict::Pass)]
+    } else {
+        Vec::new()
+    };
+    let goal = Goal {
+        mutant,
+        invariant,
+        others,
+    };
+    let smallest = with_progress(&goal, failed, cli::jobs(args.jobs), args.budget);
+
+    let detail = smallest.report.detail();
+    let plan = &smallest.report.resolved;
+    let mut file = file::of_failure(&smallest.report, mutant);
+    // A planted bug must go on breaking the rule. A bug of the engine itself is to be fixed.
+    file.expect.retain(|expected| expected.mutant.is_some());
+    if mutant.is_none() || !goal.others.is_empty() {
+        file.expect.push(Expectation {
+            mutant: None,
+            verdict: Verdict::Pass,
+        });
+    }
+    let mut out = Out::stdout();
+    if let Some(known) = find(&args.dir, &file)? {
+        writeln!(out, "{} has it already", known.display())?;
+        out.flush()?;
+        return Ok(Status::Ok);
+    }
+    std::fs::create_dir_all(&args.dir).map_err(Error::io("create", &args.dir))?;
+    let name = mutant.map_or(invariant.name(), |mutant| mutant.name);
+    let path = free_name(&args.dir, name, &plan.scenario);
+    files::write(&path, &file)?;
+    let steps = plural(plan.steps.len() as u64, "step");
+    writeln!(out, "{}: {steps}, {invariant}: {detail}", path.display())?;
+    if mutant.is_none() {
+        let what = "It expects the engine to pass, so `regress` fails until the bug is fixed.";
+        writeln!(out, "{what}")?;
+    }
+    writeln!(
+        out,
+        "Say in its `about` what went wrong, for somebody who was not there."
+    )?;
+    out.flush()?;
+    Ok(Status::Ok)
+}
+
+/// Finds a file with the same plan: another seed may shrink to it.
+fn find(dir: &Path, file: &SeedFile) -> Result<Option<PathBuf>, Error> {
+    if !dir.exists() {
+        return Ok(None);
+    }
+    let known = match file::read_all(dir) {
+        Err(Error::NoSeedFiles(_)) => return Ok(None),
+        known => known?,
+    };
+    let is_same = |known: &SeedFile| {
+        let seed = file.plan.seed;
+        let plan = Plan {
+            seed,
+            ..known.plan.clone()
+        };
+        plan == file.plan
+            && file
+                .expect
+                .iter()
+                .all(|expected| known.expect.contains(expected))
+    };
+    let mut known = known.into_iter();
+    Ok(known
+        .find(|(_, known)| is_same(known))
+        .map(|(path, _)| path))
+}
+
+fn free_name(dir: &Path, name: &str, scenario: &str) -> PathBuf {
+    let mut names = (1..).map(|number| match number {
+        1 => dir.join(format!("{name}-{scenario}.toml")),
+        more => dir.join(format!("{name}-{scenario}-{more}.toml")),
+    });
+    let free = names.find(|path| !path.exists());
+    free.expect("there are more numbers than files")
+}
+
+/// The first failure in a log that can be repeated here: from its seed, or from a file.
+fn from_log(log: &str, args: &KeepArgs) -> Option<KeepArgs> {
+    /// A line of arguments.
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: KeepArgs,
+    }
+    let commands = log.lines().filter_map(|line| line.split_once(" replay "));
+    commands
+        .filter_map(|(_, rest)| {
+            Line::try_parse_from(["keep"].into_iter().chain(rest.split_whitespace())).ok()
+        })
+        .map(|line| line.args)
+        .find(|found| {
+            !found.seed_or_file.contains(['/', '.']) || Path::new(&found.seed_or_file).exists()
+        })
+        .map(|found| KeepArgs {
+            dir: args.dir.clone(),
+            budget: args.budget,
+            jobs: args.jobs,
+            ..found
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_names_the_seed_that_failed() {
+        let log = "\
+12:00 FAIL raft-3 0x7 converges: it does not
+12:00   replay    cargo sim replay target/afterimage/is-not-here.toml --mutant vote-twice
+12:00   anywhere  cargo sim replay 0x7 --scenario raft-3 --mutant vote-twice
+";
+        let Ok(cli::Command::Keep(args)) = cli::parse(["afterimage", "keep", "-"].map(Into::into))
+        else {
+            panic!("it is a command");
+        };
+        let found = from_log(log, &args).expect("a command");
+        assert_eq!(found.seed_or_file, "0x7");
+        assert_eq!(found.scenario.as_deref(), Some("raft-3"));
+        assert_eq!(found.mutant.map(|bug| bug.name), Some("vote-twice"));
+        assert_eq!(found.dir, Path::new("seeds"));
+        assert!(from_log("all is well", &args).is_none());
+    }
+}

@@ -1,0 +1,216 @@
+//! `afterimage shrink`: finds the smallest plan that fails in the same way, and writes it as a seed
+//! file.
+
+pub mod search;
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use afterimage_disk::numbers::{plural, seconds};
+use afterimage_sim::mutants;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
+use afterimage_sim::report::RunReport;
+use afterimage_sim::run::run_fresh;
+use afterimage_sim::shrink::{End, Shrunk};
+use afterimage_sim::verdict::Verdict;
+use serde::Serialize;
+
+use self::search::{Goal, Mutant, with_progress};
+use crate::campaign::options;
+use crate::cli::{self, ShrinkArgs};
+use crate::clock::Stopwatch;
+use crate::error::Error;
+use crate::files::{self, DEFAULT_DIR};
+use crate::json;
+use crate::out::style::{RED, styled};
+use crate::out::{Out, Sink, note};
+use crate::seed::load::{LoadedPlan, load_plan};
+use crate::seed::{self, Seed};
+use crate::status::Status;
+
+pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
+    let loaded = load_plan(&args.seed_or_file, args.scenario.as_deref(), None)?;
+    let (json, mut out) = args.json.open()?;
+    let (goal, failed) = choose_goal(&loaded, args.mutant)?;
+    let path = match &args.out {
+        Some(path) => path.clone(),
+        None => default_path(&loaded, goal.mutant)?,
+    };
+    // With a directory in front, `-` is a file name like any other.
+    let sink = Sink::open(&Path::new(".").join(&path))?;
+
+    let clock = Stopwatch::start();
+    let before = failed.resolved.clone();
+    let shrunk = with_progress(&goal, failed, cli::jobs(args.jobs), args.budget);
+    let wall = clock.elapsed();
+
+    let file = seed_file(&loaded, &goal, &shrunk.report);
+    sink.write(file.to_string().as_bytes())?;
+    print(&mut out, &goal, &before, &shrunk, wall)?;
+    let command = cli::replay_command(&path, goal.mutant.map(|mutant| mutant.name));
+    writeln!(out, "  replay    {command}")?;
+    out.flush()?;
+    let after = &shrunk.report.resolved;
+    let json_report = JsonReport {
+        scenario: &after.scenario,
+        seed: loaded.seed,
+        mutant: goal.mutant.map(|mutant| mutant.name),
+        invariant: goal.invariant.name(),
+        detail: shrunk.report.detail(),
+        file: path.to_string_lossy().into_owned(),
+        steps_before: before.steps.len(),
+        steps: after.steps.len(),
+        nodes_before: before.cluster.nodes,
+        nodes: after.cluster.nodes,
+        candidates: shrunk.tried,
+        minimal: shrunk.end == End::Minimum,
+        wall_s: json::seconds(wall),
+    };
+    json::write(json, &json_report)?;
+    Ok(Status::Ok)
+}
+
+/// What `--json` writes.
+#[derive(Serialize)]
+struct JsonReport<'a> {
+    scenario: &'a str,
+    seed: Seed,
+    mutant: Option<&'static str>,
+    invariant: &'static str,
+    detail: &'a str,
+    file: String,
+    steps_before: usize,
+    steps: usize,
+    nodes_before: u32,
+    nodes: u32,
+    candidates: u64,
+    /// No single part of the plan can be left out.
+    minimal: bool,
+    wall_s: f64,
+}
+
+/// The failure to shrink: that of the engine with the bug that was asked for, or without one. If
+/// there is no such failure, a bug is used that the file expects to break something.
+fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), Error> {
+    let mut expected = Vec::new();
+    for expectation in &loaded.expect {
+        expected.push((expected_mutant(expectation)?, expectation.verdict));
+    }
+    let mut suspects = vec![asked];
+    if asked.is_none() {
+        let fails = |(_, verdict): &&(Mutant, Verdict)| matches!(verdict, Verdict::Fail(_));
+        suspects.extend(expected.iter().filter(fails).map(|(mutant, _)| *mutant));
+    }
+    let mut passed = Verdict::Pass;
+    for mutant in suspects {
+        let failed = run_fresh(&loaded.plan, options(mutant, None));
+        if let Verdict::Fail(invariant) = failed.verdict {
+            let name = mutant.map(|mutant| mutant.name);
+            expected.retain(|(other, _)| other.map(|other| other.name) != name);
+            expected.retain(|other| is_met(&failed.resolved, *other));
+            let goal = Goal {
+                mutant,
+                invariant,
+                others: expected,
+            };
+            return Ok((goal, failed));
+        }
+        passed = failed.verdict;
+    }
+    let (scenario, seed) = (&loaded.plan.scenario, loaded.plan.seed);
+    let with = asked.map_or(String::new(), |mutant| {
+        format!(" with {} planted", mutant.name)
+    });
+    let how = match passed {
+        Verdict::Pass => "passes".to_owned(),
+        other => format!("is {other}"),
+    };
+    Err(Error::NothingToShrink(format!(
+        "{scenario} {seed:#x}{with} {how}"
+    )))
+}
+
+fn expected_mutant(expectation: &Expectation) -> Result<Mutant, Error> {
+    let find = |name: &String| {
+        mutants::find(name).ok_or_else(|| Error::UnknownMutant(name.escape_debug().to_string()))
+    };
+    expectation.mutant.as_ref().map(find).transpose()
+}
+
+/// Whether the file's expectation is right. If not, shrinking cannot preserve it.
+fn is_met(plan: &Plan, (mutant, verdict): (Mutant, Verdict)) -> bool {
+    let got = run_fresh(plan, options(mutant, None)).verdict;
+    if got != verdict {
+        let on = mutant.map_or("the engine", |mutant| mutant.name);
+        note(&format!(
+            "the file expects {verdict} on {on}, which is {got}: not kept"
+        ));
+    }
+    got == verdict
+}
+
+fn default_path(loaded: &LoadedPlan, mutant: Mutant) -> Result<PathBuf, Error> {
+    let dir = Path::new(DEFAULT_DIR);
+    files::prepare_dir(dir)?;
+    let name = match loaded.file.as_deref().and_then(Path::file_name) {
+        Some(name) => dir.join(name),
+        None => dir.join(seed::file::name(&loaded.plan, mutant)),
+    };
+    Ok(seed::file::path_of_shrunk(&name))
+}
+
+/// The original file with the smaller plan, or a new file if there was only a seed.
+fn seed_file(loaded: &LoadedPlan, goal: &Goal, smallest: &RunReport) -> SeedFile {
+    let mut file = seed::file::of_failure(smallest, goal.mutant);
+    if !loaded.about.is_empty() {
+        file.about.clone_from(&loaded.about);
+    }
+    let found = file.expect.remove(0);
+    file.expect.clone_from(&loaded.expect);
+    match file.expect.iter_mut().find(|e| e.mutant == found.mutant) {
+        Some(expected) => *expected = found,
+        None => file.expect.insert(0, found),
+    }
+    file
+}
+
+/// `from 49 to 3 steps`.
+pub fn from_to(steps_before: usize, steps: usize) -> String {
+    format!("from {steps_before} to {}", plural(steps as u64, "step"))
+}
+
+fn print(
+    out: &mut Out,
+    goal: &Goal,
+    before: &Plan,
+    shrunk: &Shrunk,
+    wall: Duration,
+) -> Result<(), Error> {
+    let report = &shrunk.report;
+    let after = &report.resolved;
+    let verdict = styled(RED, &report.verdict.to_string());
+    let with = goal.mutant.map_or(String::new(), |mutant| {
+        format!(", with {} planted", mutant.name)
+    });
+    writeln!(out, "{} {:#x}: {verdict}{with}", after.scenario, after.seed)?;
+    for line in after.to_string().lines() {
+        writeln!(out, "    {line}")?;
+    }
+    writeln!(out, "  seen      {}", report.detail())?;
+    let members = match (before.cluster.nodes, after.cluster.nodes) {
+        (before, after) if before == after => String::new(),
+        (before, after) => format!(", from {before} to {}", plural(after.into(), "node")),
+    };
+    let steps = from_to(before.steps.len(), after.steps.len());
+    writeln!(out, "  shrunk    {steps}{members}")?;
+    let end = match shrunk.end {
+        End::Minimum => "nothing that is left can be left out by itself",
+        End::Budget => "not the smallest, --budget is used up",
+        End::Stopped => "not the smallest, it was stopped",
+    };
+    let tried = plural(shrunk.tried, "candidate");
+    writeln!(out, "  tried     {tried} in {}: {end}", seconds(wall))?;
+    Ok(())
+}
