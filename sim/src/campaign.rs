@@ -66,7 +66,16 @@ impl Campaign {
         }
     }
 
+    /// # Panics
+    ///
+    /// With more than seven members: the plan of a failure could not be replayed from its text.
+    #[track_caller]
     pub fn members(mut self, members: u32) -> Self {
+        let most = crate::plan::NODES_MAX;
+        assert!(
+            u64::from(members) <= most,
+            "a cluster has at most {most} members"
+        );
         self.members = members.max(1);
         self
     }

@@ -30,7 +30,10 @@ impl Protocol {
     /// the protocol, a hyphen and the number of members.
     pub fn members(&self, scenario: &str) -> Option<u32> {
         let members = scenario.strip_prefix(self.name)?.strip_prefix('-')?;
-        members.parse().ok().filter(|members| *members > 0)
+        let members: u32 = members.parse().ok()?;
+        (1..=crate::plan::NODES_MAX)
+            .contains(&members.into())
+            .then_some(members)
     }
 }
 
@@ -60,9 +63,10 @@ mod tests {
     use crate::engine::Engine;
 
     #[test]
-    fn a_scenario_has_at_least_one_member() {
+    fn a_scenario_has_as_many_members_as_a_plan_can_have() {
         let members = |scenario| Protocol::of::<Engine>().members(scenario);
         assert_eq!(members("raft-1"), Some(1));
         assert_eq!(members("raft-0"), None);
+        assert_eq!(members("raft-8"), None);
     }
 }

@@ -35,6 +35,7 @@ pub use problem::{PlanError, Problem};
 pub use sections::{Cluster, Disk, Heal, Net, Workload};
 pub use seed_file::SeedFile;
 pub use store_op::{StoreEntry, StoreOp};
+pub(crate) use words::NODES_MAX;
 
 use afterimage_engine::NodeId;
 

@@ -11,7 +11,7 @@ use crate::disk::{CrashPoint, FaultKind, Keep, Pattern, Profile};
 use crate::rng::Ratio;
 
 /// The maximum number of a cluster's members at the beginning, and of its spares.
-pub(super) const NODES_MAX: u64 = 7;
+pub(crate) const NODES_MAX: u64 = 7;
 pub(super) const SPARES_MAX: u64 = 7;
 const NAMES_MAX: u64 = NODES_MAX + SPARES_MAX;
 /// The maximum index and term. It is so low that adding to it can't overflow.
