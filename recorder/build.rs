@@ -1,5 +1,5 @@
-//! Builds the library that recorded programs preload. Where that fails, the recorder
-//! works without it, and says so.
+//! Builds the `LD_PRELOAD` library that reports the calls which FUSE can't see, such as `syncfs`.
+//! If that fails, leaves an empty file: the recorder then works without it, and says so.
 #![allow(clippy::disallowed_methods)] // A build script reads and writes files.
 
 use std::env;
@@ -38,7 +38,7 @@ fn build(library: &Path) -> Result<(), String> {
         "--target",
         &variable("TARGET"),
     ]);
-    // It must be found by any libc, and needs nothing of one but three names.
+    // Link no libc, so that it loads with any: it needs only three symbols from the program's.
     rustc.args([
         "-Cpanic=abort",
         "-Copt-level=s",

@@ -1,4 +1,5 @@
-//! Makes one sync fail, in any log: this file replaces libc's `fsync` and `fdatasync`.
+//! Makes one sync fail in any of the compared log libraries, by replacing libc's `fsync` and
+//! `fdatasync`. A child process calls `arm`; its parent later calls `Lost::read` and `take_back`.
 //!
 //! After a failed sync the kernel marks the pages clean although the disk does not have them.
 //! [`Lost`] notes these pages. To imitate a restart of the machine, it restores the old content of
@@ -15,23 +16,23 @@ use crate::log::{Result, lock};
 
 const PAGE: usize = 4 << 10;
 
-/// `None`: nothing is armed, and nothing is looked at.
+/// `None` until `arm`: syncs just pass through.
 static WATCH: Mutex<Option<Watch>> = Mutex::new(None);
 
 struct Watch {
     /// The sync that fails is one of a file that contains these bytes.
     marker: Vec<u8>,
-    /// Where the lost pages go; `None`: no sync fails.
+    /// The file in which to save the [`Lost`] pages; `None`: syncs are only counted.
     lost: Option<PathBuf>,
     fired: bool,
-    /// Of files that hold the marker.
+    /// The number of syncs of files that contain the marker.
     syncs: u64,
     /// Each file as it was synced last.
     durable: BTreeMap<PathBuf, Vec<u8>>,
 }
 
-/// From now on syncs are watched; the first one of a file that holds `marker`
-/// fails, if there is a file for the pages that it loses.
+/// Starts counting the syncs of files that contain `marker`. If `lost` is given, the first one
+/// fails, and the pages that it loses are saved in that file.
 pub fn arm(marker: &[u8], lost: Option<&Path>) {
     *lock(&WATCH) = Some(Watch {
         marker: marker.to_vec(),
@@ -42,7 +43,7 @@ pub fn arm(marker: &[u8], lost: Option<&Path>) {
     });
 }
 
-/// Syncs since then, failed or not, of files that hold the marker.
+/// The number of syncs since `arm`, failed or not, of files that contain the marker.
 pub fn syncs() -> u64 {
     let watch = lock(&WATCH);
     watch.as_ref().map_or(0, |watch| watch.syncs)
@@ -99,10 +100,10 @@ macro_rules! replace_in_libc {
 replace_in_libc!(fsync, SYS_fsync);
 replace_in_libc!(fdatasync, SYS_fdatasync);
 
-/// Pages of one file that a failed sync left clean: what the disk has, and what
-/// the cache had.
+/// The pages of one file that a failed sync did not write.
 pub struct Lost {
     path: PathBuf,
+    /// (offset, content on the disk, content in the cache)
     pages: Vec<(usize, Vec<u8>, Vec<u8>)>,
 }
 

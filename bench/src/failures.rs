@@ -29,11 +29,11 @@ const PEERS: [&str; 6] = [
 /// The sync of this entry fails.
 const FAILING: u64 = 4;
 const LAST: u64 = 6;
-/// So long that the failing entry crosses the end of a page, and none of those
-/// behind it writes its first page again; short enough for walcraft. Bytes.
-const ENTRY: usize = 3_500;
+/// Long enough that the failing entry crosses a page boundary, so later entries do not rewrite its
+/// first page; short enough for walcraft.
+const ENTRY_BYTES: usize = 3_500;
 /// A child that takes longer is taken to hang.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CHILD_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn marker(number: u64) -> Vec<u8> {
     format!("<entry {number:04}>").into_bytes()
@@ -41,10 +41,10 @@ fn marker(number: u64) -> Vec<u8> {
 
 fn payload(number: u64) -> Payload {
     let marker = marker(number);
-    marker.iter().copied().cycle().take(ENTRY).collect()
+    marker.iter().copied().cycle().take(ENTRY_BYTES).collect()
 }
 
-/// The number of an entry that is whole.
+/// The number of the entry with exactly this data; `None` if the data is damaged.
 fn number_of(data: &[u8]) -> Option<u64> {
     (1..=LAST).find(|&number| *data == *payload(number))
 }
@@ -54,29 +54,29 @@ pub fn run(settings: &Settings) -> Result<()> {
     for peer in PEERS.into_iter().filter(|peer| settings.wants(peer)) {
         let tmp = tempfile::tempdir_in(&settings.dir)?;
         let dir = tmp.path().join("log");
-        let said = child(peer, "write", &dir)?;
+        let output = child(peer, "write", &dir)?;
         println!("\n{peer}");
-        said.lines().for_each(|line| println!("  {line}"));
-        let lost = lost_of(&dir);
+        output.lines().for_each(|line| println!("  {line}"));
+        let lost = lost_pages_file(&dir);
         if lost.exists() {
             let pages = Lost::read(&lost)?.take_back()?;
             println!("  restart: {pages} pages of the failed sync are not on the disk");
         }
-        for said in [
+        for output in [
             child(peer, "read", &dir)?,
             child(peer, "ask", &tmp.path().join("another"))?,
         ] {
-            said.lines().for_each(|line| println!("  {line}"));
+            output.lines().for_each(|line| println!("  {line}"));
         }
     }
     Ok(())
 }
 
-fn lost_of(dir: &Path) -> PathBuf {
+fn lost_pages_file(dir: &Path) -> PathBuf {
     dir.with_extension("lost")
 }
 
-/// What it printed, and how it ended if not well.
+/// Runs one step in a child process. Returns its output, plus a line if it hung or failed.
 fn child(peer: &str, what: &str, dir: &Path) -> Result<String> {
     let mut child = Command::new(std::env::current_exe()?)
         .args([CHILD, peer, what])
@@ -88,7 +88,7 @@ fn child(peer: &str, what: &str, dir: &Path) -> Result<String> {
     let status = loop {
         match child.try_wait()? {
             Some(status) => break Some(status),
-            None if begun.elapsed() > PATIENCE => break None,
+            None if begun.elapsed() > CHILD_TIMEOUT => break None,
             None => std::thread::sleep(Duration::from_millis(20)),
         }
     };
@@ -96,24 +96,24 @@ fn child(peer: &str, what: &str, dir: &Path) -> Result<String> {
         child.kill()?;
         child.wait()?;
     }
-    let mut said = String::new();
+    let mut output = String::new();
     let (out, err) = (child.stdout.as_mut(), child.stderr.as_mut());
-    out.ok_or("no output")?.read_to_string(&mut said)?;
-    let mut complaint = String::new();
-    err.ok_or("no output")?.read_to_string(&mut complaint)?;
+    out.ok_or("no output")?.read_to_string(&mut output)?;
+    let mut stderr = String::new();
+    err.ok_or("no output")?.read_to_string(&mut stderr)?;
     match status {
-        None => said += &format!("hangs: nothing for {} s\n", PATIENCE.as_secs()),
+        None => output += &format!("hangs: nothing for {} s\n", CHILD_TIMEOUT.as_secs()),
         Some(status) if !status.success() => {
-            let first = complaint.lines().filter(|line| !line.is_empty()).take(2);
+            let first = stderr.lines().filter(|line| !line.is_empty()).take(2);
             let first: Vec<_> = first.collect();
-            said += &format!("process ends, {status}: {}\n", first.join(" "));
+            output += &format!("process ends, {status}: {}\n", first.join(" "));
         }
         Some(_) => {}
     }
-    Ok(said)
+    Ok(output)
 }
 
-/// What the child is to do, if this is one.
+/// If this process is such a child: its peer, step and directory, for `run_child`.
 pub fn child_of() -> Option<[String; 3]> {
     let mut args = std::env::args().skip(1);
     (args.next()? == CHILD).then_some(())?;
@@ -124,7 +124,7 @@ pub fn run_child([peer, what, dir]: [String; 3]) -> Result<()> {
     let dir = Path::new(&dir);
     match what.as_str() {
         "write" => write(&peer, dir),
-        "ask" => ask(&peer, dir),
+        "ask" => count_syncs(&peer, dir),
         _ => {
             let found = found(&peer, dir)?;
             println!("found: {found:?}");
@@ -141,7 +141,7 @@ fn say(what: String) -> Result<()> {
 
 fn open(peer: &str, dir: &Path) -> Result<Box<dyn Log>> {
     Ok(match peer {
-        // What fails is fsync, and a direct write needs none.
+        // Buffered, because the fault is injected into fsync, which direct writes do not call.
         "ours" => Box::new(Ours::buffered(dir)?),
         "raft-engine" => Box::new(RaftEngine::open(dir)?),
         "okaywal" => Box::new(OkayWal::open(dir)?),
@@ -155,7 +155,7 @@ fn open(peer: &str, dir: &Path) -> Result<Box<dyn Log>> {
 fn append(log: &dyn Log, number: u64) -> Result<()> {
     let entry = [payload(number)];
     match log.append_durable(0, &entry) {
-        // One without a durable append: what comes next to it.
+        // This log has no durable append, so append and then sync.
         Err(e) if is_unsupported(&e) => {
             log.append(&entry)?;
             log.sync()
@@ -165,7 +165,7 @@ fn append(log: &dyn Log, number: u64) -> Result<()> {
 }
 
 fn write(peer: &str, dir: &Path) -> Result<()> {
-    arm(&marker(FAILING), Some(&lost_of(dir)));
+    arm(&marker(FAILING), Some(&lost_pages_file(dir)));
     let log = open(peer, dir)?;
     for number in 1..=LAST {
         say(match append(&*log, number) {
@@ -176,14 +176,14 @@ fn write(peer: &str, dir: &Path) -> Result<()> {
     if syncs() == 0 {
         say(format!("nobody has synced entry {FAILING}"))?;
     }
-    // As a kill: nothing is put in order.
+    // Exit without destructors, like a kill.
     std::process::exit(0);
 }
 
-/// An entry that was appended without a sync, and then the log is asked for one.
-fn ask(peer: &str, dir: &Path) -> Result<()> {
+/// Asks the log to make one entry durable, and prints how often it really synced that file.
+fn count_syncs(peer: &str, dir: &Path) -> Result<()> {
     arm(&marker(1), None);
-    // Counted while it is open: some sync when they are closed.
+    // Count before the log is dropped: some logs sync on close.
     let n = match peer {
         "raft-engine" => {
             let log = RaftEngine::open(dir)?;
@@ -203,7 +203,7 @@ fn ask(peer: &str, dir: &Path) -> Result<()> {
     std::process::exit(0);
 }
 
-/// The entries that are there, and whole.
+/// Reopens the log, and returns the numbers of its intact entries.
 fn found(peer: &str, dir: &Path) -> Result<BTreeSet<u64>> {
     let mut numbers = BTreeSet::new();
     match peer {
@@ -220,7 +220,7 @@ fn found(peer: &str, dir: &Path) -> Result<BTreeSet<u64>> {
         "raft-engine" => {
             let log = RaftEngine::open(dir)?;
             for number in 1..=LAST {
-                // One that is not there is an error.
+                // A missing entry is an error, which is expected here.
                 let _ = log.read(number, &mut |data| numbers.extend(number_of(data)));
             }
         }
@@ -237,10 +237,10 @@ fn found(peer: &str, dir: &Path) -> Result<BTreeSet<u64>> {
             }
         }
         "nano-wal" => {
-            // It finds entries by places that only the writer knew.
+            // nano-wal reads by positions that only the writer knew, so search the raw files.
             for file in std::fs::read_dir(dir)? {
                 let bytes = std::fs::read(file?.path())?;
-                let is_there = |n: &u64| bytes.windows(ENTRY).any(|w| *w == *payload(*n));
+                let is_there = |n: &u64| bytes.windows(ENTRY_BYTES).any(|w| *w == *payload(*n));
                 numbers.extend((1..=LAST).filter(is_there));
             }
         }

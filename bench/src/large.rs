@@ -1,5 +1,5 @@
-//! The workloads W4 and W6 of `docs/performance.md`: a large log of 1 KiB entries, appended and
-//! read warm.
+//! The benchmarks W4 and W6 of `docs/performance.md`: appending a large log of 1 KiB entries, and
+//! reading it from a warm page cache. `ours` is the engine; `raw_segbuf` is the bare baseline.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::raw_segments::RawSegments;
 use crate::rounds::{interleave, print, timed};
 use crate::settings::Settings;
 
-const BYTES: usize = 1 << 10;
+const ENTRY_BYTES: usize = 1 << 10;
 const BATCH: usize = 64;
-/// Reads by number in a round.
+/// The number of random reads in each round of W6.
 const READS: u64 = 20_000;
 const SYNCED: &str = "raw_segbuf, synced";
 const UNSYNCED: &str = "ours, unsynced";
@@ -38,32 +38,32 @@ fn make(name: &str, dir: &Path) -> Result<Box<dyn Log>> {
     })
 }
 
-/// The first one always, for the ratio; of the others those that are wanted.
+/// The logs to measure: the first of `names`, which is the baseline, and those the user selected.
 fn names(settings: &Settings, names: &[&'static str]) -> Vec<&'static str> {
     let wanted = |name: &&&str| **name == names[0] || settings.wants(name);
     names.iter().filter(wanted).copied().collect()
 }
 
 pub fn fill(log: &dyn Log, mib: u64) -> Result<()> {
-    let payloads = Payloads::new(BYTES);
+    let payloads = Payloads::new(ENTRY_BYTES);
     for first in (1..=mib << 10).step_by(BATCH) {
         log.append(&payloads.batch(first, BATCH))?;
     }
     Ok(())
 }
 
-/// W4. Unsynced, ours leaves all to the operating system, as the others do. Else it
-/// syncs what it wrote before it goes on, some MiB behind the caller: `raw_segbuf,
-/// synced` shows what that costs by itself.
+/// W4: appends without waiting. `ours, unsynced` leaves write-back to the kernel, like the other
+/// logs. `ours` syncs in the background, some MiB behind the caller. `raw_segbuf, synced` shows the
+/// cost of such syncs alone.
 fn append(settings: &Settings, rounds: usize) -> Result<()> {
     let mib = settings.mib;
     let mut all = NAMES.to_vec();
     all.extend([UNSYNCED, SYNCED]);
     let names = names(settings, &all);
     let mut peaks = vec![0; names.len()];
-    // The first large file after a pause is slow.
+    // One warm-up round, because the first large file after a pause is slow.
     let rows = interleave(&names, 1, rounds, |who| {
-        // What the one before left to the disk, and its files' blocks, are not this one's.
+        // Flush the previous log's writes and deletions, and pre-fault memory, outside the timing.
         rustix::fs::sync();
         touch(2 * mib)?;
         let here = tempfile::tempdir_in(&settings.dir)?;
@@ -88,7 +88,7 @@ fn append(settings: &Settings, rounds: usize) -> Result<()> {
     Ok(())
 }
 
-/// W6.
+/// W6: a sequential scan, then random reads by index.
 fn read(settings: &Settings, rounds: usize) -> Result<()> {
     let mib = settings.mib;
     let last = mib << 10;

@@ -1,5 +1,5 @@
-//! What the workloads share: the trait of a *contestant* (a log that is measured), and the data
-//! that they append.
+//! Shared by all benchmarks: the trait [`Log`], which each *contestant* (a log implementation under
+//! measurement) implements, and the generator of the payloads that are appended.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,8 +12,8 @@ pub type Payload = Arc<[u8]>;
 
 /// A log under measurement. Entries have numbers from 1 on.
 pub trait Log: Sync {
-    /// Appends these entries; they are durable on return. Called by several
-    /// writers at once.
+    /// Appends these entries; they are durable on return. Several threads may call this at once,
+    /// each with its own number as `writer`.
     fn append_durable(&self, writer: usize, entries: &[Payload]) -> Result<()>;
 
     /// Appends without waiting for the disk.
@@ -21,7 +21,7 @@ pub trait Log: Sync {
         Err(unsupported())
     }
 
-    /// What was appended is in the files on return, where that is not so at once.
+    /// For logs that write in the background: waits until all appends are written, without a sync.
     fn write_out(&self) -> Result<()> {
         Ok(())
     }
@@ -31,18 +31,17 @@ pub trait Log: Sync {
         Err(unsupported())
     }
 
-    /// The last `count` entries, all as long as this one, are replaced by it;
-    /// durable on return.
+    /// Durably replaces the last `count` entries by `entry`. Each of them must have its length.
     fn replace_last(&self, _count: usize, _entry: &Payload) -> Result<()> {
         Err(unsupported())
     }
 
-    /// One entry by its number, checked against its CRC.
+    /// Reads one entry, checks its CRC, and passes its data to `visit`.
     fn read(&self, _number: u64, _visit: &mut dyn FnMut(&[u8])) -> Result<()> {
         Err(unsupported())
     }
 
-    /// The entries from 1 to `last`, each checked against its CRC.
+    /// Like `read`, for the entries from 1 to `last` in order.
     fn scan(&self, _last: u64, _visit: &mut dyn FnMut(&[u8])) -> Result<()> {
         Err(unsupported())
     }
@@ -62,7 +61,8 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Payloads that don't compress and carry their number in front.
+/// Makes incompressible payloads of `size` bytes: slices of a pool of random bytes, with the
+/// entry's number in the first eight bytes.
 pub struct Payloads {
     pool: Vec<u8>,
     size: usize,
@@ -93,7 +93,6 @@ impl Payloads {
     }
 }
 
-/// The number that a payload carries.
 pub fn number_of(data: &[u8]) -> u64 {
     data.first_chunk().map_or(0, |n| u64::from_le_bytes(*n))
 }

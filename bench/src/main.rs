@@ -1,7 +1,8 @@
-//! The engine against bare loops and against other logs, in one interleaved run.
+//! Benchmarks the engine against plain write-and-sync loops and against other log libraries. The
+//! contenders take turns within each round, so that they see the same machine load.
 //!
-//! `just bench --help` has the options. `docs/performance.md` has the method, and what to make of
-//! the figures.
+//! `just bench --help` lists the options. `docs/performance.md` describes the method and the
+//! workloads.
 
 #![allow(
     clippy::disallowed_methods,
@@ -35,6 +36,7 @@ use log::Result;
 use settings::Settings;
 
 fn main() -> Result<()> {
+    // Two workloads run this program again as a child process. Is this such a child?
     if let Some(dir) = open::child_of() {
         return open::child(&dir);
     }

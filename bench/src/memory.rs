@@ -1,4 +1,4 @@
-//! How much memory something took, as the kernel counts it (`/proc/self`).
+//! Measures the benchmark's memory use, as the kernel reports it in `/proc/self`.
 
 use crate::log::Result;
 
@@ -7,9 +7,9 @@ pub fn peak_kib() -> Result<u64> {
     field("VmHWM:")
 }
 
-/// What `work` added to the resident set at the most, in KiB.
+/// Runs `work`. Returns its result, and the peak growth of the resident set in KiB.
 pub fn peak_growth<T>(work: impl FnOnce() -> Result<T>) -> Result<(T, u64)> {
-    // "5": forget the peak.
+    // Writing "5" resets the peak.
     std::fs::write("/proc/self/clear_refs", "5")?;
     let before = field("VmRSS:")?;
     let value = work()?;
@@ -23,9 +23,9 @@ fn field(name: &str) -> Result<u64> {
     Ok(number.ok_or("the kernel does not say")?.parse()?)
 }
 
-/// Takes so much memory, touches all of it and gives it back. A virtual machine may
-/// return memory to its host once it was free for a second or two (free page
-/// reporting), and who is given that next pays for it: of 2 GiB of page cache, 3 s.
+/// Allocates, touches and frees this much memory, to warm it up before a measurement. A virtual
+/// machine may return idle memory to its host after a second or two (free page reporting). Faulting
+/// it back in is slow: 3 s for 2 GiB of page cache.
 pub fn touch(mib: u64) -> Result<()> {
     let bytes = usize::try_from(mib << 20)?;
     let mut touched: Vec<u8> = Vec::new();

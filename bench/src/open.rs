@@ -1,5 +1,5 @@
-//! The workload W5 of `docs/performance.md`: a large log is opened cold, in a process of its own;
-//! and read as a whole by `verify`, against a bare scan of the same files.
+//! Two benchmarks on a large log. `run` (W5 in `docs/performance.md`) times an open in a child
+//! process. `verify` compares `Inspector::verify` with a plain checksum of the same files.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -18,9 +18,9 @@ use crate::rounds::{interleave, print, timed};
 use crate::settings::Settings;
 
 const CHILD: &str = "--open-and-leave";
-/// Entries in the last segment: half of it.
-const MORE: usize = 16 << 10;
-/// Read at once by the bare scan.
+/// The number of entries that fill half of the last segment.
+const TAIL_ENTRIES: usize = 16 << 10;
+/// The buffer size of `scan`.
 const READ: usize = 1 << 20;
 
 /// A log as a kill leaves it, and its files.
@@ -37,10 +37,9 @@ impl Large {
         fill(&log, settings.mib)?;
         log.sync()?;
         log.close()?;
-        // As in service: the last segment was prepared, is half full, and its
-        // records are proven but for the last. (What a bulk load leaves unproven
-        // is written again by an open, up to a group of 8 MiB, into a segment
-        // that was not prepared.)
+        // Make the tail look as in production: a preallocated, half-full segment in which a later
+        // record proves each but the last durable. After a bulk load alone, the open would have to
+        // rewrite up to 8 MiB of records, into a segment that is not preallocated.
         let log = Ours::open(dir.path())?;
         let payloads = Payloads::new(1 << 10);
         let mut number = 0;
@@ -52,12 +51,12 @@ impl Large {
         append(1)?;
         let before = segments(dir.path())?;
         while segments(dir.path())? == before {
-            append(MORE / 16)?;
+            append(TAIL_ENTRIES / 16)?;
         }
-        for batch in [vec![MORE / 16; 15], vec![1; 100]].concat() {
+        for batch in [vec![TAIL_ENTRIES / 16; 15], vec![1; 100]].concat() {
             append(batch)?;
         }
-        // Closing leaves it so, with the next one prepared.
+        // Closing keeps this state, with the next segment preallocated.
         log.close()?;
         let mut files = std::fs::read_dir(dir.path())?
             .map(|entry| Ok(entry?.path()))
@@ -71,19 +70,19 @@ impl Large {
         })
     }
 
-    fn forget(&self) -> Result<()> {
+    fn evict_caches(&self) -> Result<()> {
         for path in &self.files {
             let file = File::open(path)?;
             file.sync_all()?;
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
         }
-        // Names and inodes, if that is allowed; not other people's pages.
+        // "2" drops dentries and inodes, but not other programs' pages. It needs root.
         let _ = std::fs::write("/proc/sys/vm/drop_caches", "2");
         Ok(())
     }
 }
 
-/// As a link; what an open removes, for its space, as a copy that is durable.
+/// Hard-links the file. A `.tmp` file is really copied, so that the open pays for freeing it.
 fn copy_file(file: &Path, into: &Path) -> Result<()> {
     let to = into.join(file.file_name().ok_or("a file without a name")?);
     if file.extension().is_some_and(|end| end == "tmp") {
@@ -103,21 +102,21 @@ fn segments(dir: &Path) -> Result<usize> {
     Ok(count)
 }
 
-/// W5.
+/// Times the open with a cold and a warm page cache.
 pub fn run(settings: &Settings) -> Result<()> {
     let large = Large::new(settings)?;
     let mut peak = 0;
     let names = ["ours, cold", "ours, warm"];
     let rows = interleave(&names, 1, settings.rounds.min(9), |who| {
-        // The files as they were: an open begins a new segment.
+        // Work on a copy, because an open adds a new segment.
         let copy = tempfile::tempdir_in(&settings.dir)?;
         for file in &large.files {
             copy_file(file, copy.path())?;
         }
         if who == 0 {
-            large.forget()?;
+            large.evict_caches()?;
         }
-        let (took, kib) = open_elsewhere(copy.path())?;
+        let (took, kib) = open_in_child(copy.path())?;
         peak = kib.max(peak);
         Ok(took)
     })?;
@@ -128,14 +127,14 @@ pub fn run(settings: &Settings) -> Result<()> {
     Ok(())
 }
 
-/// Every byte and its CRC, one thread.
+/// Times reading and checksumming the whole log on one thread.
 pub fn verify(settings: &Settings) -> Result<()> {
     let large = Large::new(settings)?;
     for warmth in ["cold", "warm"] {
         let names = ["raw scan", "verify"];
         let rows = interleave(&names, 1, settings.rounds.min(5), |who| {
             if warmth == "cold" {
-                large.forget()?;
+                large.evict_caches()?;
             }
             timed(|| match who {
                 0 => large.files.iter().try_for_each(|path| scan(path)),
@@ -169,8 +168,8 @@ fn verify_all(dir: &Path, records: u64) -> Result<()> {
     Ok(())
 }
 
-/// The time of an open, and the most memory of its process in KiB.
-fn open_elsewhere(dir: &Path) -> Result<(Duration, u64)> {
+/// The duration of the open, and the child's peak memory in KiB.
+fn open_in_child(dir: &Path) -> Result<(Duration, u64)> {
     let mut child = Command::new(std::env::current_exe()?);
     let output = child.arg(CHILD).arg(dir).output()?;
     let text = String::from_utf8(output.stdout)?;
@@ -181,7 +180,7 @@ fn open_elsewhere(dir: &Path) -> Result<(Duration, u64)> {
     }
 }
 
-/// Whether this process is the one that opens.
+/// If `open_in_child` started this process: the directory that `main` passes to `child`.
 pub fn child_of() -> Option<PathBuf> {
     let mut args = std::env::args_os().skip(1);
     (args.next()? == CHILD)

@@ -1,4 +1,5 @@
-//! This project's engine behind [`Log`], on its production host.
+//! Adapts this project's engine to the benchmarks' trait [`Log`]. It runs on [`Threads`], as in
+//! production. `open`, `buffered`, `waking` and `unsynced` make the variants that are measured.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -14,13 +15,13 @@ use crate::log::{Log, Payload, Result, lock};
 
 pub struct Ours {
     threads: Threads,
-    /// The next index: in a Raft, the leader hands them out.
+    /// The index of the next entry. The engine leaves the numbering to its caller.
     next: Mutex<Index>,
-    /// Wakes the log thread, as callers that do not wait have to.
+    /// Whether `append_durable` wakes the engine's log thread. If not, a waiting caller writes.
     wakes: bool,
-    /// Appends without a wait are left unsynced.
+    /// Whether `Log::append` leaves its entries unsynced.
     unsynced: bool,
-    /// The ticket handed out last.
+    /// The ticket (the batch's sequence number) of the last `Log::append`.
     last: AtomicU64,
 }
 
@@ -29,7 +30,7 @@ impl Ours {
         Ours::on(Arc::new(OsFs), dir, Options::default())
     }
 
-    /// Nothing goes past the page cache.
+    /// Without direct I/O: all writes go through the page cache.
     pub fn buffered(dir: &Path) -> Result<Self> {
         Ours::on(Arc::new(OsBuffered), dir, Options::default())
     }
@@ -45,7 +46,7 @@ impl Ours {
         })
     }
 
-    /// The recovery alone: no thread.
+    /// Only recovers the store, and starts no threads.
     pub fn just_open(dir: &Path) -> Result<(Store, Report)> {
         Ours::just_open_on(Arc::new(OsFs), dir, Options::default())
     }
@@ -65,7 +66,7 @@ impl Ours {
         })
     }
 
-    /// Appends without a wait are never synced, however many there are.
+    /// `Log::append` asks for no sync, and the limit on unsynced bytes is lifted.
     pub fn unsynced(dir: &Path) -> Result<Self> {
         let options = Options {
             unsynced_bytes: u64::MAX,
@@ -77,7 +78,7 @@ impl Ours {
         })
     }
 
-    /// A snapshot of all that was appended.
+    /// Saves a snapshot that covers all durable entries.
     pub fn save_snapshot(&self, source: Box<dyn SnapshotSource>) -> Result<()> {
         let store = self.threads.store();
         self.save(store.durable_index(), source)
@@ -95,19 +96,19 @@ impl Ours {
         }
     }
 
-    /// Until the next segment is there: its zeros are written beside the appends, and
-    /// no part of what a purge does.
+    /// Waits until the next segment is filled with zeros, so that this background work is not
+    /// measured as part of a purge.
     pub fn wait_until_prepared(&self) {
         while !self.threads.store().status().is_prepared {
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 
-    /// Waits until no file is left that has only entries up to `last`, and the
-    /// space of none is still to be given back.
+    /// Saves an empty snapshot up to `last`. Then waits until the segments that it covers are
+    /// deleted and closed, which frees their space.
     pub fn purge(&self, last: u64) -> Result<()> {
         self.save(Index(last), Box::new(std::io::empty()))?;
-        while self.segments_from_before(last)? > 1 || open_without_name()? {
+        while self.segments_from_before(last)? > 1 || holds_deleted_segment()? {
             std::thread::sleep(Duration::from_millis(1));
         }
         Ok(())
@@ -130,7 +131,8 @@ impl Ours {
         Ok(self.threads.close()?)
     }
 
-    fn hand_over(&self, entries: &[Payload], wakes: bool, unsynced: bool) -> Result<u64> {
+    /// Numbers the entries and submits them as one batch. Returns the ticket to wait for.
+    fn submit(&self, entries: &[Payload], wakes: bool, unsynced: bool) -> Result<u64> {
         let mut next = lock(&self.next);
         let entry = |data: &Payload| {
             let index = *next;
@@ -149,8 +151,8 @@ impl Ours {
     }
 }
 
-/// Whether this process has a log's file open that has no name any more.
-fn open_without_name() -> Result<bool> {
+/// Whether this process still has a deleted segment file open.
+fn holds_deleted_segment() -> Result<bool> {
     for entry in std::fs::read_dir("/proc/self/fd")? {
         // It may be closed meanwhile.
         let Ok(path) = std::fs::read_link(entry?.path()) else {
@@ -165,13 +167,15 @@ fn open_without_name() -> Result<bool> {
 
 impl Log for Ours {
     fn append_durable(&self, _writer: usize, entries: &[Payload]) -> Result<()> {
-        let ticket = self.hand_over(entries, self.wakes, false)?;
+        let unsynced = false;
+        let ticket = self.submit(entries, self.wakes, unsynced)?;
         Ok(self.threads.wait(ticket)?)
     }
 
     fn append(&self, entries: &[Payload]) -> Result<()> {
-        self.last
-            .store(self.hand_over(entries, true, self.unsynced)?, Relaxed);
+        let wakes = true;
+        let ticket = self.submit(entries, wakes, self.unsynced)?;
+        self.last.store(ticket, Relaxed);
         Ok(())
     }
 

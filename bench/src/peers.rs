@@ -11,12 +11,13 @@ use raft_engine::{Config, Engine, LogBatch, ReadableSize};
 use crate::log::{Log, Payload, Result, lock};
 use crate::raft_entry::{RaftEntry, RaftEntryExt};
 
-/// One Raft group each for so many writers at the most.
+/// raft-engine keeps one log per Raft group. Writer `n` appends to group `n + 1`.
 const GROUPS: u64 = 64;
 
-/// raft-engine of TiKV; its files are filled with zeros ahead.
+/// TiKV's raft-engine, configured to prefill its files with zeros.
 pub struct RaftEngine {
     engine: Engine,
+    /// The index of each writer's next entry.
     next: Vec<AtomicU64>,
 }
 
@@ -41,9 +42,10 @@ impl RaftEngine {
         &self.engine
     }
 
-    /// The first file is never a prefilled one: goes past it.
+    /// Fills the first file, which is never prefilled, so that measurements use a prefilled one.
     pub fn past_the_first_file(self) -> Result<Self> {
         let entries: Vec<Payload> = vec![vec![7; 1 << 10].into(); 64];
+        // 550 batches of 64 KiB exceed the file size of 32 MiB.
         for _ in 0..550 {
             self.write(GROUPS as usize - 2, &entries, false)?;
         }
@@ -104,7 +106,7 @@ impl Log for RaftEngine {
     }
 }
 
-/// okaywal, told to keep its entries.
+/// okaywal, with checkpoints turned off so that it keeps its entries.
 pub struct OkayWal {
     log: okaywal::WriteAheadLog,
     positions: Mutex<Vec<okaywal::LogPosition>>,
@@ -159,7 +161,7 @@ impl Log for OkayWal {
     }
 }
 
-/// commitlog: no sync at all, so it appears only where none is asked for.
+/// The crate commitlog. It can't sync, so it takes part only in workloads without syncs.
 pub struct Commitlog(Mutex<CommitLog>);
 
 impl Commitlog {
@@ -185,7 +187,7 @@ impl Log for Commitlog {
     }
 
     fn sync(&self) -> Result<()> {
-        // It has a flush to the operating system and no more.
+        // This only flushes to the operating system: nothing becomes durable.
         let mut log = lock(&self.0);
         Ok(log.flush()?)
     }

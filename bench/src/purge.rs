@@ -1,5 +1,5 @@
-//! The workload W7 of `docs/performance.md`: the last 1,000 entries are replaced; the older half is
-//! purged while appends go on.
+//! Workload W7 of `docs/performance.md`: replacing the last 1,000 entries, and purging half of the
+//! log during appends. "ours" is the engine; "raw" is a baseline of bare file operations.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -17,10 +17,10 @@ use crate::rounds::{interleave, print, quantile, timed};
 use crate::settings::Settings;
 
 const REPLACED: usize = 1_000;
-/// Between two truncations: they come with a new leader. Time to prepare.
+/// The wait before each measurement, so that background work (preallocation) can finish.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Appends measured at least, with the purge and without.
-const APPENDS: usize = 500;
+/// How many appends are timed before the purge, as the baseline.
+const QUIET_APPENDS: usize = 500;
 const SEGMENT: u64 = 64 << 20;
 
 pub fn run(settings: &Settings) -> Result<()> {
@@ -30,24 +30,24 @@ pub fn run(settings: &Settings) -> Result<()> {
 
 fn truncate(settings: &Settings) -> Result<()> {
     let dir = tempfile::tempdir_in(&settings.dir)?;
-    let place = |name: &str| -> Result<PathBuf> {
+    let subdir = |name: &str| -> Result<PathBuf> {
         let path = dir.path().join(name);
         std::fs::create_dir(&path)?;
         Ok(path)
     };
-    let raw: Box<dyn Log> = Box::new(RawFile::new(&place("raw")?)?);
+    let raw: Box<dyn Log> = Box::new(RawFile::new(&subdir("raw")?)?);
     let mut logs = vec![
         ("raw, file cut", raw),
-        ("ours", Box::new(Ours::open(&place("ours")?)?)),
+        ("ours", Box::new(Ours::open(&subdir("ours")?)?)),
     ];
     if settings.wants("raft-engine") {
-        let engine = RaftEngine::open(&place("raft-engine")?)?.past_the_first_file()?;
+        let engine = RaftEngine::open(&subdir("raft-engine")?)?.past_the_first_file()?;
         logs.push(("raft-engine, prefilled", Box::new(engine)));
     }
     let names: Vec<_> = logs.iter().map(|(name, _)| *name).collect();
     let payloads = Payloads::new(1 << 10);
-    let rows = interleave(&names, 2, settings.rounds, |who| {
-        let log = &*logs[who].1;
+    let rows = interleave(&names, 2, settings.rounds, |contestant| {
+        let log = &*logs[contestant].1;
         log.append_durable(0, &payloads.batch(1, REPLACED))?;
         std::thread::sleep(PAUSE);
         let entry = payloads.get(2);
@@ -58,7 +58,7 @@ fn truncate(settings: &Settings) -> Result<()> {
     Ok(())
 }
 
-/// A file that is cut and synced.
+/// The baseline for truncation: one file, shortened with `set_len` and synced.
 struct RawFile {
     file: File,
     len: Mutex<u64>,
@@ -113,8 +113,8 @@ impl Latencies {
         println!("  {name:<22} {a:>8.0}{b:>8.0}{c:>8.0} |      {d:>8.0}{e:>8.0}{f:>8.0}");
     }
 
-    /// How much the p99 rises, and that against the median of an append (which
-    /// is one sync): within each round, as all ratios.
+    /// Prints how much a purge raises the p99 latency: in microseconds, and as a multiple of the
+    /// median append (one sync). The rise is computed per round; its quartiles are printed.
     fn print_rise(&self, name: &str) {
         let rounds = self.quiet.iter().zip(&self.during);
         let rises: Vec<_> = rounds
@@ -133,11 +133,11 @@ impl Latencies {
 fn purge(settings: &Settings) -> Result<()> {
     let names = ["raw, files unlinked", "ours"];
     let mut latencies = [Latencies::default(), Latencies::default()];
-    let rows = interleave(&names, 1, settings.rounds.min(7), |who| {
+    let rows = interleave(&names, 1, settings.rounds.min(7), |contestant| {
         let here = tempfile::tempdir_in(&settings.dir)?;
         let dir = here.path();
-        let seen = &mut latencies[who];
-        if who == 0 {
+        let seen = &mut latencies[contestant];
+        if contestant == 0 {
             let old: Vec<_> = (0..(settings.mib << 20) / SEGMENT / 2)
                 .map(|n| dir.join(n.to_string()))
                 .collect();
@@ -145,15 +145,16 @@ fn purge(settings: &Settings) -> Result<()> {
                 zeros(path, SEGMENT)?;
             }
             let log = RawZero::new(dir, 0)?;
-            return measured(&log, seen, || unlink(dir, &old));
+            return time_purge(&log, seen, || unlink(dir, &old));
         }
         let log = Ours::open(dir)?;
         fill(&log, settings.mib)?;
         log.sync()?;
-        // Perhaps the first of a segment: what that brings with it is no purge's doing.
+        // This append may start a new segment. Keep that cost out of the measurement.
         log.append_durable(0, &Payloads::new(256).batch(1, 1))?;
         log.wait_until_prepared();
-        let took = measured(&log, seen, || log.purge(settings.mib << 9))?;
+        let half = settings.mib << 9; // the log has 1,024 entries per MiB
+        let took = time_purge(&log, seen, || log.purge(half))?;
         log.close()?;
         Ok(took)
     })?;
@@ -178,8 +179,8 @@ fn unlink(dir: &Path, files: &[PathBuf]) -> Result<()> {
     Ok(File::open(dir)?.sync_all()?)
 }
 
-/// The time of the purge.
-fn measured(
+/// Returns how long `purge` takes. Adds the latencies of appends before and during it to `seen`.
+fn time_purge(
     log: &dyn Log,
     seen: &mut Latencies,
     purge: impl FnOnce() -> Result<()> + Send,
@@ -192,10 +193,9 @@ fn measured(
         into.push(start.elapsed().as_secs_f64());
         Ok(())
     };
-    // What the filling left to do is done first.
     std::thread::sleep(PAUSE);
     let (mut quiet, mut during) = (Vec::new(), Vec::new());
-    for _ in 0..APPENDS {
+    for _ in 0..QUIET_APPENDS {
         append(&mut quiet)?;
     }
     let is_over = AtomicBool::new(false);

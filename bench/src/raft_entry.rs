@@ -1,5 +1,6 @@
-//! `eraftpb.Entry` by hand (term = 2, index = 3, data = 4), as TiKV stores it, so
-//! that raft-engine runs as it does there without a protobuf compiler.
+//! The entry type with which `peers.rs` benchmarks TiKV's raft-engine. It is TiKV's protobuf
+//! message `eraftpb.Entry` (fields: term = 2, index = 3, data = 4), written by hand so that the
+//! build needs no protobuf compiler.
 
 use std::any::Any;
 
@@ -28,7 +29,7 @@ impl RaftEntry {
     }
 }
 
-/// Neither way copies more than protobuf itself would.
+/// The payload, as given by the benchmark or as read back. Two variants, to avoid an extra copy.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Data {
     Given(Payload),

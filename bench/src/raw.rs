@@ -8,26 +8,26 @@ use std::sync::{Condvar, Mutex, PoisonError};
 
 use crate::log::{Log, Payload, Result, lock};
 
-/// Larger than the measured part of any workload; then it begins anew.
+/// The file's size: more than the measured part of any workload. At the end, writes wrap around.
 pub const CAPACITY: u64 = 256 << 20;
 
-/// A file of durable zeros: the cheapest place to sync to.
+/// Creates a file of synced zeros. Overwriting them allocates nothing, so syncs are cheapest.
 pub fn zeros(path: &Path, len: u64) -> Result<File> {
     let file = File::create_new(path)?;
     let piece = vec![0; 1 << 20];
-    for at in (0..len).step_by(piece.len()) {
-        file.write_all_at(&piece, at)?;
+    for offset in (0..len).step_by(piece.len()) {
+        file.write_all_at(&piece, offset)?;
     }
     file.sync_all()?;
     Ok(file)
 }
 
-/// One write and one fdatasync an append, over zeros. No CRC.
+/// One write and one fdatasync per append, into a file of zeros. No CRC.
 pub struct RawZero {
     file: File,
-    /// Bytes written more for each entry.
+    /// Padding per entry, in bytes, to imitate a record header.
     overhead: usize,
-    at: Mutex<u64>,
+    offset: Mutex<u64>,
 }
 
 impl RawZero {
@@ -35,27 +35,27 @@ impl RawZero {
         Ok(RawZero {
             file: zeros(&dir.join("raw"), CAPACITY)?,
             overhead,
-            at: Mutex::new(0),
+            offset: Mutex::new(0),
         })
     }
 }
 
 impl Log for RawZero {
     fn append_durable(&self, _writer: usize, entries: &[Payload]) -> Result<()> {
-        let mut at = lock(&self.at);
+        let mut offset = lock(&self.offset);
         let mut bytes = entries.concat();
         bytes.resize(bytes.len() + entries.len() * self.overhead, 0);
-        if *at + bytes.len() as u64 > CAPACITY {
-            *at = 0;
+        if *offset + bytes.len() as u64 > CAPACITY {
+            *offset = 0;
         }
-        self.file.write_all_at(&bytes, *at)?;
+        self.file.write_all_at(&bytes, *offset)?;
         self.file.sync_data()?;
-        *at += bytes.len() as u64;
+        *offset += bytes.len() as u64;
         Ok(())
     }
 }
 
-/// The simplest group commit: if no thread is writing, the caller writes all that waits.
+/// The simplest group commit: if no thread is writing, the caller writes all waiting entries.
 pub struct RawGroup {
     file: File,
     state: Mutex<Group>,
@@ -65,8 +65,9 @@ pub struct RawGroup {
 #[derive(Default)]
 struct Group {
     waiting: Vec<u8>,
-    spare: Vec<u8>,
-    at: u64,
+    spare_buffer: Vec<u8>,
+    offset: u64,
+    /// The number of appends so far; `durable` of them are synced.
     queued: u64,
     durable: u64,
     is_writing: bool,
@@ -89,28 +90,28 @@ impl Log for RawGroup {
             state.waiting.extend_from_slice(entry);
         }
         state.queued += 1;
-        let mine = state.queued;
-        while state.durable < mine {
+        let ticket = state.queued;
+        while state.durable < ticket {
             if state.is_writing {
                 let woken = self.progress.wait(state);
                 state = woken.unwrap_or_else(PoisonError::into_inner);
                 continue;
             }
             state.is_writing = true;
-            let spare = std::mem::take(&mut state.spare);
-            let mut bytes = std::mem::replace(&mut state.waiting, spare);
+            let spare_buffer = std::mem::take(&mut state.spare_buffer);
+            let mut bytes = std::mem::replace(&mut state.waiting, spare_buffer);
             let upto = state.queued;
-            if state.at + bytes.len() as u64 > CAPACITY {
-                state.at = 0;
+            if state.offset + bytes.len() as u64 > CAPACITY {
+                state.offset = 0;
             }
-            let at = state.at;
-            state.at += bytes.len() as u64;
+            let offset = state.offset;
+            state.offset += bytes.len() as u64;
             drop(state);
-            self.file.write_all_at(&bytes, at)?;
+            self.file.write_all_at(&bytes, offset)?;
             self.file.sync_data()?;
             bytes.clear();
             state = lock(&self.state);
-            state.spare = bytes;
+            state.spare_buffer = bytes;
             state.durable = upto;
             state.is_writing = false;
             self.progress.notify_all();

@@ -1,4 +1,5 @@
-//! The bare loop past the page cache: O_DIRECT and O_DSYNC over zeros.
+//! A baseline for the benchmarks: bare writes that bypass the page cache (O_DIRECT and O_DSYNC),
+//! into a file that was filled with zeros. At the end of the file it wraps around.
 
 use std::fs::File;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -14,8 +15,8 @@ use crate::raw::{CAPACITY, zeros};
 const BLOCK: usize = 4096;
 const BUFFER: usize = 256 << 10;
 
-/// One write an append, which is durable when it returns. Its block that is not
-/// full is written again by the next, as a log would have to. No CRC.
+/// Each append is one write, durable on return. A partly filled last block is written again by the
+/// next append, as in a real log. There is no CRC.
 pub struct RawDirect {
     file: File,
     state: Mutex<Direct>,
@@ -23,11 +24,11 @@ pub struct RawDirect {
 
 struct Direct {
     buffer: Vec<u8>,
-    /// Where the buffer is aligned.
-    front: usize,
-    /// Where the first block of the buffer stands in the file, and how much of
-    /// it is used.
+    /// The offset of the first block-aligned byte in `buffer`.
+    aligned_start: usize,
+    /// The file offset at which the next write begins.
     block: u64,
+    /// How many bytes of that block earlier appends have filled. They are still in the buffer.
     used: usize,
 }
 
@@ -42,7 +43,7 @@ impl RawDirect {
             .open(path)?;
         let buffer = vec![0; BUFFER + BLOCK];
         let state = Direct {
-            front: buffer.as_ptr().align_offset(BLOCK),
+            aligned_start: buffer.as_ptr().align_offset(BLOCK),
             buffer,
             block: 0,
             used: 0,
@@ -59,22 +60,22 @@ impl Log for RawDirect {
         let mut state = lock(&self.state);
         let Direct {
             buffer,
-            front,
+            aligned_start,
             block,
             used,
         } = &mut *state;
-        let buffer = &mut buffer[*front..*front + BUFFER];
+        let buffer = &mut buffer[*aligned_start..*aligned_start + BUFFER];
         let mut end = *used;
         for entry in entries {
             buffer[end..end + entry.len()].copy_from_slice(entry);
             end += entry.len();
         }
-        let whole = end.next_multiple_of(BLOCK);
-        buffer[end..whole].fill(0);
-        if *block + whole as u64 > CAPACITY {
+        let padded_end = end.next_multiple_of(BLOCK);
+        buffer[end..padded_end].fill(0);
+        if *block + padded_end as u64 > CAPACITY {
             *block = 0;
         }
-        self.file.write_all_at(&buffer[..whole], *block)?;
+        self.file.write_all_at(&buffer[..padded_end], *block)?;
         let full = end / BLOCK * BLOCK;
         buffer.copy_within(full..end, 0);
         *block += full as u64;

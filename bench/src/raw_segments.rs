@@ -1,5 +1,5 @@
-//! The baseline for large logs, and the simplest log possible: files of records (length, CRC,
-//! data), with the position of every record in memory.
+//! The baseline of the benchmarks in `large.rs`, and the simplest log possible: segment files of
+//! records (length, CRC, data), with the position of every record in memory.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
@@ -9,10 +9,10 @@ use std::sync::Mutex;
 
 use crate::log::{Log, Payload, Result, lock};
 
-const SEGMENT: u64 = 64 << 20;
-/// Written at once.
+const SEGMENT_BYTES: u64 = 64 << 20;
+/// Appends are buffered until there are this many bytes.
 const BUFFER: usize = 256 << 10;
-/// Read at once in a scan.
+/// A scan reads this many bytes at a time.
 const READ: usize = 1 << 20;
 const HEAD: usize = 8;
 
@@ -21,7 +21,7 @@ pub struct RawSegments {
     state: Mutex<Segments>,
 }
 
-/// Between two calls for the disk to begin.
+/// With `synced`, write-back is started each time this many more bytes are written.
 const WRITE_BACK: u64 = 1 << 20;
 
 #[derive(Default)]
@@ -32,10 +32,9 @@ struct Segments {
     buffer: Vec<u8>,
     /// Bytes of the last segment, with the buffer.
     len: u64,
-    /// Each segment is synced before the next one is begun, with its write-back
-    /// begun meanwhile.
+    /// Whether to start write-back while a segment fills, and sync it before the next one begins.
     synced: bool,
-    /// The disk was told up to here.
+    /// The offset in the last segment up to which write-back has been started.
     begun: u64,
 }
 
@@ -95,8 +94,8 @@ pub fn write_back(file: &File, offset: u64, len: u64) -> Result<()> {
     }
 }
 
-/// The data of the frame in front, and the frame's length.
-fn checked(bytes: &[u8]) -> Result<Option<(&[u8], usize)>> {
+/// Checks the first record in `bytes`. Returns its data and total length; `None` if it is cut off.
+fn parse_record(bytes: &[u8]) -> Result<Option<(&[u8], usize)>> {
     let Some((head, rest)) = bytes.split_first_chunk::<HEAD>() else {
         return Ok(None);
     };
@@ -121,7 +120,7 @@ impl Log for RawSegments {
         let mut state = lock(&self.state);
         for entry in entries {
             let frame = (HEAD + entry.len()) as u64;
-            if state.files.is_empty() || state.len + frame > SEGMENT {
+            if state.files.is_empty() || state.len + frame > SEGMENT_BYTES {
                 state.flush()?;
                 if state.synced {
                     if let Some(file) = state.files.last() {
@@ -164,7 +163,7 @@ impl Log for RawSegments {
         let (file, offset) = state.place(number)?;
         let mut bytes = [0; HEAD + 2048];
         let got = file.read_at(&mut bytes, offset)?;
-        let (data, _) = checked(&bytes[..got])?.ok_or("cut short")?;
+        let (data, _) = parse_record(&bytes[..got])?.ok_or("cut short")?;
         visit(data);
         Ok(())
     }
@@ -177,11 +176,11 @@ impl Log for RawSegments {
             let (file, offset) = state.place(next)?;
             let got = file.read_at(&mut bytes, offset)?;
             let mut rest = &bytes[..got];
-            if checked(rest)?.is_none() {
+            if parse_record(rest)?.is_none() {
                 return Err("the log ends early".into());
             }
             while next <= last
-                && let Some((data, len)) = checked(rest)?
+                && let Some((data, len)) = parse_record(rest)?
             {
                 visit(data);
                 rest = &rest[len..];

@@ -1,12 +1,12 @@
-//! Measures the logs that are compared (*contestants*), and prints the table. They take turns in
-//! short rounds, so that a change in the disk's speed affects all of them. What counts is the ratio
-//! within a round.
+//! Times the log implementations being compared (*contestants*): `interleave` measures, and `print`
+//! shows the table. Contestants take turns in short rounds, so that a change in the disk's speed
+//! affects all alike, and are compared within each round.
 
 use std::time::{Duration, Instant};
 
 use crate::log::{Result, is_unsupported};
 
-/// What one contestant needed, round by round; `None`: it cannot do that.
+/// One contestant's time in each round. `took` is `None` if it does not support the workload.
 pub struct Row {
     pub name: &'static str,
     pub took: Option<Vec<Duration>>,
@@ -19,7 +19,7 @@ pub fn timed(work: impl FnOnce() -> Result<()>) -> Result<Duration> {
 }
 
 /// Runs `round(contestant)` for each in turn, `rounds` times, after `unmeasured` rounds to warm up.
-/// The order rotates, because the first one pays for what came before.
+/// The order rotates, so that no contestant always pays for work left over from the last round.
 pub fn interleave(
     names: &[&'static str],
     unmeasured: usize,
@@ -50,8 +50,8 @@ pub fn interleave(
     Ok(rows)
 }
 
-/// A line each: the median of `amount` per second, and of the ratio to the first
-/// contestant within a round, with its quartiles.
+/// Prints a line per contestant: its median throughput (`amount` is the work per round), and its
+/// speed relative to the first contestant (above 1 is faster), as median and quartiles.
 pub fn print(title: &str, unit: &str, amount: f64, rows: &[Row]) {
     println!("\n{title}");
     println!(
@@ -70,12 +70,12 @@ pub fn print(title: &str, unit: &str, amount: f64, rows: &[Row]) {
             .zip(&seconds)
             .map(|(base, mine)| base.as_secs_f64() / mine)
             .collect();
-        let middle = quantile(&seconds, 0.5);
+        let median = quantile(&seconds, 0.5);
         println!(
             "  {:<26} {:>12.0} {:>10.2} {:>7.2}  {:.2}..{:.2}",
             row.name,
-            amount / middle,
-            middle * 1e3,
+            amount / median,
+            median * 1e3,
             quantile(&ratios, 0.5),
             quantile(&ratios, 0.25),
             quantile(&ratios, 0.75),
@@ -83,7 +83,7 @@ pub fn print(title: &str, unit: &str, amount: f64, rows: &[Row]) {
     }
 }
 
-/// 0 without any.
+/// The `q`-quantile (0.5 is the median), or 0 if there are no values.
 pub fn quantile(values: &[f64], q: f64) -> f64 {
     let mut values = values.to_vec();
     values.sort_by(f64::total_cmp);

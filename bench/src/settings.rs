@@ -1,4 +1,5 @@
-//! The command line.
+//! The benchmark's command line; clap prints the doc comments in `--help`. A *contestant* is a log
+//! implementation being measured. The *bare loop*, plain file I/O, is the baseline.
 
 use std::path::PathBuf;
 

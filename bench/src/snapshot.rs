@@ -1,4 +1,5 @@
-//! A snapshot of 256 MiB takes the place of one as large.
+//! Measures how fast a snapshot of 256 MiB replaces one of the same size: with the engine ("ours"),
+//! and with three plain loops of writes ("raw") for comparison.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -14,10 +15,10 @@ use crate::rounds::{interleave, print, timed};
 use crate::settings::Settings;
 
 const MIB: usize = 256;
-/// Written at once, as our chunks are.
+/// The size of one write, the same as the engine's snapshot chunks.
 const PIECE: usize = 256 << 10;
-/// Between two calls for the disk to begin.
-const AHEAD: u64 = 8 << 20;
+/// With `early_write_back`, write-back is started each time this many bytes are written.
+const WRITE_BACK_BYTES: u64 = 8 << 20;
 /// The time for freeing the replaced file, so that it does not slow the next contestant.
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -34,10 +35,11 @@ pub fn run(settings: &Settings) -> Result<()> {
     let ours = Ours::open(&ours)?;
     let data = Payloads::new(PIECE).get(1);
     let entry = Payloads::new(16).batch(1, 1);
-    let rows = interleave(&names, 2, settings.rounds.min(11), |who| {
+    let warm_ups = 2;
+    let rows = interleave(&names, warm_ups, settings.rounds.min(11), |contestant| {
         std::thread::sleep(PAUSE);
-        let raw = |name, ahead| timed(|| write(&dir.path().join(name), &data, ahead));
-        match who {
+        let raw = |name, early| timed(|| write(&dir.path().join(name), &data, early));
+        match contestant {
             0 => raw("ahead", true),
             1 => raw("plain", false),
             2 => {
@@ -61,15 +63,15 @@ pub fn run(settings: &Settings) -> Result<()> {
     Ok(())
 }
 
-/// A temporary file, synced, renamed over what is there; the directory synced.
-fn write(path: &Path, piece: &[u8], ahead: bool) -> Result<()> {
+/// Replaces `path` durably: writes a temporary file, syncs it, renames it, and syncs the directory.
+fn write(path: &Path, piece: &[u8], early_write_back: bool) -> Result<()> {
     let tmp = path.with_extension("tmp");
     let file = File::create(&tmp)?;
     let mut begun = 0;
     for at in (0..(MIB as u64) << 20).step_by(PIECE) {
         file.write_all_at(piece, at)?;
         let end = at + PIECE as u64;
-        if ahead && end >= begun + AHEAD {
+        if early_write_back && end >= begun + WRITE_BACK_BYTES {
             write_back(&file, begun, end - begun)?;
             begun = end;
         }

@@ -1,5 +1,5 @@
-//! The workloads W1 to W3 of `docs/performance.md`: appends of 256 B that are durable before the
-//! next.
+//! The benchmarks W1 to W3 of `docs/performance.md`: each writer appends entries of 256 B, and
+//! waits until they are durable. Our engine is compared with other logs and bare loops (`raw_*`).
 
 use std::path::Path;
 
@@ -13,10 +13,10 @@ use crate::settings::Settings;
 
 /// Data of one entry.
 const BYTES: usize = 256;
-/// What our format puts around an entry: the price of its bytes alone.
+/// The bytes that our format adds to each entry. One bare loop adds as many, to show their cost.
 const FRAME: usize = 48;
-/// At first nothing is prepared, and pages and allocator are cold.
-const UNMEASURED: usize = 3;
+/// Not measured: at first no segment is preallocated, and the caches and the allocator are cold.
+const WARM_UP_ROUNDS: usize = 3;
 
 struct Workload {
     title: &'static str,
@@ -66,7 +66,7 @@ pub fn run(name: &str, settings: &Settings) -> Result<()> {
 
 fn compare(workload: &Workload, settings: &Settings) -> Result<()> {
     let dir = tempfile::tempdir_in(&settings.dir)?;
-    let place = |name: &str| -> Result<std::path::PathBuf> {
+    let subdir = |name: &str| -> Result<std::path::PathBuf> {
         let path = dir.path().join(name);
         std::fs::create_dir(&path)?;
         Ok(path)
@@ -101,11 +101,11 @@ fn compare(workload: &Workload, settings: &Settings) -> Result<()> {
     makers.retain(|(name, _)| name.starts_with("raw_") && *name == raw.0 || settings.wants(name));
     let mut logs = Vec::new();
     for (name, make) in makers {
-        logs.push((name, make(&place(name)?)?));
+        logs.push((name, make(&subdir(name)?)?));
     }
     let names: Vec<_> = logs.iter().map(|(name, _)| *name).collect();
     let payloads = Payloads::new(BYTES);
-    let rows = interleave(&names, UNMEASURED, settings.rounds, |who| {
+    let rows = interleave(&names, WARM_UP_ROUNDS, settings.rounds, |who| {
         round(workload, &payloads, &*logs[who].1)
     })?;
     let entries = workload.writers * workload.batch * workload.times;
@@ -114,7 +114,7 @@ fn compare(workload: &Workload, settings: &Settings) -> Result<()> {
 }
 
 fn round(workload: &Workload, payloads: &Payloads, log: &dyn Log) -> Result<std::time::Duration> {
-    // What is handed over is made before: the disk is measured.
+    // Make the batches before the clock starts, so that only the log is measured.
     let batches: Vec<_> = (0..workload.times as u64)
         .map(|n| payloads.batch(n, workload.batch))
         .collect();

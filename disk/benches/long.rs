@@ -1,5 +1,5 @@
-//! What a long recording costs: thousands of files, a hundred thousand operations, and a
-//! copy of the disk before each. `cargo bench -p afterimage-disk --bench long`.
+//! Benchmarks `SimFs` with thousands of files, up to 100,000 operations, and a fork (copy) of the
+//! disk before each, as in a crash search: `cargo bench -p afterimage-disk --bench long`.
 
 #![allow(clippy::disallowed_methods)] // A benchmark reads the clock.
 
@@ -23,7 +23,7 @@ fn path(file: u64) -> PathBuf {
     format!("d{}/{file}", file % DIRS).into()
 }
 
-/// A program at work on its files.
+/// The workload: a simulated program that changes random files.
 struct Program {
     disk: SimFs,
     process: Process,
@@ -31,7 +31,7 @@ struct Program {
     /// Whether it syncs what it writes.
     syncs: bool,
     operations: u32,
-    forks: Duration,
+    fork_time: Duration,
 }
 
 impl Program {
@@ -52,45 +52,45 @@ impl Program {
             rng: SimRng::new(1, "program"),
             syncs,
             operations: 0,
-            forks: Duration::ZERO,
+            fork_time: Duration::ZERO,
         })
     }
 
-    /// The moment before an operation.
-    fn next(&mut self) {
+    /// Called before each operation: counts it, and times a fork of the disk.
+    fn crash_point(&mut self) {
         let start = Instant::now();
         drop(black_box(self.disk.fork()));
-        self.forks += start.elapsed();
+        self.fork_time += start.elapsed();
         self.operations += 1;
     }
 
     fn sync(&mut self, file: &dyn File) -> io::Result<()> {
         if self.syncs {
-            self.next();
+            self.crash_point();
             file.sync(SyncMode::Data)?;
         }
         Ok(())
     }
 
-    /// Overwrites a part of one file, and replaces another.
+    /// Overwrites a sector of one file, and replaces another by a write and a rename.
     fn work(&mut self) -> io::Result<()> {
         let file = self.process.open_file(&path(self.rng.below(FILES)))?;
         let at = self.rng.below(8) * 512;
-        self.next();
+        self.crash_point();
         file.write_at(&[2; 512], at)?;
         self.sync(&file)?;
 
         let to = path(self.rng.below(FILES));
         let new = to.with_extension("new");
-        self.next();
+        self.crash_point();
         let file = self.process.create_file(&new)?;
-        self.next();
+        self.crash_point();
         file.write_at(&[3; 2000], 0)?;
         self.sync(&file)?;
-        self.next();
+        self.crash_point();
         self.process.rename(&new, &to)?;
         if self.syncs {
-            self.next();
+            self.crash_point();
             self.process
                 .sync_dir(to.parent().unwrap_or(Path::new("")))?;
         }
@@ -109,15 +109,15 @@ fn main() -> io::Result<()> {
         while program.operations < operations {
             program.work()?;
         }
-        let all = start.elapsed();
-        let each = |time: Duration| time.as_secs_f64() * 1e6 / f64::from(program.operations);
+        let total = start.elapsed();
+        let us_per_op = |time: Duration| time.as_secs_f64() * 1e6 / f64::from(program.operations);
         println!(
             "{profile}, {}: {} operations in {:.2} s: {:.2} us each, and {:.2} us the fork",
             if syncs { "synced" } else { "not synced" },
             program.operations,
-            all.as_secs_f64(),
-            each(all - program.forks),
-            each(program.forks),
+            total.as_secs_f64(),
+            us_per_op(total - program.fork_time),
+            us_per_op(program.fork_time),
         );
         let start = Instant::now();
         let predictor = program.disk.predictor();

@@ -2,10 +2,10 @@
 //!
 //! # What is here
 //!
-//! - [`explore::Explore`] cuts the power at each file operation of a store, and opens the store on
-//!   everything that the disk may have then. The store uses [`fs::Fs`], or [`std_fs`] in place of
+//! - [`explore::Explore`] cuts the power at each file operation of a store, and reopens the store
+//!   on the disk states that may result. The store uses [`fs::Fs`], or [`std_fs`] in place of
 //!   `std::fs`.
-//! - [`disk::SimFs`] is that disk, for tests that decide themselves what happens to it.
+//! - [`disk::SimFs`] is the simulated disk, for tests that choose their own crashes and faults.
 //! - [`explain`] finds out which sync is missing in a recorded run of a store or program.
 
 pub mod disk;

@@ -7,11 +7,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
 thread_local! {
-    /// While [`caught`] runs on this thread: the message of the last panic, or an empty string.
+    /// `Some` while [`caught`] runs on this thread: the last panic's message, empty if none yet.
     static MESSAGE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Runs `work`. The error is the message and the place of a panic in it, in one line.
+/// Runs `work`. If it panics, returns the panic's source location and message, in one line.
 pub fn caught<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     install_hook();
     MESSAGE.set(Some(String::new()));

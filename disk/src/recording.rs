@@ -5,6 +5,9 @@
 //! because it can still be written to after it was renamed or deleted. Names and directories are
 //! given by their path at the time of the event. Paths are relative to the recorded directory,
 //! which is the empty path itself.
+//!
+//! A printed line is a *promise*: after a later crash, the user's check may expect it to hold.
+//! `Player` replays a recording on a simulated disk, where `explain` searches for missing syncs.
 
 mod file;
 mod modes;
@@ -49,7 +52,7 @@ pub struct Recording {
     /// The owners of files that do not belong to the recorder's own user and group, by each path
     /// that the file had. If the owner changed, the last one counts.
     pub owners: BTreeMap<String, Owner>,
-    /// What the program was refused, or what could not be recorded, and how often.
+    /// Warnings about operations that were refused or could not be recorded, each with its count.
     pub notes: BTreeMap<String, u64>,
     pub end: End,
 }
@@ -348,13 +351,13 @@ impl Recording {
         }
     }
 
-    /// Whether a store within this process was recorded. It has no output: it calls a function to
-    /// promise something.
+    /// Whether this records a store in the same process, not a separate program. Such a store makes
+    /// its promises by calling a function, not by printing.
     pub fn is_of_library(&self) -> bool {
         self.command.is_empty()
     }
 
-    /// What was done with a promise: "printed" by a program.
+    /// The verb that reports use for making a promise.
     pub fn promised(&self) -> &'static str {
         if self.is_of_library() {
             "acknowledged"
@@ -374,9 +377,8 @@ impl Recording {
         hasher.digest()
     }
 
-    /// The pages of memory maps that were written back together with the one of this event. The
-    /// order in which the program stored to them is not known. The range is empty if the event is
-    /// no page.
+    /// The range of consecutive write-backs of mapped pages around `event`; empty if `event` is not
+    /// one. The order in which the program changed these pages is unknown.
     pub fn written_back_with(&self, event: usize) -> Range<usize> {
         let is_page = |event: &&Event| event.op.page().is_some();
         let (before, from_here) = self.events.split_at(event);
@@ -388,7 +390,7 @@ impl Recording {
         event - before..event + after
     }
 
-    /// The first number that no file has.
+    /// The number after the highest file number in use.
     pub fn next_file(&self) -> FileId {
         let before = self
             .before
@@ -413,8 +415,8 @@ impl Recording {
         numbers.collect()
     }
 
-    /// The permissions and owners of everything that ever had a name. Those at the end count for
-    /// the whole recording.
+    /// The permissions and owners of each path that ever existed. Their final values are used for
+    /// all crash points.
     pub fn rights(&self) -> Rights<'_> {
         Rights {
             modes: modes::modes(self),
@@ -422,8 +424,7 @@ impl Recording {
         }
     }
 
-    /// What many programs do, but this one did not do in the recording. So a search in it says
-    /// nothing about these operations.
+    /// Names the common operations that the recording lacks, and that a search thus can't test.
     pub fn never_happened(&self) -> Vec<&'static str> {
         let count = |is_kind: fn(&Op) -> bool| {
             let ops = self.events.iter().map(|event| &event.op);

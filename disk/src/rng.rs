@@ -1,9 +1,9 @@
 //! Random numbers for simulations. A seed gives the same numbers with every version of this crate.
 //!
-//! Each purpose, or *concern*, has a ChaCha8 stream of its own, such as the disk and the network.
-//! All are drawn with `next_u64` of `rand_chacha`. It has been the same from version 0.2 to 0.10,
-//! while `random_range` and `shuffle` differ between versions of `rand`. Everything else is defined
-//! here, and the golden test below makes sure that it does not change.
+//! Each purpose, or *concern*, such as the disk or the network, has its own ChaCha8 stream. Only
+//! `next_u64` of `rand_chacha` is used, whose output is the same from version 0.2 to 0.10. Ranges
+//! and shuffles are implemented here, because those of `rand` differ between versions. The golden
+//! test below pins the results.
 
 use std::fmt;
 use std::str::FromStr;

@@ -5,8 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// Every `of`-th item, beginning with item `number`. The shards 0 to `of - 1` have each item once
-/// between them.
+/// Every `of`-th item, beginning with item `number`, which is below `of`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shard {
     pub number: u64,
@@ -21,7 +20,7 @@ impl Shard {
         item as u64 % self.of == self.number
     }
 
-    /// A part of the name of a file that each shard writes.
+    /// A suffix such as `-0of8`, which keeps the output files of the shards apart.
     pub fn in_file_name(self) -> String {
         format!("-{}of{}", self.number, self.of)
     }

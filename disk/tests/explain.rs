@@ -1,4 +1,7 @@
-//! Tests the reports on small programs with known bugs.
+//! Tests the reports of `explain` on small programs with known bugs.
+//!
+//! A test records a program, and `explain` runs the test's check on the crash states of that
+//! recording. Each `tape.print` is a *promise* that the work so far is durable.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -36,8 +39,8 @@ fn recorded(program: Run) -> Recording {
 }
 
 /// The report on a program, and how much was searched.
-fn told(program: Run, check: Check, profile: Profile) -> String {
-    told_of(&recorded(program), check, profile)
+fn report_on(program: Run, check: Check, profile: Profile) -> String {
+    report_on_recording(&recorded(program), check, profile)
 }
 
 fn options(profile: Profile) -> Options {
@@ -48,17 +51,17 @@ fn options(profile: Profile) -> Options {
     }
 }
 
-fn told_of(recording: &Recording, check: Check, profile: Profile) -> String {
+fn report_on_recording(recording: &Recording, check: Check, profile: Profile) -> String {
     let explained = explain(recording, options(profile), &Checked(check)).unwrap();
     let report = Report {
         recording,
         findings: &explained.findings,
     };
-    let told = format!(
+    let text = format!(
         "{report}\ncomplete: {}, {:?}, {} checks",
         explained.complete, explained.proof, explained.progress.checks
     );
-    unnumbered(&told)
+    unnumbered(&text)
 }
 
 fn create(fs: &dyn Fs, path: &str) -> io::Result<Box<dyn File>> {
@@ -69,7 +72,12 @@ fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
     holds.then_some(()).ok_or_else(|| otherwise.to_owned())
 }
 
-/// Replaces the settings three times.
+const FILE_SYNC: bool = true;
+const NO_FILE_SYNC: bool = false;
+const DIR_SYNC: bool = true;
+const NO_DIR_SYNC: bool = false;
+
+/// Writes versions 1 to 3 of `settings.json`, each by a rename. A correct program needs both syncs.
 fn settings(tape: &Tape, sync_file: bool, sync_dir: bool) -> io::Result<()> {
     for version in 1..=3 {
         let file = create(tape, "settings.tmp")?;
@@ -103,30 +111,30 @@ fn settings_are_whole(fs: &dyn Fs, promised: usize) -> Result<(), String> {
 
 #[test]
 fn a_file_is_renamed_before_it_is_synced() {
-    let program: Run = |tape| settings(tape, false, true);
-    let told = told(program, settings_are_whole, Profile::POSIX_WORST);
-    insta::assert_snapshot!(told);
+    let program: Run = |tape| settings(tape, NO_FILE_SYNC, DIR_SYNC);
+    let text = report_on(program, settings_are_whole, Profile::POSIX_WORST);
+    insta::assert_snapshot!(text);
 }
 
 #[test]
 fn a_rename_is_not_synced() {
-    let program: Run = |tape| settings(tape, true, false);
-    let told = told(program, settings_are_whole, Profile::EXT4_ORDERED);
-    insta::assert_snapshot!(told);
+    let program: Run = |tape| settings(tape, FILE_SYNC, NO_DIR_SYNC);
+    let text = report_on(program, settings_are_whole, Profile::EXT4_ORDERED);
+    insta::assert_snapshot!(text);
 }
 
 #[test]
 fn both_syncs_are_enough() {
-    let program: Run = |tape| settings(tape, true, true);
-    let told = told(program, settings_are_whole, Profile::POSIX_WORST);
-    insta::assert_snapshot!(told);
+    let program: Run = |tape| settings(tape, FILE_SYNC, DIR_SYNC);
+    let text = report_on(program, settings_are_whole, Profile::POSIX_WORST);
+    insta::assert_snapshot!(text);
 }
 
 #[test]
 fn neither_is_synced() {
-    let program: Run = |tape| settings(tape, false, false);
-    let told = told(program, settings_are_whole, Profile::EXT4_NOAUTODA);
-    insta::assert_snapshot!(told);
+    let program: Run = |tape| settings(tape, NO_FILE_SYNC, NO_DIR_SYNC);
+    let text = report_on(program, settings_are_whole, Profile::EXT4_NOAUTODA);
+    insta::assert_snapshot!(text);
 }
 
 #[test]
@@ -149,7 +157,7 @@ fn a_file_is_changed_in_place() {
             settings_are_whole(fs, promised)
         }
     }
-    insta::assert_snapshot!(told(program, check, Profile::EXT4_ORDERED));
+    insta::assert_snapshot!(report_on(program, check, Profile::EXT4_ORDERED));
 }
 
 /// Three records, each in a file of its own.
@@ -170,7 +178,7 @@ fn a_new_segment_has_no_durable_name() {
             _ => Err(format!("record {n} is gone")),
         })
     }
-    insta::assert_snapshot!(told(program, check, Profile::POSIX_WORST));
+    insta::assert_snapshot!(report_on(program, check, Profile::POSIX_WORST));
 }
 
 /// A log whose reader refuses an unfinished record.
@@ -196,11 +204,10 @@ fn a_torn_record_stops_the_recovery() {
             .all(|(n, record)| **record == [n; 1200]);
         ensure(whole && records.len() >= promised, "bad checksum")
     }
-    insta::assert_snapshot!(told(program, check, Profile::EXT4_ORDERED));
+    insta::assert_snapshot!(report_on(program, check, Profile::EXT4_ORDERED));
 }
 
-/// The copy is there for the case that the original is torn: one without the other does no
-/// harm.
+/// The copy is the fallback for a torn original, so the check fails only if both are damaged.
 #[test]
 fn a_copy_is_not_synced_before_the_original_is_overwritten() {
     fn program(tape: &Tape) -> io::Result<()> {
@@ -229,11 +236,11 @@ fn a_copy_is_not_synced_before_the_original_is_overwritten() {
             _ => Err("neither the state nor its copy is whole".to_owned()),
         }
     }
-    insta::assert_snapshot!(told(program, check, Profile::EXT4_ORDERED));
+    insta::assert_snapshot!(report_on(program, check, Profile::EXT4_ORDERED));
 }
 
-/// They have no order: the second one may be durable without the first, or the first without
-/// the second.
+/// Pages of a memory map become durable in any order. The check fails if the first page (the
+/// header) is new and the second is old.
 #[test]
 fn two_pages_of_a_map_are_written_back_together() {
     const PAGE: usize = 4096;
@@ -264,11 +271,15 @@ fn two_pages_of_a_map_are_written_back_together() {
             *by = By::Map;
         }
     }
-    insta::assert_snapshot!(told_of(&recording, check, Profile::EXT4_ORDERED));
+    insta::assert_snapshot!(report_on_recording(
+        &recording,
+        check,
+        Profile::EXT4_ORDERED
+    ));
 }
 
-/// While the program is without its state, a kill is enough. What it promises then counts
-/// afterwards.
+/// Two bugs overlap. While `state` is being recreated, a mere kill fails the check. A promise that
+/// is made in that window must still count later, and expose the unsynced `log`.
 #[test]
 fn a_promise_is_made_while_a_kill_is_fatal() {
     fn program(tape: &Tape) -> io::Result<()> {
@@ -298,10 +309,10 @@ fn a_promise_is_made_while_a_kill_is_fatal() {
             _ => Ok(()),
         }
     }
-    insta::assert_snapshot!(told(program, check, Profile::EXT4_ORDERED));
+    insta::assert_snapshot!(report_on(program, check, Profile::EXT4_ORDERED));
 }
 
-/// The lock file is never deleted, so a dead process stops the next one whenever it died.
+/// The lock file is never deleted, so a kill at any later point blocks the next process.
 #[test]
 fn a_kill_does_harm_until_the_end() {
     fn program(tape: &Tape) -> io::Result<()> {
@@ -315,9 +326,9 @@ fn a_kill_does_harm_until_the_end() {
             Err(_) => Ok(()),
         }
     }
-    let told = told(program, check, Profile::EXT4_ORDERED);
+    let text = report_on(program, check, Profile::EXT4_ORDERED);
     let when = "right after creating lock\n(1), or at any time after that.";
-    assert!(told.contains(when), "{told}");
+    assert!(text.contains(when), "{text}");
 }
 
 /// The file had content before the write that makes it longer.
@@ -333,8 +344,8 @@ fn a_file_that_is_written_again_from_its_start_keeps_its_old_length() {
         tape.print("2".to_owned());
         Ok(())
     }
-    let told = told(program, state_is_long_enough, Profile::EXT4_ORDERED);
-    assert!(told.contains("state lacks its new end"), "{told}");
+    let text = report_on(program, state_is_long_enough, Profile::EXT4_ORDERED);
+    assert!(text.contains("state lacks its new end"), "{text}");
 }
 
 /// Neither the write to the old file nor the rename of the new one is synced.
@@ -350,8 +361,8 @@ fn a_replaced_file_is_described_by_its_own_length() {
         tape.print("1".to_owned());
         Ok(())
     }
-    let told = told(program, state_is_long_enough, Profile::POSIX_WORST);
-    assert!(told.contains("<- is empty"), "{told}");
+    let text = report_on(program, state_is_long_enough, Profile::POSIX_WORST);
+    assert!(text.contains("<- is empty"), "{text}");
 }
 
 /// Each promise is for 100 bytes.
@@ -362,7 +373,7 @@ fn state_is_long_enough(fs: &dyn Fs, promised: usize) -> Result<(), String> {
 
 #[test]
 fn the_same_recording_is_explained_alike_by_any_number_of_jobs() {
-    let recording = recorded(|tape| settings(tape, false, false));
+    let recording = recorded(|tape| settings(tape, NO_FILE_SYNC, NO_DIR_SYNC));
     let with = |jobs| {
         let options = Options {
             level: Level::Torn,
@@ -379,7 +390,7 @@ fn is_sync(op: &Op) -> bool {
     matches!(op, Op::Sync { .. } | Op::SyncDir { .. })
 }
 
-/// The recording without one of its syncs, for each of them in turn, with the sync's place.
+/// For each sync: its event index, and a copy of the recording without it.
 fn each_without_a_sync(whole: &Recording) -> impl Iterator<Item = (usize, Recording)> {
     let syncs = whole.events.iter().enumerate();
     let syncs = syncs.filter(|(_, event)| is_sync(&event.op));
@@ -433,7 +444,7 @@ fn each_sync_that_is_left_out_is_named() {
             left_out += 1;
             let findings = explained(&recording).findings;
             let named: Vec<_> = findings.iter().flat_map(|found| &found.missing).collect();
-            // In time for what needs it, and before the next sync of the same.
+            // The report must ask for a sync of the same path, due before that path's next sync.
             let path = &outline.steps[at].path;
             let next = (at + 1..whole.events.len()).find(|next| {
                 is_sync(&whole.events[*next].op) && outline.steps[*next].path == *path

@@ -1,4 +1,6 @@
-//! The profiles of the simulated disk against recordings of real filesystems.
+//! Compares the simulated disk with what power cuts left on real filesystems (`data/*.json`, in the
+//! format of `src/litmus/file.rs`). A *profile* is the disk's model of one filesystem, and
+//! posix-worst is the most permissive. A `Row` compares one test on one filesystem with a profile.
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::litmus::{Row, Suite, compare};
@@ -27,10 +29,12 @@ fn can_leave(profile: Profile, setup: &str, ops: &str, content: &str) -> bool {
 #[test]
 fn profiles_can_leave_what_became_of_directories_and_links() {
     let rows = compared(include_str!("data/names.json"));
+    // 2 profiles for each of 32 tests on 6 filesystems; btrfs can't run the 3 that shift bytes.
     assert_eq!(rows.len(), 2 * (32 * 6 - 3), "btrfs moves no bytes");
 }
 
-/// What is legal and what is not, of operations that no recording has.
+/// Expectations by hand: every profile can leave the contents in `always`, only posix-worst those
+/// in `worst`, and no profile those in `never`.
 #[test]
 fn the_form_can_say_all_that_is_done_to_names_and_space() {
     #[track_caller]
@@ -92,12 +96,12 @@ fn count(row: &Row) -> String {
     row.reachable.map_or("-".to_owned(), |n| n.to_string())
 }
 
-/// Sound: all that was observed on a filesystem is possible on its profile, and
-/// on posix-worst. Tight: what else is possible is in the table.
+/// A profile must be *sound* (it permits all that was observed) and *tight* (it permits little
+/// else). The snapshot lists the numbers of observed and of permitted states.
 #[test]
 fn profiles_can_leave_what_real_filesystems_left_and_little_else() {
     let rows = compared(include_str!("data/litmus.json"));
-    assert_eq!(rows.len(), 12 * 6 * 2);
+    assert_eq!(rows.len(), 12 * 6 * 2); // tests, filesystems, profiles for each
 
     let mut table = String::new();
     for of_test in rows.chunk_by(|a, b| a.name == b.name) {
@@ -116,15 +120,14 @@ fn profiles_can_leave_what_real_filesystems_left_and_little_else() {
 }
 
 fn assert_tight(row: &Row) {
-    let limit = row.observed * factor(row);
+    let limit = row.observed * permitted_per_observed(row);
     let is_tight = row.reachable.is_some_and(|reachable| reachable <= limit);
-    assert!(is_tight || stale(row), "{row:?}");
+    assert!(is_tight || shows_stale_blocks(row), "{row:?}");
 }
 
-/// How many times as much as was seen a profile may leave. Where data is
-/// overwritten in place, each of several blocks may end anywhere, and the
-/// recordings have a handful of these states.
-fn factor(row: &Row) -> usize {
+/// The limit on permitted states per observed state. It is high for overwrites in place: each of
+/// several blocks may be torn anywhere, and only a few of these states were observed.
+fn permitted_per_observed(row: &Row) -> usize {
     let in_place = ["inplace_over", "two_files_reorder"].contains(&&*row.name);
     match row.profile {
         "btrfs" | "ext4-journal" => 5,
@@ -134,13 +137,13 @@ fn factor(row: &Row) -> usize {
 }
 
 /// Whether old blocks may show: their content can be anything.
-fn stale(row: &Row) -> bool {
+fn shows_stale_blocks(row: &Row) -> bool {
     row.profile == "ext4-writeback" && ["trunc_append", "rename_over_nosync"].contains(&&*row.name)
 }
 
 /// A profile is worth something only if it leaves less than posix-worst.
 fn assert_far_narrower(row: &Row, worst: &Row) {
-    // This test has two unlinks and nothing else.
+    // `unlink_order` is only two unlinks, so even posix-worst has few states.
     let times = if row.name == "unlink_order" { 1 } else { 80 };
     // Without a number, posix-worst leaves more than can be counted.
     if let Some(worst) = worst.reachable {

@@ -1,5 +1,6 @@
-//! Shows how a user explores a store: here a small key-value store with one file for each key. It
-//! can leave out two syncs, and the explorer names each.
+//! Shows how a user tests a store with `Explore`, which cuts the power at every point of a workload
+//! (`fill`) and runs `check` on each resulting disk. The store keeps one file for each key. It
+//! needs two syncs, and the report must name each one that is left out.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ struct Kv {
     syncs: Syncs,
 }
 
-/// Which syncs the store remembers.
+/// Which syncs `put` makes.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
 enum Syncs {
     None,
@@ -31,7 +32,7 @@ impl Kv {
     fn put(&self, key: &str, value: &str) -> io::Result<()> {
         let tmp = PathBuf::from(format!("{key}.tmp"));
         let file = match self.fs.create_new(&tmp) {
-            // What a crash left of an earlier try.
+            // A crash left the temporary file of an earlier `put`.
             Err(e) if e.kind() == ErrorKind::AlreadyExists => {
                 self.fs.unlink(&tmp)?;
                 self.fs.create_new(&tmp)?
@@ -69,7 +70,7 @@ fn fill(fs: Arc<dyn Fs>, syncs: Syncs, acks: &Acks<&'static str>) -> Outcome {
     Ok(())
 }
 
-/// The last value that was acknowledged, or a newer one.
+/// After a crash, the key must have the last acknowledged value or a newer one.
 fn check(fs: Arc<dyn Fs>, acked: &[&str]) -> Outcome {
     let syncs = Syncs::FileAndName;
     let kv = Kv { fs, syncs };
@@ -79,7 +80,7 @@ fn check(fs: Arc<dyn Fs>, acked: &[&str]) -> Outcome {
     if !nothing_acked && !possible.iter().any(|v| found.as_deref() == Some(*v)) {
         return Err(format!("acknowledged {:?}, found {found:?}", acked.last()).into());
     }
-    // It goes on from there, and has that, too.
+    // The store must also accept new writes.
     kv.put("key", VALUES[2])?;
     if kv.get("key")?.as_deref() == Some(VALUES[2]) {
         Ok(())
@@ -113,7 +114,7 @@ fn a_rename_is_not_durable_by_itself() {
 fn with_both_syncs_nothing_is_lost() {
     let explored = explore(Syncs::FileAndName);
     explored.assert();
-    // It was tried: at each of 14 operations, and in each recovery.
+    // The pass is not vacuous: the power was cut throughout the workload and the recoveries.
     assert!(explored.counts.recoveries > 100, "{:?}", explored.counts);
 }
 

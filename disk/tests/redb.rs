@@ -1,6 +1,6 @@
-//! Explores a real database for what it promises: redb, which
-//! lets its storage be replaced. What a committed transaction wrote is there
-//! after any crash, and nothing of one that was not committed.
+//! Runs `Explore` on a real database, redb, with the simulated disk as its storage backend. The
+//! workload `fill` commits the keys 1, 2, 3, and acknowledges each. After each crash, `check`
+//! requires that the acknowledged keys are there, and that the database takes one more.
 
 use std::error::Error;
 use std::io;
@@ -100,7 +100,7 @@ fn check(fs: Arc<dyn Fs>, acked: &[u64]) -> Outcome {
     }
 }
 
-/// The database, and the last key in it. All before it are there, too.
+/// Opens the database and verifies that it holds the keys `1..=n`. Returns it with `n`.
 fn open(fs: &dyn Fs) -> Result<(Database, u64), Box<dyn Error + Send + Sync>> {
     let (file, syncs) = (fs.open(Path::new(FILE))?, Syncs::Done);
     let mut db = Database::builder().create_with_backend(Backend { file, syncs })?;

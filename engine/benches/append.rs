@@ -1,5 +1,5 @@
-//! What durability costs beyond the disk: appends of 256 bytes on the real
-//! filesystem, against the same bytes written and synced by a bare loop.
+//! Measures the engine's overhead: durable appends of 256 bytes on the real filesystem, compared
+//! with a bare loop that writes and syncs as many bytes.
 //!
 //! ```text
 //! cargo bench -p afterimage-engine [-- DIR]
@@ -28,15 +28,15 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// Data of one entry.
 const BYTES: usize = 256;
-/// A record around it, as the format has it: header, data, CRC, padding.
+/// The size of one entry on disk: header, data, CRC, padding.
 const FRAME: usize = (40 + BYTES + 4).next_multiple_of(8);
-/// Rounds measured, after some that are not: at first nothing is prepared.
+/// Measured rounds. Warm-up rounds come first, because a new store has no preallocated segment.
 const ROUNDS: usize = 21;
 const ROUNDS_UNMEASURED: usize = 3;
-/// Small enough that rolls are part of what is measured.
+/// Small enough that the measurement includes switching to new segments.
 const SEGMENT_BYTES: u64 = 8 << 20;
 
-/// Entries that become durable together, and how often in a round.
+/// Pairs of (entries per sync, syncs per round).
 const WORKLOADS: [(usize, usize); 2] = [(1, 500), (64, 100)];
 
 fn main() -> Result<()> {
@@ -64,7 +64,7 @@ fn compare(dir: &Path, batch: usize, times: usize) -> Result<()> {
     let mut took = [(); 3].map(|()| Vec::new());
     for round in 0..ROUNDS_UNMEASURED + ROUNDS {
         for turn in 0..contestants.len() {
-            // The order rotates, because the first one pays for what came before.
+            // Rotate the order, so that the same contestant is not always first.
             let who = (round + turn) % contestants.len();
             let time = contestants[who].round(batch, times)?;
             if round >= ROUNDS_UNMEASURED {
@@ -98,7 +98,7 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 }
 
 trait Contestant {
-    /// Makes `batch` entries durable, `times` in a row; how long that took.
+    /// Appends and syncs `batch` entries, `times` in a row. Returns the time taken.
     fn round(&mut self, batch: usize, times: usize) -> Result<Duration>;
 }
 
@@ -161,8 +161,8 @@ fn next_batch(store: &Store, entries: usize) -> Batch {
     Batch::from((0..entries).map(entry).collect::<Vec<_>>())
 }
 
-/// The store's jobs run on the caller's thread: what the format and the
-/// bookkeeping cost, without threads.
+/// Runs the store's tasks on the caller's thread, to measure the cost of the format and the
+/// bookkeeping without that of threads.
 struct Stepped {
     store: Store,
     tasks: Tasks,
@@ -195,7 +195,7 @@ impl Contestant for Stepped {
     }
 }
 
-/// The production host: one caller that waits for each batch.
+/// The store as in production, with one caller that waits for each batch.
 impl Contestant for Threads {
     fn round(&mut self, batch: usize, times: usize) -> Result<Duration> {
         timed(|| {

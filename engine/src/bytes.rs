@@ -1,7 +1,8 @@
-//! Writes and reads the headers of all files: little-endian fields in one sector, with a CRC.
+//! Helpers to encode and decode the headers of the store's files. A header is one sector: an 8-byte
+//! magic, the format version, little-endian fields, and a CRC that *seals* it.
 
-/// The newest version of the format. This build reads all versions up to it. Each file states the
-/// lowest version whose builds read it correctly.
+/// The newest version of the format. This build reads all versions up to it. A file is marked with
+/// the oldest version that can represent it, so that older builds can still read it.
 pub const VERSION: u32 = 2;
 /// The unit that a disk writes atomically, in bytes.
 pub const SECTOR: usize = 512;
@@ -33,7 +34,7 @@ impl<'a> Put<'a> {
     }
 }
 
-/// Reads fields one after the other. The caller must make sure that they are there.
+/// Reads fields one after the other. Panics if the buffer is too short.
 pub(crate) struct Get<'a> {
     buf: &'a [u8],
     offset: usize,
@@ -81,7 +82,6 @@ pub(crate) fn seal(sector: &mut Sector) {
     sector[SECTOR - 4..].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// Whether a sector has the CRC that [`seal`] writes.
 fn is_sealed(sector: &Sector) -> bool {
     crc32fast::hash(&sector[..SECTOR - 4]).to_le_bytes() == sector[SECTOR - 4..]
 }

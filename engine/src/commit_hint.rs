@@ -26,7 +26,7 @@ use crate::ids::{Index, NUMBER_MAX};
 
 pub(crate) const NAME: &str = "commit";
 const MAGIC: &[u8; 8] = b"AFTIM-CI";
-/// The version that is written. All versions of the format can be read.
+/// The version that is written. Any version up to `bytes::VERSION` can be read.
 const VERSION: u32 = 1;
 /// The offset of the commit index.
 pub(crate) const INDEX_AT: u64 = 24;
@@ -65,7 +65,7 @@ impl CommitHint {
     }
 }
 
-/// What was found in a directory.
+/// The open hint file, and the commit index in it.
 pub(crate) struct Found {
     pub file: Handle,
     /// `None`: the hint is torn, or belongs to another log. It will be overwritten.

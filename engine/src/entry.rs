@@ -52,9 +52,8 @@ impl Entry {
         }
     }
 
-    /// How much memory entries take, in bytes. Entries without data count too.
-    /// [`Threads::append`](crate::threads::Threads::append) uses this size to limit how much is
-    /// in progress at once.
+    /// The memory that entries take in bytes, including the structs themselves.
+    /// [`Threads::append`](crate::threads::Threads::append) uses it for backpressure.
     pub fn bytes_of(entries: &[Entry]) -> usize {
         size_of_val(entries) + entries.iter().map(|e| e.data.len()).sum::<usize>()
     }

@@ -65,7 +65,7 @@ impl Error {
     }
 
     /// Whether the system was short of something that may become available again: space, file
-    /// descriptors or memory. Then only what was being written is in doubt.
+    /// descriptors or memory. Such an error does not endanger data that was written earlier.
     pub(crate) fn is_shortage(&self) -> bool {
         let Error::Io { source, .. } = self else {
             return false;
@@ -131,7 +131,7 @@ impl fmt::Display for Op {
     }
 }
 
-/// What is wrong with the data.
+/// The kind of damage in an [`Error::Corrupt`]. `docs/format.md` describes the files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Corruption {
     #[error("this file belongs to another log")]
@@ -144,7 +144,7 @@ pub enum Corruption {
     BrokenChain,
     #[error("entries {from} to {to} are missing")]
     Gap { from: Index, to: Index },
-    /// The commit hint proves this.
+    /// The log is shorter than the commit index that was saved on disk (the commit hint).
     #[error("entries {from} to {to} were committed and durable, and the log ends before them")]
     Committed { from: Index, to: Index },
     #[error("bad snapshot header")]

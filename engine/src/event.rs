@@ -1,7 +1,7 @@
-//! Every decision of the engine and the node, as data.
+//! The events that the store and the node report to their host, through `Env::observe`.
 //!
-//! One stream of events feeds the trace, the `sometimes` counters, the digest and the checkers of
-//! the simulator. A production host can use it for its own purposes.
+//! The simulator builds its trace, coverage counters and checks on them. A production host can use
+//! them for logs and metrics.
 
 use crate::entry::{EntryId, HardState, SnapshotMeta};
 use crate::ids::{Index, NodeId, Term};
@@ -14,9 +14,11 @@ use crate::report::Report;
 pub enum Phase {
     Recovery,
     Append,
+    /// Starting the next segment of the log.
     Roll,
     Truncate,
     HardState,
+    /// Preallocating the file for a future segment.
     Prepare,
     SnapshotSave,
     SnapshotInstall,
@@ -114,8 +116,8 @@ pub enum Event {
     HardStateDurable {
         hard_state: HardState,
     },
-    /// A segment got its name. The name is durable, unless the append that began the segment is
-    /// not.
+    /// A segment file got its name. If an unsynced append began the segment, the name may not be
+    /// durable yet; otherwise it is.
     SegmentCreated {
         base: Index,
         generation: u64,
@@ -154,7 +156,7 @@ pub enum Event {
         term: Term,
         role: Role,
         leader: Option<NodeId>,
-        /// `None` if the protocol does not tell the reason.
+        /// `None` if the protocol does not report a reason.
         why: Option<Why>,
     },
     /// This node's vote in `term`, in memory; durable with `HardStateDurable`.
@@ -162,10 +164,9 @@ pub enum Event {
         term: Term,
         candidate: NodeId,
     },
-    /// Another membership is in effect on this node, from `index` on. It was appended, or came
-    /// with a snapshot, or a later one was truncated. The event also reports the membership that
-    /// a start found in the log or the snapshot. It does so even if that is the configured one,
-    /// because there may have been others in between.
+    /// The membership in effect on this node is now the one from `index`: it was appended, came
+    /// with a snapshot, or a later one was truncated. Also emitted at startup for a membership
+    /// found in the log or the snapshot, even if that equals the configured one.
     MembershipChanged {
         index: Index,
         membership: Membership,

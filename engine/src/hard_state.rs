@@ -1,5 +1,5 @@
 //! The file of the hard state: the term and the vote, which a Raft node must never forget. It has
-//! two sectors (*slots*), written in turn.
+//! two sectors (*slots*), written in turn. The valid one with the higher sequence is *current*.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -7,7 +7,7 @@
 //! | 8 | 4 | format version |
 //! | 12 | 4 | flags: 1 if there is a vote, 2 if doubtful |
 //! | 16 | 8 | log id: the same in every file of the directory |
-//! | 24 | 8 | sequence: the slot with the higher one counts |
+//! | 24 | 8 | sequence: the slot with the higher one is current |
 //! | 32 | 8 | term |
 //! | 40 | 8 | vote |
 //! | 48 | 4 | CRC of the other slot when this one was written |
@@ -16,14 +16,13 @@
 //! Doubtful: the slot was written by a recovery that found the other slot bad, and nothing was
 //! written since. That recovery may have crashed before it reported the bad slot.
 //!
-//! A write never touches the slot that counts. So if a crash interrupts a write, the last
-//! acknowledged state is still there.
+//! A write never touches the current slot. So if a crash interrupts a write, the last acknowledged
+//! state is still there.
 //!
-//! A sector is written completely, unless the write stops in the middle of it and the power fails
-//! before the rest is written. That leaves a bad slot, and so does bit rot. But only bit rot can
-//! destroy an acknowledged state. The CRC at the end tells the two apart: after an unfinished
-//! write it is still the CRC of the slot's previous content, and the slot that counts has
-//! recorded that CRC.
+//! A slot can be bad for two reasons: a write stopped in the middle and then the power failed, or
+//! bit rot. Only bit rot can destroy an acknowledged state. The CRC at the end distinguishes them:
+//! after an unfinished write it is still the CRC of the slot's previous content, which the current
+//! slot has recorded (offset 48).
 
 use crate::bytes::{Put, SECTOR, Sector, fields, seal};
 use crate::dir::{Dir, Handle};
@@ -38,8 +37,8 @@ pub(crate) const NAME: &str = "hardstate";
 const MAGIC: &[u8; 8] = b"AFTIM-HS";
 /// The version that is written. All versions of the format can be read.
 const VERSION: u32 = 1;
-/// The sequence of the slot that counts in a new file.
-const FIRST: u64 = 1;
+/// The sequence of the current slot in a new file.
+const FIRST_SEQUENCE: u64 = 1;
 
 /// The content of one slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,22 +99,21 @@ impl Slot {
     }
 
     fn crc(&self) -> u32 {
-        crc_of(&self.encode())
+        stored_crc(&self.encode())
     }
 
-    /// Whether this slot is newer than all that was ever acknowledged in the other one, which is
-    /// bad. That is so if the other one holds what it held when this one was written, or what a
-    /// later write left that stopped in the middle.
+    /// Whether the bad slot `other` can't have held a newer acknowledged state. That is so if its
+    /// CRC field is unchanged since this slot was written: no later write to it was completed.
     ///
-    /// Such a write has left the whole CRC unchanged: disks write in units of eight bytes or
-    /// more, and the CRC is in the last four. If a write could stop within the CRC, it would look
-    /// like a bit that rotted there, one time in 256.
+    /// An interrupted write leaves the whole CRC unchanged: disks write in units of eight bytes or
+    /// more, and the CRC is in the last four. If a write could stop within the CRC, bit rot there
+    /// could not always be distinguished from it.
     pub fn is_newer_than(&self, other: &Sector) -> bool {
-        crc_of(other) == self.other_crc
+        stored_crc(other) == self.other_crc
     }
 }
 
-fn crc_of(sector: &Sector) -> u32 {
+fn stored_crc(sector: &Sector) -> u32 {
     let (_, crc) = sector.split_at(SECTOR - 4);
     u32::from_le_bytes([crc[0], crc[1], crc[2], crc[3]])
 }
@@ -124,7 +122,6 @@ fn crc_of(sector: &Sector) -> u32 {
 #[derive(Debug, Clone)]
 pub(crate) struct HardStateFile {
     file: Handle,
-    /// The slot that counts.
     pub current: Slot,
 }
 
@@ -139,8 +136,8 @@ impl HardStateFile {
             doubtful: false,
             other_crc,
         };
-        let older = slot(FIRST - 1, 0);
-        let current = slot(FIRST, older.crc());
+        let older = slot(FIRST_SEQUENCE - 1, 0);
+        let current = slot(FIRST_SEQUENCE, older.crc());
         let file = dir.create_new(tmp).await?;
         let mut both = older.encode().to_vec();
         both.extend(current.encode());
@@ -155,8 +152,8 @@ impl HardStateFile {
         })
     }
 
-    /// Reads both slots. Also returns the offset of a slot that is bad although it was once
-    /// written completely.
+    /// Reads both slots. Also returns the offset of a bad slot that may have held a newer
+    /// acknowledged state: see `Slot::is_newer_than`.
     pub async fn open(dir: &Dir) -> Result<(Self, Option<u64>)> {
         let file = dir.open(NAME).await?;
         let mut bytes = [0; 2 * SECTOR];
@@ -188,15 +185,15 @@ impl HardStateFile {
     /// Whether nothing was written since the file was created. Then no open of this store has
     /// been completed yet.
     pub fn is_new(&self) -> bool {
-        self.current.sequence == FIRST
+        self.current.sequence == FIRST_SEQUENCE
     }
 
-    /// Writes the other slot. Durable on return. After an error either state may count.
+    /// Writes the older slot. Durable on return. After an error, an open may find either state.
     pub async fn write(&mut self, hard_state: HardState) -> Result<()> {
         self.write_slot(hard_state, false).await
     }
 
-    /// Writes the current state again. `doubtful`: it may not have been the newest one.
+    /// For recovery: writes the current state again. `doubtful`: a bad slot may have been newer.
     pub async fn recover(&mut self, doubtful: bool) -> Result<()> {
         self.write_slot(self.current.hard_state, doubtful).await
     }

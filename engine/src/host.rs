@@ -24,8 +24,8 @@ pub trait Env: Send + Sync {
     fn random(&self) -> u64;
     /// Sees every decision of the engine and the node, in order.
     fn observe(&self, event: Event);
-    /// Whether [`Event::Appended`] is used. It contains a checksum of each entry, so a host that
-    /// only runs the store returns `false`.
+    /// Whether to emit [`Event::Appended`]. It costs a checksum of each entry, so a host that does
+    /// not use it should return `false`.
     fn wants_entries(&self) -> bool {
         true
     }

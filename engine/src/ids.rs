@@ -36,8 +36,8 @@ number! {
     NodeId
 }
 
-/// No index, generation or sequence number ever exceeds this. A higher number on disk was not
-/// written by this engine. So there is always a next number.
+/// The limit for indexes, segment generations and sequence numbers. A higher number on disk was not
+/// written by this engine. The limit is far below `u64::MAX`, so adding 1 can't overflow.
 pub(crate) const NUMBER_MAX: u64 = u64::MAX >> 1;
 
 impl Index {

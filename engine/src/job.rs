@@ -23,16 +23,15 @@ pub struct Job<T> {
 }
 
 impl<T> Job<T> {
-    /// Wraps work that calls [`yield_now`] after each of its file operations and
-    /// awaits nothing else.
+    /// Wraps work that calls [`yield_now`] after each of its file operations. It must not depend on
+    /// an async runtime.
     pub fn new(work: impl Future<Output = T> + Send + 'static) -> Self {
         Self {
             work: Box::pin(work),
         }
     }
 
-    /// Does at most one file operation. `Some` when the work is finished;
-    /// must not be called again after that.
+    /// Runs the work until it next yields. `Some` when it is finished; do not call it again then.
     pub fn step(&mut self) -> Option<T> {
         let mut context = Context::from_waker(Waker::noop());
         match self.work.as_mut().poll(&mut context) {
@@ -43,7 +42,7 @@ impl<T> Job<T> {
 
     /// Runs the whole job on this thread, which sleeps while the job waits for another one.
     pub fn run(mut self) -> T {
-        let waker = Waker::from(Arc::new(Sleeper(std::thread::current())));
+        let waker = Waker::from(Arc::new(ThreadWaker(std::thread::current())));
         let mut context = Context::from_waker(&waker);
         loop {
             match self.work.as_mut().poll(&mut context) {
@@ -62,10 +61,10 @@ impl<T> Future for Job<T> {
     }
 }
 
-/// The thread that runs a job.
-struct Sleeper(Thread);
+/// Wakes the thread that is parked in [`Job::run`].
+struct ThreadWaker(Thread);
 
-impl Wake for Sleeper {
+impl Wake for ThreadWaker {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }
@@ -77,7 +76,7 @@ impl<T> fmt::Debug for Job<T> {
     }
 }
 
-/// Runs some work to its end on this thread. Unlike [`Job::run`], it never sleeps.
+/// Runs `work` to its end on this thread. Unlike [`Job::run`], it polls in a loop and never sleeps.
 pub(crate) fn run_now<T>(work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     loop {

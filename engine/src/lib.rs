@@ -1,8 +1,8 @@
 #![doc = include_str!("../README.md")]
 //!
-//! One directory holds a log of entries, the hard state (term and vote) and the current snapshot.
-//! A [`store::Store`] is opened in it. [`threads::Threads`] writes submitted batches to the disk,
-//! with one sync for all callers that wait.
+//! One directory holds a log of entries, the hard state (term and vote) and the current snapshot. A
+//! [`store::Store`] is opened in it. Submitting a batch returns a *ticket*, a sequence number to
+//! wait for. [`threads::Threads`] writes the batches, with one sync for all callers that wait.
 //!
 //! Where to begin: `docs/embed.md` shows with examples how to use the log under your own Raft;
 //! [`node`] is a replica with the Raft of this crate; `docs/format.md` describes the bytes of
@@ -21,17 +21,16 @@
 //! | [`Threads::install`](threads::Threads::install), or [`Install::outcome`](store::Install::outcome) is there | the snapshot; and, if the log did not have its last entry, the removal of the log |
 //! | [`Cleaner::step`](store::Cleaner::step), [`Preallocator::step`](store::Preallocator::step) | nothing that is needed: even if a crash undoes their work, the next open has the same result |
 //! | [`hint_commit`](threads::Threads::hint_commit), [`CommitHintWriter::step`](store::CommitHintWriter::step) | perhaps the hint: it is never synced, and correct whether or not it survives |
-//! | `Err` from a write or a sync | unknown: the store is poisoned, and only the next open shows what is durable |
-//! | `Stalled`: the disk is full | as before: the batch is kept, and tried again in a new segment. [`reserve_bytes`](store::Options::reserve_bytes) are held back for a snapshot, which makes room |
-//! | [`Event::PutOff`] | as before: no acknowledgement depends on what has failed |
+//! | `Err` from a write or a sync | unknown: the store is *poisoned* (it acknowledges nothing more), and only the next open shows what is durable |
+//! | `Stalled`: the disk is full | no change: the batch is kept, and tried again in a new segment. [`reserve_bytes`](store::Options::reserve_bytes) are held back for a snapshot, which makes room |
+//! | [`Event::PutOff`] | no change: background work failed, and no acknowledgement depends on it |
 //!
-//! What was acknowledged stays until a truncation removes it or a snapshot covers it. What was
-//! submitted and not acknowledged may be lost in a crash. If some of it is still there, that is a
-//! prefix of it.
+//! Acknowledged entries stay until a truncation removes them or a snapshot covers them. Of the
+//! entries that were submitted but not acknowledged, a crash leaves a prefix, which may be empty.
 //!
 //! An open that refuses ([`Error::Corrupt`], [`Error::Version`], [`Error::Locked`]) has changed
 //! nothing, and names the file, the offset and the remedy. Corruption in the middle of the log is
-//! never cut off. A bad end that could have been durable is cut off and reported
+//! never cut off. A damaged tail that could have been durable is cut off and reported
 //! ([`Report::ambiguous_tail`](store::Report)).
 //!
 //! # What the engine assumes of disks and filesystems

@@ -1,9 +1,9 @@
-//! The members of a cluster, and their encoding.
+//! The members of a Raft cluster, and their encoding in log entries and snapshots.
 
 use crate::ids::NodeId;
 
-/// The members of a cluster. Learners receive the log but do not vote. Both lists are sorted and
-/// without duplicates.
+/// The members of a cluster. Learners receive the log but do not vote. Both lists must be sorted
+/// and without duplicates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     pub voters: Vec<NodeId>,
@@ -11,7 +11,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// A membership with these voters and no learners.
+    /// A membership with these voters and no learners. It does not sort them.
     pub fn of(voters: impl IntoIterator<Item = NodeId>) -> Self {
         Membership {
             voters: voters.into_iter().collect(),
@@ -20,7 +20,7 @@ impl Membership {
     }
 }
 
-/// Encodes voters and learners: a count of each, then their ids.
+/// Encodes the voters, then the learners: each list as a u32 count and u64 ids, little-endian.
 pub(crate) fn encode_membership(membership: &Membership) -> Vec<u8> {
     let mut out = Vec::new();
     for list in [&membership.voters, &membership.learners] {

@@ -3,11 +3,10 @@
 /// The options of a [`Store`](crate::store::Store). Begin with the default.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// A segment that has reached this size is closed, and the next one is begun. In bytes.
+    /// The size at which a segment (one file of the log) is closed, in bytes.
     pub segment_bytes: u64,
-    /// How much data of the newest entries is kept in memory, in bytes. The number of these
-    /// entries is limited too: to 1,024, or to one for each 64 of these bytes if that is more.
-    /// Another 2 MiB may wait to be freed.
+    /// How much data of the newest entries is cached in memory, in bytes. The cache holds at most
+    /// `max(1024, cache_bytes / 64)` entries. Another 2 MiB may wait to be freed.
     pub cache_bytes: usize,
     /// The data of one snapshot chunk on disk, in bytes.
     pub chunk_bytes: usize,
@@ -19,10 +18,10 @@ pub struct Options {
     /// entries. So a restarted replica can apply those entries before it hears from other members
     /// ([`Report::commit_hint`](crate::store::Report::commit_hint)). 0, the default: never.
     pub commit_hint_every: u64,
-    /// Opens the store even if one slot of the hard state is bad, with the state in the other
-    /// slot. The report says so. This is off by default, because the two slots are not copies,
-    /// and the bad one may have held the newest vote. A member that forgets a vote may vote twice
-    /// in a term, and nothing that it later hears from other members proves that it did not.
+    /// Term and vote are written to two slots in turn. This opens the store even if one is corrupt,
+    /// using the other; the report says so. It is off by default, because the bad slot may have
+    /// held the newest vote. A member that forgets a vote may vote twice in a term, and can't learn
+    /// from the other members whether it did.
     pub accept_bad_slot: bool,
     /// How much [`Store::submit_unsynced`](crate::store::Store::submit_unsynced) may leave
     /// unsynced, in bytes on the disk. If there is more, or if there are more such segments than
@@ -30,10 +29,9 @@ pub struct Options {
     /// again, which takes time and space. That happens even after a sync, if nothing was appended
     /// after it.
     pub unsynced_bytes: u64,
-    /// How many of the log's files are open at once, not counting those that are written to.
-    /// Other files are opened again when they are read. If more segments than this are unsynced,
-    /// the writer syncs them. If the disk is written to past the page cache
-    /// ([`OsFs`](crate::fs::OsFs)), each file may take two descriptors.
+    /// How many of the log's files are open at once, not counting those that are written to. Other
+    /// files are reopened when they are read. If more segments than this are unsynced, the writer
+    /// syncs them. With direct I/O ([`OsFs`](crate::fs::OsFs)), each file may take two descriptors.
     pub open_files: usize,
     /// Space held back on the disk, in bytes, for a store that has filled its disk. Then a
     /// snapshot of up to half of this size can still be saved, the log is purged up to it, and
@@ -42,8 +40,8 @@ pub struct Options {
     /// [`Status::reserved_bytes`](crate::store::Status::reserved_bytes). With 0 nothing is held
     /// back, and a full store can continue only if space is freed elsewhere.
     ///
-    /// The next open writes the last batch again. So when the disk is nearly full, no batch may
-    /// be larger than a thirty-second part of this.
+    /// The next open writes the last batch again. So when the disk is nearly full, no batch may be
+    /// larger than `reserve_bytes / 32`.
     pub reserve_bytes: u64,
 }
 

@@ -1,5 +1,6 @@
-//! Bugs that tests plant in the engine: what it does if a rule is broken on purpose, where that
-//! takes more than a line. Nothing here has an effect in production. See [`crate::rule`].
+//! Deliberately wrong code, to test that the simulator finds bugs. It takes effect only when a test
+//! has switched off a rule (see [`crate::rule`]), never in production. Bugs of one line stand next
+//! to their `rule!`; the longer ones are here.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub(crate) async fn name_early(
     Ok(name)
 }
 
-/// Moves the end of the log although the write failed.
+/// Advances the end of the log although the write failed, which leaves a hole.
 pub(crate) fn past_a_hole(mut active: Active) -> Active {
     active.end.offset += record::HEADER as u64;
     active

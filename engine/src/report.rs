@@ -1,4 +1,4 @@
-//! The report of an open: what recovery found in the directory, and what it decided.
+//! The report that `Store::open` returns: what recovery found in the directory, and its decisions.
 
 use std::path::PathBuf;
 
@@ -12,26 +12,26 @@ pub struct Report {
     pub last_index: Index,
     pub hard_state: HardState,
     pub snapshot: Option<SnapshotMeta>,
-    /// Every entry up to this index was proven durable before the open.
+    /// The files prove that every entry up to this index had been synced before this open.
     pub proven_index: Index,
-    /// The log was committed up to here when the hint was written, so entries up to here can be
-    /// applied at once. 0 without a hint.
+    /// The commit index that was last saved on disk; 0 if none was. It may lag behind the real
+    /// one. Entries up to here can be applied at once.
     pub commit_hint: Index,
     /// The log was cut here: file and offset of the first bad record.
     pub torn_tail: Option<(PathBuf, u64)>,
-    /// Whole segments after the cut, oldest first. They continue records that are missing and
-    /// were not known to be synced. A new segment hides them.
+    /// The segment files that were dropped because they come after the cut, oldest first. They
+    /// were not known to be synced. A new segment supersedes them.
     pub torn_segments: Vec<String>,
-    /// The cut could also have removed a durable record that rotted. So the node should not vote
+    /// The bad record may have been durable and damaged later. So the node should not vote
     /// before it has caught up (Protocol-Aware Recovery, FAST'18). This is reported until
     /// something is appended.
     pub ambiguous_tail: bool,
-    /// One slot of the hard state was bad, and the other one was used. This is reported until a
-    /// newer state is written.
+    /// One of the two slots for the hard state (term and vote) was bad, and the other one was used.
+    /// This is reported until a newer state is written.
     pub bad_hard_state_slot: bool,
-    /// Files that are not needed: unfinished, dead or hidden. The unfinished ones are already
-    /// removed, and so are two segments if there were more than three. The others are left to the
-    /// cleaner.
+    /// Unneeded files: unfinished ones, and segments superseded by a snapshot or a newer segment.
+    /// The open has removed the unfinished ones, and two of the segments if there were more than
+    /// three. The cleaner task removes the rest.
     pub garbage: Vec<String>,
     /// Decisions, in the order in which they were made, one line each, for people.
     pub decisions: Vec<String>,

@@ -1,9 +1,9 @@
 //! The rules that the engine depends on, by name. The test harness breaks each rule in turn, and
 //! its checks must detect that.
 //!
-//! `rule!(OneVoteATerm)` stands where the engine keeps that rule. It is a constant `true` unless
-//! the feature `mutants` is on; then one rule at a time can be broken, on one thread. The code for
-//! a broken rule is mostly right there; longer pieces are in `planted.rs`.
+//! `rule!(OneVoteATerm)` guards the code that enforces that rule. It is a constant `true` unless
+//! the feature `mutants` is on; then one rule at a time can be broken, on one thread. The buggy
+//! alternative is usually next to it, or in `planted.rs`. `docs/format.md` explains the files.
 
 #[cfg(feature = "mutants")]
 use std::cell::Cell;
@@ -25,7 +25,7 @@ pub enum Rule {
     FailedSyncsAreFinal,
     /// An append is synced even if the next one begins a new segment.
     LastAppendOfASegmentIsSynced,
-    /// A segment that was cut, or recovered, is never written to again.
+    /// A segment (a file of the log) that was truncated or recovered is never written to again.
     NothingIsAppendedAfterACut,
     /// A segment is written once, from start to end.
     RecordsAreNeverOverwritten,
@@ -35,7 +35,7 @@ pub enum Rule {
     FailedWritesDoNotMoveTheEnd,
     /// Records of a removed segment are not valid in any other segment.
     EverySegmentHasItsOwnNonce,
-    /// A segment has a header before it has its name.
+    /// A segment's header is written before the file is renamed to its final name.
     SegmentsAreWrittenBeforeTheyAreNamed,
     /// A segment links to the last record before it that was not cut.
     SegmentsLinkToTheCut,
@@ -52,7 +52,7 @@ pub enum Rule {
     SyncsCompleteWhatTheyCovered,
     /// A sync covers every segment that has unsynced records.
     SyncsCoverAllSegments,
-    /// A sync also covers the names of these segments.
+    /// A sync also covers the directory entries of new segments.
     SyncsCoverNames,
     /// The records that a segment's header states to be durable are durable.
     FloorsAreDurable,
@@ -74,11 +74,11 @@ pub enum Rule {
     TornTailsAreCut,
     /// A bad record that was durable is corruption.
     DurableRecordsAreNeverCut,
-    /// A cut record may have been acknowledged, so the node is told.
+    /// Cutting off a torn record is reported, because the record may have been acknowledged.
     DoubtfulCutsAreReported,
     /// Records that were read may be only in the page cache, so they are written again.
     UnprovenRecordsAreWrittenAgain,
-    /// The copy of a tail gets its name once all of it is durable.
+    /// The segment with those rewritten records gets its final name only when it is fully durable.
     TailsAreCopiedWhole,
     /// A segment replaces the entries of older ones from its base on.
     NewerSegmentsHideOlderOnes,
@@ -106,15 +106,15 @@ pub enum Rule {
     ReadersHoldTheCleanerBack,
     /// A snapshot whose last entry is not in the log discards the whole log.
     InstallsKillOldSegments,
-    /// The log then continues in the snapshot's term.
+    /// After an install has discarded the log, the last term is the snapshot's.
     InstallsSetTheLastTerm,
     /// A log that has the snapshot's last entry is kept.
     InstallsKeepALongerLog,
-    /// On a full disk a snapshot is given the space that is held back.
+    /// On a full disk, the *reserve* (space that is held back) is released for a snapshot.
     ReservesAreLent,
-    /// That space is held back again afterwards.
+    /// The reserve is allocated again after the snapshot.
     ReservesAreHeldAgain,
-    /// What has arrived of a snapshot that its leader no longer sends is dropped.
+    /// A partly received snapshot is dropped when its leader stops sending it.
     AbandonedSnapshotsAreDropped,
 
     // --- Raft
@@ -131,13 +131,13 @@ pub enum Rule {
     /// A leader counts its own entries only once they are durable.
     LeadersCountWhatIsDurable,
     /// An entry of an older term is committed only together with one of the leader's own term
-    /// (figure 8).
+    /// (figure 8 of the Raft paper).
     OldTermsAreNotCommittedByCounting,
     /// A follower knows that the logs agree only up to the last entry of the leader's message.
     FollowersCommitWhatWasCompared,
     /// A leader may have been replaced without knowing it, so it asks a quorum before a read.
     ReadsAskAQuorum,
-    /// An answer to an earlier leadership of the same member does not count.
+    /// A leader ignores replies to messages that it sent in an earlier term.
     AnswersCountInTheirTerm,
     /// A leader steps down for a newer term even if it comes in an answer.
     LeadersStepDownForNewerTerms,
@@ -145,7 +145,7 @@ pub enum Rule {
     CoveredEntriesNeverConflict,
     /// A snapshot piece that was not expected is answered with the position of the expected one.
     FollowersSayWhereATransferGoesOn,
-    /// If the log after a snapshot was purged, that snapshot is of no use to a follower.
+    /// A transfer restarts with a newer snapshot if the entries after its own were purged.
     OutdatedTransfersBeginAgain,
     /// The membership changes by one server at a time.
     OneChangeAtATime,
@@ -157,8 +157,7 @@ pub enum Rule {
     TruncatedChangesAreUndone,
     /// A snapshot has the membership as of its last entry, not a newer one.
     SnapshotsHaveTheMembersOfTheirEnd,
-    /// A snapshot does not have the membership that its node was configured with, if that has
-    /// changed.
+    /// A snapshot reflects membership changes, not the node's initial configuration.
     SnapshotsHaveChangedMembers,
     /// A member that installs a snapshot adopts its membership.
     InstallsBringTheirMembers,

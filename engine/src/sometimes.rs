@@ -1,5 +1,5 @@
-//! Counts how often the engine reaches rare places in its code that no event shows. If a test
-//! campaign never reaches a place, it has not tested the code there.
+//! Coverage counters for rare paths in the engine that emit no `Event`. The simulator collects them
+//! with `take`, so that a test campaign can report the paths that it never reached.
 //!
 //! Each place is marked in the code by `sometimes!`, and counted separately for each thread.
 //! Without the feature `sometimes` the mark does nothing.
@@ -7,8 +7,8 @@
 #[cfg(feature = "sometimes")]
 use std::cell::Cell;
 
-/// Counts that the engine has reached this place. If a condition is given, it must hold. Without
-/// the feature the condition is not evaluated.
+/// Counts that the engine has reached this place. With a condition, counts only if it is true.
+/// Without the feature the condition is not evaluated.
 macro_rules! sometimes {
     ($spot:ident) => {
         sometimes!($spot, true)
@@ -32,7 +32,6 @@ macro_rules! spots {
         impl Spot {
             pub const ALL: &[Spot] = &[$(Spot::$spot,)*];
 
-            /// The name in kebab case, as in a report.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Spot::$spot => $name,)*
@@ -50,15 +49,15 @@ spots! {
     CutTailFoundAgain "cut-tail-found-again"
     /// More segments than the last one were not proven durable.
     UnprovenSegments "unproven-segments"
-    /// The torn tail contained whole segments, and a newer segment hides them.
+    /// The torn tail contained whole segments, and a newer segment supersedes them.
     TornSegmentsCut "torn-segments-cut"
-    /// A copied tail was so large that an empty segment was begun after it.
+    /// The copy of `TailCopied` was so large that an empty segment was begun after it.
     TailCopySealed "tail-copy-sealed"
     /// Records that were not proven durable were written again.
     TailCopied "tail-copied"
-    /// A segment was found that a newer one hides.
+    /// A segment was found that a newer one supersedes.
     HiddenSegment "hidden-segment-found"
-    /// A segment was found that an installed snapshot has declared dead.
+    /// A segment was found of a log that an installed snapshot has replaced.
     DeadSegment "dead-segment-found"
     /// An open removed some of the segments that are no longer needed.
     GarbageLimited "garbage-limited-by-open"
@@ -79,7 +78,7 @@ spots! {
     /// The commit hint was torn.
     HintTorn "commit-hint-torn"
     // --- writer
-    /// One group had more than one batch.
+    /// A *group* (the batches that the writer writes together) had more than one batch.
     GroupOfBatches "group-of-batches"
     /// A batch replaced entries of another one of its group.
     GroupReplacesItself "group-replaces-itself"
@@ -87,9 +86,9 @@ spots! {
     GroupAfterStall "group-after-stall"
     /// Some of the entries that became durable were already replaced by a batch in the queue.
     DurableHeldBack "durable-held-back"
-    /// A segment was begun in a prepared file.
+    /// A segment was begun in a preallocated file.
     PreparedUsed "prepared-segment-used"
-    /// A group was written with write-through.
+    /// A group was made durable by one `File::write_through`, without a separate sync.
     WrittenThrough "written-through"
     /// A segment was begun without a sync of the one before.
     RolledUnsynced "rolled-unsynced"
@@ -97,18 +96,18 @@ spots! {
     SyncOfSegments "sync-of-segments"
     /// The writer synced unasked: too much was unsynced, or the disk was nearly full.
     SyncedForRoom "synced-for-room"
-    /// Space was held back for a full disk.
+    /// The *reserve* was allocated: space that lets a snapshot be saved when the disk is full.
     ReserveHeld "reserve-held"
-    /// A snapshot was given the space that is held back.
+    /// A snapshot was given the reserve's space.
     ReserveLent "reserve-lent"
-    /// A segment was begun right after the snapshot, although that space was not whole.
+    /// A segment was begun right after the snapshot, although the reserve was not complete.
     BegunBehindSnapshot "begun-behind-snapshot"
     /// A segment could not be finished, and its file was left to the cleaner.
     SegmentGivenUp "segment-given-up"
     // --- cleaner, readers
     /// A reader kept segments that the snapshot covers.
     PurgeHeldByReader "purge-held-by-reader"
-    /// The trail kept segments that the snapshot covers.
+    /// `Options::trailing_entries` kept segments that the snapshot covers.
     PurgeHeldByTrail "purge-held-by-trail"
     /// An unlink failed, and the remaining files stay garbage.
     CleanedInPart "cleaned-in-part"
@@ -127,7 +126,7 @@ spots! {
     PiecesSuperfluous "pieces-superfluous"
     /// A leader no longer sends a snapshot that has arrived in part.
     PiecesAbandoned "pieces-abandoned"
-    /// The log after a snapshot was purged while it was being sent, so another one was begun.
+    /// The log was purged past a snapshot that was being sent, so a new transfer was begun.
     TransferBegunAgain "transfer-begun-again"
     /// Entries arrived while an install was being finished.
     AppendDuringInstall "append-during-install"
@@ -149,9 +148,9 @@ spots! {
 }
 
 impl Spot {
-    /// Whether only a separate store reaches this place. A replica of the simulator does not: it
-    /// accepts no bad slot, has no reader of its log, saves only what is durable, saves nothing
-    /// while a snapshot arrives, and leaves no append unsynced.
+    /// Whether only the simulation of a single store reaches this place. A simulated cluster member
+    /// does not: it accepts no bad slot, has no reader of its log, saves only durable entries,
+    /// saves nothing while a snapshot arrives, and leaves no append unsynced.
     pub fn is_of_a_store_alone(self) -> bool {
         matches!(
             self,
@@ -170,7 +169,7 @@ impl Spot {
         )
     }
 
-    /// Whether this place can only be reached with Raft.
+    /// Whether this place can only be reached with Raft. Such places must come last in the list.
     pub fn is_of_raft(self) -> bool {
         self >= Spot::PieceOutOfOrder
     }

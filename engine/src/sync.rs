@@ -1,4 +1,4 @@
-//! Everything that makes a thread wait: locks, conditions, other threads, and time.
+//! The engine's locks, condition variables, threads and deadlines: thin wrappers around `std`.
 //!
 //! The tests in `engine/shuttle` replace this module with one that decides which thread runs next,
 //! and use all other files unchanged.
@@ -12,8 +12,7 @@ use crate::job::Job;
 pub(crate) use std::sync::{Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread::JoinHandle;
 
-/// Takes the lock even if a thread has panicked under it, because that leaves nothing half
-/// changed.
+/// Locks the mutex, ignoring poisoning: a panic under it leaves nothing half changed.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -35,7 +34,7 @@ pub(crate) fn run<T>(job: Job<T>) -> T {
     job.run()
 }
 
-/// Waits for the condition, but at most this long. `guard` must belong to `mutex`.
+/// Waits with a timeout. `_mutex` is the guard's; only shuttle's version uses it.
 pub(crate) fn wait_at_most<'a, T>(
     condition: &Condvar,
     _mutex: &'a Mutex<T>,
@@ -48,7 +47,7 @@ pub(crate) fn wait_at_most<'a, T>(
         .0
 }
 
-/// A moment in the future.
+/// A deadline.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment(Instant);
 

@@ -1,6 +1,6 @@
-//! Gives arbitrary and damaged bytes to the decoders, the inspector and the open. They must not
-//! panic, must not allocate much more than the size of their input, and must end. The targets of
-//! `fuzz/` check the same for as long as you like.
+//! Feeds arbitrary and damaged bytes to the decoders, the inspector and `Store::open`. They must
+//! terminate, not panic, and not allocate much more than their input. `fuzz/` has the long-running
+//! version. For the byte offsets see `docs/format.md`; `seal` repairs a header's checksum.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -133,9 +133,9 @@ fn as_header(mut bytes: Vec<u8>, magic: &[u8; 8]) -> Sector {
     bytes.try_into().expect("sized above")
 }
 
-/// A way to spoil a file.
+/// A way to damage a file at a random offset.
 #[derive(Debug, Clone)]
-enum Spoil {
+enum Damage {
     Set(Vec<u8>),
     Cut,
     Append(Vec<u8>),
@@ -145,35 +145,35 @@ enum Spoil {
     Field(Vec<u8>),
 }
 
-fn spoil() -> impl Strategy<Value = Spoil> {
+fn damage() -> impl Strategy<Value = Damage> {
     let bytes = || vec(any::<u8>(), 1..80);
     let number = prop::sample::select(vec![0, 1, 7, 511, 1 << 31, u64::MAX >> 1, u64::MAX]);
     prop_oneof![
-        2 => bytes().prop_map(Spoil::Set),
-        1 => Just(Spoil::Cut),
-        1 => bytes().prop_map(Spoil::Append),
-        1 => bytes().prop_map(Spoil::Insert),
-        3 => number.prop_map(|n: u64| Spoil::Field(n.to_le_bytes().to_vec())),
-        1 => vec(any::<u8>(), 1..9).prop_map(Spoil::Field),
+        2 => bytes().prop_map(Damage::Set),
+        1 => Just(Damage::Cut),
+        1 => bytes().prop_map(Damage::Append),
+        1 => bytes().prop_map(Damage::Insert),
+        3 => number.prop_map(|n: u64| Damage::Field(n.to_le_bytes().to_vec())),
+        1 => vec(any::<u8>(), 1..9).prop_map(Damage::Field),
     ]
 }
 
-fn apply(bytes: &mut Vec<u8>, at: prop::sample::Index, how: &Spoil) {
+fn apply(bytes: &mut Vec<u8>, at: prop::sample::Index, how: &Damage) {
     let at = if bytes.is_empty() {
         0
     } else {
         at.index(bytes.len())
     };
     match how {
-        Spoil::Set(with) => {
+        Damage::Set(with) => {
             let n = with.len().min(bytes.len() - at);
             bytes[at..at + n].copy_from_slice(&with[..n]);
         }
-        Spoil::Cut => bytes.truncate(at),
-        Spoil::Append(with) => bytes.extend(with),
-        Spoil::Insert(with) => drop(bytes.splice(at..at, with.iter().copied())),
-        Spoil::Field(with) => {
-            // Of the header, where the fields are.
+        Damage::Cut => bytes.truncate(at),
+        Damage::Append(with) => bytes.extend(with),
+        Damage::Insert(with) => drop(bytes.splice(at..at, with.iter().copied())),
+        Damage::Field(with) => {
+            // A 4-aligned offset among the header's fields, after the magic and the version.
             let at = 12 + at % 80 / 4 * 4;
             if let Some(sector) = bytes.get_mut(..SECTOR) {
                 sector[at..at + with.len()].copy_from_slice(with);
@@ -232,7 +232,7 @@ proptest! {
         let mut segment = as_header(header, b"AFTIMSEG").to_vec();
         segment.extend(records);
         if sealed {
-            // So that the name is right, and of this log.
+            // Use the hard state's log ID, and the base and generation of the file name below.
             let id: [u8; 8] = disk.contents()["/log/hardstate"][16..24].try_into().expect("8");
             segment[16..24].copy_from_slice(&id);
             segment[24..40].fill(0);
@@ -251,10 +251,11 @@ proptest! {
 
     #[test]
     fn a_spoilt_directory_is_looked_at_and_opened(
-        spoils in vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), spoil()), 1..4),
+        damages in vec(
+            (any::<prop::sample::Index>(), any::<prop::sample::Index>(), damage()), 1..4),
     ) {
         let disk = sample();
-        for (file, at, how) in spoils {
+        for (file, at, how) in damages {
             let contents = disk.contents();
             let names: Vec<_> = contents.keys().filter(|name| !name.ends_with("LOCK")).collect();
             let name = names[file.index(names.len())];
@@ -283,7 +284,7 @@ fn a_length_is_not_believed_before_the_files_own() {
     let first = record.first_chunk().expect("40 bytes");
     let decoded = RecordHeader::decode(first, nonce).expect("it looks like a record");
     assert!(decoded.data_len > 1 << 29);
-    // More than is read at once: the file's end does not come in sight by itself.
+    // Make the file longer than one read, so that no short read reveals its length.
     bytes.resize(20_000, 0);
     disk.put(name, bytes);
     let store = open(&disk).expect("it is in a sealed segment");
@@ -293,7 +294,7 @@ fn a_length_is_not_believed_before_the_files_own() {
     check(&disk);
 }
 
-/// The same behind the end of the log, where an open looks for records.
+/// A forged length after the log's last record, where recovery searches for more records.
 #[test]
 fn a_length_behind_the_end_is_not_believed() {
     let disk = sample();
@@ -315,7 +316,7 @@ fn a_length_behind_the_end_is_not_believed() {
     assert!(allocated <= 2 * input + BUFFER_BYTES, "{allocated}");
 }
 
-/// And of the membership in a snapshot.
+/// A snapshot's header claims a membership of 1 MiB, more than the file has.
 #[test]
 fn the_length_of_a_membership_is_not_believed() {
     let disk = sample();
@@ -370,13 +371,13 @@ fn the_numbers_of_a_header_have_limits() {
         let sector = with_number(header.encode(), at, number);
         SegmentHeader::decode(&sector).unwrap().is_some()
     };
-    let (base, generation, end) = (24, 32, 64);
+    let (base, generation, end) = (24, 32, 64); // offsets in the header
     for (at, lowest) in [(base, 1), (generation, 1), (end, 0)] {
         assert!(segment(at, lowest) && segment(at, MAX));
         assert!(lowest == 0 || !segment(at, 0));
         assert!(!segment(at, MAX + 1) && !segment(at, u64::MAX));
     }
-    // Two records lie before the base.
+    // Offset 76 counts the records before the base that were not known durable. Only two exist.
     let unproven = |count: u64| segment(76, count);
     assert!(unproven(0) && unproven(2) && !unproven(3) && !unproven(u64::from(u32::MAX)));
     let slot = |number: u64| {

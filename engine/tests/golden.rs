@@ -1,9 +1,9 @@
 //! The *golden* directories in `golden/` were written by each version of the format. They must
 //! always open, and hold what the text file next to each (its *listing*) says.
 //!
-//! `AFTERIMAGE_GOLDEN=write cargo test -p afterimage-engine --test golden` writes
-//! those of the current version that are not there yet. What is there is never
-//! written again: a change of the format gets a new number and a new directory.
+//! `AFTERIMAGE_GOLDEN=write cargo test -p afterimage-engine --test golden` writes the missing
+//! directories. Existing ones are never rewritten: a change of the format gets a new version
+//! number and new directories.
 
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
@@ -42,7 +42,7 @@ const DIRECTORIES: [(u32, &str); 11] = [
 
 const HARD_STATE: &str = "hardstate";
 
-/// A fixed time and counted entropy, so that the same bytes are written each time.
+/// A fixed time and a counter for randomness, so that the same bytes are written each time.
 #[derive(Default)]
 struct FixedEnv(CountingEnv);
 
@@ -61,7 +61,7 @@ fn open(dir: &Path) -> Result<(Store, afterimage_engine::store::Report), Error> 
         fs: Arc::new(OsFs),
         env: Arc::new(FixedEnv::default()),
     };
-    // Options that one directory was written with harm no other.
+    // One set of options serves all directories, although each needs only some of them.
     let options = Options {
         segment_bytes: 1500,
         chunk_bytes: 512,
@@ -89,7 +89,7 @@ fn copy_files(from: &Path, to: &Path) {
     }
 }
 
-/// What a directory holds, for people.
+/// Opens the store in `dir`, and describes its content as text.
 fn listing(dir: &Path) -> String {
     let (store, report) = open(dir).unwrap();
     let mut out = String::new();
@@ -113,7 +113,7 @@ fn listing(dir: &Path) -> String {
     out
 }
 
-/// Writes the directory of this name as this version does.
+/// Produces the golden directory `name` in `dir`, with the current code.
 fn write(name: &str, dir: &Path) {
     let (store, _) = open(dir).unwrap();
     match name {
@@ -126,7 +126,7 @@ fn write(name: &str, dir: &Path) {
         }
         "snapshot-gap" => {
             append(&store, 1, 12);
-            // First a snapshot of its own, then a leader's that discards the log.
+            // Save a local snapshot, then install one from a leader, which discards the log.
             store.save(meta(8), vec![8; 700]);
             finish(&mut store.receive(meta(40), vec![40; 1300]));
             replace(&store, 7, 41, 5);
@@ -150,6 +150,7 @@ fn write(name: &str, dir: &Path) {
             append(&store, 1, 30);
             store.save(meta(24), vec![24; 40]);
             store.clean();
+            // The start of the log is purged, but the 8 trailing entries (17 to 24) stay.
             assert!((Index(2)..=Index(17)).contains(&store.first_index()));
         }
         "snapshot-chunks" => {
@@ -229,7 +230,7 @@ fn directories_of_every_version_open_and_hold_what_they_did() {
         assert_eq!(verified.is_clean(), !torn, "v{version} {name}");
         for _ in 0..2 {
             let found = listing(copy.path());
-            // What was torn is gone after the first open, and all is proven.
+            // Ignore the lines that an open changes: it cuts a torn tail and syncs the rest.
             let line = |line: &&str| !line.starts_with("proven") && !line.starts_with("torn");
             let lines = |text: &str| {
                 text.lines()
@@ -274,8 +275,8 @@ fn this_version_still_writes_what_its_directories_hold() {
     }
 }
 
-/// Brings a listing up to date. It was written before an open counted what a snapshot covers as
-/// proven durable.
+/// Raises the `proven` line of a stored listing to the snapshot's last index. Older listings date
+/// from before an open counted the entries in a snapshot as proven durable.
 fn with_snapshot_proven(list: &str) -> String {
     let number = |before: &str| -> Option<u64> {
         let (_, rest) = list.split_once(before)?;
@@ -290,17 +291,16 @@ fn with_snapshot_proven(list: &str) -> String {
     list.replace(&line, &format!("proven {}\n", proven.max(covered)))
 }
 
-/// All files of a directory, by name.
 fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
     let files = fs::read_dir(dir).unwrap().map(|file| file.unwrap());
     let named = |file: fs::DirEntry| file.file_name().into_string().unwrap();
     let files = files.map(|file| (fs::read(file.path()).unwrap(), named(file)));
     let files = files.map(|(bytes, name)| (name, bytes));
-    // The reserve for a full disk has no content.
+    // This file only holds back space for a full disk.
     files.filter(|(name, _)| name != "reserve.tmp").collect()
 }
 
-/// The highest version that a file of a directory names.
+/// The highest format version in the headers of these files.
 fn newest_version(files: &BTreeMap<String, Vec<u8>>) -> u32 {
     let named = files.values().filter_map(|bytes| bytes.get(8..12));
     let versions = named.map(|bytes| u32::from_le_bytes(bytes.try_into().unwrap()));
@@ -323,7 +323,7 @@ fn write_golden() {
     }
 }
 
-/// Says version `VERSION + 1` in one sector, under a right checksum.
+/// Sets the version in one header sector to `VERSION + 1`, and recomputes its checksum.
 fn raise_version(file: &Path, sector: usize) {
     let mut bytes = fs::read(file).unwrap();
     let sector = &mut bytes[sector * SECTOR..][..SECTOR];
@@ -360,7 +360,7 @@ fn a_newer_version_is_refused_by_name_and_left_alone() {
             assert!(said.contains(part), "{said}");
         }
         assert_eq!(fs::read(&file).unwrap(), before);
-        // The tools say so, and offer no way around it.
+        // The inspector reports the version too, and proposes no repair.
         let inspector = Inspector::open(Arc::new(OsReadOnly), copy.path()).unwrap();
         let problems = inspector.verify().unwrap().problems;
         assert!(

@@ -6,11 +6,11 @@ use afterimage_engine::fs::OsFs;
 use afterimage_engine::store::{Options, SnapshotSource, Store};
 use afterimage_testing::{CountingAllocator, StoreExt, batch, finish, heap_of, meta, open_on};
 
-/// The state, in bytes. Not a whole number of chunks.
+/// The size of the snapshot's data in bytes. Deliberately not a multiple of the file's chunk size.
 const STATE: usize = (256 << 20) + 12_345;
-/// What a leader sends at once, in bytes: no divisor of a chunk either.
+/// The bytes that a leader sends in one message. Deliberately not a divisor of the chunk size.
 const PIECE: usize = 100_000;
-/// More than this is never on the heap, in bytes, besides one chunk.
+/// The heap that an operation may use in addition to one chunk, in bytes.
 const HEAP: usize = 4 << 20;
 
 /// A state whose bytes are generated when they are read.
@@ -24,13 +24,13 @@ impl SnapshotSource for Generated {
     fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
         let from = out.len();
         let n = max.min(STATE - self.offset);
-        // Eight bytes a number, no two of them alike, so that no two chunks are.
-        let behind = self.offset % 8;
+        // The data is a sequence of distinct 8-byte numbers, so that all chunks differ.
+        let already_read = self.offset % 8;
         for number in self.offset / 8..(self.offset + n).div_ceil(8) {
             let mixed = (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             out.extend_from_slice(&mixed.to_le_bytes());
         }
-        out.drain(from..from + behind);
+        out.drain(from..from + already_read);
         out.truncate(from + n);
         self.crc.update(&out[from..]);
         self.offset += n;
@@ -54,7 +54,7 @@ fn open(dir: &Path) -> Store {
     open_on(OsFs, dir, Options::default()).unwrap().0
 }
 
-/// Reads all of it, which checks each chunk's CRC; the CRC of the whole.
+/// Passes each chunk of the snapshot to `visit`, with its offset. Returns the CRC of all data.
 fn read(store: &Store, mut visit: impl FnMut(u64, Vec<u8>)) -> u32 {
     let reader = store.open_snapshot().unwrap().unwrap();
     let mut crc = crc32fast::Hasher::new();
@@ -81,7 +81,8 @@ fn send(from: &Store, to: &Store) {
             }
         }
     });
-    assert!(install.push(install.wanted(), Vec::new(), true));
+    let done = true;
+    assert!(install.push(install.wanted(), Vec::new(), done));
     finish(&mut install);
     assert!(install.outcome().unwrap().taken);
 }
@@ -115,7 +116,7 @@ fn a_snapshot_larger_than_the_heap_is_saved_read_and_installed() {
     assert!(heap.peak < bound, "an install takes {heap:?}");
     drop(leader);
 
-    // What is durable, and not what is remembered.
+    // Reopen the follower, to check its files rather than its memory.
     drop(follower);
     let (follower, heap) = heap_of(|| open(&dir.path().join("follower")));
     assert!(heap.peak < bound, "an open takes {heap:?}");

@@ -1,5 +1,5 @@
-//! An open writes again the end of the log that was never synced (the *tail*). It needs far less
-//! memory for that than the tail's size.
+//! Opening a store copies the unsynced end of the log (the *tail*) into a new segment. This test
+//! checks that the copy needs far less memory than the tail's size, and is made only once.
 
 use std::path::Path;
 
@@ -10,12 +10,12 @@ use afterimage_testing::{CountingAllocator, StoreExt, heap_of, open_on};
 
 /// Data of one entry, in bytes.
 const ENTRY: usize = 10_000;
-/// Entries: 64 MB.
+/// 64 MB in total.
 const ENTRIES: u64 = 6_400;
 /// The entries up to here are synced.
 const SYNCED: u64 = 100;
-/// More than this is never on the heap, in bytes.
-const HEAP: usize = 8 << 20;
+/// How much the heap may grow during the open: about an eighth of the tail.
+const HEAP_BYTES_MAX: usize = 8 << 20;
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
@@ -51,7 +51,7 @@ fn a_tail_larger_than_the_memory_is_written_again_once() {
     drop(store);
 
     let ((store, report), grown) = heap_of(|| open(dir.path()));
-    assert!(grown.peak < HEAP, "{grown:?}");
+    assert!(grown.peak < HEAP_BYTES_MAX, "{grown:?}");
     assert!(
         report.proven_index <= Index(SYNCED),
         "{:?}",
@@ -61,8 +61,8 @@ fn a_tail_larger_than_the_memory_is_written_again_once() {
     for index in 1..=ENTRIES {
         assert_eq!(store.entry(Index(index)).unwrap(), entry(index));
     }
-    // Of the tail only its copy is left, and an empty segment which states that the copy is
-    // durable.
+    // Cleaning removes the tail's 50 or more old segments. The copy remains, followed by an empty
+    // segment whose header proves it durable. So the next open has nothing to copy.
     store.clean();
     assert!(store.status().segments < 6, "{:?}", store.status());
     drop(store);

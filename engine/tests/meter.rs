@@ -1,4 +1,5 @@
-//! What a `Meter` counts of a store on a real disk.
+//! Tests `Meter`, which wraps a store's host (its filesystem and environment) to count syncs, bytes
+//! and events. The store is on the real disk. `batch(index, bytes)` is a batch of one entry.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,9 +35,10 @@ fn a_meter_counts_what_the_disk_took() {
     let before = meter.stats(threads.store());
     assert_eq!(before.store.last_index, Index(40));
     assert_eq!(before.store.durable_index, Index(40));
-    // 40 kB in segments of 16.
+    // 40 kB of entries, in segments of 16 KiB.
     assert!((2..=4).contains(&before.segments_begun), "{before:?}");
     assert_eq!(before.store.segments as u64, before.segments_begun);
+    // About one data sync for each of the 40 appends.
     let appends = before.data_syncs.count();
     assert!((36..=42).contains(&appends), "{appends}");
     assert!(before.data_syncs.quantile_us(500) <= before.data_syncs.quantile_us(1000));
@@ -68,7 +70,7 @@ fn a_meter_counts_what_the_disk_took() {
     assert_eq!(meter.stats(threads.store()).truncations, 1);
     threads.close().unwrap();
 
-    // It goes on counting when the store is opened again.
+    // The meter keeps its counts when the store is opened again.
     let threads = Threads::start(open(&meter, OsFs, dir.path())).unwrap();
     let again = meter.stats(threads.store());
     assert_eq!((again.recoveries, again.poisonings), (2, 0));
@@ -92,7 +94,8 @@ fn a_meter_counts_a_failed_sync() {
     assert_eq!(stats.store.durable_index, Index(0));
 }
 
-/// `Event::Appended` names each entry by a checksum, which takes time.
+/// `Event::Appended` carries a checksum of each entry. That takes time to compute, so the event is
+/// built only if the environment has an observer.
 #[test]
 fn entries_are_named_only_for_those_who_listen() {
     assert!(!SystemEnv::unobserved().unwrap().wants_entries());

@@ -1,5 +1,5 @@
-//! The file operations that an append, a roll (the change to a new segment), a truncation and so on
-//! take, one by one. The syncs among them are their cost, which `docs/performance.md` cites.
+//! Pins the exact file operations of an append, a *roll* (the change to a new segment file), a
+//! truncation and so on. `docs/performance.md` cites their numbers of syncs.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
@@ -16,10 +16,12 @@ use afterimage_testing::{
 };
 
 const SEGMENT_BYTES: u64 = 4096;
+const WRITE_THROUGH: bool = true;
+const BUFFERED: bool = false;
 /// The advice on which the real disk drops pages from the page cache.
 const DROP_PAGES: Op = Op::Advise(Advice::WillWriteThrough);
 
-/// A store on a real disk that reports each operation which changes it, and [`DROP_PAGES`].
+/// A store on a real disk that records each operation that changes the disk, and [`DROP_PAGES`].
 struct Rig {
     store: Store,
     ops: Receiver<Op>,
@@ -28,7 +30,7 @@ struct Rig {
 
 impl Rig {
     fn new() -> Self {
-        Rig::with_segments(SEGMENT_BYTES, false)
+        Rig::with_segments(SEGMENT_BYTES, BUFFERED)
     }
 
     /// `writes_through`: a file can write and sync in one operation.
@@ -78,6 +80,7 @@ impl Rig {
         self.ops_of(Store::write_submitted)
     }
 
+    /// Runs the preallocator, which fills a file with zeros to become the next segment.
     fn prepare(&self) -> Vec<Op> {
         self.ops_of(Store::prepare)
     }
@@ -89,25 +92,25 @@ fn entries(from: u64, count: u64) -> Vec<Entry> {
 }
 
 /// What it takes to begin a segment in a prepared file.
-const PREPARED: [Op; 4] = [Write, Sync, Rename, SyncDir];
+const BEGIN_SEGMENT: [Op; 4] = [Write, Sync, Rename, SyncDir];
 
 #[test]
 fn an_append_costs_one_write_and_one_sync() {
     let rig = Rig::new();
     rig.prepare();
-    assert_eq!(rig.append(1, 1), PREPARED);
+    assert_eq!(rig.append(1, 1), BEGIN_SEGMENT);
     assert_eq!(rig.append(2, 2), [Write, Sync]);
     assert_eq!(rig.append(4, 1), [Write, Sync]);
 }
 
-/// Except for a group so large that a part of it is written before the rest.
+/// The exception is an append that is too large for one write.
 #[test]
 fn an_append_is_one_operation_where_the_file_writes_through() {
-    let rig = Rig::with_segments(SEGMENT_BYTES, true);
+    let rig = Rig::with_segments(SEGMENT_BYTES, WRITE_THROUGH);
     rig.prepare();
-    assert_eq!(rig.append(1, 1), PREPARED);
+    assert_eq!(rig.append(1, 1), BEGIN_SEGMENT);
     assert_eq!(rig.append(2, 1), [WriteThrough]);
-    // Of 600 KiB, in pieces of 256.
+    // 600 KiB, written in pieces of 256 KiB.
     assert_eq!(rig.append(3, 600), [Write, Write, Write, Sync]);
     let Rig { store, dir, .. } = rig;
     drop(store);
@@ -125,11 +128,11 @@ fn a_roll_costs_two_syncs_and_nothing_in_the_old_segment() {
     rig.append(1, 4); // fills the segment
     for roll in 0..5 {
         rig.prepare();
-        assert_eq!(rig.append(5 + roll * 4, 4), PREPARED);
+        assert_eq!(rig.append(5 + roll * 4, 4), BEGIN_SEGMENT);
     }
     // Without a prepared file one is created, but there are no more syncs.
     let mut created = vec![Create];
-    created.extend(PREPARED);
+    created.extend(BEGIN_SEGMENT);
     assert_eq!(rig.append(25, 4), created);
 }
 
@@ -163,7 +166,7 @@ fn appends_without_a_sync_leave_all_of_it_to_one() {
 /// A write-through makes only its own bytes durable, not the unsynced ones before them.
 #[test]
 fn nothing_is_written_through_behind_what_is_unsynced() {
-    let rig = Rig::with_segments(SEGMENT_BYTES, true);
+    let rig = Rig::with_segments(SEGMENT_BYTES, WRITE_THROUGH);
     rig.prepare();
     rig.append(1, 1);
     assert_eq!(rig.append_unsynced(2, 1), [Write]);
@@ -176,10 +179,10 @@ fn a_truncation_costs_what_a_roll_does() {
     let rig = Rig::new();
     rig.append(1, 3);
     rig.prepare();
-    assert_eq!(rig.append(2, 1), PREPARED);
+    assert_eq!(rig.append(2, 1), BEGIN_SEGMENT);
     rig.prepare();
     let truncated = rig.truncate(2);
-    assert_eq!(truncated, PREPARED);
+    assert_eq!(truncated, BEGIN_SEGMENT);
     assert_eq!(rig.store.last_index(), Index(1));
 }
 
@@ -192,10 +195,10 @@ fn a_hard_state_costs_one_write_and_one_sync() {
     }
 }
 
-/// An append that is synced meanwhile waits for one MiB of zeros, not for all.
+/// So the sync of a concurrent append waits for at most 1 MiB of zeros, not for the whole file.
 #[test]
 fn zeros_are_synced_piece_by_piece() {
-    let rig = Rig::with_segments(3 << 20, false);
+    let rig = Rig::with_segments(3 << 20, BUFFERED);
     let pieces = [Write, Sync].repeat(3);
     assert_eq!(rig.prepare(), [&[Create], &*pieces].concat());
 }
@@ -204,7 +207,7 @@ fn zeros_are_synced_piece_by_piece() {
 /// cache are faster if the pages stay.
 #[test]
 fn pages_of_zeros_are_dropped_where_the_last_append_was_written_through() {
-    let rig = Rig::with_segments(3 << 20, true);
+    let rig = Rig::with_segments(3 << 20, WRITE_THROUGH);
     assert_eq!(rig.prepare().pop(), Some(Sync));
     rig.append(1, 1);
     assert_eq!(rig.append(2, 1), [WriteThrough]);

@@ -1,5 +1,5 @@
-//! All ways to read the log return the same entries, whether or not the store knows the records'
-//! offsets yet. Each of them names a bad record.
+//! All ways to read the log return the same entries, also after a reopen, when the store does not
+//! know the records' file offsets yet. A read of a damaged record reports its file and offset.
 
 use std::path::Path;
 
@@ -38,7 +38,7 @@ fn append(store: &Store, indexes: std::ops::RangeInclusive<u64>) {
     }
 }
 
-/// All ways to read see the entries up to `last`, from anywhere on.
+/// Checks that `entry`, `visit`, `term`, `scan` and `entries` return the entries 1 to `last`.
 fn check(store: &Store, last: u64) {
     for index in 1..=last {
         let index = index * 7919 % last + 1; // in no order
@@ -74,7 +74,7 @@ fn all_ways_to_read_agree_before_and_after_an_open() {
     append(&store, 1..=1500);
     check(&store, 1500);
     drop(store);
-    // After an open the records' offsets are unknown. They are learnt in another order now.
+    // After an open the store learns the records' offsets as it reads. Begin in the middle.
     for last in [1500, 1501] {
         let store = open(dir.path());
         let mut reader = store.scan(Index(700));
@@ -110,7 +110,7 @@ fn a_bad_record_is_named_by_the_reads_that_reach_it() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     append(&store, 1..=1500);
-    // The data of this one and no other byte of the file.
+    // Find the data of one entry in the segment files, and flip one bit of it.
     let bad = 600;
     let data = &entry(bad).data;
     assert!(data.len() > 400, "easily found");
@@ -128,7 +128,8 @@ fn a_bad_record_is_named_by_the_reads_that_reach_it() {
     let flipped = [data[5] ^ 1];
     let file = OsFs.open(&path).unwrap();
     file.write_all_at(&flipped, at as u64 + 5).unwrap();
-    let offset = at as u64 - 40;
+    let record_header_bytes = 40;
+    let offset = at as u64 - record_header_bytes;
     let is_named = |result: Result<(), Error>| match result {
         Err(Error::Corrupt {
             path: named,
@@ -137,7 +138,7 @@ fn a_bad_record_is_named_by_the_reads_that_reach_it() {
         }) => (named, found) == (path.clone(), offset),
         _ => false,
     };
-    // With the places known, and without.
+    // First with the store that wrote the records and knows their offsets, then after a reopen.
     let mut known = Some(store);
     for _ in 0..2 {
         let store = known.take().unwrap_or_else(|| open(dir.path()));

@@ -1,5 +1,6 @@
-//! The production host (`Threads`) on a real disk: when batches become durable, and which thread
-//! writes them.
+//! Tests of `Threads`, which runs a store in production: when batches become durable on a real
+//! disk, and which thread writes them. `append` and `queue` both submit a batch and return a
+//! *ticket*, its sequence number, to `wait` for. Only `append` wakes the log thread.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -36,7 +37,7 @@ fn what_was_waited_for_is_there_after_reopening() {
     check_reopening(OsBuffered);
 }
 
-/// A sync, a wait, the close and a synced append each make it durable.
+/// A sync, a wait, the close and a synced append each make earlier unsynced entries durable.
 #[test]
 fn what_was_appended_unsynced_is_durable_on_request() {
     let dir = tempfile::tempdir().unwrap();
@@ -95,7 +96,7 @@ fn what_may_be_left_unsynced_has_a_limit() {
     while store.written() < last {
         std::thread::yield_now();
     }
-    // 304 bytes each with what a record adds, so that 134 make the limit.
+    // An entry takes 304 bytes on disk, so at most 134 fit in the limit of 40 KiB.
     assert!(store.durable_index() >= Index(1000 - 134));
     threads.close().unwrap();
 }
@@ -106,7 +107,7 @@ fn what_was_written_through_is_there_after_reopening() {
 }
 
 fn check_reopening(fs: impl Fs + 'static) {
-    // On the disk of the build, for a tmpfs may know no direct writes.
+    // Use the build directory, because a tmpfs may not support direct writes.
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let threads = start(fs, dir.path());
     std::thread::scope(|scope| {
@@ -132,7 +133,8 @@ fn check_reopening(fs: impl Fs + 'static) {
     }
 }
 
-/// The background thread is also woken after each MiB of appends, but that could be too late.
+/// Starting a segment must wake the thread that preallocates the next one. Its other wake-up, after
+/// each MiB of appends, is never reached here.
 #[test]
 fn the_next_segment_is_prepared_as_soon_as_one_is_begun() {
     let dir = tempfile::tempdir().unwrap();
@@ -195,6 +197,7 @@ fn a_waiting_caller_writes_the_queued_batches() {
     assert_eq!(report.last_index, Index(1_600));
 }
 
+/// `queue` blocks while too much data is in flight, so a failure shows as a hang.
 #[test]
 fn a_full_queue_is_written_although_nobody_waits() {
     let dir = tempfile::tempdir().unwrap();
@@ -238,7 +241,7 @@ fn a_failed_sync_fails_all_waiting_callers_and_everything_after() {
         }
     });
     threads.wait(good).unwrap();
-    // The disk is well again, but nothing says what it kept.
+    // Syncs work again, but the failed one may have lost data, so the store must keep failing.
     broken.set(false);
     assert!(threads.append(batch(3)).is_err());
     assert!(threads.close().is_err());

@@ -75,12 +75,13 @@ impl Subscriber for Notes {
     }
 }
 
-fn open(broken: &Switch, dir: &Path) -> (Store, Report) {
+/// Opens a traced store whose file syncs fail while `sync_fails` is on.
+fn open(sync_fails: &Switch, dir: &Path) -> (Store, Report) {
     let options = Options {
         segment_bytes: 1024,
         ..Options::default()
     };
-    let host = Tracer::host(host(failing(Op::Sync, broken)));
+    let host = Tracer::host(host(failing(Op::Sync, sync_fails)));
     Store::open(host, dir, options).run().unwrap()
 }
 
@@ -98,8 +99,8 @@ fn a_stores_life_is_told() {
 
 fn life(notes: &Notes) {
     let dir = tempfile::tempdir().unwrap();
-    let broken = Switch::default();
-    let (store, _) = open(&broken, dir.path());
+    let sync_fails = Switch::default();
+    let (store, _) = open(&sync_fails, dir.path());
     assert_eq!(
         notes.take(),
         [
@@ -119,7 +120,7 @@ fn life(notes: &Notes) {
             "+roll",
             "DEBUG segment begun base=1 generation=1",
             "-roll",
-            // The second append is in it, and of no interest.
+            // A roll starts a new segment. The second append needs none, and logs nothing.
             "+roll",
             "DEBUG segment begun base=3 generation=2",
             "-roll",
@@ -138,22 +139,22 @@ fn life(notes: &Notes) {
             "-clean",
         ],
     );
-    broken.set(true);
+    sync_fails.set(true);
     assert!(append(&store, &mut writer, 4).is_err());
     let poisoned =
         "ERROR a write or a sync failed: nothing is acknowledged until the store is opened again";
     assert_eq!(notes.take(), [poisoned]);
-    broken.set(false);
+    sync_fails.set(false);
     drop((writer, store));
-    let (store, report) = open(&broken, dir.path());
-    let told = notes.take();
-    assert_eq!(told.first().map(String::as_str), Some("+recovery"));
-    assert!(told.contains(&format!("DEBUG {}", report.decisions[0])));
+    let (store, report) = open(&sync_fails, dir.path());
+    let lines = notes.take();
+    assert_eq!(lines.first().map(String::as_str), Some("+recovery"));
+    assert!(lines.contains(&format!("DEBUG {}", report.decisions[0])));
     let mut writer = store.writer();
-    // With the record that was not synced then, the segment is full.
+    // The record whose sync failed was recovered. With it, the segment is full.
     let next = report.last_index.next().0;
     append(&store, &mut writer, next).unwrap();
-    broken.set(true);
+    sync_fails.set(true);
     assert!(append(&store, &mut writer, next + 1).is_err());
     // The span of a roll that failed is closed too.
     assert!(notes.open.lock().unwrap().is_empty());

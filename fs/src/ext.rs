@@ -1,11 +1,11 @@
-//! Reads and writes that are complete: they call a [`File`] again if it stops early.
+//! Helpers for any [`File`] and [`Fs`] that continue after short reads and writes.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::{File, Fs};
 
-/// Complete reads and writes: the calls of [`File`] may stop early.
+/// Complete reads and writes. One `read_at` or `write_at` may transfer fewer bytes than asked.
 pub trait FileExt: File {
     /// Writes all of `buf`. After an error some of it may have been written.
     fn write_all_at(&self, mut buf: &[u8], mut offset: u64) -> io::Result<()> {

@@ -47,9 +47,9 @@ pub trait Fs: Send + Sync + fmt::Debug {
     fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// The directory itself, as a filesystem: paths are relative to it, and `.` is the directory.
-    /// It stays the same one when it is renamed, or when the process changes its working
-    /// directory. `None`, the default: each operation looks up its whole path again.
+    /// Opens `dir` as a filesystem of its own, as for `openat`: paths are relative to it, even
+    /// after it is renamed or the process changes its working directory. `None`, the default:
+    /// unsupported, so each operation must look up its whole path.
     fn in_dir(&self, _dir: &Path) -> io::Result<Option<Arc<dyn Fs>>> {
         Ok(None)
     }

@@ -1,5 +1,6 @@
 #![no_main]
-//! The two slots of the hard state: the first is made right for half of the inputs.
+//! Fuzzes the file of the hard state (term and vote): inspecting and opening it must not panic. For
+//! half of the inputs, `head` gives the first of its two slots a valid header and checksum.
 
 use afterimage_fuzz::{Memory, exercise, head};
 use libfuzzer_sys::fuzz_target;

@@ -1,6 +1,6 @@
 #![no_main]
-//! The text form of a plan, bare and in a seed file. What is read and written
-//! again is the same.
+//! Fuzzes the parsers of simulation plans and of seed files. Neither may panic, and a plan that
+//! parses must stay the same when it is printed and parsed again.
 
 use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::SeedFile;

@@ -1,5 +1,6 @@
 #![no_main]
-//! One record, of a nonce of the input's choice.
+//! Fuzzes the parser of one log record: it must not panic, or claim bytes beyond the input. The
+//! first 8 input bytes are the nonce that seeds the CRCs. Layout: `engine/src/log/record.rs`.
 
 use afterimage_engine::format::{Parsed, parse_record};
 use libfuzzer_sys::fuzz_target;
@@ -23,9 +24,9 @@ fuzz_target!(|data: &[u8]| {
     }
 });
 
-/// Right checksums for what the header says.
+/// Fixes the CRCs of the 40-byte header and of the record (44 bytes or more), to get past them.
 fn repair(bytes: &mut [u8], nonce: u64) {
-    bytes[5] = 0;
+    bytes[5] = 0; // flags
     let crc = |parts: [&[u8]; 2]| {
         let mut crc = crc32fast::Hasher::new();
         crc.update(&nonce.to_le_bytes());

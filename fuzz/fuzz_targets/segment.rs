@@ -1,5 +1,6 @@
 #![no_main]
-//! A segment: its header is made right for half of the inputs.
+//! Fuzzes the reading of a segment (a log file). The input becomes the only segment of a store in
+//! memory, which `exercise` inspects, opens and reads. None of that may panic.
 
 use afterimage_engine::format::SegmentHeader;
 use afterimage_fuzz::{directory, exercise, head};
@@ -11,6 +12,7 @@ fuzz_target!(|data: &[u8]| {
     };
     let mut bytes = bytes.to_vec();
     if mode % 2 == 0 {
+        // Fix the header's magic, version, log ID and checksum, so that parsing gets past them.
         head(&mut bytes, b"AFTIMSEG");
     }
     let header = bytes

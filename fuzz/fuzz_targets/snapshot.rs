@@ -1,5 +1,7 @@
 #![no_main]
-//! A snapshot: its header is made right for half of the inputs.
+//! Fuzzes the snapshot file: `exercise` inspects, opens and reads a store with the input as its
+//! snapshot. If the first byte is even, `head` first fixes the header's magic, version, log id and
+//! checksum, so that the decoder gets past them.
 
 use afterimage_engine::format::decode_membership;
 use afterimage_fuzz::{directory, exercise, head};

@@ -1,4 +1,5 @@
-//! What the targets share: a directory in memory that holds the input.
+//! Helpers of the fuzz targets: they put the input into a store's directory in memory, and call
+//! `exercise`. Errors about bad data are fine; a panic is a bug.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use afterimage_testing::{StoreExt, seal, vote};
 
 pub use afterimage_testing::Memory;
 
-/// The log that all files are of.
+/// The log ID in all file headers. A store rejects files of another log.
 pub const LOG_ID: u64 = 7;
 const DIR: &str = "/log";
 
@@ -26,7 +27,7 @@ pub fn head(file: &mut [u8], magic: &[u8; 8]) {
     }
 }
 
-/// A directory with a whole hard state.
+/// A store's directory with only a valid hard state.
 pub fn directory() -> Memory {
     let slot = |sequence| Slot {
         log_id: LOG_ID,
@@ -41,7 +42,7 @@ pub fn directory() -> Memory {
     disk
 }
 
-/// Looks at a directory with every tool, then opens it and reads all of it.
+/// Runs the inspector's `dump`, `verify` and `propose`, then opens the store and reads all of it.
 pub fn exercise(disk: &Memory) {
     if let Ok(inspector) = Inspector::open(Arc::new(disk.clone()), Path::new(DIR)) {
         let nothing = |_: afterimage_engine::inspect::Item<'_>| Ok::<_, Error>(());

@@ -1,6 +1,8 @@
-//! Tells callers when the data that they handed over is durable. One thread waits for the tickets
-//! in their order and calls the callbacks, so no task has to block. If the caller does all the work
-//! itself, it also calls the callbacks.
+//! Calls OpenRaft's `IOFlushed` callbacks when their writes are durable.
+//!
+//! `LogStore` awaits `room`, submits a batch to the engine, and passes its *ticket* (sequence
+//! number) to `push`. One thread waits for the tickets in order, so no async task has to block.
+//! Without threads, the caller steps the store and calls `answer_to`.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -21,8 +23,8 @@ use crate::config::Config;
 use crate::error::to_io;
 use crate::log_driver::LogDriver;
 
-/// The maximum size of data that is handed over but not durable yet, in bytes: further data has to
-/// wait. It is well below the size at which [`Threads::append`] blocks, so that this never happens.
+/// Submitting waits while more bytes than this are not yet durable. The limit is well below the one
+/// at which [`Threads::append`] would block the runtime's thread.
 const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) struct Completions<C: Config> {
@@ -34,7 +36,7 @@ pub(crate) struct Completions<C: Config> {
 
 enum Queue<C: Config> {
     ToThread(Sender<Ack<C>>),
-    /// They wait here until [`Completions::answer_to`].
+    /// Without threads: callbacks wait here for [`Completions::answer_to`].
     Here(Mutex<VecDeque<Ack<C>>>),
     /// The queue is being dropped.
     Closed,
@@ -46,6 +48,7 @@ struct Ack<C: Config> {
     done: IOFlushed<C>,
 }
 
+/// Backpressure: the bytes that are not yet durable, and the task that waits for them to shrink.
 struct Room<C: Config> {
     in_flight_bytes: usize,
     /// The log has one writer, so at most one task waits.
@@ -70,7 +73,7 @@ impl<C: Config> Completions<C> {
         let thread = std::thread::Builder::new()
             .name("afterimage-completions".into())
             .spawn(move || match &*driver {
-                LogDriver::Threads(threads) => answer(threads, &completions, &shared),
+                LogDriver::Threads(threads) => call_back(threads, &completions, &shared),
                 LogDriver::Caller(_) => unreachable!("it calls back itself"),
             })?;
         Ok(Completions {
@@ -89,8 +92,7 @@ impl<C: Config> Completions<C> {
         }
     }
 
-    /// Calls the callbacks of everything that is durable. An error means that nothing more ever
-    /// will be.
+    /// Completes the callbacks up to the ticket `persisted`. An error fails all waiting callbacks.
     pub fn answer_to(&self, persisted: Result<Ticket, Error>) {
         let Queue::Here(queue) = &self.queue else {
             return;
@@ -103,7 +105,7 @@ impl<C: Config> Completions<C> {
             let Some(ack) = next else {
                 return;
             };
-            done(ack, persisted.clone().map(drop), &self.room);
+            complete(ack, persisted.clone().map(drop), &self.room);
         }
     }
 
@@ -159,14 +161,14 @@ impl<C: Config> Completions<C> {
     }
 }
 
-/// Waits until everything that was handed over is answered.
+/// Joins the thread, if there is one, after it has called all outstanding callbacks.
 impl<C: Config> Drop for Completions<C> {
     fn drop(&mut self) {
         self.queue = Queue::Closed;
         if let Some((thread, waits_for)) = self.thread.take() {
             // Otherwise this would wait on a full disk until there is space.
             waits_for.finish();
-            // The thread itself has reported a panic. It can't be reported from here.
+            // If the thread panicked, that was already printed, and `drop` can't return an error.
             thread.join().ok();
         }
     }
@@ -183,14 +185,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn answer<C: Config>(threads: &Threads, completions: &Receiver<Ack<C>>, room: &Mutex<Room<C>>) {
+fn call_back<C: Config>(threads: &Threads, completions: &Receiver<Ack<C>>, room: &Mutex<Room<C>>) {
     for ack in completions {
         let result = threads.wait(ack.ticket);
-        done(ack, result, room);
+        complete(ack, result, room);
     }
 }
 
-fn done<C: Config>(ack: Ack<C>, result: Result<()>, room: &Mutex<Room<C>>) {
+fn complete<C: Config>(ack: Ack<C>, result: Result<()>, room: &Mutex<Room<C>>) {
     let waiting = {
         let mut room = lock(room);
         room.in_flight_bytes -= ack.bytes;

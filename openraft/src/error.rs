@@ -1,10 +1,10 @@
-//! Converts the engine's errors for OpenRaft.
+//! Builds the `io::Error`s that OpenRaft's storage traits return.
 
 use std::io;
 
 use afterimage_engine::Error;
 
-/// Keeps the engine's error, and the kind of the system's error.
+/// Wraps an engine error in an `io::Error` of the closest kind. The original stays downcastable.
 pub(crate) fn to_io(error: Error) -> io::Error {
     let kind = match &error {
         Error::Io { source, .. } => source.kind(),

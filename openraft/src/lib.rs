@@ -28,10 +28,9 @@
 //! `Raft::wait_for_recovery` before you serve reads.
 //!
 //! **Make OpenRaft's configuration with [`safe`].** It switches `enable_leader_restore` off.
-//! OpenRaft's default lets a restarted leader lead on in its term without an election. Such a
-//! leader sends entries to others before they are durable in its own log. If a power cut removes
-//! them from its log, it gives their log ids to other entries, and replicas apply different ones.
-//! The README of this crate has a trace.
+//! By default, a restarted OpenRaft leader resumes its term without an election. But a leader sends
+//! entries before they are durable in its own log. If a power cut loses them, it reuses their log
+//! ids for other entries, and the replicas diverge. The README of this crate has a trace.
 //!
 //! **Why this is a separate crate**, and not a feature `openraft` of the engine: the dependencies
 //! of a feature are in every user's lock file, and OpenRaft's alphas would decide when the engine

@@ -1,4 +1,7 @@
-//! Writes to the disk what the log was given: on threads of its own, or in the caller's steps.
+//! Runs the disk work of the store under OpenRaft's log: on background threads, or, in a
+//! simulation, one file operation for each step that the caller takes.
+//!
+//! A change returns a `Ticket`. It is durable once `Store::persisted` has reached that ticket.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,7 +12,7 @@ use afterimage_engine::{Error, Index, Result, SnapshotMeta, Step};
 
 pub(crate) enum LogDriver {
     Threads(Threads),
-    /// Nothing happens except in [`crate::Stepper::step`].
+    /// No threads: queued writes wait for [`crate::Stepper::step`], or for an install.
     Caller(Box<Caller>),
 }
 
@@ -20,6 +23,7 @@ pub(crate) struct Caller {
 
 struct Work {
     tasks: Tasks,
+    /// The ticket of the latest change.
     submitted: Ticket,
     /// The error after which nothing becomes durable any more.
     failure: Option<Error>,
@@ -56,7 +60,7 @@ impl LogDriver {
         }
     }
 
-    /// Nothing more will be handed over.
+    /// Tells the threads that nothing more will be submitted, so that they can end.
     pub fn finish(&self) {
         if let LogDriver::Threads(threads) = self {
             threads.finish();
@@ -70,8 +74,8 @@ impl LogDriver {
         }
     }
 
-    /// Saves a snapshot without data. Does not wait for anything that was handed over before: on a
-    /// full disk, the purge after the snapshot is what frees space.
+    /// Saves a snapshot without data; `false` if it is not newer than the current one. Does not
+    /// wait for earlier changes: on a full disk, only the purge after the snapshot frees space.
     pub fn save(&self, meta: SnapshotMeta) -> Result<bool> {
         match self {
             LogDriver::Threads(threads) => threads.save_snapshot(meta, Box::new(io::empty())),
@@ -82,7 +86,7 @@ impl LogDriver {
         }
     }
 
-    /// Installs a snapshot without data, once everything that was handed over is durable.
+    /// Installs a snapshot without data, once all submitted changes are durable.
     pub fn install(&self, install: Install) -> Result<Installed> {
         let caller = match self {
             LogDriver::Threads(threads) => return threads.install(install),
@@ -130,7 +134,7 @@ impl Caller {
 }
 
 impl Work {
-    /// As with threads: after one failure, all later calls fail, whichever work it was.
+    /// As with threads: once any task has failed, all later submits, installs and steps fail.
     fn check_not_failed(&self) -> Result<()> {
         match &self.failure {
             Some(failure) => Err(failure.clone()),

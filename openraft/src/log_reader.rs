@@ -1,4 +1,5 @@
-//! Reads the log and the vote while they are written.
+//! Implements OpenRaft's `RaftLogReader`, which reads the log and the vote concurrently with
+//! writes. OpenRaft's indexes (`u64`) start at 0, the engine's `Index` at 1: `to_index` converts.
 
 use std::fmt;
 use std::io;
@@ -18,33 +19,33 @@ use crate::log_driver::LogDriver;
 use crate::log_store::purged;
 use crate::{payload, vote};
 
-/// How much is read from a file at once, in bytes. The engine reads up to a number of bytes, not up
-/// to an index, so up to this much may be read without need.
+/// Bytes per read from a file. The engine limits reads by size, not by index, so up to this much
+/// may be read past the requested range.
 const PIECE_BYTES: usize = 256 << 10;
 /// The maximum size of the entries in one message to a follower, in bytes, unless a single entry is
 /// larger.
-const LIMITED_BYTES: usize = 1 << 20;
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// A handle for reading. There may be many.
+/// A read handle of the log. Several may exist at once.
 pub struct LogReader<C: Config> {
-    /// Keeps the callbacks coming if the log's own handle is dropped first.
-    _acks: Arc<Completions<C>>,
+    /// Keeps the callbacks of pending writes running if the log store is dropped first.
+    _completions: Arc<Completions<C>>,
     driver: Arc<LogDriver>,
 }
 
 impl<C: Config> LogReader<C> {
     pub(crate) fn new(completions: Arc<Completions<C>>, driver: Arc<LogDriver>) -> Self {
         LogReader {
-            _acks: completions,
+            _completions: completions,
             driver,
         }
     }
 
-    /// The entries in `from..end` that the log has, or only the first few if they have more than
-    /// `max_bytes`.
+    /// The log's entries in `from..end`, cut short at about `max_bytes`. On a cache miss, the files
+    /// are read on a blocking thread.
     async fn read(&self, from: Index, end: Index, max_bytes: usize) -> io::Result<Vec<C::Entry>> {
         let store = self.driver.store();
-        let cached = store.cached_entries(from.max(first(store)), end, max_bytes);
+        let cached = store.cached_entries(from.max(first_index(store)), end, max_bytes);
         let entries = match cached {
             Some(entries) => entries,
             None => {
@@ -59,18 +60,18 @@ impl<C: Config> LogReader<C> {
 }
 
 /// The first entry that was not purged.
-fn first(store: &Store) -> Index {
+fn first_index(store: &Store) -> Index {
     to_index(purged(store).map_or(0, |id| id.index + 1))
 }
 
 fn read(store: &Store, from: Index, end: Index, max_bytes: usize) -> Result<Vec<Entry>, Error> {
     loop {
-        let from = from.max(first(store));
+        let from = from.max(first_index(store));
         match read_once(store, from, end, max_bytes) {
-            // Some of the entries were replaced during the read. Entries from before and after that
-            // would together be a log that never existed.
+            // Entries were replaced during the read. Mixing old and new ones would return a log
+            // that never existed.
             Err(Error::Replaced { .. }) => {}
-            Err(Error::Purged { .. }) if first(store) > from => {}
+            Err(Error::Purged { .. }) if first_index(store) > from => {}
             read => return read,
         }
     }
@@ -123,7 +124,7 @@ impl<C: Config> RaftLogReader<C> for LogReader<C> {
         start: u64,
         end: u64,
     ) -> Result<Vec<C::Entry>, io::Error> {
-        self.read(to_index(start), to_index(end), LIMITED_BYTES)
+        self.read(to_index(start), to_index(end), MESSAGE_BYTES_MAX)
             .await
     }
 

@@ -1,10 +1,11 @@
-//! OpenRaft's log and vote in one directory of the engine.
+//! Implements OpenRaft's `RaftLogStorage` (log and vote) on a store of the engine. A write goes to
+//! the `LogDriver`, which returns a sequence number, the *ticket*. `Completions` reports when a
+//! ticket is durable. OpenRaft's indexes start at 0, the engine's at 1.
 //!
-//! **Where the log begins.** OpenRaft purges up to a log id, and expects to be told this log id
-//! later. The engine's log begins after its snapshot. So a purge saves a snapshot in the engine
-//! without data, whose index and term are that log id. If the log ends before it, or has another
-//! entry there, the snapshot is installed instead, which discards the log with one rename. The
-//! cleaner removes segments afterwards.
+//! **Where the log begins.** OpenRaft purges up to a log id, and later asks for that id. The
+//! engine's log begins after its snapshot. So a purge saves an empty snapshot with that index and
+//! term. If that entry is missing, different or not durable yet, the snapshot is installed instead,
+//! which can discard the log with one rename. The engine's cleaner removes segments afterwards.
 //!
 //! The state machine's snapshots are in another directory. They are durable before OpenRaft purges
 //! what they cover. A crash between the two leaves entries that are not needed, and OpenRaft purges
@@ -31,17 +32,16 @@ use crate::log_driver::{Caller, LogDriver};
 use crate::log_reader::LogReader;
 use crate::{payload, vote};
 
-/// The log and the vote. When this and all its readers are dropped, the last drop waits until
-/// everything that was handed over is durable (or has failed, as it does on a full disk), and frees
-/// the directory.
+/// The log and the vote. Dropping the last of this and its readers waits until all submitted writes
+/// are durable or have failed (as on a full disk), and unlocks the directory.
 pub struct LogStore<C: Config> {
-    /// This is the first field, because its thread, if any, waits for the other threads.
+    /// Declared first so that it is dropped first: its thread, if any, waits for the driver's.
     completions: Arc<Completions<C>>,
     driver: Arc<LogDriver>,
     env: Arc<dyn Env>,
-    /// The ticket of the last entries that were handed over.
+    /// The ticket of the last `append`; 0 before the first.
     appended: Ticket,
-    /// The committed log id, as the hint had it at the open.
+    /// The committed log id that was found when the store was opened.
     committed: Option<LogId>,
 }
 
@@ -120,7 +120,7 @@ impl<C: Config> LogStore<C> {
     }
 }
 
-/// The store, and the committed log id from its hint.
+/// Opens the store. Also returns the log id of its commit hint, which `save_committed` wrote.
 fn open(host: Host, dir: &Path, options: Options) -> io::Result<(Store, Option<LogId>)> {
     let (store, report) = Store::open(host, dir, options).run().map_err(to_io)?;
     let committed = match store.term(report.commit_hint) {
@@ -139,7 +139,7 @@ pub struct Stepper<C: Config> {
 }
 
 impl<C: Config> Stepper<C> {
-    /// The log's store, to look at.
+    /// The underlying store, for inspection.
     pub fn store(&self) -> &Store {
         self.driver.store()
     }
@@ -149,9 +149,9 @@ impl<C: Config> Stepper<C> {
         self.caller().has_work()
     }
 
-    /// Does at most one file operation, and calls the callbacks of what is durable then. `Stalled`:
-    /// the disk is full; try again later. After an error, which is also passed to the callbacks,
-    /// only opening the log again helps.
+    /// Does at most one file operation, then calls the callbacks of the writes that became durable.
+    /// `Stalled`: the disk is full; try again later. An error is also passed to the callbacks, and
+    /// the log must then be reopened.
     pub fn step(&self) -> io::Result<Step> {
         let stepped = self.caller().step();
         let result = match &stepped {
@@ -192,9 +192,9 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
 
     async fn save_vote(&mut self, vote: &VoteOf<C>) -> Result<(), io::Error> {
         let batch = Batch::from(vote::to_hard_state(vote)?);
-        // The engine writes the vote of several batches before their entries. OpenRaft needs them
-        // in the order of its calls: a node that has a vote but lacks its first entry, which holds
-        // the members, never starts.
+        // When the engine writes several batches together, it writes the vote before the entries.
+        // OpenRaft needs the order of its calls, so wait for earlier appends: a node that has a
+        // vote but lacks its first entry, which holds the members, never starts.
         if self.appended > self.store().persisted() {
             self.completions.wait(self.appended).await?;
         }
@@ -207,7 +207,7 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
     /// entry that this log does not have.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some((index, term)) = committed.as_ref().map(position) {
-            // An entry that has left the cache is not worth a read.
+            // Skip the hint if the entry is not cached: it is not worth a disk read.
             let ours = self.store().cached_entries(index, index.next(), 0);
             let ours = ours.and_then(|entries| Some(entries.first()?.term));
             if ours == Some(term) {
@@ -236,7 +236,7 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
         if let Some(first) = entries.first() {
             let (last, _) = self.last()?;
             if first.index > last.next() && last == Index(0) {
-                // The log begins in the middle: the entries before that are gone.
+                // The very first entry has a later index: treat those before it as purged.
                 self.begin_after((first.index.prev(), first.term)).await?;
             } else if first.index != last.next() {
                 return Err(invalid_input(format!(
@@ -246,7 +246,7 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
             }
         }
         let batch = Batch::from(entries);
-        // This only touches memory: nothing is replaced, and there is room.
+        // This does not block: no entry is replaced, and `room` has waited for queue space.
         let ticket = self.driver.append(batch).map_err(to_io)?;
         self.appended = ticket;
         self.completions.push(ticket, bytes, callback);

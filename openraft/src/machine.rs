@@ -1,4 +1,5 @@
-//! OpenRaft's state machine: your own machine in memory, and its snapshots on disk.
+//! Implements OpenRaft's `RaftStateMachine`. You implement [`Machine`], which lives in memory, and
+//! pass it to [`StateMachine::open`], which keeps its snapshots on disk.
 
 use std::fmt;
 use std::io;
@@ -30,16 +31,16 @@ pub trait Machine<C: Config>: Send + Sync + 'static {
     fn apply(&mut self, log_id: LogId, command: Option<C::D>) -> C::R;
     /// Freezes the current state; it is read while later commands are applied.
     fn snapshot(&self) -> Box<dyn SnapshotSource>;
-    /// Returns to the initial state. [`Machine::restore`] may then bring the data of a snapshot.
+    /// Returns to the initial state. Also called before a snapshot is loaded.
     fn reset(&mut self);
-    /// The next piece of a snapshot's data.
+    /// Loads the next piece of a snapshot's data. Called repeatedly after [`Machine::reset`].
     fn restore(&mut self, piece: &[u8]);
     /// Called after the last piece. An error means that the data is not valid.
     fn restored(&mut self) -> Result<(), String>;
 }
 
-/// A [`Machine`] with its [`SnapshotStore`]. What commands changed since
-/// the last snapshot is in memory only. After a restart, OpenRaft applies them again from the log.
+/// A [`Machine`] with its [`SnapshotStore`]. Changes since the last snapshot are in memory only.
+/// After a restart, OpenRaft applies those commands again from the log.
 pub struct StateMachine<C: Config, M> {
     machine: M,
     snapshots: SnapshotStore<C>,
@@ -76,7 +77,7 @@ impl<C: Config, M: Machine<C>> StateMachine<C, M> {
         &self.snapshots
     }
 
-    /// The state as it is now.
+    /// Your machine, with all commands applied so far.
     pub fn machine(&self) -> &M {
         &self.machine
     }
@@ -181,8 +182,8 @@ where
 pub struct SnapshotBuilder<C: Config> {
     snapshots: SnapshotStore<C>,
     meta: SnapshotMetaOf<C>,
-    /// `None` once it is being saved: a builder is used once. The mutex makes the builder `Sync`,
-    /// which a source need not be.
+    /// Taken by `build_snapshot`: a builder is used once. The mutex only makes the builder `Sync`,
+    /// which a `SnapshotSource` need not be.
     frozen: Mutex<Option<Box<dyn SnapshotSource>>>,
 }
 

@@ -1,9 +1,10 @@
-//! The bytes of one entry: a version, then the entry in postcard's form.
+//! Converts between OpenRaft's log entries and the engine's. The data of an engine entry is a
+//! version byte, then the OpenRaft entry serialised with postcard.
 //!
 //! Postcard is compact (a blank entry takes 4 bytes), has a written specification, and does not
 //! store the names of fields. So it does not matter if an alpha of OpenRaft renames them. Their
-//! order matters, which is why there is a version. The log id is also stored here, and must be the
-//! record's own, so that an entry that was moved is not taken for another one.
+//! order matters, which is why there is a version. The serialised entry includes its log id.
+//! Reading compares that with the engine's index and term, to detect an entry in the wrong place.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Checks OpenRaft's configuration, as far as these stores depend on it.
+//! [`safe`] must be applied to an OpenRaft configuration for use with this crate's stores.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ pub enum Unsafe {
     Invalid(#[from] openraft::ConfigError),
 }
 
-/// Checks a configuration for [`Raft::new`](openraft::Raft::new). Replaces the default of OpenRaft
-/// that would be unsafe: see the top of this crate.
+/// Validates a configuration for [`Raft::new`](openraft::Raft::new), and turns off
+/// `enable_leader_restore`. That is on by default, but unsafe here: see the crate's documentation.
 ///
 /// # Errors
-/// If the configuration asks for what is unsafe on these stores, or if OpenRaft refuses it.
+/// If `enable_leader_restore` is explicitly on, or if OpenRaft rejects the configuration.
 pub fn safe(mut config: openraft::Config) -> Result<Arc<openraft::Config>, Unsafe> {
     if config.enable_leader_restore == Some(true) {
         return Err(Unsafe::LeaderRestore);

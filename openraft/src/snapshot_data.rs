@@ -18,13 +18,13 @@ use crate::error::{invalid_input, to_io};
 pub struct SnapshotData(pub(crate) Data);
 
 pub(crate) enum Data {
-    /// Nothing was applied yet.
+    /// No data: the snapshot of a state machine that has applied nothing, or a failed `push`.
     Initial,
     /// A file that stays readable, even if a newer snapshot replaces it. The state machine's data
     /// begins at this offset.
     Stored(SnapshotReader, u64),
-    /// A file that is not the current snapshot yet. It is boxed because it is large, and in a mutex
-    /// only so that references to it may cross threads.
+    /// A file that is still being received. It is boxed because it is large, and in a mutex only to
+    /// make it `Sync`.
     Arriving(Box<Mutex<Install>>),
 }
 
@@ -54,7 +54,7 @@ impl SnapshotData {
         SnapshotData(Data::Initial)
     }
 
-    /// Takes the next piece. After an error, only a new `receive` helps.
+    /// Appends the next piece. After an error this value is empty: begin again with `receive`.
     pub async fn push<C: Config>(&mut self, piece: Vec<u8>) -> io::Result<()> {
         let Data::Arriving(install) = std::mem::replace(&mut self.0, Data::Initial) else {
             return Err(invalid_input("this snapshot is not being received".into()));

@@ -1,8 +1,9 @@
-//! The state machine's snapshots, in a directory of the engine without a log.
+//! Keeps the snapshots of `StateMachine` in an engine `Store` whose log stays empty. Local ones
+//! also go through `Store::install`, because `save_snapshot` needs their entries in the log.
 //!
-//! The data begins with the length of OpenRaft's metadata, as a little-endian u32. The metadata
-//! itself follows (see `payload`), because the engine's own has no room for joint memberships and
-//! addresses. After that comes the state machine's data.
+//! The data begins with a *head*: the length of OpenRaft's metadata as a little-endian u32, then
+//! the metadata (see `payload`). The engine's own metadata has no room for joint memberships and
+//! addresses. After the head comes the state machine's data.
 
 use std::fmt;
 use std::io;
@@ -49,7 +50,7 @@ impl<C: Config> SnapshotStore<C> {
         })
     }
 
-    /// The directory's store, to look at.
+    /// The underlying store, for inspection only.
     pub fn store(&self) -> &Store {
         &self.shared.store
     }
@@ -94,7 +95,7 @@ impl<C: Config> SnapshotStore<C> {
         saved.await?
     }
 
-    /// Begins to receive a snapshot, into a file that is not the current one.
+    /// Begins to receive a snapshot into a temporary file. Continue with [`SnapshotData::push`].
     pub async fn receive(&self, meta: &SnapshotMetaOf<C>) -> io::Result<SnapshotData> {
         let head = head::<C>(meta)?;
         let mut install = self.shared.store.install(engine_meta::<C>(meta));
@@ -168,6 +169,7 @@ impl Shared {
         }
     }
 
+    /// Lets `fill` push the remaining data, finishes the install, and removes obsolete files.
     fn write(
         &self,
         mut install: Install,
@@ -202,7 +204,6 @@ fn copy(
     }
 }
 
-/// The metadata that the engine needs.
 fn engine_meta<C: Config>(meta: &SnapshotMetaOf<C>) -> SnapshotMeta {
     let end = meta.last_log_id.as_ref().map(position);
     let (last_index, last_term) = end.unwrap_or_default();

@@ -1,9 +1,8 @@
-//! OpenRaft's vote in the engine's hard state.
+//! Converts OpenRaft's vote to and from the engine's hard state, in which `log_store.rs` saves it.
 //!
-//! A vote is (term, node, committed), and the hard state is (term, number). The number holds the
-//! node and the flag: it is the node's id times two, plus one if the vote is committed. So all
-//! three are written in one sector, or not at all, and the engine's format need not change. A
-//! node's id must be below 2^63.
+//! A vote is (term, node, committed), but the hard state has only a term and a node id. So that id
+//! is stored as `2 * node + committed`. All three are then written atomically in one sector, and
+//! the engine's format need not change. A node's id must be below 2^63.
 
 use afterimage_engine::{HardState, NodeId, Term};
 use openraft::impls::leader_id_std::LeaderId;

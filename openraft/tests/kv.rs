@@ -1,24 +1,25 @@
-//! The example in its short form. (Cargo builds examples before it runs tests.)
+//! Runs `examples/kv` with few writes: it starts three nodes, kills the leader, and reads all data
+//! back. A plain `cargo test` builds the example first; `cargo test --test kv` does not.
 
 use std::process::Command;
 
 #[test]
 fn nothing_acknowledged_is_lost_when_the_leader_is_killed() {
-    // .../deps/kv-1234 and .../examples/kv
+    // This test is `.../deps/kv-1234`, and the example is `.../examples/kv`.
     let test = std::env::current_exe().unwrap();
     let target = test.parent().and_then(|deps| deps.parent()).unwrap();
     let output = Command::new(target.join("examples/kv"))
         .args(["--writes", "900"])
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    let complained = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}{complained}");
-    let nodes = said.matches("all 900 are there").count();
-    assert_eq!(nodes, 4, "the cluster, and each of three nodes: {said}");
-    assert!(said.contains("kill -9 of node"), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stdout}{stderr}");
+    let nodes = stdout.matches("all 900 are there").count();
+    assert_eq!(nodes, 4, "the cluster, and each of three nodes: {stdout}");
+    assert!(stdout.contains("kill -9 of node"), "{stdout}");
     assert!(
-        said.ends_with("nothing that was acknowledged was lost\n"),
-        "{said}"
+        stdout.ends_with("nothing that was acknowledged was lost\n"),
+        "{stdout}"
     );
 }

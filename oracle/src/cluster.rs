@@ -1,4 +1,5 @@
-//! Members that are both, a network, and what a seed makes of them.
+//! Differential testing: each member runs the engine's Raft (`ours`) and raft-rs (`theirs`) on the
+//! same inputs. An `Err` describes a disagreement. Only the engine's messages are delivered.
 
 use afterimage_engine::raft::{Body, Message};
 
@@ -8,10 +9,10 @@ use crate::theirs::{self, Theirs};
 use crate::translate::{self, translate};
 use crate::{Answer, Role, Standing};
 
-/// Messages on the wire at the most: older ones are lost.
+/// The most messages in flight. Beyond that, the oldest are dropped.
 const WIRE_MAX: usize = 60;
 
-/// What happened in runs, so that a test can tell that they were worth it.
+/// Event counts, with which a test checks that its runs covered the interesting cases.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Seen {
     pub inputs: u64,
@@ -36,17 +37,17 @@ pub struct Cluster {
     pub seen: Seen,
 }
 
-/// Runs so many inputs; the first thing on which the two disagree.
+/// Gives a cluster `inputs` random inputs. Stops at the first disagreement.
 pub fn run(seed: u64, inputs: u64) -> Result<Seen, String> {
     let mut rng = Rng::new(seed);
     let members = 3 + 2 * rng.below(2);
     let mut cluster = Cluster::new(members);
     // In some seeds messages arrive as sent, in others anything may happen.
-    let (mess, loss) = (rng.below(40), rng.below(30));
-    let mut lonely = None;
+    let (disorder_percent, loss_percent) = (rng.below(40), rng.below(30));
+    let mut isolated = None;
     for _ in 0..inputs {
         if rng.chance(1, 150) {
-            lonely = rng.chance(2, 3).then(|| 1 + rng.below(members));
+            isolated = rng.chance(2, 3).then(|| 1 + rng.below(members));
         }
         let id = 1 + rng.below(members);
         match rng.below(20) {
@@ -54,8 +55,8 @@ pub fn run(seed: u64, inputs: u64) -> Result<Seen, String> {
             3 => cluster.propose(id, &vec![7; 1 + rng.below(10) as usize])?,
             4 if rng.chance(1, 40) => cluster.restart(id)?,
             _ => {
-                let disorder = rng.chance(mess, 100);
-                cluster.deliver(&mut rng, disorder, loss, lonely)?;
+                let disorder = rng.chance(disorder_percent, 100);
+                cluster.deliver(&mut rng, disorder, loss_percent, isolated)?;
             }
         }
     }
@@ -80,7 +81,7 @@ impl Cluster {
     }
 
     pub fn tick(&mut self, id: u64) -> Result<(), String> {
-        self.both(id, "tick", |member| {
+        self.apply_and_compare(id, "tick", |member| {
             member.theirs.tick();
             member.ours.tick()
         })
@@ -88,7 +89,7 @@ impl Cluster {
 
     pub fn propose(&mut self, id: u64, data: &[u8]) -> Result<(), String> {
         let mut taken = (false, false);
-        self.both(id, "proposal", |member| {
+        self.apply_and_compare(id, "proposal", |member| {
             let (theirs, _) = member.theirs.propose(data);
             let (ours, sent) = member.ours.propose(data);
             taken = (ours, theirs);
@@ -101,20 +102,20 @@ impl Cluster {
     }
 
     pub fn restart(&mut self, id: u64) -> Result<(), String> {
-        self.both(id, "restart", |member| {
+        self.apply_and_compare(id, "restart", |member| {
             member.theirs.restart();
             member.ours.restart();
             Vec::new()
         })
     }
 
-    /// The oldest message arrives, or any; what is to or from the lonely one is lost.
+    /// Delivers the oldest message, or any with `disorder`. Drops those to or from `isolated`.
     fn deliver(
         &mut self,
         rng: &mut Rng,
         disorder: bool,
-        loss: u64,
-        lonely: Option<u64>,
+        loss_percent: u64,
+        isolated: Option<u64>,
     ) -> Result<(), String> {
         if self.wire.is_empty() {
             return Ok(());
@@ -124,24 +125,24 @@ impl Cluster {
         } else {
             0
         };
-        let stays = disorder && rng.chance(1, 3);
-        let message = match stays {
+        let is_duplicated = disorder && rng.chance(1, 3);
+        let message = match is_duplicated {
             true => self.wire[at].clone(),
             false => self.wire.remove(at),
         };
-        let cut = lonely.is_some_and(|id| message.from.0 == id || message.to.0 == id);
-        if cut || rng.chance(loss, 100) {
+        let cut = isolated.is_some_and(|id| message.from.0 == id || message.to.0 == id);
+        if cut || rng.chance(loss_percent, 100) {
             return Ok(());
         }
         self.step(message)
     }
 
-    /// This message arrives.
+    /// Delivers the message to both implementations, and compares their states and answers.
     pub fn step(&mut self, message: Message) -> Result<(), String> {
         let (from, to) = (message.from.0, message.to.0);
         let before = self.standing(to);
-        let mut answers = (None, None);
-        self.both(to, &format!("{message:?}"), |member| {
+        let mut answers = (None, None); // ours, theirs
+        self.apply_and_compare(to, &format!("{message:?}"), |member| {
             let commit = before.commit;
             let shadow = translate(&message, (commit, member.ours.term_at(commit)));
             let theirs = member.theirs.step(shadow);
@@ -154,7 +155,7 @@ impl Cluster {
         })?;
         let after = self.standing(to);
         self.count_answer(answers.0);
-        match may_answer(&message, &before, &after, answers) {
+        match answers_agree(&message, &before, &after, answers) {
             true => Ok(()),
             false => Err(format!(
                 "n{to}: {message:?} is answered {:?} by the engine, {:?} by raft-rs; before: {before:?}",
@@ -163,8 +164,8 @@ impl Cluster {
         }
     }
 
-    /// Both do the same, and come to the same.
-    fn both(
+    /// Runs `input` on a member, sends the messages that it returns, and compares the two states.
+    fn apply_and_compare(
         &mut self,
         id: u64,
         what: &str,
@@ -209,22 +210,21 @@ impl Cluster {
         }
     }
 
-    /// What is on its way, in order.
+    /// Removes and returns the messages in flight, oldest first.
     pub fn take_wire(&mut self) -> Vec<Message> {
         std::mem::take(&mut self.wire)
     }
 }
 
-/// Whether these answers, of the engine and of raft-rs, say the same, but for
-/// what the crate's documentation lists.
-fn may_answer(
+/// Whether the answers (engine, raft-rs) agree, apart from the differences that `lib.rs` lists.
+fn answers_agree(
     message: &Message,
     before: &Standing,
     after: &Standing,
     answers: (Option<Answer>, Option<Answer>),
 ) -> bool {
     if message.term.0 < before.term {
-        // Each has its own way to tell an outdated one of the newer term.
+        // The two differ in how they inform an outdated sender of the newer term.
         return true;
     }
     match (&message.body, answers) {

@@ -1,44 +1,41 @@
-//! tikv's `raft` as a second opinion on Afterimage's core.
+//! Differential testing of the engine's Raft core against raft-rs, TiKV's `raft` crate.
 //!
-//! Each member of a [`Cluster`] is both: the engine's [`Raft`], and a shadow
-//! that is raft-rs. The members' messages are the engine's, lost, repeated and
-//! reordered as a seed has it; the shadow gets the same ones, translated, and the
-//! same ticks, proposals and restarts. What the shadow says goes nowhere. After
-//! every input both must have come to the same:
+//! Each member of a [`Cluster`] runs both: the engine's `Raft`, and raft-rs as its *shadow*. Only
+//! the engine's messages are sent; a seed decides which are lost, duplicated or reordered. The
+//! shadow gets a translation of each, and the same ticks, proposals and restarts. After every input
+//! the two must agree on:
 //!
-//! * role, term, vote and leader;
-//! * the log, as the terms of its entries;
-//! * the commit index;
-//! * the answer: whether a vote or a pre-vote is granted, whether an append is
-//!   accepted, and else from where it should be tried again.
+//! - role, term, vote and leader;
+//! - the log, as the terms of its entries;
+//! - the commit index;
+//! - the reply: whether a vote or pre-vote is granted, whether an append is accepted, and if not,
+//!   from where to retry.
 //!
-//! Both write at once. How each waits for its disk is its own affair, and judged
-//! by the simulator.
+//! Writes are durable at once here. Waiting for the disk is tested by the simulator.
 //!
-//! # Where they may differ
+//! # Known differences
 //!
-//! The first three change nothing at all, they are differences of what is said;
-//! the shadow's message is adapted to the other three.
+//! The comparison tolerates these differences in replies:
 //!
-//! * **Who asks in the term that the other is in already** gets a refusal from the
-//!   engine. raft-rs grants a pre-vote in its own term to the one it voted for. A
-//!   pre-vote binds nobody.
-//! * **A member in the lease of its leader** is silent to pre-votes of any term in
-//!   the engine; raft-rs refuses those that are not of a newer one.
-//! * **An accepted append** is answered by the engine with all that is known to
-//!   match by then, in raft-rs with the end of the append.
-//! * **A message that begins below the commit index**: the engine uses what it
-//!   brings behind that; raft-rs only answers with its commit index, and is sent
-//!   the rest again. Its shadow gets the part behind the commit index.
-//! * **The hint of a rejection** stops at the commit index in the engine, which is
-//!   known to match. raft-rs may go below. So the hint must be equal or that.
-//! * **After a restart** the engine knows of nothing committed. raft-rs keeps its
-//!   commit index on the disk; its shadow is made to forget it.
+//! - **A message of an older term**: the replies are not compared.
+//! - **A pre-vote for the receiver's current term** is never granted by the engine. raft-rs grants
+//!   it to the candidate that it voted for. This is harmless, because a pre-vote is not binding.
+//! - **A member that has recently heard from its leader** ignores all pre-votes in the engine.
+//!   raft-rs rejects those that are not for a newer term.
+//! - **An accepted append**: the engine replies with the highest index known to match, raft-rs with
+//!   the end of the append.
+//! - **The hint in a rejection** stops at the commit index in the engine. raft-rs may go lower.
 //!
-//! Not compared: what a leader sends and when (batches, probes, windows, snapshots
-//! are each one's own), read indexes, changes of the membership (raft-rs lets
-//! them count when they are applied, the engine when they are in the log), and
-//! the handing over of a leadership, of which only the votes are.
+//! For these, the shadow's input is adjusted:
+//!
+//! - **An append that begins below the commit index**: the engine uses the entries after that
+//!   index, but raft-rs only replies with its commit index. So the shadow gets only those entries.
+//! - **A restart**: the engine forgets the commit index, but raft-rs persists it. So the shadow is
+//!   made to forget it.
+//!
+//! Not compared: what a leader sends and when (batches, probes, windows, snapshots), read indexes,
+//! membership changes (effective when applied in raft-rs, when appended in the engine), and
+//! leadership transfers, except for their votes.
 
 mod cluster;
 mod ours;
@@ -48,13 +45,13 @@ mod translate;
 
 pub use cluster::{Cluster, Seen, run};
 
-/// In ticks; the member's number is added.
+/// A member's election timeout is this many ticks plus its id.
 pub const ELECTION_TICKS: u32 = 10;
 pub const HEARTBEAT_TICKS: u32 = 3;
 /// Bytes of data in one append.
 pub const APPEND_BYTES: usize = 16;
 
-/// What can be compared of a member.
+/// The state of a member on which the engine and raft-rs must agree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standing {
     pub role: Role,
@@ -74,7 +71,7 @@ pub enum Role {
     Leader,
 }
 
-/// What a member answers to the one who asked.
+/// A reply to a request, in a form common to both implementations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
     PreVote { granted: bool },

@@ -1,4 +1,5 @@
-//! The engine's core, on a log in memory.
+//! Our side of the comparison with tikv's `raft`: the engine's Raft core, on a log in memory where
+//! writes are durable at once. `tick`, `step` and `propose` return the messages to send.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use afterimage_engine::{
 
 use crate::{APPEND_BYTES, ELECTION_TICKS, HEARTBEAT_TICKS, Role, Standing};
 
-/// What is on the disk.
+/// The state that survives a restart.
 #[derive(Debug, Default)]
 pub struct Disk {
     hard_state: HardState,
@@ -37,7 +38,6 @@ impl Ours {
         Ours { config, disk, raft }
     }
 
-    /// Forgets all but what is on the disk.
     pub fn restart(&mut self) {
         self.raft = boot(&self.config, &self.disk);
     }
@@ -52,7 +52,7 @@ impl Ours {
         self.call(|raft, disk| raft.step(message, disk, entropy)).1
     }
 
-    /// Whether it was taken.
+    /// Returns whether the proposal was accepted, and the messages to send.
     pub fn propose(&mut self, data: &[u8]) -> (bool, Vec<Message>) {
         let data: Arc<[u8]> = data.into();
         let (placed, sent) =
@@ -60,7 +60,8 @@ impl Ours {
         (placed.is_ok(), sent)
     }
 
-    /// Does it, writes all that follows, and says what is to be sent.
+    /// Runs `call`, then persists the core's output until it is idle. Returns the call's result and
+    /// the messages to send.
     fn call<T>(&mut self, call: impl FnOnce(&mut Raft, &Disk) -> Result<T>) -> (T, Vec<Message>) {
         let answer = call(&mut self.raft, &self.disk).expect("a log in memory");
         let mut sent = Vec::new();
@@ -91,6 +92,7 @@ impl Ours {
         self.disk.term(Index(index)).expect("it is in the log").0
     }
 
+    /// The state that is compared with tikv's after each input.
     pub fn standing(&self) -> Standing {
         Standing {
             role: match self.raft.role() {
@@ -108,7 +110,7 @@ impl Ours {
     }
 }
 
-/// Draws the member's own timeout, always the same.
+/// The "random" number for the election timeout. It is fixed for each member.
 fn entropy(config: &Config) -> u64 {
     config.id.0
 }

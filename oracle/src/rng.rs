@@ -1,4 +1,4 @@
-//! A stream of numbers that follows from its seed alone.
+//! A seeded random number generator, so that a comparison with raft-rs can be reproduced.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng};

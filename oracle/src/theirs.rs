@@ -1,4 +1,5 @@
-//! raft-rs, on its own storage in memory.
+//! A raft-rs node with in-memory storage: the reference that our Raft is compared with. `Cluster`
+//! gives both the same inputs. Each input method returns the messages that the node would send.
 
 use raft::eraftpb::{HardState, Message, MessageType};
 use raft::storage::MemStorage;
@@ -22,7 +23,7 @@ impl Theirs {
         }
     }
 
-    /// Forgets all but what is on the disk; of that, the commit index.
+    /// Restarts from storage. Also resets the commit index, which our Raft forgets at a restart.
     pub fn restart(&mut self) {
         let storage = self.node.store().clone();
         storage.wl().mut_hard_state().set_commit(0);
@@ -35,20 +36,20 @@ impl Theirs {
     }
 
     pub fn step(&mut self, message: Message) -> Vec<Message> {
-        // It refuses answers of strangers, of which there are none here.
+        // raft-rs rejects replies from unknown peers, but all peers are known here.
         self.node.step(message).expect("a message that it knows");
         self.drain()
     }
 
-    /// Whether it was taken.
+    /// Returns whether the proposal was accepted, and the messages to send.
     pub fn propose(&mut self, data: &[u8]) -> (bool, Vec<Message>) {
-        // A follower would pass it on to its leader.
+        // Only a leader may accept: a raft-rs follower would forward the proposal.
         let leads = self.node.raft.state == StateRole::Leader;
-        let taken = leads && self.node.propose(Vec::new(), data.to_vec()).is_ok();
-        (taken, self.drain())
+        let accepted = leads && self.node.propose(Vec::new(), data.to_vec()).is_ok();
+        (accepted, self.drain())
     }
 
-    /// Writes all that is to be written, and says what is to be sent.
+    /// Persists all pending state at once, and returns the outgoing messages.
     fn drain(&mut self) -> Vec<Message> {
         let mut sent = Vec::new();
         while self.node.has_ready() {
@@ -72,6 +73,7 @@ impl Theirs {
         sent
     }
 
+    /// The state that must equal our Raft's after each input.
     pub fn standing(&self) -> Standing {
         let raft = &self.node.raft;
         let some = |id: u64| (id != raft::INVALID_ID).then_some(id);
@@ -93,7 +95,7 @@ impl Theirs {
     }
 }
 
-/// The answer in a message of raft-rs, if it is one.
+/// Converts a reply to a pre-vote, vote or append for comparison. `None` for other messages.
 pub fn answer(message: &Message) -> Option<Answer> {
     let granted = !message.reject;
     match message.get_msg_type() {
@@ -116,7 +118,7 @@ fn boot(id: u64, storage: MemStorage) -> RawNode<MemStorage> {
         id,
         election_tick: ELECTION_TICKS as usize,
         heartbeat_tick: HEARTBEAT_TICKS as usize,
-        // No chance: always the same.
+        // A range of one value makes the election timeout deterministic.
         min_election_tick: timeout,
         max_election_tick: timeout + 1,
         max_size_per_msg: APPEND_BYTES as u64,

@@ -1,4 +1,4 @@
-//! The engine's messages, as raft-rs would have sent them.
+//! Converts the engine's messages for raft-rs, so that `cluster.rs` can feed both the same input.
 
 use afterimage_engine::raft::{Body, Message};
 use afterimage_engine::{Entry, EntryKind};
@@ -7,11 +7,11 @@ use raft::eraftpb::MessageType;
 
 use crate::Answer;
 
-/// Marks a vote that the leader itself asked for.
+/// Marks a vote request that is part of a leadership transfer.
 const HANDOVER: &[u8] = raft::CAMPAIGN_TRANSFER;
 
-/// `commit`: the receiver's commit index, and the term there. See the crate's
-/// documentation for what becomes of an append that begins below.
+/// `commit` is the receiver's commit index and the term of that entry. An append that begins below
+/// it is trimmed to begin there: raft-rs would ignore its new entries, but the engine uses them.
 pub fn translate(message: &Message, commit: (u64, u64)) -> eraftpb::Message {
     let mut out = eraftpb::Message {
         from: message.from.0,
@@ -56,7 +56,7 @@ pub fn translate(message: &Message, commit: (u64, u64)) -> eraftpb::Message {
         } => {
             out.set_msg_type(MessageType::MsgAppend);
             let (index, term) = (prev_index.0, prev_term.0);
-            let behind = entries.iter().filter(|entry| entry.index.0 > commit.0);
+            let uncommitted = entries.iter().filter(|entry| entry.index.0 > commit.0);
             let (index, term) = if index < commit.0 {
                 commit
             } else {
@@ -65,7 +65,7 @@ pub fn translate(message: &Message, commit: (u64, u64)) -> eraftpb::Message {
             out.index = index;
             out.log_term = term;
             out.commit = leader_commit.0;
-            out.entries = behind.map(entry).collect::<Vec<_>>().into();
+            out.entries = uncommitted.map(entry).collect::<Vec<_>>().into();
         }
         Body::AppendAccepted { match_index } => {
             out.set_msg_type(MessageType::MsgAppendResponse);
@@ -110,7 +110,7 @@ fn entry(entry: &Entry) -> eraftpb::Entry {
     }
 }
 
-/// The answer in a message of the engine, if it is one.
+/// The comparable part of a reply to a vote, pre-vote or append. `None` for other messages.
 pub fn answer(message: &Message) -> Option<Answer> {
     match message.body {
         Body::PreVoteReply { granted } => Some(Answer::PreVote { granted }),

@@ -1,12 +1,12 @@
-//! A vote that the leader itself asked for is given in spite of its lease; any
-//! other is not.
+//! A follower that recently heard from its leader (is in its *lease*) ignores vote requests, unless
+//! they are part of a leadership transfer (*handover*). `Cluster::step` feeds each message to both
+//! our Raft and raft-rs, and fails if they disagree.
 
 use afterimage_engine::raft::{Body, Message};
 use afterimage_engine::{Index, NodeId, Term};
 use afterimage_oracle::{Cluster, Role};
 
-/// Three members, led by the first.
-fn led() -> Cluster {
+fn led_by_1() -> Cluster {
     let mut cluster = Cluster::new(3);
     while cluster.standing(1).role != Role::Leader {
         cluster.tick(1).unwrap();
@@ -27,9 +27,9 @@ fn settle(cluster: &mut Cluster) {
     }
 }
 
-/// Whether 3, in the lease of 1, enters the term in which 2 asks for its vote.
-fn enters(handover: bool) -> bool {
-    let mut cluster = led();
+/// Member 2 asks 3 for a vote in a new term, during leader 1's lease. Returns whether 3 enters it.
+fn enters_new_term(handover: bool) -> bool {
+    let mut cluster = led_by_1();
     let before = cluster.standing(3);
     assert_eq!(before.leader, Some(1));
     let vote = Body::Vote {
@@ -51,10 +51,10 @@ fn enters(handover: bool) -> bool {
 
 #[test]
 fn both_vote_when_the_leader_wants_it() {
-    assert!(enters(true));
+    assert!(enters_new_term(true));
 }
 
 #[test]
 fn both_are_deaf_in_a_lease() {
-    assert!(!enters(false));
+    assert!(!enters_new_term(false));
 }

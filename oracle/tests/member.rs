@@ -1,5 +1,6 @@
-//! tikv's raft in the simulated cluster: its `RawNode`, a journal, and a service. How to
-//! run your own state machine on it: put that in the place of the service.
+//! Runs tikv's raft-rs in the simulated cluster, as an example of a `Member` (`docs/cluster.md`).
+//! The simulator provides `Journal`, an append-only file, and `Service`, the state machine that its
+//! clients use. To test your own state machine, put it in place of `Service`.
 
 use afterimage_sim::Campaign;
 use afterimage_sim::member::*;
@@ -9,7 +10,7 @@ use raft::storage::MemStorage;
 use raft::{Config, RawNode, StateRole};
 use slog::{Discard, Logger, o};
 
-/// What the log and the vote are kept as: bytes of `eraftpb`.
+/// A journal record: new entries, and the hard state if it changed, each encoded as protobuf.
 type Record = (Vec<Vec<u8>>, Option<Vec<u8>>);
 
 #[derive(Debug, Clone)]
@@ -53,15 +54,15 @@ impl Member for Tikv {
             }
         }
         let ticks = start.cluster.election_ticks as usize;
-        let patience = ticks + start.host.env.random() as usize % ticks;
+        let election_timeout = ticks + start.host.env.random() as usize % ticks;
         let config = Config {
             id: start.id.0,
             election_tick: ticks,
             heartbeat_tick: start.cluster.heartbeat_ticks as usize,
-            // Else it would ask the process for randomness.
-            min_election_tick: patience,
-            max_election_tick: patience + 1,
-            // Its defaults are a storm of messages on a network that reorders them.
+            // A range of one value, so that raft-rs's own randomness has no effect.
+            min_election_tick: election_timeout,
+            max_election_tick: election_timeout + 1,
+            // The defaults of raft-rs cause a message storm on a network that reorders.
             max_size_per_msg: start.cluster.append_bytes_max,
             max_inflight_msgs: start.cluster.inflight_max as usize,
             check_quorum: true,
@@ -83,7 +84,7 @@ impl Member for Tikv {
             Input::Message { message, .. } => self.node.step(message.0)?,
             Input::Request(request) if self.leads() => {
                 let command = Command::from(&request);
-                // It may refuse. Then the client asks again.
+                // If raft-rs drops the proposal, the client retries.
                 self.node.propose(Vec::new(), command.to_vec()).ok();
             }
             Input::Request(request) => {
@@ -139,8 +140,8 @@ impl Tikv {
             return Ok(());
         }
         let bytes = entries.iter().map(|entry| entry.write_to_bytes());
-        let vote = hard_state.map(|hard_state| hard_state.write_to_bytes());
-        let record = (bytes.collect::<Result<_, _>>()?, vote.transpose()?);
+        let state = hard_state.map(|hard_state| hard_state.write_to_bytes());
+        let record = (bytes.collect::<Result<_, _>>()?, state.transpose()?);
         self.journal.append(&record)?;
         if self.syncs {
             self.journal.sync()?;
@@ -169,5 +170,6 @@ fn it_survives() {
 fn without_syncs_it_loses_what_it_acknowledged() {
     let lazy = Campaign::new().mutant(NEVER_SYNCS).run::<Tikv>();
     let failure = lazy.failure.expect("it never syncs");
+    // The failing plan has been shrunk to a few steps.
     assert!(failure.plan.steps.len() <= 4, "{failure}");
 }

@@ -1,20 +1,19 @@
-//! The library that recorded programs preload. It tells the recorder what no filesystem
-//! in userspace is told, through `ioctl` calls on files of the mount.
+//! The library that recorded programs load by `LD_PRELOAD`. It wraps the libc calls that FUSE does
+//! not pass on, and reports them to the recorder by `ioctl` calls on files of the mount.
 //!
-//! It must work in any process, before anything else runs there: no standard library, no
-//! memory of its own but the path below, and nothing from libc but what every libc has.
-//! Functions that it replaces make their system call directly.
+//! It must work in any process, before `main`. So it uses no standard library, allocates nothing,
+//! and needs only symbols that every libc has. The wrappers make their system calls directly.
 #![no_std]
 #![allow(non_camel_case_types)]
 
 #[path = "../src/mount/codes.rs"]
-#[allow(dead_code)] // The recorder asks, too.
+#[allow(dead_code)] // Some of the codes are used only by the recorder.
 mod codes;
 
 use core::arch::asm;
 use core::ffi::{c_int, c_long, c_void};
 
-/// The directory of the mount, written over this text when the library is made ready.
+/// The path of the mount. The recorder patches it into the built library, over the placeholder.
 #[used]
 static MOUNT: [u8; codes::PATH_LEN] = {
     let mut path = [0; codes::PATH_LEN];
@@ -103,8 +102,8 @@ unsafe fn syscall<const N: usize>(number: isize, arguments: [isize; N]) -> isize
     unsafe { syscall_6(number, all) }
 }
 
-/// The result as libc returns it.
-unsafe fn answer(result: isize) -> isize {
+/// Converts the result of a system call to libc's convention: on an error, -1 and `errno`.
+unsafe fn libc_result(result: isize) -> isize {
     if (-4095..0).contains(&result) {
         unsafe { *__errno_location() = -result as c_int };
         return -1;
@@ -112,8 +111,8 @@ unsafe fn answer(result: isize) -> isize {
     result
 }
 
-/// Returns whether the recorder has answered: another filesystem knows no such request.
-unsafe fn tell<const N: usize>(file: c_int, code: u32, words: [i64; N]) -> bool {
+/// Sends an `ioctl` to the recorder. Returns whether it succeeded: it fails outside the mount.
+unsafe fn notify_recorder<const N: usize>(file: c_int, code: u32, words: [i64; N]) -> bool {
     unsafe {
         syscall(
             call::IOCTL,
@@ -129,9 +128,9 @@ pub unsafe extern "C" fn sync_file_range(file: c_int, offset: i64, len: i64, fla
         let a = [file as isize, offset, len, flags as isize];
         let result = syscall(call::SYNC_FILE_RANGE, a);
         if result == 0 {
-            tell(file, codes::SYNC_RANGE, [offset as i64, len as i64]);
+            notify_recorder(file, codes::SYNC_RANGE, [offset as i64, len as i64]);
         }
-        answer(result) as c_int
+        libc_result(result) as c_int
     }
 }
 
@@ -140,9 +139,9 @@ pub unsafe extern "C" fn syncfs(file: c_int) -> c_int {
     unsafe {
         let result = syscall(call::SYNCFS, [file as isize]);
         if result == 0 {
-            tell(file, codes::SYNC_ALL, []);
+            notify_recorder(file, codes::SYNC_ALL, []);
         }
-        answer(result) as c_int
+        libc_result(result) as c_int
     }
 }
 
@@ -155,23 +154,23 @@ pub unsafe extern "C" fn sync() {
         let mount = (&raw const MOUNT) as isize;
         let root = syscall(call::OPENAT, [AT_FDCWD, mount, O_CLOEXEC]);
         if root >= 0 {
-            tell(root as c_int, codes::SYNC_ALL, []);
+            notify_recorder(root as c_int, codes::SYNC_ALL, []);
             syscall(call::CLOSE, [root]);
         }
     }
 }
 
-/// Filesystems in userspace are not asked to move ranges of a file. The recorder can.
+/// FUSE does not pass on requests to collapse or insert a range, so these go by `ioctl`.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fallocate(file: c_int, mode: c_int, offset: i64, len: i64) -> c_int {
-    const MOVES: c_int = 0x08 | 0x20;
+    const COLLAPSE_OR_INSERT: c_int = 0x08 | 0x20;
     unsafe {
         let words = [mode as i64, offset, len];
-        if mode & MOVES != 0 && tell(file, codes::ALLOCATE, words) {
+        if mode & COLLAPSE_OR_INSERT != 0 && notify_recorder(file, codes::ALLOCATE, words) {
             return 0;
         }
         let a = [file as isize, mode as isize, offset as isize, len as isize];
-        answer(syscall(call::FALLOCATE, a)) as c_int
+        libc_result(syscall(call::FALLOCATE, a)) as c_int
     }
 }
 
@@ -180,7 +179,7 @@ pub unsafe extern "C" fn fallocate64(file: c_int, mode: c_int, offset: i64, len:
     unsafe { fallocate(file, mode, offset, len) }
 }
 
-/// A store to a map makes no system call: the recorder must know of the map before.
+/// Writes to mapped memory make no system call, so the recorder is told of the map in advance.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn mmap(
     at: *mut c_void,
@@ -199,12 +198,12 @@ pub unsafe extern "C" fn mmap(
     const O_RDWR: isize = 2;
     let shared = matches!(flags & MAP_TYPE, MAP_SHARED | MAP_SHARED_VALIDATE);
     unsafe {
-        // A map that can be read only may become writable later, if the file is.
+        // `protection` is ignored: `mprotect` can make the map writable later, if the file is.
         if shared
             && flags & MAP_ANONYMOUS == 0
             && syscall(call::FCNTL, [file as isize, F_GETFL]) & O_ACCMODE == O_RDWR
         {
-            tell(file, codes::MAPPED, []);
+            notify_recorder(file, codes::MAPPED, []);
         }
         let a = [
             at as isize,
@@ -214,7 +213,7 @@ pub unsafe extern "C" fn mmap(
             file as isize,
             offset as isize,
         ];
-        answer(syscall(call::MMAP, a)) as *mut c_void
+        libc_result(syscall(call::MMAP, a)) as *mut c_void
     }
 }
 
@@ -230,12 +229,12 @@ pub unsafe extern "C" fn mmap64(
     unsafe { mmap(at, len, protection, flags, file, offset) }
 }
 
-/// Lines are recorded when they are printed. To a file, libc prints them by the page.
+/// Makes a recorded stdout line-buffered, so that each line is recorded when it is printed.
 extern "C" fn print_by_the_line() {
-    const LINES: c_int = 1;
+    const LINE_BUFFERED: c_int = 1;
     unsafe {
-        if tell(1, codes::IS_OUTPUT, []) {
-            setvbuf(stdout, core::ptr::null_mut(), LINES, 0);
+        if notify_recorder(1, codes::IS_OUTPUT, []) {
+            setvbuf(stdout, core::ptr::null_mut(), LINE_BUFFERED, 0);
         }
     }
 }

@@ -1,8 +1,7 @@
 //! The user's check: what it may be, and how it is run on the files that a crash left.
 //!
 //! [`Checker`] writes each state of the simulated disk to real files. [`CheckRunner`] runs the
-//! check on them. Both save work where a check would only repeat what is known: see `verdicts` and
-//! `unchanged`.
+//! check on them. The modules `verdicts` and `unchanged` avoid redundant work.
 
 mod checker;
 mod process;
@@ -20,8 +19,8 @@ use std::sync::Arc;
 pub(crate) use checker::Checker;
 pub(crate) use runner::CheckRunner;
 
-/// What checks the files that a crash left. `ACKS` is a file with the lines that the program had
-/// printed: what they say must still hold.
+/// How to check the files that a crash left in `DIR`. `ACKS` is a file with the lines that the
+/// program printed before the crash. The check should verify that they are still true.
 #[derive(Clone)]
 pub enum Check {
     /// Runs as `COMMAND DIR ACKS`, once for each state. Status 0: the files are sound.
@@ -29,13 +28,13 @@ pub enum Check {
     /// Runs as `COMMAND`, reads lines `DIR<TAB>ACKS`, and answers each with `ok` or with
     /// what is wrong.
     Server(String),
-    /// The program must start again on the files, if it also does so on the undamaged ones.
+    /// Runs the program itself again on the files. Usable only if that works without a crash.
     Restart(Vec<OsString>),
     /// Gets the directory, and the lines that the program had printed.
     Function(Arc<Function>),
 }
 
-/// The answer of a check: nothing is wrong with the files, or what is.
+/// The result of a check. The error says what is wrong with the files.
 type Verdict = Result<(), String>;
 
 /// A check in the same process.
@@ -52,7 +51,7 @@ impl fmt::Debug for Check {
     }
 }
 
-/// Why the search had to stop. This says nothing about the files.
+/// An error that stopped the search for crash bugs. It is not itself such a bug.
 #[derive(Debug, thiserror::Error)]
 pub enum Trouble {
     #[error("{command}: {source}")]

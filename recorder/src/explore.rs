@@ -1,4 +1,5 @@
-//! Searches a recording for crashes after which the user's check fails, and explains them.
+//! The step after `run.rs` has recorded a program: searches the recording for crashes after which
+//! the user's check fails, and explains them.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::recording::Recording;
 use crate::recovery::{SecondCrashes, crash_recoveries};
 use crate::sys::now;
 
-/// At most this many sound states are kept, to cut the power in their recoveries, too.
+/// At most this many *sound* states (which passed the check) are kept for a second crash.
 const SOUND_MAX: usize = 10_000;
 
 /// Extra time to explain what was found when the time was up.
@@ -23,15 +24,15 @@ const GRACE: Duration = Duration::from_secs(5);
 pub struct Explore {
     pub check: Check,
     pub options: Options,
-    /// The number of crashes in a row, at most 2. With 2, the power is also cut in the recovery
-    /// from the first: in what the check does to the files.
+    /// The number of crashes in a row, at most 2. With 2, the power is also cut while the check
+    /// recovers the files from the first crash.
     pub depth: u32,
     /// Any earlier state of the files is accepted, but not a mixture of several. This is for
     /// programs that promise no durability.
     pub integrity: bool,
     /// A check that takes longer than this has failed.
     pub check_limit: Duration,
-    /// A failure is set aside if what the check says contains one of these texts.
+    /// A failure is ignored if the check's message contains one of these strings.
     pub known: Vec<String>,
     /// The search ends after this time. With a depth of 2, its last third is kept for the second
     /// crashes.
@@ -56,7 +57,7 @@ impl Explore {
 /// The result of a search.
 #[derive(Debug)]
 pub struct Found {
-    /// What came of the first crashes.
+    /// The findings for a single crash.
     pub explained: Explained,
     pub second: SecondCrashes,
     /// How long the search took.
@@ -112,6 +113,7 @@ pub fn explore(
     };
     let explained = explain(recording, options, &checker).map_err(Trouble::Play)?;
     checker.trouble()?;
+    // A flaky check: it failed and then passed on the same state.
     if let Some(message) = explained.fickle {
         return Err(Trouble::Fickle(message));
     }

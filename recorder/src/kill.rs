@@ -1,13 +1,12 @@
-//! Runs a program on a real directory and kills it at its N-th file operation. What a recording
-//! found can be reproduced this way, without a simulated disk.
+//! Runs a program on a real directory under ptrace, and kills it at its N-th file operation. This
+//! reproduces a failure that was found in a recording, without a simulated disk.
 //!
 //! Operations are counted as [`Recording::numbers`](crate::recording::Recording::numbers) counts
 //! them: calls that changed something below the directory, or synced it. A call that can be seen to
 //! fail, or to change nothing, does not count.
 //!
-//! What the recorded directory does not support is refused here, too, so that the program behaves
-//! in the same way: `io_uring` and `io_setup`, clones of files, and moving a file into the
-//! directory or out of it.
+//! Calls that are unsupported while recording are refused here too, so that the program behaves the
+//! same: `io_uring` and `io_setup`, file clones, and moving a file into or out of the directory.
 
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
@@ -35,7 +34,7 @@ pub enum Killed {
     /// The program and all its processes were killed right before this operation:
     /// `rename meta.tmp -> meta`.
     Before(String),
-    /// The program ended before this operation.
+    /// The program ended by itself first, after this many operations.
     Ended { operations: u32, end: End },
 }
 
@@ -51,8 +50,8 @@ pub enum KillError {
     Trace(#[from] io::Error),
 }
 
-/// Runs `command` in `dir` and kills it, with all its processes, right before its operation number
-/// `at`. They count from 1. With 0, it runs to its end. `{}` in the arguments stands for `dir`.
+/// Runs `command` in `dir` and kills it, with all its processes, right before operation number
+/// `at`, counted from 1. With 0, it runs to its end. `{}` in the arguments stands for `dir`.
 ///
 /// `print` gets what the program prints, in order, up to the moment at which it is killed. Programs
 /// that use the standard output of C, Python or Perl print each line at once.
@@ -84,11 +83,10 @@ pub fn kill_at(
     })
 }
 
-/// Opens a terminal that changes no byte: what is written to the second file comes out of the
-/// first.
+/// Opens a pseudo-terminal in raw mode. Returns the end to read from, and the program's end.
 ///
-/// C libraries print to a terminal line by line, and to a pipe in large blocks. They recognize a
-/// terminal by its device. A program that asks whether this is a terminal is told that it is not.
+/// C libraries buffer by line if the device is a terminal, but in large blocks for a pipe. To keep
+/// colours off, `calls.rs` still makes `isatty` return false.
 fn terminal() -> io::Result<(File, OwnedFd)> {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let output = openpt(flags)?;

@@ -1,6 +1,7 @@
-//! Writes the files of a simulated disk to a real directory.
+//! Copies the files of a simulated disk into a real directory, so that the user's check can read
+//! the state that a crash left.
 
-#![allow(clippy::disallowed_methods)] // Real files are what it makes.
+#![allow(clippy::disallowed_methods)] // This module writes real files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -19,14 +20,14 @@ const PIECE: usize = 1 << 20;
 /// Permission bits that a new file may lose: by the usual umask, a write or a change of owner.
 const MASKED: u32 = 0o022 | 0o7000;
 
-/// Writes the files of `disk` into `dir`, which must exist and be empty. Only root can give them to
-/// their owners. For an ordinary user, they belong to that user, like any copy.
+/// Writes the files of `disk` into `dir`, which must exist and be empty. The recorded owners are
+/// restored only when running as root.
 pub fn lay_out(disk: &SimFs, rights: &Rights<'_>, dir: &Path) -> io::Result<()> {
     lay_out_with(disk, disk.entries(), rights, dir, &mut |_, _| false)
 }
 
-/// The same for the `entries` of the disk. `reuse` may put a file with the right bytes and owner at
-/// a path, and returns whether it did.
+/// Like `lay_out`, for the given `entries`. `reuse` is asked first for each file: it may put an
+/// existing copy with the right bytes and owner at the path, and returns whether it did.
 pub(crate) fn lay_out_with(
     disk: &SimFs,
     entries: Vec<Entry>,

@@ -1,7 +1,11 @@
 #![doc = include_str!("../README.md")]
 
-// From a program to a report: `run` records it in a `mount`, `explore` cuts its power, `check` runs
-// the user's check on the files, and `report` says what was found.
+// Begin with `Test`, in `test`: it does everything from a program to a report. `run` records the
+// program in a `mount`, and `source` finds the line of each operation. `explore` cuts the power in
+// the recording, `layout` writes what is left to real files, and `check` runs the user's check on
+// them. `recovery` cuts the power again during that check. `report` says what was found.
+//
+// `kill` stands apart: it kills a real process, to confirm a finding without the simulated disk.
 mod check;
 mod explore;
 pub mod kill;

@@ -5,9 +5,9 @@
 //! the files, and `log` has the events. What FUSE does not see is reported by a library that the
 //! programs preload: see `codes`.
 //!
-//! `keeper` is a thread that uses the mount like a program. `turns` lets one thread answer at a
-//! time, and `affinity` keeps it on the caller's processor. `pieces` joins the requests of one large
-//! write.
+//! `keeper` is a thread that accesses the mounted files for the recorder; the threads that answer
+//! requests would deadlock if they did. `turns` lets one thread answer at a time, and `affinity`
+//! keeps it on the caller's processor. `pieces` joins the requests of one large write.
 
 mod affinity;
 mod codes;
@@ -124,10 +124,9 @@ impl Mount {
         Ok(mount)
     }
 
-    /// Sets the function that is called for each request that is recorded. It gets the number
-    /// of the thread that made the request and now waits in its system call. What it returns
-    /// becomes [`Event::stack`]. It must not use the mount. Call this once, before the first
-    /// request.
+    /// Sets the function that samples the call stack of each recorded request. It gets the ID of
+    /// the requesting thread, which is blocked in its system call, and returns [`Event::stack`]. It
+    /// must not use the mount. Call this once, before the first request.
     pub fn set_stack_reader(&self, take: impl Fn(u32) -> Option<u32> + Send + Sync + 'static) {
         let set = self.shared.take_stack.set(Box::new(take));
         assert!(set.is_ok(), "the reader of stacks is set once");
@@ -187,7 +186,7 @@ impl Mount {
     }
 }
 
-/// The value that a command will have for a variable, unless it is empty.
+/// The value that `command` will see for an environment variable. `None` if unset or empty.
 pub(crate) fn variable(command: &Command, name: &str) -> Option<OsString> {
     let own = command.get_envs().find(|(own, _)| *own == name);
     let value = own.map_or_else(

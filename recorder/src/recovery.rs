@@ -1,8 +1,8 @@
-//! Tests the second crash: the power is cut again while the files are recovered from the first one.
+//! Tests a second power cut, during the recovery from the first. `explore.rs` calls this after its
+//! search of first crashes.
 //!
-//! A check usually opens the program's files, and that recovers them. So the check is run in a
-//! mount that records what it does to the files. Then the power is cut everywhere in that
-//! recording.
+//! The user's check usually opens the program's files, which runs the program's recovery. So the
+//! check is run in a recording mount, and the power is cut at each point of that recording.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -22,7 +22,7 @@ use crate::explore::Explore;
 use crate::mount::{Changes, Mount};
 use crate::recording::{Existing, FileId, Node, Op, Recording};
 
-/// What came of the power cuts in recoveries.
+/// The result of cutting the power during recoveries.
 #[derive(Debug)]
 pub struct SecondCrashes {
     /// The number of recoveries in which the power was cut.
@@ -38,16 +38,16 @@ pub struct SecondCrashes {
 pub struct Recovery {
     /// The crash that it recovers from.
     pub first: Crash,
-    /// The number of events in `recording` that came before the recovery. If the program was
-    /// killed, these are all that it did. After a power cut there are none: `recording` then begins
-    /// with what the crash left.
+    /// The number of events in `recording` that precede the recovery. After a kill, these are the
+    /// program's events up to the kill. After a power cut there are none: `recording` then starts
+    /// from the files that the crash left.
     pub program_events: usize,
     pub recording: Recording,
     pub explained: Explained,
 }
 
 impl Recovery {
-    /// If the program was killed: its last operation, and the number of the check's first.
+    /// After a kill: the program's last operation in words, and the number of the check's first.
     pub fn of_kill(&self) -> Option<(String, u32)> {
         let last = self.program_events.checked_sub(1)?;
         let outline = Outline::of(&self.recording);
@@ -57,7 +57,7 @@ impl Recovery {
     }
 }
 
-/// Cuts the power in the recovery from each crash that the `first` search found sound.
+/// Cuts the power in the recovery from each crash in `first.sound`: those that passed the check.
 pub(crate) fn crash_recoveries(
     recording: &Recording,
     explore: &Explore,
@@ -69,7 +69,7 @@ pub(crate) fn crash_recoveries(
         failed: None,
         is_complete: true,
     };
-    // A crash that only POSIX permits is not followed by a second one.
+    // Skip crashes from the extra pass with the worst-case POSIX profile.
     let profile = explore.options.profile;
     let crashes = first
         .sound
@@ -79,13 +79,13 @@ pub(crate) fn crash_recoveries(
     if crashes.peek().is_none() {
         return Ok(second);
     }
-    // A crash that loses nothing is taken for a kill of the process. What the program has not
-    // synced is then still in the cache during the recovery, and the power cut may take it. But if
-    // the program lacks a sync, that would be found again after each kill.
+    // A crash that loses nothing is treated as a kill: the program's unsynced data is still cached
+    // during the recovery, and the second crash may lose it. This is off if the first search had
+    // findings, because a missing sync would be reported again after each kill.
     let with_kills = first.findings.is_empty();
     let mount = Mount::new()?;
     let preload = |command: &mut Command| {
-        // Without the library less is seen, but nothing is wrong.
+        // A failure is tolerable: without the preloaded library, fewer calls are recorded.
         let _ = mount.preload(command);
     };
     let mut runner = CheckRunner::new(&explore.check, explore.check_limit, &preload);
@@ -101,6 +101,7 @@ pub(crate) fn crash_recoveries(
         }
         progress.events = crash.at;
         let state = CrashState::of(recording, crash).map_err(Trouble::Play)?;
+        // `Some` exactly if this crash is treated as a kill.
         let names = (with_kills && crash.is_kill()).then(|| FileNames::at(recording, crash.at));
         let (before, data) = files(&state.disk, &rights.modes, names.as_ref());
         let data = Arc::new(data);
@@ -115,7 +116,7 @@ pub(crate) fn crash_recoveries(
             Ok(file)
         });
         let acks_file = acks_file.map_err(Trouble::Play)?;
-        // These files have passed before. Now it only matters what the check does to them.
+        // This state has already passed. The check is run only to record its file operations.
         let _verdict = runner.run(dir.path(), acks_file.path(), printed)?;
         let changes = dir.take();
         // The check has changed nothing, so a second crash would leave the same.
@@ -135,14 +136,13 @@ pub(crate) fn crash_recoveries(
         let program_events = recovery.events.len();
         append(&mut recovery, changes);
         let options = Options {
-            // The first crash was tried in every way. For the second, the likely choices are
-            // enough.
+            // For the second crash, the most likely disk states are enough.
             level: Level::Prefixes,
             then_posix: false,
             sound_max: 0,
             // A power cut right after the kill would be the same as the first crash.
             safe_events: names.map_or(0, |_| program_events + 1),
-            // The first crash is this shard's, and so are all that follow it.
+            // The work is already sharded by first crash, so do not shard it again.
             shard: Shard::ALL,
             ..explore.options
         };
@@ -171,7 +171,7 @@ pub(crate) fn crash_recoveries(
     Ok(second)
 }
 
-/// Adds what the check did, after what was there.
+/// Appends the check's events to the recording, and shifts their data ranges to match.
 fn append(recording: &mut Recording, changes: Changes) {
     let before = recording.data.len();
     recording.data.extend_from_slice(&changes.data);
@@ -185,11 +185,11 @@ fn append(recording: &mut Recording, changes: Changes) {
         }));
 }
 
-/// Checks the files after the second crash. What was promised before the first one must still hold.
+/// Checks the files after the second crash against the lines printed (`promised`) before the first.
 struct SecondCheck<'a, 'c> {
     checker: &'a Checker<'c>,
     promised: usize,
-    /// What the whole search had done when this recovery began.
+    /// The progress of the whole search when this recovery began.
     before: Progress,
 }
 
@@ -211,8 +211,8 @@ impl CrashChecker for SecondCheck<'_, '_> {
     }
 }
 
-/// The files of a disk in the form of a recording. `names`: the files keep the numbers that they
-/// have there.
+/// Converts a disk to the initial files of a recording, and the buffer that their extents point
+/// into. With `names`, files keep their IDs from the program's recording.
 fn files(
     disk: &SimFs,
     modes: &BTreeMap<Arc<str>, u32>,
@@ -221,7 +221,7 @@ fn files(
     let mut data = Vec::new();
     let mut seen = BTreeSet::new();
     let entries = disk.entries().into_iter().map(|Entry { path, id, kind }| {
-        let (usual, node) = match kind {
+        let (default_mode, node) = match kind {
             Kind::Dir => (0o755, Node::Dir),
             Kind::File { len, .. } => {
                 let mut extents = Vec::new();
@@ -242,7 +242,7 @@ fn files(
             Kind::Fifo => (0o644, Node::Fifo),
             Kind::Socket => (0o755, Node::Socket),
         };
-        let mode = modes.get(&*path).copied().unwrap_or(usual);
+        let mode = modes.get(&*path).copied().unwrap_or(default_mode);
         Existing { path, mode, node }
     });
     let entries = entries.collect();

@@ -1,5 +1,5 @@
 //! Runs a program in a recorded directory. The result is a [`Recording`] of what it did to its
-//! files and what it printed.
+//! files and what it printed. `explore.rs` then simulates crashes in that recording.
 
 mod program;
 pub(crate) use program::{command, print_at_once};
@@ -50,7 +50,7 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
     let dir = mount.put(&[], Arc::default())?;
     if let Some(setup) = &program.setup {
         let mut command = program::shell(setup, &from);
-        // The output of the setup is not a promise of the program.
+        // Printed lines count as promises of durability, so keep the setup's out of the recording.
         command
             .current_dir(dir.path())
             .stdin(Stdio::null())

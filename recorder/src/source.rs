@@ -1,19 +1,19 @@
 //! Finds out where in its source code a program made a file operation.
 //!
-//! While the recorder has not answered a request, the thread that made it is blocked in its system
-//! call. Any process that may debug the thread, such as its parent, can then read its stack without
-//! stopping it. A [`Sampler`] unwinds the stack at once and keeps it under a number. Names and
-//! lines are looked up when the program has ended.
+//! Until the recorder answers a FUSE request, the requesting thread is blocked in its system call.
+//! A process that may debug it, such as its parent, can then read its stack. [`Sampler::sample`]
+//! unwinds the stack and returns an ID for it. When the program has ended, [`Sampler::frames`]
+//! resolves the stacks to names and lines.
 //!
-//! What it can't find out, or only in part:
+//! Limitations:
 //! - A function that ends by calling another (a tail call) has left the stack.
 //! - Work handed to a thread pool shows the pool's thread, not the code that asked.
 //! - Python has functions and files, without lines, from 3.12 on and only with
 //!   `PYTHONPERFSUPPORT=1`; Node has lines with `--perf-basic-prof
 //!   --interpreted-frames-native-stack`.
 //! - A Go program that was linked with `-s -w` has no names.
-//! - Anything on aarch64. The kernel tells neither the frame pointer nor the link register of a
-//!   blocked thread, so the caller of a system call's wrapper is unknown.
+//! - aarch64 is unsupported. The kernel reports neither the frame pointer nor the link register of
+//!   a blocked thread, so the caller of a system call's wrapper is unknown.
 
 #![allow(clippy::disallowed_methods)] // It reads real programs, not the engine's files.
 
@@ -36,17 +36,16 @@ use memory::{Blocked, Process, Thread};
 use module::Modules;
 use unwind::Site;
 
-/// Files and maps of at most this many threads are kept open.
+/// The size of the cache of threads and their open `/proc` files. It is cleared when it is full.
 const THREADS_MAX: usize = 64;
 
-/// Takes the stacks of blocked threads. One sampler serves a whole recording. Any number of threads
-/// may use it.
+/// Samples the stacks of blocked threads. One sampler serves a whole recording, from any thread.
 #[derive(Debug)]
 pub struct Sampler {
     threads: Mutex<BTreeMap<u32, Arc<Thread>>>,
     /// The binaries that the program has loaded.
     modules: Modules,
-    /// The number of each stack.
+    /// The ID of each distinct stack.
     stacks: Mutex<BTreeMap<Vec<Site>, u32>>,
     /// See [`Sampler::missed`].
     missed: Mutex<BTreeMap<String, u64>>,
@@ -70,8 +69,8 @@ impl Sampler {
         }
     }
 
-    /// The number of the stack of a thread that is blocked in a system call. This takes a few
-    /// microseconds. Only the first time, it reads the tables of the program's binaries.
+    /// Returns the ID of the stack of thread `tid`, which is blocked in a system call. This takes a
+    /// few microseconds, except when a binary's unwind tables must first be read.
     ///
     /// Call it before the request is answered, and hold no lock that answering another request
     /// needs. Reading memory waits while the program changes its memory maps, and that may wait for
@@ -88,7 +87,7 @@ impl Sampler {
         lock(&self.missed).clone()
     }
 
-    /// The stacks by number, each with its innermost frame first. Functions that were inlined have
+    /// The stacks, indexed by ID, each with its innermost frame first. Inlined functions have
     /// frames of their own.
     pub fn frames(&self) -> Vec<Vec<Frame>> {
         let stacks = lock(&self.stacks).clone();
@@ -102,8 +101,7 @@ impl Sampler {
         if !cfg!(target_arch = "x86_64") {
             return Err("they are only found on x86-64".into());
         }
-        // A second try is needed if the number belongs to another thread than before, or if the
-        // thread runs another program now.
+        // Retry once, because the cached thread may be stale: `tid` was reused, or it called exec.
         for _ in 0..2 {
             let thread = self.thread(tid)?;
             match thread.blocked()? {

@@ -18,23 +18,22 @@ pub fn now() -> Instant {
 
 /// Starts to write the file's dirty pages back, without waiting for it.
 pub fn begin_write_back(file: &OwnedFd) {
-    // SAFETY: the descriptor is open, and no memory is involved. An error would be one
-    // of the descriptor's kind, which is a file.
+    // SAFETY: the descriptor is open, and no pointer is passed.
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
-/// Sends a request without data to the filesystem of a file, and waits for the answer.
+/// Sends an `ioctl` without data (see `mount/codes.rs`) to the mount, and waits for the reply.
 pub fn tell(file: &impl AsRawFd, code: u32) {
-    // SAFETY: the code says that there is no data, so no memory is involved. A mount that
-    // has ended has nothing to be told.
+    // SAFETY: `code` takes no argument, so no memory is accessed. The result is ignored, because a
+    // mount that has ended needs no notification.
     unsafe { libc::ioctl(file.as_raw_fd(), code.into()) };
 }
 
-/// Gives this thread a table of descriptors of its own. It has one descriptor from the common
-/// table, and those of standard input, output and error.
+/// Gives the calling thread, which must be new, a private descriptor table. Only `keep` and the
+/// three standard streams stay open in it. Returns this thread's copy of `keep`.
 pub fn own_descriptors(keep: RawFd) -> io::Result<OwnedFd> {
-    // SAFETY: the thread has just begun. It has no descriptors but this one, which others
-    // go on using in their own table.
+    // SAFETY: the thread is new, so it uses no descriptor but `keep`. The other threads keep their
+    // own copy of `keep` in the shared table.
     let kept = unsafe {
         rustix::thread::unshare_unsafe(UnshareFlags::FILES)?;
         OwnedFd::from_raw_fd(keep)
@@ -43,7 +42,7 @@ pub fn own_descriptors(keep: RawFd) -> io::Result<OwnedFd> {
     Ok(kept)
 }
 
-/// Fills `to` from the memory of another thread's process. Returns whether all of it was read.
+/// Fills `to` from `address` in the process of `thread`. Returns whether all bytes were read.
 pub fn read_memory(thread: u32, address: u64, to: &mut [u8]) -> bool {
     let range = |iov_base, iov_len| libc::iovec { iov_base, iov_len };
     let ours = range(to.as_mut_ptr().cast(), to.len());
@@ -53,26 +52,24 @@ pub fn read_memory(thread: u32, address: u64, to: &mut [u8]) -> bool {
     usize::try_from(len) == Ok(to.len())
 }
 
-/// Asks for huge pages: getting memory in small pages costs more than filling it.
+/// Asks for huge pages, because faulting in small pages costs more than filling them.
 pub fn use_huge_pages(memory: &mut [MaybeUninit<u8>]) {
     const HUGE: usize = 2 << 20;
     let start = memory.as_mut_ptr();
     let skip = start.align_offset(HUGE);
     let len = memory.len().saturating_sub(skip) / HUGE * HUGE;
     if len > 0 {
-        // SAFETY: the range is within memory that is borrowed, and its contents stay. A
-        // kernel without huge pages refuses.
+        // SAFETY: the range is within `memory`, and the advice does not change its contents. A
+        // kernel without huge pages returns an error, which is harmless.
         unsafe { libc::madvise(start.add(skip).cast(), len, libc::MADV_HUGEPAGE) };
     }
 }
 
-/// Puts a supervisor between this process and the command's program: the command starts a process
-/// that runs `supervise`, and the program is a child of that one. `supervise` gets the number of
-/// the program's process. It may neither allocate nor panic, because other threads held locks when
-/// the process was copied.
+/// Makes `command` fork once more when it is spawned. The child runs the program, and the parent
+/// runs `supervise` with the program's PID and then exits. `supervise` must neither allocate nor
+/// panic, because other threads may have held locks at the time of the fork.
 pub fn run_below(command: &mut Command, supervise: impl Fn(Pid) + Send + Sync + 'static) {
-    // SAFETY: the closure does what is permitted after a fork: `fork`, and what its
-    // caller promises above.
+    // SAFETY: `fork`, `_exit` and, by the contract above, `supervise` are safe after a fork.
     unsafe {
         command.pre_exec(move || match libc::fork() {
             -1 => Err(io::Error::last_os_error()),
@@ -87,7 +84,7 @@ pub fn run_below(command: &mut Command, supervise: impl Fn(Pid) + Send + Sync + 
     }
 }
 
-/// Closes all descriptors from a number on, except one. Does not allocate.
+/// Closes all descriptors numbered `from` or higher, except `keep`. Does not allocate.
 pub fn close_others(from: libc::c_uint, keep: &impl AsRawFd) {
     let keep = keep.as_raw_fd() as libc::c_uint;
     let close = |from: libc::c_uint, to: libc::c_uint| {
@@ -104,7 +101,7 @@ pub fn close_others(from: libc::c_uint, keep: &impl AsRawFd) {
     }
 }
 
-/// A descriptor that is ready to be read when a child has ended. Does not allocate.
+/// Blocks `SIGCHLD`, and returns a `signalfd` that is readable when it arrives. Does not allocate.
 pub fn child_signals() -> io::Result<OwnedFd> {
     // SAFETY: the set is initialized by `sigemptyset`, and the new descriptor has no other
     // owner.

@@ -1,4 +1,4 @@
-//! Tests a program's crashes in an ordinary `#[test]`.
+//! The library form of `afterimage test`: crash-tests a program from an ordinary `#[test]`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::recording::{End, Recording};
 use crate::report::ProgramReport;
 use crate::run::{Program, RecordError, record};
 
-/// Records a program, cuts its power everywhere, and explains what fails.
+/// Records a program, simulates a power cut at each file operation, and explains what fails.
 ///
 /// ```no_run
 /// use afterimage_recorder::Test;
@@ -51,7 +51,7 @@ impl Test {
     }
 
     /// Checks the files after each crash: `check` gets their directory, and the lines that the
-    /// program had printed by then. Without a check, the program must start again.
+    /// program had printed by then. The default check is that the program runs again on them.
     pub fn check(
         mut self,
         check: impl Fn(&Path, &[String]) -> Result<(), String> + Send + Sync + 'static,
@@ -72,7 +72,7 @@ impl Test {
         self
     }
 
-    /// Which choices of what persists are tried.
+    /// How many combinations of lost and surviving changes are tried for each power cut.
     pub fn level(mut self, level: Level) -> Self {
         self.explore.options.level = level;
         self
@@ -97,7 +97,7 @@ impl Test {
         self
     }
 
-    /// Runs the test. Returns whether the files were sound after every crash, and the report.
+    /// Runs the test. Returns whether the check passed after every crash tried, and the report.
     pub fn run(&self) -> Result<(bool, String), TestError> {
         let recording = record(&self.program, &AtomicBool::new(false))?;
         succeeded(&recording)?;
@@ -110,7 +110,7 @@ impl Test {
     ///
     /// # Panics
     ///
-    /// If the files are not sound after some crash. The message is the report.
+    /// If the check fails after some crash, with the report; or if the test can't be run.
     #[track_caller]
     pub fn assert(&self) {
         match self.run() {
@@ -145,7 +145,7 @@ pub enum TestError {
 pub fn succeeded(recording: &Recording) -> Result<(), TestError> {
     let program = recording.command.first().cloned().unwrap_or_default();
     let how = match recording.end {
-        // Some programs are normally ended by these signals.
+        // SIGKILL and SIGTERM are the normal way to end some programs.
         End::Exit(0) | End::Stopped | End::Signal(9 | 15) => None,
         End::Exit(status) => Some(format!("ends with status {status}")),
         End::Signal(signal) => Some(format!("dies of signal {signal}")),

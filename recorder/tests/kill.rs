@@ -1,4 +1,5 @@
-//! Programs on a real directory, killed at each of their file operations.
+//! Tests of `kill_at`, which runs a program on a real directory and kills it right before file
+//! operation number `at` (from 1; with 0, never).
 #![allow(clippy::disallowed_methods)] // Real programs and files.
 
 use std::collections::BTreeMap;
@@ -12,7 +13,7 @@ use afterimage_recorder::kill::{Killed, kill_at};
 use afterimage_recorder::recording::End;
 use tempfile::{TempDir, tempdir};
 
-/// What a run left.
+/// The result of `kill_at`: the directory, how the program ended, and its output.
 struct Run {
     dir: TempDir,
     killed: Killed,
@@ -74,8 +75,8 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, (String, u64, Vec<u8>)> {
     files
 }
 
-/// At each operation of a program that does all kinds of them, the directory and the
-/// output are those of a run that ended by itself after the ones before.
+/// `steps.c` does `count` file operations of many kinds. Killing it before operation `at` must
+/// leave the same files and output as letting it do `at - 1`.
 #[test]
 fn a_killed_program_has_done_what_it_did_before() {
     let built = tempdir().unwrap();
@@ -87,6 +88,7 @@ fn a_killed_program_has_done_what_it_did_before() {
         .arg(&program)
         .status();
     assert!(cc.unwrap().success());
+    let all = u32::MAX >> 1;
     let steps = |count: u32, at| {
         let elsewhere = built.path().join("elsewhere");
         run(
@@ -99,7 +101,7 @@ fn a_killed_program_has_done_what_it_did_before() {
         )
     };
 
-    let whole = steps(u32::MAX >> 1, 0);
+    let whole = steps(all, 0);
     let Killed::Ended {
         operations,
         end: End::Exit(0),
@@ -114,7 +116,7 @@ fn a_killed_program_has_done_what_it_did_before() {
     let mut names = Vec::new();
     for at in 1..=operations {
         let expected = steps(at - 1, 0);
-        let killed = steps(u32::MAX >> 1, at);
+        let killed = steps(all, at);
         let Killed::Before(name) = killed.killed else {
             panic!("not killed at {at}: {:?}", killed.killed);
         };
@@ -126,10 +128,7 @@ fn a_killed_program_has_done_what_it_did_before() {
         );
         names.push(name);
     }
-    assert_eq!(
-        steps(u32::MAX >> 1, operations + 1).killed,
-        ended(operations)
-    );
+    assert_eq!(steps(all, operations + 1).killed, ended(operations));
     insta::assert_snapshot!(names.join("\n"), @r"
     create a
     write a
@@ -173,7 +172,7 @@ fn a_killed_program_has_done_what_it_did_before() {
     ");
 }
 
-/// Operations of several threads and processes are counted one after the other.
+/// `threads.rs` creates 160 files from two processes with four threads each. They share one count.
 #[test]
 fn threads_and_processes_stop_at_the_same_operation() {
     let built = tempdir().unwrap();
@@ -197,7 +196,7 @@ fn threads_and_processes_stop_at_the_same_operation() {
     assert_eq!(run(&[program], 161).killed, ended(160));
 }
 
-/// Each line of a script starts a process, and so does what it leaves in the background.
+/// Operations of child processes count, and the endless loop in the background is killed too.
 #[test]
 fn scripts_are_killed_with_all_that_they_started() {
     let script = "(while :; do :; done) & mkdir a; echo 1; mkdir a 2>/dev/null; mv a b; echo 2; touch b/c; echo 3";
@@ -210,14 +209,14 @@ fn scripts_are_killed_with_all_that_they_started() {
     }
 }
 
-/// C programs print line by line all the same: the test above needs it.
+/// The output is a terminal, so that C programs flush each line, but `isatty` must deny it.
 #[test]
 fn the_output_does_not_look_like_a_terminal() {
     let run = run(&["sh", "-c", "test -t 1 || echo none"], 0);
     assert_eq!(run.printed, "none\n");
 }
 
-/// In the recorded directory it would be copied, too.
+/// A rename from outside fails with `EXDEV`, as it does while recording, so `mv` copies the file.
 #[test]
 fn nothing_is_moved_in_from_elsewhere() {
     let elsewhere = tempdir().unwrap();

@@ -1,4 +1,8 @@
-//! Programs that are blocked in a file operation, and where in their source that is.
+//! Tests that the `Sampler` finds the source lines on the stack of a thread in a file operation.
+//!
+//! Each test program in `source/` takes the name of a *case*, a way to reach `open`, and blocks
+//! opening a FIFO. Comments `// CASE 0`, `// CASE 1`, ... mark the expected frames, innermost
+//! first. The sampler needs the path of the recorder's mount: `/nowhere` stands for none.
 #![allow(clippy::disallowed_methods)] // Real programs and files.
 
 use std::fs;
@@ -12,17 +16,17 @@ use tempfile::TempDir;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/source");
 
-const RUST: [&str; 8] = [
+const RUST_CASES: [&str; 8] = [
     "direct", "generic", "inlined", "deep", "thread", "copy", "buffered", "dynamic",
 ];
-const C: [&str; 6] = [
+const C_CASES: [&str; 6] = [
     "direct", "variable", "aligned", "touched", "callback", "stale",
 ];
 
 #[test]
 fn lines_of_rust() {
     let built = Program::build("blocked.rs", &["rustc", "--edition=2024", "-Cdebuginfo=2"]);
-    for case in &RUST {
+    for case in &RUST_CASES {
         built.check(case);
     }
 }
@@ -31,7 +35,7 @@ fn lines_of_rust() {
 fn lines_of_optimised_rust() {
     let lines = "-Cdebuginfo=line-tables-only";
     let built = Program::build("blocked.rs", &["rustc", "--edition=2024", "-O", lines]);
-    for case in &RUST {
+    for case in &RUST_CASES {
         built.check(case);
     }
 }
@@ -39,7 +43,7 @@ fn lines_of_optimised_rust() {
 #[test]
 fn lines_of_c() {
     let built = Program::build("blocked.c", &["cc", "-g"]);
-    for case in &C {
+    for case in &C_CASES {
         built.check(case);
     }
 }
@@ -50,7 +54,7 @@ fn lines_of_optimised_c() {
         "blocked.c",
         &["cc", "-g", "-O2", "-fstack-clash-protection"],
     );
-    for case in &C {
+    for case in &C_CASES {
         built.check(case);
     }
 }
@@ -73,7 +77,7 @@ fn without_any_names_there_is_the_system_call() {
     assert_eq!(user_frame(&frames).unwrap().place, "open in libc.so.6");
 }
 
-/// Python does this for its functions.
+/// Generated code is named in `/tmp/perf-PID.map`. Python does this for its functions.
 #[test]
 fn an_interpreter_names_the_instructions_that_it_makes() {
     let built = Program::build("blocked.c", &["cc", "-g"]);
@@ -85,7 +89,7 @@ fn an_interpreter_names_the_instructions_that_it_makes() {
     assert!(places.take(expected.len()).eq(&expected));
 }
 
-/// The recorder would wait for itself.
+/// Reading from its own mount while it answers a request would deadlock the recorder.
 #[test]
 fn binaries_on_the_mount_are_not_read() {
     let built = Program::build("blocked.c", &["cc", "-g"]);
@@ -94,7 +98,7 @@ fn binaries_on_the_mount_are_not_read() {
     assert_eq!(places, ["open in libc.so.6"]);
 }
 
-/// A thread's number stays while its process starts another program.
+/// After `exec`, the same thread id belongs to another binary.
 #[test]
 fn a_process_may_start_another_program() {
     let first = Program::build("blocked.c", &["cc", "-g", "-no-pie"]);
@@ -126,7 +130,7 @@ fn what_can_not_be_read_is_counted() {
     assert_eq!(sampler.missed().values().sum::<u64>(), 2);
 }
 
-/// The frames that no library has.
+/// The source locations of the program's own frames, without those of libraries.
 fn own(frames: &[Frame]) -> impl Iterator<Item = &str> {
     let own = frames.iter().filter(|frame| !frame.library);
     own.map(|frame| &*frame.place)
@@ -138,7 +142,7 @@ struct Program {
 }
 
 impl Program {
-    /// `compiler`: with its options.
+    /// Compiles `source`, and creates its FIFO. `compiler`: the command and its options.
     fn build(source: &'static str, compiler: &[&str]) -> Program {
         let dir = tempfile::tempdir().unwrap();
         let program = Program { dir, source };
@@ -179,7 +183,7 @@ impl Program {
         let mut own: Vec<_> = own(&frames).collect();
         own.dedup(); // Functions that call themselves.
         let expected = self.expected(case);
-        // Of an inlined closure there may be the line only.
+        // The frame of an inlined closure may have a line but no function name.
         let same = |(own, expected): (&&str, &String)| {
             expected
                 .strip_prefix(*own)
@@ -254,6 +258,7 @@ impl Blocked {
         self.thread = line.trim().parse().unwrap();
     }
 
+    /// Retries until the thread's stack can be read. Returns its index in `Sampler::frames`.
     fn sample(&self, sampler: &Sampler) -> u32 {
         loop {
             if let Some(number) = sampler.sample(self.thread) {

@@ -1,5 +1,5 @@
-//! Why crashes do harm, in JSON: what is lost, and which sync is missing. The reports of `test`,
-//! `explore` and `mutants` all have this form. The fields are a stable interface.
+//! The JSON form of a crash bug: what is lost, and which sync is missing. The reports of `test`,
+//! `explore` and `mutants` share it. The fields are a stable interface.
 
 use std::fmt;
 
@@ -7,13 +7,14 @@ use afterimage_disk::explain::{Finding, kind_of, user_frame};
 use afterimage_disk::recording::{Outline, Recording};
 use serde::{Deserialize, Serialize};
 
-/// Why a crash does harm.
+/// One cause of failed checks: a [`Finding`], with its operations as text.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cause {
-    /// What the check of the files says after the crash.
+    /// The error message of the user's check.
     pub says: String,
-    /// What the crash has to take for that: paths, each with what became of it.
+    /// The loss that makes the check fail: paths, each with its state after the crash.
     pub lost: Vec<String>,
+    /// `missing-sync`, `torn`, `in-place` or `logic`.
     pub kind: String,
     /// The sync that prevents the failure.
     pub missing: Option<Missing>,
@@ -57,8 +58,8 @@ impl Cause {
             .collect()
     }
 
-    /// Whether two shards have found the same cause. A missing sync is the same if both miss it at
-    /// one of the places.
+    /// Whether two shards (parts of one search, run separately) have found the same cause. For a
+    /// missing sync, they must have at least one place in common.
     fn is_like(&self, other: &Cause) -> bool {
         let syncs = |cause: &Cause| cause.missing.as_ref().map(|missing| missing.sync.clone());
         let about = |cause: &Cause| (syncs(cause), cause.kind.clone(), cause.profile.clone());

@@ -1,4 +1,5 @@
-//! `afterimage check`: is a client history linearizable?
+//! `afterimage check`: reads a history of client operations, and reports whether it is
+//! linearizable. The algorithm is in `afterimage_sim::linear`, the format in `docs/histories.md`.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -75,16 +76,17 @@ struct Prefix<'a> {
     operations: usize,
     completions: usize,
     key: Option<&'a str>,
-    /// These cannot be ordered, whatever the others did.
+    /// The operations for which no valid order exists, whatever the other operations did.
     stuck: Vec<Stuck<'a>>,
 }
 
 #[derive(Serialize)]
 struct Stuck<'a> {
     process: &'a str,
+    /// The operation's name, such as `read`.
     f: &'static str,
     what: String,
-    /// Line numbers.
+    /// The lines of the history on which the operation was invoked, and on which it ended.
     invoked: usize,
     ended: Option<usize>,
 }

@@ -1,4 +1,4 @@
-//! Measures real time, for messages to the user and for `--time`. No run depends on it.
+//! Measures wall-clock time, for messages and the `--time` limit. Simulated runs never read it.
 
 use std::time::{Duration, Instant};
 

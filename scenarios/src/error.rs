@@ -1,4 +1,4 @@
-//! Errors that stop a command: wrong input, or a file that cannot be read or written.
+//! Errors that stop an `afterimage` command, such as wrong input or an unreadable file.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::out;
 use crate::out::style::RED;
 
-/// An error ends the process with status 2. A verdict is a value, never an error.
+/// An error ends the process with status 2. A test that fails is not an error, but a `Status`.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("cannot {doing} {}: {source}", .path.display())]
@@ -67,7 +67,7 @@ impl Error {
         }
     }
 
-    /// For `map_err`. `doing` follows "cannot": `read`, `write to`.
+    /// Makes a closure for `map_err`. `doing` is the verb in "cannot ...": `read`, `write to`.
     pub fn io(doing: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Error {
         let path = path.into();
         move |source| Error::Io {
@@ -78,7 +78,7 @@ impl Error {
     }
 }
 
-/// Prints one line on standard error, whatever the message looks like.
+/// Prints an error message on standard error, as a single line.
 pub fn complain(message: &str) {
     out::note(&format!("{RED}afterimage{RED:#}: {}", one_line(message)));
 }

@@ -1,5 +1,5 @@
-//! Ctrl-C: the first one ends the work after the runs under way, the second
-//! one ends the process.
+//! Ctrl-C handling, once `install` was called. The first one sets a flag, which commands poll so
+//! that they start no new runs. The second one exits at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

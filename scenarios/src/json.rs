@@ -1,5 +1,5 @@
-//! What the reports in JSON have in common. Each command has its own report: the names of its
-//! fields are a stable interface, to which fields may be added.
+//! Helpers for the `--json` reports. Each command defines its own report. Scripts rely on the names
+//! of its fields, so fields may be added, but not renamed or removed.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub fn write(sink: Option<Sink>, report: &impl Serialize) -> Result<(), Error> {
     sink.write(text.as_bytes())
 }
 
-/// A number that is a string above 2^53, because many readers of JSON would round it.
+/// A `u64` that is written as a string if it is above 2^53, where many JSON parsers would round it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "Value", try_from = "Value")]
 pub struct Number(pub u64);
@@ -40,8 +40,7 @@ impl TryFrom<Value> for Number {
     }
 }
 
-/// A digest as it is shown everywhere. It is text, because many readers of JSON would round a
-/// number of 64 bits.
+/// Formats a digest (a 64-bit hash) as hex text, because many JSON parsers would round a number.
 pub fn hex(digest: u64) -> String {
     format!("{digest:#018x}")
 }
@@ -51,7 +50,7 @@ pub fn seconds(time: Duration) -> f64 {
     micros(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// These microseconds in seconds.
+/// Converts microseconds to seconds.
 pub fn micros(us: u64) -> f64 {
     us as f64 / 1e6
 }

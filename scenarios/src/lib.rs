@@ -1,6 +1,6 @@
-//! The command line `afterimage`: campaigns over many seeds, replays of single runs, regression
-//! seeds, planted bugs. It only prints and counts. `afterimage_sim` carries out the runs and judges
-//! them.
+//! The command line `afterimage`. `cli` parses the arguments, and `dispatch` calls the module of
+//! the command. Those modules count and print. `afterimage_sim` runs and judges the simulations,
+//! and `afterimage_recorder` tests real programs.
 
 mod campaign;
 mod causes;
@@ -36,7 +36,7 @@ use error::Error;
 use status::Status;
 
 /// The whole command line for a protocol of your own: `run`, `replay`, `shrink`, `regress`,
-/// `mutants` and the rest. Its scenarios have its name and the number of members.
+/// `mutants` and the rest. Scenarios are named after the protocol and the number of members.
 ///
 /// ```no_run
 /// # use afterimage_sim::member::Member;
@@ -55,10 +55,11 @@ pub fn main_of<M: Member>() -> ExitCode {
 ///
 /// The exit status is 0 if all is well; 1 if something was found, such as a broken invariant, a
 /// planted bug that survived or a damaged log; 2 for wrong usage or unreadable input, with one line
-/// on standard error; 3 if too little was proven, for example by a vacuous or nondeterministic run
-/// (1 outranks it); 130 after Ctrl-C.
+/// on standard error; 3 if nothing was found but too little was proven, for example because no
+/// fault took effect or a run was nondeterministic; 130 after Ctrl-C.
 pub fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
+    // The OpenRaft scenario is a separate program, which gets the same arguments.
     let done = match openraft::is_meant(&args) {
         Ok(true) => openraft::hand_over(&args[1..]),
         Ok(false) => match cli::parse(args) {
@@ -78,8 +79,8 @@ pub fn main() -> ExitCode {
 }
 
 fn dispatch(command: Command) -> Result<Status, Error> {
-    // Ctrl-C does not reach the second process of `--twice`. A command that looks at a directory
-    // has no partial result to report, so it just ends. So does a program that is to be killed.
+    // Most commands catch Ctrl-C to report a partial result. `log` and `kill` have none, and Ctrl-C
+    // does not reach `again`, the child process of `--twice`.
     if !matches!(
         command,
         Command::Again(_) | Command::Log(_) | Command::Kill(_)

@@ -1,4 +1,5 @@
-//! `afterimage list`: everything that has a name.
+//! `afterimage list`: prints the names of all scenarios, disk profiles, invariants and mutants
+//! (planted bugs), each with its description.
 
 use std::io::Write;
 
@@ -29,7 +30,7 @@ pub fn list(args: &ListArgs) -> Result<Status, Error> {
         }
     }
     out.flush()?;
-    json::write(json, &names())?;
+    json::write(json, &json_report())?;
     Ok(Status::Ok)
 }
 
@@ -64,8 +65,8 @@ struct ListedMutant {
 }
 
 fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
-    let scenarios = |own: fn(&str) -> bool| {
-        let scenarios = SCENARIOS.iter().filter(move |scenario| own(scenario.name));
+    let scenarios = |keep: fn(&str) -> bool| {
+        let scenarios = SCENARIOS.iter().filter(move |scenario| keep(scenario.name));
         scenarios.map(|scenario| [scenario.name, scenario.about.as_str(), ""])
     };
     match kind {
@@ -102,7 +103,7 @@ fn is_workload(name: &str) -> bool {
     explore::SCENARIOS.iter().any(|one| one.name == name)
 }
 
-/// Rows of a name, what it is, and where it comes from.
+/// Prints a title, and rows of `[name, description, source]`. Only mutants have a source.
 fn section<'a>(
     out: &mut Out,
     title: &str,
@@ -130,7 +131,7 @@ fn section<'a>(
     Ok(())
 }
 
-fn names() -> JsonReport {
+fn json_report() -> JsonReport {
     JsonReport {
         scenarios: SCENARIOS
             .iter()

@@ -1,6 +1,6 @@
 //! `afterimage litmus`: compares the simulated disk with real ones. A litmus test is a few file
-//! operations, with the files that real filesystems left after power cuts in them. A profile of the
-//! simulated disk must be able to leave each of these outcomes.
+//! operations, with the outcomes *observed* on real filesystems after power cuts. Each must be
+//! *reachable* under the simulated disk's crash rules (its profile), or it counts as *missing*.
 
 use std::io::Write;
 
@@ -17,10 +17,10 @@ use crate::status::Status;
 
 pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
     let text = std::fs::read_to_string(&args.file).map_err(Error::io("read", &args.file))?;
-    let wrong = |error: litmus::Error| Error::in_file(&args.file, error);
-    let suite: Suite = text.parse().map_err(wrong)?;
+    let in_suite = |error: litmus::Error| Error::in_file(&args.file, error);
+    let suite: Suite = text.parse().map_err(in_suite)?;
     let (json, mut out) = args.json.open()?;
-    let rows = litmus::compare(&suite, args.profile).map_err(wrong)?;
+    let rows = litmus::compare(&suite, args.profile).map_err(in_suite)?;
 
     for of_test in rows.chunk_by(|a, b| a.name == b.name) {
         table(&mut out, of_test)?;
@@ -59,7 +59,7 @@ struct JsonReport {
 struct LitmusTest {
     #[serde(flatten)]
     row: Row,
-    /// The number of outcomes that are reachable and were never observed.
+    /// The number of reachable outcomes that were never observed. `None`: too many to count.
     never_seen: Option<usize>,
 }
 

@@ -1,5 +1,6 @@
 //! The scenario `openraft-3`: OpenRaft on this engine. It is a separate program with the same
-//! command line, so that OpenRaft is built only when it is needed.
+//! command line, so that OpenRaft is built only when needed. At startup, `lib.rs` asks
+//! [`is_meant`], and if so passes the whole command on with [`hand_over`].
 
 use std::env::consts::EXE_SUFFIX;
 use std::ffi::OsString;
@@ -18,15 +19,15 @@ const PROGRAM: &str = "afterimage-openraft-sim";
 pub const ABOUT: &str = "three members of OpenRaft on this engine, before the same checkers; \
                          built when it is first run";
 
-/// The scenario's name, unless this program tests another protocol.
+/// The scenario's name. `None` in a user's program that tests its own protocol instead of ours.
 pub fn name() -> Option<&'static str> {
     is_known("raft-3").then_some(NAME)
 }
 
-/// Whether these arguments ask for this scenario. It can't be combined with others.
+/// Whether `--scenario` names an OpenRaft scenario. Fails if it also names any other.
 pub fn is_meant(args: &[OsString]) -> Result<bool, Error> {
     let mut scenarios = Vec::new();
-    // Arguments after `--` are for another program.
+    // Arguments after `--` belong to the user's program under test.
     let own = args.iter().take_while(|arg| *arg != "--");
     let mut args = own.map(|arg| arg.to_string_lossy());
     while let Some(arg) = args.next() {
@@ -36,17 +37,17 @@ pub fn is_meant(args: &[OsString]) -> Result<bool, Error> {
             None => {}
         }
     }
-    let (own, others): (Vec<_>, Vec<_>) = scenarios
+    let (openraft, others): (Vec<_>, Vec<_>) = scenarios
         .iter()
         .flat_map(|names| names.split(','))
         .partition(|name| name.starts_with("openraft-"));
-    match (name().is_some() && !own.is_empty(), others.first()) {
+    match (name().is_some() && !openraft.is_empty(), others.first()) {
         (true, Some(other)) => Err(Error::OpenRaft(format!("it does not go with {other}"))),
         (meant, _) => Ok(meant),
     }
 }
 
-/// Builds the program, and runs it with the same arguments.
+/// Builds the OpenRaft simulator, runs it with `args`, and returns its exit status.
 pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("");
     let manifest = root.join("openraft").join("Cargo.toml");
@@ -54,7 +55,7 @@ pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
         let what = format!("no {}: it is built from the repository", manifest.display());
         return Err(Error::OpenRaft(what));
     }
-    // After Ctrl-C, the program still has to report what ran.
+    // Catch Ctrl-C, so that this process waits for the child to print its report.
     interrupt::install()?;
     out::note("openraft-3 is a program of its own; to build it the first time takes minutes");
     let cargo = std::env::var_os("CARGO").map_or_else(|| PathBuf::from("cargo"), PathBuf::from);
@@ -76,7 +77,7 @@ pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
         .join(format!("{PROGRAM}{EXE_SUFFIX}"));
     let status = Command::new(&program)
         .args(args)
-        // The program must use its own name in the commands that it prints, not cargo.
+        // With `CARGO` set, the child would suggest cargo commands instead of its own name.
         .env_remove("CARGO")
         .status()
         .map_err(Error::io("run", program))?;

@@ -1,4 +1,4 @@
-//! Does numbered work on several threads, and hands over the results in the order of the numbers.
+//! A thread pool that delivers results in input order, so that `--jobs` does not change a report.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread;
 
-/// Calls `work(0)`, `work(1)`, ... up to `total` on `jobs` threads, and `take` with each result on
-/// this one, in order. `take` always gets the results of 0, 1, 2 and so on without a gap, so they
-/// do not depend on the number of threads.
+/// Calls `work(n)` for each `n` in `0..total` on `jobs` threads. Calls `take(n, result)` on the
+/// calling thread, in the order of `n` and without gaps.
 ///
 /// Once `more` returns false, nothing new is started. Work under way is finished, and its results
 /// are taken. If `take` breaks, all later results are dropped, and its value is returned.
@@ -21,7 +20,7 @@ pub fn in_order<T: Send, B>(
 ) -> Option<B> {
     let stop = AtomicBool::new(false);
     let next = Mutex::new(0_u64);
-    // Asking and counting are under one lock, so that every number that is given out is run.
+    // Check and increment under one lock, so that every claimed number is run.
     let claim = || {
         let mut next = next.lock().unwrap_or_else(PoisonError::into_inner);
         let number = *next;

@@ -1,4 +1,4 @@
-//! How the process ends.
+//! The exit status of the `afterimage` command. The numbers are a stable interface.
 
 use std::process::ExitCode;
 
@@ -11,7 +11,7 @@ pub enum Status {
     Broken,
     /// Wrong usage or unreadable input.
     Usage,
-    /// Too little was proven, for example because a run was vacuous or nondeterministic.
+    /// Inconclusive, for example because a run was nondeterministic, or no fault had an effect.
     Unproven,
     /// Ctrl-C.
     Interrupted,

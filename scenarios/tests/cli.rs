@@ -1,5 +1,6 @@
-//! The command line from outside: exit statuses, one line for what is wrong,
-//! the fields of the reports, and that threads and processes change nothing.
+//! Runs the `afterimage` binary and checks its exit statuses, errors, reports and determinism. Each
+//! `Shell` has its own directory. `text(args, status)` and `json(args, status)` assert the exit
+//! status (0: passed, 1: found a failure), and return the output or the JSON report.
 
 mod shell;
 
@@ -106,32 +107,34 @@ fn scenarios_may_be_separated_by_commas() {
 #[test]
 fn a_failure_comes_last_with_a_command_for_any_machine() {
     let shell = Shell::new();
-    let told = shell.text("run --scenario store --mutant ack-before-sync", 1);
-    let lines: Vec<&str> = told.lines().collect();
+    let output = shell.text("run --scenario store --mutant ack-before-sync", 1);
+    let lines: Vec<&str> = output.lines().collect();
     let failure = lines.iter().position(|line| line.starts_with("FAIL"));
     let failure = failure.expect("it fails");
-    assert!(failure <= 11, "{told}");
+    // Only a short summary precedes the failure.
+    assert!(failure <= 11, "{output}");
     let anywhere = lines.last().and_then(|line| line.split_once("cargo sim "));
     let (_, anywhere) = anywhere.expect("a command");
     Shell::new().text(anywhere, 1);
 
-    // A file's plan goes along as one word.
-    let replay = told.lines().rev().nth(1);
+    // Replaying the seed file prints a command with the whole plan packed into one argument.
+    let replay = output.lines().rev().nth(1);
     let (_, replay) = replay
         .and_then(|line| line.split_once("cargo sim "))
         .expect("a command");
-    let told = shell.text(replay, 1);
-    let (_, packed) = told
+    let output = shell.text(replay, 1);
+    let (_, packed) = output
         .rsplit_once("  anywhere  cargo sim ")
         .expect("a command");
     let again = Shell::new().text(packed.trim(), 1);
-    let digest = |told: &str| {
-        told.lines()
+    let digest = |output: &str| {
+        output
+            .lines()
             .find(|line| line.contains("digest"))
             .map(str::to_owned)
     };
-    assert!(digest(&told).is_some());
-    assert_eq!(digest(&again), digest(&told));
+    assert!(digest(&output).is_some());
+    assert_eq!(digest(&again), digest(&output));
 }
 
 #[test]
@@ -181,29 +184,30 @@ fn the_command_of_a_run_repeats_it() {
     let file = "target/afterimage/store-0x4-ack-before-sync.toml";
     check(&format!("replay {file} --profile xfs"), 0);
 
-    // This is not the plan of its seed.
+    // A handwritten plan can't be regenerated from a seed, so the command must contain it.
     let plan = "plan 1\nscenario store\ns1 append 1/1:900\ns2 append 1/2:900\n\
                 s3 crash op=write nth=1 point=after\ns4 append 1/3:900\ns5 restart\n";
     shell.put("a.plan", plan);
-    let told = shell.text(&format!("replay a.plan {mutant}"), 1);
-    let packed = told
+    let output = shell.text(&format!("replay a.plan {mutant}"), 1);
+    let packed = output
         .split_whitespace()
         .find(|word| word.starts_with("plan:"));
     check(&format!("replay {}", packed.expect("a packed plan")), 0);
 }
 
+/// The summary's line `worth` says which known bugs such a campaign would have found.
 #[test]
 fn the_worth_of_a_campaign_is_known_for_the_worst_disks_only() {
     let shell = Shell::new();
-    let is_told = |line: &str| shell.text(line, 0).contains("\n  worth ");
-    assert!(is_told("run --scenario store --seeds 3"));
-    assert!(!is_told("run --scenario store --seeds 3 --profile xfs"));
+    let shows_worth = |line: &str| shell.text(line, 0).contains("\n  worth ");
+    assert!(shows_worth("run --scenario store --seeds 3"));
+    assert!(!shows_worth("run --scenario store --seeds 3 --profile xfs"));
 }
 
 #[test]
 fn a_planted_bug_is_caught_and_its_file_replays() {
     let shell = Shell::new();
-    // Promises that are not durable do not need luck to be seen.
+    // This bug is found without a lucky crash: the checkers see that the vote is not durable.
     let mutant = "vote-before-durable";
     let hunt = |jobs| shell.json(&format!("mutants --only {mutant} --jobs {jobs}"), 0);
     let (hunt, again) = (hunt(1), hunt(3));
@@ -335,7 +339,7 @@ fn ctrl_c_ends_with_the_report_of_what_ran() {
     assert_ne!(report["seeds"], 0);
 }
 
-/// From when to when, the longer one first.
+/// (start, end). Of two slices with the same start, the longer one sorts first.
 type Slice = (u64, Reverse<u64>);
 
 /// Perfetto drops a slice that overlaps another one of its track, and is not within it.

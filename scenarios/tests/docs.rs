@@ -1,5 +1,5 @@
-//! The pages of this repository: each link leads somewhere, each page of `docs/` is in the book,
-//! and commands print what the pages show.
+//! Tests the repository's Markdown files (*pages*): local links are valid, each page of `docs/` is
+//! in the book's table of contents, and `cargo sim` commands print the output that the pages show.
 #![allow(clippy::disallowed_methods)] // The pages are real files.
 
 mod shell;
@@ -22,7 +22,7 @@ fn pages(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// What stands in the text blocks of a page.
+/// The contents of a page's fenced code blocks that are marked `text`.
 fn blocks(page: &Path) -> Vec<String> {
     let text = fs::read_to_string(page).expect("a text");
     let blocks = text.split("```").skip(1).step_by(2);
@@ -30,13 +30,13 @@ fn blocks(page: &Path) -> Vec<String> {
     texts.map(str::to_owned).collect()
 }
 
-/// Without code: `](` there is no link.
+/// The text without its fenced code blocks, in which `](` does not start a link.
 fn prose(text: &str) -> String {
     let blocks = text.split("```").step_by(2);
     blocks.collect()
 }
 
-/// What a heading is called in a link: GitHub's rule.
+/// The `#anchor` that GitHub gives a heading.
 fn anchor(heading: &str) -> String {
     let text = heading.trim_start_matches('#').trim().to_lowercase();
     let kept = text
@@ -100,11 +100,11 @@ fn every_page_is_in_the_book() {
     assert!(missing.is_empty(), "not in docs/SUMMARY.md: {missing:?}");
 }
 
-/// `...` in what is shown stands for anything, and so does its end.
-fn shows(shown: &str, told: &str) -> bool {
+/// Whether `printed` begins with the documented output `shown`, in which `...` matches any text.
+fn shows(shown: &str, printed: &str) -> bool {
     let mut pieces = shown.trim_end().split("...");
     let first = pieces.next().unwrap_or_default();
-    let rest = told.strip_prefix(first);
+    let rest = printed.strip_prefix(first);
     pieces
         .try_fold(rest, |rest, piece| {
             Some(rest?.split_once(piece).map(|(_, rest)| rest))
@@ -123,16 +123,17 @@ fn commands_print_what_the_pages_show() {
         let shell = Shell::with_repository();
         for part in block.split("$ ").skip(1) {
             let (command, shown) = part.split_once('\n').unwrap_or((part, ""));
+            // A page presents an input file as `$ cat NAME`. Create it for the later commands.
             if let Some(file) = command.strip_prefix("cat ") {
                 if !file.contains('/') {
                     shell.put(file, shown);
                 }
             } else if let Some(arguments) = command.strip_prefix("cargo sim ") {
                 let output = shell.run(arguments);
-                let told = String::from_utf8_lossy(&output.stdout);
+                let printed = String::from_utf8_lossy(&output.stdout);
                 assert!(
-                    shows(shown, &told),
-                    "$ {command}\n{shown}\n--- but ---\n{told}{}",
+                    shows(shown, &printed),
+                    "$ {command}\n{shown}\n--- but ---\n{printed}{}",
                     String::from_utf8_lossy(&output.stderr)
                 );
                 commands += 1;
@@ -142,7 +143,7 @@ fn commands_print_what_the_pages_show() {
     assert!(commands > 5, "{commands} commands");
 }
 
-/// Its plans can be run, and each step that there is has its words in it.
+/// The example plans in `docs/faults.md` pass, and the page mentions every kind of step.
 #[test]
 fn the_catalogue_of_faults_is_whole() {
     let shell = Shell::with_repository();
@@ -157,12 +158,12 @@ fn the_catalogue_of_faults_is_whole() {
 
     let text = fs::read_to_string(page).expect("the catalogue");
     for scenario in ["raft-3", "store"] {
-        // What is wrong is answered with what there is.
+        // The error message for an unknown step lists all known ones.
         let plan = format!("plan 1\nscenario {scenario}\ns1 wrong");
         shell.put("wrong.plan", &plan);
         let output = shell.run("replay ./wrong.plan");
-        let told = String::from_utf8_lossy(&output.stderr);
-        let (_, known) = told.split_once("known: ").expect("the steps");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        let (_, known) = printed.split_once("known: ").expect("the steps");
         for step in known.trim().split(", ") {
             let mut words = [format!("`{step}`"), format!("`{step} ")].into_iter();
             assert!(words.any(|word| text.contains(&word)), "{step} is missing");

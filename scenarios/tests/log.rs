@@ -1,4 +1,6 @@
-//! `log dump|verify|repair` from outside, on real directories.
+//! Runs `afterimage log dump|verify|repair` as a user would, on real directories. `shell.json` and
+//! `shell.text` take a command line and its expected exit status. In `log dump log`, the second
+//! `log` is the directory.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
 mod shell;
@@ -19,7 +21,7 @@ use crate::shell::{Shell, alone, check_error};
 const ENTRIES: u64 = 40;
 
 impl Shell {
-    /// With a log of several segments in the directory `log`.
+    /// A shell whose directory `log` holds a closed store: `ENTRIES` entries in several segments.
     fn with_log() -> Self {
         let shell = Shell::new();
         let host = Host {
@@ -31,7 +33,8 @@ impl Shell {
             reserve_bytes: 0,
             ..Options::default()
         };
-        let alone = alone();
+        // A process that another test forked meanwhile would inherit the store's file lock.
+        let no_forks = alone();
         let (store, _) = Store::open(host, &shell.path("log"), options)
             .run()
             .expect("opens");
@@ -52,11 +55,11 @@ impl Shell {
                 .expect("it fits");
             while writer.step().expect("the disk is well") == Step::Ran {}
         }
-        drop((writer, store, alone));
+        drop((writer, store, no_forks));
         shell
     }
 
-    /// Content of the files, but for the lock.
+    /// The contents of the files in `dir` by name, except the lock file.
     fn files(&self, dir: &str) -> BTreeMap<String, Vec<u8>> {
         let names = fs::read_dir(self.path(dir)).expect("a directory");
         let names = names.map(|entry| entry.expect("a name").path());
@@ -69,16 +72,16 @@ impl Shell {
             .collect()
     }
 
-    /// The segment at this place in the order of bases.
-    fn segment(&self, place: usize) -> String {
+    /// The file name of the log's `nth` segment, counted from 0.
+    fn segment(&self, nth: usize) -> String {
         let names = self.files("log").into_keys();
         names
             .filter(|name| name.ends_with(".seg"))
-            .nth(place)
+            .nth(nth)
             .expect("a segment")
     }
 
-    fn flip(&self, name: &str, offset: usize) {
+    fn flip_bit(&self, name: &str, offset: usize) {
         let path = self.path("log").join(name);
         let mut bytes = fs::read(&path).expect("readable");
         bytes[offset] ^= 0x10;
@@ -93,8 +96,8 @@ fn a_dump_has_everything_in_text_and_in_one_document() {
     let dump = shell.json("log dump log", 0);
     let slots = dump["hard_state"].as_array().expect("slots");
     assert_eq!(slots.len(), 2);
-    let counts = slots.iter().find(|slot| slot["counts"] == true);
-    assert_eq!(counts.expect("one of them")["vote"], 2);
+    let current_slot = slots.iter().find(|slot| slot["counts"] == true);
+    assert_eq!(current_slot.expect("one of them")["vote"], 2);
     assert_eq!(dump["snapshot"], Value::Null);
     let segments = dump["segments"].as_array().expect("segments");
     assert!(segments.len() > 2, "{dump}");
@@ -123,16 +126,16 @@ fn what_is_wrong_is_named_and_mended_after_a_backup() {
     assert_eq!(clean["last_index"], ENTRIES);
     assert_eq!(clean["records"], ENTRIES);
 
-    // The second record of the second segment: 512 + 144 + some of its data.
+    // Damage the data of a segment's second record. The header has 512 bytes, a record 144.
     let name = shell.segment(1);
-    shell.flip(&name, 512 + 144 + 60);
+    shell.flip_bit(&name, 512 + 144 + 60);
     let before = shell.files("log");
     let report = shell.json("log verify log", 1);
     let problem = &report["problems"][0];
     let file = problem["file"].as_str().expect("a path");
     assert!(file.ends_with(&name), "{problem}");
     assert_eq!(problem["offset"], 512 + 144);
-    assert_eq!(problem["effect"], "lurks");
+    assert_eq!(problem["effect"], "lurks"); // the store opens, and fails when it reads the record
     assert!(
         problem["remedy"]
             .as_str()
@@ -165,13 +168,13 @@ fn what_is_wrong_is_named_and_mended_after_a_backup() {
         shell.json("log verify log", 0)["last_index"],
         first_lost - 1
     );
-    // Nothing is left to do, and the backup is not touched.
+    // A second repair has nothing to do. After new damage, it refuses to overwrite the backup.
     assert_eq!(
         shell.json("log repair log --yes", 0)["actions"],
         Value::Array(Vec::new())
     );
 
-    shell.flip(&shell.segment(0), 600);
+    shell.flip_bit(&shell.segment(0), 600);
     let before = shell.files("log");
     check_error(
         &shell.run("log repair log --yes --json x"),
@@ -183,8 +186,9 @@ fn what_is_wrong_is_named_and_mended_after_a_backup() {
 #[test]
 fn what_cannot_be_mended_is_left_alone() {
     let shell = Shell::with_log();
-    shell.flip("hardstate", 3);
-    shell.flip("hardstate", 600);
+    // Damage both slots (copies) of the term and vote.
+    shell.flip_bit("hardstate", 3);
+    shell.flip_bit("hardstate", 600);
     let before = shell.files("log");
     let report = shell.json("log verify log", 1);
     assert_eq!(report["opens"], false);

@@ -1,4 +1,6 @@
-//! The pages that explain a failure work in a browser.
+//! Opens the failure pages of `--html` in headless Chromium. An injected script from `page/` clicks
+//! and types, and leaves its observations as JSON in the page's title, where the test reads them.
+//! Without a browser, the tests print SKIPPED and pass.
 
 mod shell;
 
@@ -23,7 +25,7 @@ fn browser() -> Option<PathBuf> {
         .find(|candidate| candidate.is_file())
 }
 
-/// What the visitors of all pages need.
+/// Helper functions for the scripts in `page/`.
 const VISIT: &str = include_str!("page/visit.js");
 
 /// Catches what the console of the browser would show as an error.
@@ -32,7 +34,7 @@ const WATCH: &str = "<script>window.pageErrors = [];\
     addEventListener('unhandledrejection', (e) => pageErrors.push(String(e.reason)));\
     console.error = (...all) => pageErrors.push(all.join(' '));</script>";
 
-/// What `script` saw when it used `page.html` like a reader. `None`: there is no browser.
+/// Runs `script` in `page.html`, and returns its observations. `None`: there is no browser.
 fn visited(shell: &Shell, script: &str) -> Option<Value> {
     let browser = browser()?;
     let text = shell.read("page.html");
@@ -80,7 +82,8 @@ fn the_page_of_a_run_works_in_a_browser() {
     let shell = Shell::with_repository();
     let bug = "vote-without-log-check";
     let replay = format!("replay seeds/{bug}-raft-3.toml --mutant {bug} --html page.html");
-    shell.text(&replay, 1);
+    let failure_status = 1;
+    shell.text(&replay, failure_status);
     let Some(seen) = visited(&shell, include_str!("page/visit_run.js")) else {
         return println!("{NO_BROWSER}");
     };
@@ -111,6 +114,7 @@ mv new settings
 echo saved
 ";
 
+/// Once `SAVE` has printed anything (file `$2`), the settings must be in the directory `$1`.
 const CHECK: &str = "check() {
     [ ! -s \"$2\" ] || grep -qs 'version 1' \"$1/settings\" || { echo 'the settings are lost'; exit 1; }
 }; check";

@@ -1,4 +1,7 @@
-//! `--shard` and `merge` from outside: the reports of the parts add up to that of the whole.
+//! Tests that the reports of `--shard I/N` runs, combined by `merge`, equal that of one whole run.
+//!
+//! `Shell` runs the real binary. The number after a command is the expected exit status: 0 passed,
+//! 1 a failure was found, 3 incomplete. `--mutant` plants a bug, so that there are failures.
 
 mod shell;
 
@@ -13,9 +16,10 @@ fn the_shards_of_a_campaign_add_up_to_it() {
                 --keep-going --no-shrink";
     let whole = shell.json(line, 1);
     for shard in 0..3 {
-        // One of them may have no failure.
+        // The exit status is not checked: a shard may have no failing seed.
         shell.run(&format!("{line} --shard {shard}/3 --json {shard}.json"));
     }
+    // The order of the reports does not matter, and a duplicate counts once.
     let merged = shell.json("merge 2.json 0.json 1.json 0.json", 1);
     same_fields(
         &merged,
@@ -32,8 +36,8 @@ fn the_shards_of_a_campaign_add_up_to_it() {
         seeds
     };
     assert_eq!(seeds(&merged), seeds(&whole));
-    let told = shell.text("merge 0.json 2.json", 1);
-    assert!(told.contains("absent    1/3"), "{told}");
+    let output = shell.text("merge 0.json 2.json", 1);
+    assert!(output.contains("absent    1/3"), "{output}");
     shell.run(&format!(
         "{line} --first-seed 5 --shard 1/3 --json other.json"
     ));
@@ -57,19 +61,19 @@ fn the_shards_of_an_exploration_add_up_to_it() {
         shell.run(&format!("{line} --shard {shard}/2 --json {shard}.json"));
     }
     let merged = shell.json("merge 0.json 1.json 1.json", 1);
-    let about = |report: &Value| {
+    let findings = |report: &Value| {
         let entries = report.as_array().expect("a list").iter();
-        let about = entries.map(|entry| {
+        let findings = entries.map(|entry| {
             let cause = &entry["causes"][0];
             let broken = &entry["violations"][0]["invariant"];
             json!([entry["scenario"], broken, cause["missing"], cause["places"]])
         });
-        about.collect::<Vec<Value>>()
+        findings.collect::<Vec<Value>>()
     };
-    assert_eq!(about(&merged), about(&whole));
-    let sound = "explore roll --level 1";
+    assert_eq!(findings(&merged), findings(&whole));
+    let without_bug = "explore roll --level 1";
     let parts = (0..2).map(|shard| {
-        let part = shell.json(&format!("{sound} --shard {shard}/2"), 0);
+        let part = shell.json(&format!("{without_bug} --shard {shard}/2"), 0);
         shell.put(&format!("{shard}.json"), &part.to_string());
         part[0]["states"].as_u64().expect("a number")
     });

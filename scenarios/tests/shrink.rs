@@ -1,5 +1,6 @@
-//! Shrinking from outside: the smallest plan replays, does not depend on the
-//! number of jobs, and a campaign hands out nothing else.
+//! End-to-end tests of shrinking a failed simulation: by `shrink`, `keep` and `run` (a campaign).
+//! `shell.json(args, status)` runs `afterimage`, asserts the exit status (1: a failure was found),
+//! and returns the JSON report. `MUTANT` is a planted bug, which provides the failures.
 
 mod shell;
 
@@ -93,12 +94,12 @@ fn a_campaign_shrinks_what_it_finds() {
     let replayed = shell.json(&format!("replay {original} --mutant {MUTANT}"), 1);
     assert_eq!(replayed["invariant"], failure["invariant"]);
 
-    let told = shell.text(&line, 1);
+    let output = shell.text(&line, 1);
     let from_to = format!(
         "shrunk    from {} to {} step",
         shrunk["steps_before"], shrunk["steps"]
     );
-    assert!(told.contains(&from_to), "{told}");
+    assert!(output.contains(&from_to), "{output}");
 }
 
 #[test]

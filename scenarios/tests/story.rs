@@ -1,4 +1,5 @@
-//! The story of a failure, the few events that explain it, names its cause.
+//! A *story* is the few events of a failed run that explain it to the user. These tests plant known
+//! bugs, and look in each story for the event that the catalogue of bugs gives as the cause.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +11,8 @@ use afterimage_sim::plan::{Plan, STORE, generate};
 use afterimage_sim::run::{Detail, RunOptions, run_fresh};
 use afterimage_sim::walkthrough::{Told, Tone};
 
-/// Every planted bug where `seeds/` keeps it, and else where the first seed finds it.
+/// Plans that fail with a planted bug: name, plan and bug. They come from `seeds/`. For a bug
+/// without a file there, the plan is generated from the seed that finds it, if one is known.
 fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
     let mut all = Vec::new();
     let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds");
@@ -38,6 +40,8 @@ fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
     all
 }
 
+/// A story must fit a screen. At least 95 % must contain the cause, and at most a third may contain
+/// it without marking it as the wrong step.
 #[test]
 fn nearly_every_story_contains_the_cause() {
     let (mut missed, mut unmarked) = (Vec::new(), Vec::new());
@@ -54,6 +58,7 @@ fn nearly_every_story_contains_the_cause() {
         let events = report.walkthrough.as_ref().expect("comes with the trace");
         let story = events.story(&report).expect("it fails");
         assert!(story.told.len() <= 16, "{name}: {}", story.told.len());
+        // A line of the story is about one event, and may stand for others too.
         let is_cause = |told: &&Told| {
             let mut places = told.also.iter().chain([&told.at]);
             places.any(|at| events.events[*at].text.contains(mutant.cause))
@@ -70,7 +75,7 @@ fn nearly_every_story_contains_the_cause() {
     assert!(unmarked.len() * 3 <= all, "of {all}: {unmarked:#?}");
 }
 
-/// Several entries may be back, and one of them can't be there.
+/// With this bug, a recovery may accept several torn entries. The checker names only one of them.
 #[test]
 fn a_story_is_about_the_entry_that_the_checker_names() {
     let mut stories = 0;

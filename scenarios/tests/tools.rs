@@ -1,4 +1,5 @@
-//! `check`, `list` and `litmus` from outside.
+//! Tests the commands `check`, `list` and `litmus` by running the binary. The number passed to
+//! `shell.json` and `shell.text` is the expected exit status.
 
 mod shell;
 
@@ -80,8 +81,8 @@ fn the_list_of_workloads_names_a_command_that_explores_one() {
     shell.json(&command.replace("NAME", "append --level 1 --depth 1"), 0);
 }
 
-/// One test on one filesystem, which left `content` of a synced `f=A512` that
-/// was being overwritten with `B`.
+/// Writes `tests.json` with one litmus test: a synced file of 8192 `A` is overwritten with `B`. It
+/// claims that a power cut on `fs` left `content` (`B512 A7680` is 512 `B`, then 7680 `A`).
 fn litmus_file(shell: &Shell, fs: &str, content: &str) {
     let test = json!({
         "name": "over",
@@ -114,6 +115,7 @@ fn litmus_says_what_cannot_be_left() {
     assert_eq!(worst["observed"], 1);
     assert_eq!(worst["reachable"], 131_072);
 
+    // The btrfs profile can't tear a block after one sector; posix-worst and xfs can.
     litmus_file(&shell, "btrfs", "B512 A7680");
     let report = shell.json("litmus tests.json", 1);
     let missing = json!([{"label": "start", "content": {"f": "B512 A7680"}}]);

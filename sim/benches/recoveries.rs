@@ -68,6 +68,7 @@ fn entry(index: u64) -> Entry {
     Entry::command(Index(index), Term(1), vec![index as u8; 300])
 }
 
+/// Writes the log and the snapshot. Returns a copy of the disk for each crash point.
 fn workload() -> Vec<Capture> {
     let disk = SimFs::new(1);
     disk.capture(true);
@@ -111,20 +112,20 @@ fn checkers() -> Checkers {
         TraceEvent::Up(empty),
         TraceEvent::Engine(appended),
     ];
-    assert!(agree(&mut checkers, before));
+    assert!(accept_all(&mut checkers, before));
     checkers
 }
 
-fn judged(checkers: &Checkers, contents: Contents) -> bool {
+fn passes_checks(checkers: &Checkers, contents: Contents) -> bool {
     let after = [
         TraceEvent::PowerCut(CrashReport::default()),
         TraceEvent::Boot { incarnation: 2 },
         TraceEvent::Up(contents),
     ];
-    agree(&mut checkers.clone(), after)
+    accept_all(&mut checkers.clone(), after)
 }
 
-fn agree(checkers: &mut Checkers, records: impl IntoIterator<Item = TraceEvent>) -> bool {
+fn accept_all(checkers: &mut Checkers, records: impl IntoIterator<Item = TraceEvent>) -> bool {
     records.into_iter().all(|what| {
         let record = Record {
             time_us: 0,
@@ -170,5 +171,5 @@ fn main() {
     let read = |i: &Image<'_>| Contents::read(&open(&i.build())).expect("no fault is injected");
     row("and read back", &|i| drop(black_box(read(i))));
     let checkers = checkers();
-    row("and judge", &|i| assert!(judged(&checkers, read(i))));
+    row("and judge", &|i| assert!(passes_checks(&checkers, read(i))));
 }

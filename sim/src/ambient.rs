@@ -1,20 +1,20 @@
 //! Simulates the time and the randomness that members take directly from the system, by
 //! `Instant::now`, `SystemTime::now`, the keys of a `HashMap` or the `getrandom` crate.
 //!
-//! All of these end in two functions of libc. On 64-bit Linux, this module defines functions of the
-//! same names, which the linker prefers. On the thread of a run they return simulated time and
-//! randomness. On other threads, and on other systems, members get the real ones.
+//! All of these call libc's `clock_gettime` or `getrandom`. On 64-bit Linux, this module overrides
+//! both at link time. On a thread that holds an [`Ambient`] guard, they return simulated values. On
+//! other threads, and on other systems, callers get the real ones.
 
 use std::cell::Cell;
 
 /// When each run begins, in milliseconds since 1970.
 pub const EPOCH_MS: i64 = 1_700_000_000_000;
 
-/// What the functions return on the thread of a run.
+/// The state of the simulated clock and random stream of one thread.
 #[derive(Debug, Clone, Copy)]
 struct Simulated {
     seed: u64,
-    /// The number of random words so far.
+    /// The number of 64-bit random words generated so far.
     drawn: u64,
     /// The time since the run began.
     now_us: u64,
@@ -27,8 +27,9 @@ thread_local! {
     static SIMULATED: Cell<Option<Simulated>> = const { Cell::new(None) };
 }
 
-/// While this value exists, its thread gets simulated time and randomness. Each run needs a new
-/// thread, because std draws the keys of `HashMap`s only once a thread.
+/// A guard: while it exists, its thread gets simulated time and randomness. It holds the previous
+/// state, which it restores on drop. Each run needs a new thread, because std generates the keys of
+/// `HashMap`s only once per thread.
 #[derive(Debug)]
 pub struct Ambient(Option<Simulated>);
 
@@ -50,7 +51,7 @@ impl Drop for Ambient {
     }
 }
 
-/// Sets the time that the following calls get.
+/// Sets this thread's time since the run began, and the offset of its wall clock.
 pub fn set_now(now_us: u64, ahead_ms: i64) {
     SIMULATED.set(SIMULATED.get().map(|simulated| Simulated {
         now_us,
@@ -59,7 +60,7 @@ pub fn set_now(now_us: u64, ahead_ms: i64) {
     }));
 }
 
-// Another crate that simulates libc, madsim, has functions of the same names.
+// madsim, another simulator, overrides the same symbols, so the two can't be linked together.
 #[cfg(all(target_os = "linux", target_pointer_width = "64", not(madsim)))]
 #[allow(unsafe_code)]
 mod libc_functions {
@@ -69,7 +70,7 @@ mod libc_functions {
     use crate::rng::hash;
 
     /// The time that a clock shows, in microseconds. `None`: this clock is not simulated.
-    fn shown(clock: clockid_t, simulated: Simulated) -> Option<i64> {
+    fn read_clock_us(clock: clockid_t, simulated: Simulated) -> Option<i64> {
         let since_begin = simulated.now_us as i64;
         match clock {
             libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => {
@@ -90,12 +91,12 @@ mod libc_functions {
     unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
         match SIMULATED
             .get()
-            .and_then(|simulated| shown(clock, simulated))
+            .and_then(|simulated| read_clock_us(clock, simulated))
         {
             Some(us) => {
                 let tv_sec = us.div_euclid(1_000_000);
                 let tv_nsec = us.rem_euclid(1_000_000) * 1000;
-                // SAFETY: the caller's promise.
+                // SAFETY: the caller guarantees that `time` is writable.
                 unsafe { time.write(timespec { tv_sec, tv_nsec }) };
                 0
             }
@@ -114,15 +115,15 @@ mod libc_functions {
             // SAFETY: the same arguments, to the kernel.
             return unsafe { libc::syscall(libc::SYS_getrandom, to, len, flags) as ssize_t };
         };
-        // SAFETY: the caller's promise. A slice needs initialized bytes, so they are written first.
+        // SAFETY: the caller guarantees `len` writable bytes. Zeroing initializes them for a slice.
         let to = unsafe {
             to.write_bytes(0, len);
             std::slice::from_raw_parts_mut(to.cast::<u8>(), len)
         };
-        for eight in to.chunks_mut(8) {
+        for chunk in to.chunks_mut(8) {
             simulated.drawn += 1;
             let drawn = hash(&[simulated.seed, simulated.drawn]).to_le_bytes();
-            eight.copy_from_slice(&drawn[..eight.len()]);
+            chunk.copy_from_slice(&drawn[..chunk.len()]);
         }
         SIMULATED.set(Some(simulated));
         len as ssize_t

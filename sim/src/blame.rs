@@ -1,4 +1,5 @@
-//! Decides what is to blame for an error: the plan's faults, a bad disk, or the member itself.
+//! Classifies the error with which a simulated member (node) died or failed to open. The trace
+//! records the class, so that the checkers can tell an expected failure from a bug.
 
 use std::error::Error;
 use std::io;
@@ -11,7 +12,7 @@ use crate::trace::{Complaint, TraceEvent};
 /// What is to blame for the error with which a member gave up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Blame {
-    /// A fault of the plan.
+    /// An I/O error or a power cut that the plan injected.
     Fault,
     /// Damaged files. The member named the file and the offset.
     Decay,
@@ -20,7 +21,7 @@ pub(crate) enum Blame {
 }
 
 impl Blame {
-    /// Looks through the error and its sources, from the outermost on, for one that shows it.
+    /// Classifies by the outermost engine error or injected I/O error in the chain of sources.
     pub fn of(error: &(dyn Error + 'static)) -> Blame {
         let is_fault = |io: &io::Error| is_injected(io) || is_power_lost(io);
         match error.downcast_ref::<EngineError>() {

@@ -20,7 +20,7 @@ use crate::verdict::Verdict;
 use crate::watchdog::{Run, run_fresh};
 use crate::world;
 
-/// The first seeds are run twice, to check that a run can be repeated.
+/// This many seeds at the start, and any that fail, are run twice to check determinism.
 const REPEATED_SEEDS: u64 = 2;
 /// To shrink a failure, at most this many smaller plans are tried.
 const SHRINK_RUNS_MAX: u64 = 300;
@@ -102,13 +102,14 @@ impl Campaign {
         self
     }
 
-    /// Plants one of [`Member::MUTANTS`].
+    /// Switches on one of the deliberate bugs in [`Member::MUTANTS`], to test that it is found.
     pub fn mutant(mut self, name: &str) -> Self {
         self.mutant = Some(name.to_owned());
         self
     }
 
-    /// Runs the seeds, up to the first that fails, or only the seed in `AFTERIMAGE_REPLAY`.
+    /// Runs the seeds, up to the first that fails. If the environment variable `AFTERIMAGE_REPLAY`
+    /// is set, runs only that seed and prints its trace.
     ///
     /// # Panics
     ///
@@ -133,7 +134,7 @@ impl Campaign {
                 let report = runner.run(&plan);
                 let mut difference = None;
                 if plan.seed < self.first_seed + REPEATED_SEEDS || fails(&report) {
-                    difference = runner.repeat(&plan, &report);
+                    difference = runner.rerun_and_diff(&plan, &report);
                 }
                 (plan, report, difference)
             });
@@ -157,7 +158,7 @@ impl Campaign {
     ///
     /// # Panics
     ///
-    /// If `plan` is not a plan, and in the same cases as [`Campaign::run`].
+    /// If `plan` can't be parsed, or the protocol does not have the chosen mutant.
     #[track_caller]
     pub fn replay<M: Member>(&self, plan: &str) -> Campaigned {
         match plan.trim().parse() {
@@ -203,7 +204,7 @@ impl Runner {
 
     /// Runs the plan again. Returns the first difference from the run with this report, if there is
     /// one.
-    fn repeat(&self, plan: &Plan, report: &RunReport) -> Option<String> {
+    fn rerun_and_diff(&self, plan: &Plan, report: &RunReport) -> Option<String> {
         if self.run(plan).digest == report.digest {
             return None;
         }
@@ -218,7 +219,7 @@ impl Runner {
         let (seed, verdict) = (failed.resolved.seed, failed.verdict);
         let steps = failed.resolved.steps.len();
         if failed.events == 0 {
-            // The run did not end, or left no trace. Each smaller plan would take as long.
+            // No events were recorded, as after a hang. Each smaller plan might hang, too.
             return Failure::new(failed, String::new());
         }
         let shrunk = shrink(failed, SHRINK_RUNS_MAX, &mut |plans| {
@@ -235,7 +236,8 @@ impl Runner {
         }
     }
 
-    /// Finds the [`Mercy`] that makes the failure go away. This shows what the members do wrong.
+    /// Reruns the plan with each [`Mercy`], an option that removes one difficulty from the run.
+    /// Returns the hint of the first with which the failure goes away.
     fn hint(&self, failed: &RunReport) -> Option<&'static str> {
         let passes_with = |mercy: &Mercy| {
             let options = RunOptions {

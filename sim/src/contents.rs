@@ -33,7 +33,7 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Notes the error of a read, if it is the first. A failed file operation is returned instead.
+    /// Stores a read error in `unreadable`, unless one is there. An I/O error is returned instead.
     fn note_unreadable(&mut self, error: Error) -> Result<(), Error> {
         if matches!(error, Error::Io { .. }) {
             return Err(error);

@@ -1,5 +1,5 @@
-//! What a simulated node gets from its environment: the wall clock, randomness, and an observer that
-//! keeps the node's events until the simulation takes them.
+//! The engine's `Env` for a simulated node: a wall clock that the simulation sets, seeded
+//! randomness, and a buffer that keeps the node's events until the simulation takes them.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -24,17 +24,18 @@ struct Inner {
 }
 
 impl SimEnv {
-    pub fn new(seed: u64, concern: &str) -> Self {
+    pub fn new(seed: u64, rng_stream: &str) -> Self {
         SimEnv {
             now_us: AtomicU64::new(0),
             ahead_ms: AtomicI64::new(0),
             inner: Mutex::new(Inner {
-                rng: SimRng::new(seed, concern),
+                rng: SimRng::new(seed, rng_stream),
                 events: Vec::new(),
             }),
         }
     }
 
+    /// Sets this clock, and the one behind `std::time` on this thread (`ambient.rs`).
     pub fn set_now(&self, now_us: u64, ahead_ms: i64) {
         self.now_us.store(now_us, Ordering::Relaxed);
         self.ahead_ms.store(ahead_ms, Ordering::Relaxed);

@@ -22,8 +22,8 @@ use crate::trace::Operation;
 const PUT_HEADER: usize = 12;
 const SLOT_HEADER: usize = 24;
 
-/// The request for an operation. A put carries `padding` bytes that follow from its value, so that
-/// the bytes of one write can't be mistaken for those of another.
+/// The request for an operation. A put carries `padding` bytes derived from its value, so that the
+/// bytes of one write can't be mistaken for those of another.
 pub fn encode(operation: &Operation, padding: usize) -> (RequestKind, Vec<u8>) {
     match *operation {
         Operation::Put { key, value } => {
@@ -32,7 +32,7 @@ pub fn encode(operation: &Operation, padding: usize) -> (RequestKind, Vec<u8>) {
             body.extend_from_slice(&value.to_le_bytes());
             let mut word = value;
             while body.len() < PUT_HEADER + padding {
-                // With this multiplier and increment, no word comes twice.
+                // A linear congruential generator with full period: no word repeats.
                 word = word
                     .wrapping_mul(6_364_136_223_846_793_005)
                     .wrapping_add(1_442_695_040_888_963_407);
@@ -62,8 +62,8 @@ pub fn decode(kind: RequestKind, body: &[u8]) -> Option<Operation> {
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
-    /// Panics if there are not enough bytes. Then no client sent them: a log, a snapshot or a
-    /// message has returned wrong data, and the run must fail.
+    /// Panics if there are too few bytes. Clients send only valid requests, so a log, a snapshot or
+    /// a message has returned wrong data, and the run must fail.
     fn take<const N: usize>(&mut self) -> [u8; N] {
         let (bytes, rest) = self
             .0
@@ -229,7 +229,7 @@ impl StateMachine for Kv {
 }
 
 /// A copy of the state that is being written to a snapshot, while commands go on changing the
-/// original.
+/// original. Each field is consumed as it is written.
 struct Frozen {
     count: Option<u64>,
     slots: btree_map::IntoIter<u32, Slot>,
@@ -289,6 +289,7 @@ mod tests {
         out
     }
 
+    /// Restores a snapshot in pieces of `split` bytes, over an old state that must vanish.
     fn restore(bytes: &[u8], split: usize) -> Result<Kv, String> {
         let mut kv = Kv::new();
         put(&mut kv, 1, 99, 99, 9);

@@ -1,5 +1,5 @@
-//! Lets a program test a replicated protocol of its own instead of the engine. Scenarios, drawn
-//! plans and planted bugs all ask [`custom`] whether there is one.
+//! Lets a user's build of the command line test their own replicated protocol instead of the
+//! engine. Scenario lookup, plan generation and the list of planted bugs all consult [`custom`].
 
 use std::sync::OnceLock;
 
@@ -8,7 +8,7 @@ use crate::mutants::MutantInfo;
 use crate::watchdog::Run;
 use crate::world;
 
-/// A kind of [`Member`] as a value.
+/// An implementation of [`Member`] with its type erased, so that a `static` can hold it.
 #[derive(Debug, Clone, Copy)]
 pub struct Protocol {
     pub name: &'static str,
@@ -26,8 +26,8 @@ impl Protocol {
         }
     }
 
-    /// The number of members, if the scenario belongs to this protocol. Such a scenario is named by
-    /// the protocol, a hyphen and the number of members.
+    /// The cluster size in a scenario name such as `raft-3`. `None` if the name is not this
+    /// protocol's, or the size is out of range.
     pub fn members(&self, scenario: &str) -> Option<u32> {
         let members = scenario.strip_prefix(self.name)?.strip_prefix('-')?;
         let members: u32 = members.parse().ok()?;

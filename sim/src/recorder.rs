@@ -1,5 +1,6 @@
-//! Passes every record of a run (an event with its time and node) to its consumers: the digest, the
-//! checkers, the counters, and the text of the trace. At the end it makes the report.
+//! Passes each *record* of a simulated run (an event with its time and node) to its consumers: the
+//! digest (a hash of the run), the checkers, the counters and the trace. At the end it makes the
+//! report. It is unrelated to the crate `afterimage-recorder`, which records real programs.
 
 use afterimage_engine::{Event, NodeId, Role};
 
@@ -86,8 +87,8 @@ impl Recorder {
         self.walkthrough.is_some()
     }
 
-    /// Adds what happened on the copy of a disk on which a recovery was tried. The next record has
-    /// the result.
+    /// Adds the events of a *probe*, a trial recovery on a copy of a disk, to the walkthrough. The
+    /// next record has the probe's result.
     pub fn add_probe_events(&mut self, events: Vec<TraceEvent>) {
         if let Some(walkthrough) = &mut self.walkthrough {
             walkthrough.on_a_copy(events);
@@ -109,7 +110,7 @@ impl Recorder {
         &self.checkers
     }
 
-    /// A step of a plan for a store begins. Nothing has happened yet, so this is not a record.
+    /// Shows in the trace that a step of a single-store plan begins. The checkers don't see this.
     pub fn step(&mut self, step: &Step, time_us: u64, node: NodeId) {
         let text = step.to_string();
         self.add_line(&text);
@@ -144,7 +145,7 @@ impl Recorder {
         *self.report.faults.entry(kind).or_default() += 1;
     }
 
-    /// Notes a value of something that no record shows. The report has the highest one.
+    /// Reports a measurement that is in no record. The report keeps the maximum for each label.
     pub fn raise(&mut self, label: &'static str, value: u64) {
         self.watermarks.raise(label, value);
     }
@@ -171,7 +172,8 @@ impl Recorder {
             .or_else(|| self.checkers.violation())
     }
 
-    /// Ends the run, and returns its report.
+    /// Ends the run. `resolved` is the plan with the run's choices filled in, for a replay. Without
+    /// a violation, the verdict is `Vacuous` if no fault had an effect.
     pub fn into_report(self, resolved: Plan, fs_ops: u64, simulated_us: u64) -> RunReport {
         let violation = self.own_violation.or(self.checkers.finish());
         let verdict = match &violation {

@@ -1,5 +1,5 @@
-//! Tries a recovery on a copy of a disk, to check that it can be interrupted: the power is cut in
-//! the middle, and the next recovery must find the same as the one on the original disk.
+//! Tests that recovery can be interrupted: recovers a copy of a booting node's disk, cuts the
+//! power, and recovers again. `check/recovery_idempotent.rs` compares that with the real recovery.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ pub(crate) struct RecoveryProbe {
     /// The copy, from before the open.
     pub disk: SimFs,
     pub mutant: Option<&'static MutantInfo>,
-    /// Whether the disk has no pending writes. Otherwise a power cut in the middle could lose some,
-    /// and the answers would differ.
+    /// Whether the disk has no unsynced writes. Otherwise a cut during recovery could lose some,
+    /// and the results would rightly differ.
     pub settled: bool,
-    /// Decides where the power is cut, and what the cut leaves.
+    /// A random number that decides where the power is cut, and what the cut leaves.
     pub draw: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The report of one run: the verdict, counters, and the trace if it was asked for.
+//! The report of one simulated run: the verdict, counters, and the trace if it was asked for.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -14,7 +14,7 @@ use crate::walkthrough::Walkthrough;
 pub struct RunReport {
     pub verdict: Verdict,
     pub violation: Option<Violation>,
-    /// XXH3-64 over every record of the trace.
+    /// A hash (XXH3-64) of all records of the trace. A replay must give the same one.
     pub digest: u64,
     /// The number of records in the digest.
     pub events: u64,
@@ -27,20 +27,20 @@ pub struct RunReport {
     pub sometimes: BTreeMap<&'static str, u64>,
     /// The kinds of faults that were planned, and whether each had an effect.
     pub kinds: BTreeMap<&'static str, bool>,
-    /// The highest values that were reached, by label.
+    /// The peak value of each measured quantity, such as the length of the event queue.
     pub watermarks: BTreeMap<&'static str, u64>,
-    /// The plan as it was carried out: with its targets, and what each power cut kept.
+    /// The plan with the run's choices filled in, for a replay: the nodes that faults hit, and the
+    /// unsynced changes that each power cut kept.
     pub resolved: Plan,
     /// The trace as text, if asked for.
     pub trace: Option<String>,
-    /// The trace as data, with what explains a failure. It is kept only together with the text.
+    /// The trace as data, from which a failure is explained. Present only if `trace` is.
     pub walkthrough: Option<Walkthrough>,
-    /// The history of the clients, if asked for.
+    /// The clients' operations, in the form for the linearizability checker, if asked for.
     pub history: Option<History>,
 }
 
 impl RunReport {
-    /// A report in which nothing is counted.
     pub(crate) fn empty(resolved: Plan, verdict: Verdict) -> Self {
         RunReport {
             verdict,

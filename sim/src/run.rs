@@ -1,4 +1,5 @@
-//! The entrance for the command line and the tests: runs one plan, with these options.
+//! The simulator's entry point for the command line and the tests: runs one *plan* (settings and a
+//! schedule of faults), and returns a report with the verdict.
 
 use crate::mutants::MutantInfo;
 use crate::plan::{Plan, STORE};
@@ -16,11 +17,12 @@ pub struct RunOptions {
     pub trace: Option<Detail>,
     /// Whether to keep the history of the clients.
     pub history: bool,
-    /// A difficulty that is removed from the run.
+    /// A hazard to switch off, for diagnosis.
     pub mercy: Option<Mercy>,
 }
 
-/// Removes one difficulty from a cluster's run. If a failure then goes away, this shows its cause.
+/// Switches off one hazard in a rerun of a failed plan. If the failure goes away, that hazard is
+/// its likely cause, and the report prints the `hint`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mercy {
     /// A process that starts after a failed sync sees the contents of the disk, not of the cache.
@@ -56,7 +58,7 @@ impl Mercy {
 /// How much of the trace to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
-    /// The events that a reader wants to see.
+    /// The normal trace, without successful reads and the engine's phases.
     Story,
     /// Also reads and phases, to find the place where two runs begin to differ.
     Everything,
@@ -78,8 +80,8 @@ impl RunOptions {
     }
 }
 
-/// Carries out `plan` on this thread. For a deterministic digest the thread
-/// must be fresh: see [`run_fresh`].
+/// Carries out `plan` on this thread. The run is reproducible only on a new thread, because std
+/// seeds its hash maps once per thread: see [`run_fresh`].
 pub fn run(plan: &Plan, options: &RunOptions) -> RunReport {
     if let Some(protocol) = protocol::custom() {
         (protocol.run)(plan, options)

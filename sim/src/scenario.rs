@@ -1,8 +1,9 @@
 //! The scenarios that the command line can run by name. A scenario is a family of plans, one for
 //! each seed.
 //!
-//! A run counts the rare situations that it reaches: by a *label* if the trace shows them, and by a
-//! *spot* in the code of the engine if not. A scenario requires that its seeds reach some of them.
+//! A run counts the rare situations that it reaches. A *label* names one that is detected in the
+//! trace, and a *spot* one that is marked in the engine's code. A campaign (a run of many seeds)
+//! must reach those that its scenario requires.
 
 use std::sync::LazyLock;
 
@@ -22,8 +23,8 @@ pub struct Scenario {
     pub about: String,
     /// Whether a campaign includes it when no scenario is named.
     pub default: bool,
-    /// The labels that a campaign of [`ENOUGH_SEEDS`] must reach. Otherwise it has tested too
-    /// little.
+    /// The labels and spots that a campaign of at least [`ENOUGH_SEEDS`] must reach. Otherwise it
+    /// has tested too little.
     pub required: Vec<&'static str>,
 }
 
@@ -40,7 +41,7 @@ const LABELS_OF_CHANGES: [&str; 6] = [
     "leadership-transferred",
 ];
 
-/// Places in the engine's code that every cluster reaches in [`ENOUGH_SEEDS`].
+/// Spots that every generated cluster scenario reaches in [`ENOUGH_SEEDS`].
 const SPOTS_OF_CLUSTERS: [Spot; 18] = [
     Spot::TornTailCut,
     Spot::CutTailFoundAgain,
@@ -61,10 +62,10 @@ const SPOTS_OF_CLUSTERS: [Spot; 18] = [
     Spot::QuorumLost,
     Spot::VoteInLease,
 ];
-/// Places that only clusters with changing members reach.
+/// Spots that only clusters with changing members reach.
 const SPOTS_OF_CHANGES: [Spot; 2] = [Spot::RemovedCampaigns, Spot::HandoverGivenUp];
 
-/// Places that a single store reaches if not all of its appends are synced.
+/// Spots that a single store reaches if not all of its appends are synced.
 const SPOTS_OF_STORES: [Spot; 6] = [
     Spot::UnprovenSegments,
     Spot::TornSegmentsCut,
@@ -74,7 +75,7 @@ const SPOTS_OF_STORES: [Spot; 6] = [
     Spot::SyncedForRoom,
 ];
 
-/// The labels and places that a campaign of this scenario must reach.
+/// The labels and spots that a campaign of this scenario must reach.
 fn required(name: &str) -> Vec<&'static str> {
     let labels = || LABELS.into_iter();
     let everywhere = SPOTS_OF_CLUSTERS.map(Spot::name);
@@ -92,7 +93,7 @@ fn required(name: &str) -> Vec<&'static str> {
     }
 }
 
-/// All scenarios of this program.
+/// All scenarios of this program. The first is used to replay a seed if none is named.
 pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
     let scenario = |name: &'static str, about: &str, default| Scenario {
         name,
@@ -100,6 +101,7 @@ pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
         default,
         required: required(name),
     };
+    // A program that tests its own protocol gets one scenario per cluster size instead.
     if let Some(protocol) = protocol::custom() {
         let with_members = |members: u32| {
             let name = interned(&format!("{}-{members}", protocol.name));
@@ -108,41 +110,41 @@ pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
         };
         return [3, 5, 1, 2, 4].map(with_members).into();
     }
+    let (by_default, on_request) = (true, false);
     let mut scenarios = vec![
         scenario(
             "raft-3",
             "three members, clients, crashes, partitions and disk faults",
-            true,
+            by_default,
         ),
-        scenario("raft-5", "the same with five members", true),
+        scenario("raft-5", "the same with five members", by_default),
         scenario(
             "membership-5",
             "five members, some of which are replaced by spares, and leaders that hand over",
-            true,
+            by_default,
         ),
         scenario(
             SWARM,
             "one to seven members; each seed draws its own sizes, timeouts and mix of faults",
-            true,
+            by_default,
         ),
         scenario(
             STORM,
             "five members that stay the same, and every kind of fault at once",
-            false,
+            on_request,
         ),
         scenario(
             STORE,
             "one store without a cluster: appends, truncations and snapshots, with power cuts in any of them",
-            true,
+            by_default,
         ),
     ];
     let by_hand = STORIES.iter().chain(explore::SCENARIOS);
-    scenarios.extend(by_hand.map(|plan| scenario(plan.name, &plan.about(), false)));
+    scenarios.extend(by_hand.map(|plan| scenario(plan.name, &plan.about(), on_request)));
     scenarios
 });
 
-/// Whether this program can run plans of the scenario. The name of a scenario also tells its
-/// protocol.
+/// Whether this program can run plans of the scenario, which may belong to another protocol.
 pub fn is_known(scenario: &str) -> bool {
     match protocol::custom() {
         Some(protocol) => protocol.members(scenario).is_some(),

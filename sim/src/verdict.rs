@@ -7,6 +7,7 @@ use afterimage_engine::NodeId;
 
 use crate::trace::names::EntryName;
 
+// An entry is `Variant = "name" "promise"`. Its doc comment is printed too, by `about`.
 macro_rules! invariants {
     ($(#[doc = $about:literal] $variant:ident = $name:literal $promise:literal),* $(,)?) => {
         /// A rule that must hold in every run. A failure is identified by the
@@ -147,8 +148,8 @@ impl FromStr for Verdict {
 pub struct Violation {
     pub invariant: Invariant,
     pub detail: String,
-    /// A single store did not do what a step of the plan asked for. This has the invariant
-    /// `no-panic`, as panics have, and must still be told from them.
+    /// A single store did not do what a step of the plan asked for. That is reported under
+    /// `no-panic`; this flag distinguishes it from a real panic.
     pub breaks_expectation: bool,
     pub about: Box<Particulars>,
 }

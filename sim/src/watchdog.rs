@@ -18,7 +18,7 @@ use crate::verdict::{Invariant, Verdict, Violation};
 
 /// A run that takes longer than this in real time must be in an endless loop.
 pub const RUN_MAX: Duration = Duration::from_mins(2);
-/// So must a member that does not return from a call for this long.
+/// The same limit for a single call of a member.
 const CALL_MAX: Duration = Duration::from_secs(20);
 
 thread_local! {
@@ -26,12 +26,12 @@ thread_local! {
     static CALLS: RefCell<Arc<Calls>> = RefCell::default();
 }
 
-/// Tells the thread that waits for a run which function of a member the run is in.
+/// Shared with the watching thread, so that it can name the member's function that hangs.
 #[derive(Debug, Default)]
 struct Calls {
     /// Incremented at the beginning and at the end of each call, so it is odd during a call.
     count: AtomicU64,
-    /// The latest call: the member's id times the length of [`NAMES`], plus the index in it.
+    /// The latest call, packed as `node_id * NAMES.len() + name_index`.
     latest: AtomicU64,
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn watched<T>(node: NodeId, name_index: usize, call: impl FnOnce() ->
 }
 
 impl Calls {
-    /// The number and the name of the current call, if there is one.
+    /// The `count` and the name of the current call, if there is one.
     fn current(&self) -> Option<(u64, String)> {
         let count = self.count.load(Ordering::Relaxed);
         let latest = self.latest.load(Ordering::Relaxed) as usize;
@@ -85,8 +85,7 @@ fn run_within(call_max: Duration, run: Run, plan: &Plan, options: RunOptions) ->
         return failed(plan, format!("no thread for the run: {e}"));
     }
     let (mut call, mut since_second) = (None, 0);
-    // Only seconds in which this thread ran are counted: the whole process may be suspended for an
-    // hour.
+    // Count timeouts instead of reading a clock, so that a suspended process does not look hung.
     for second in 0..RUN_MAX.as_secs() {
         match result.recv_timeout(Duration::from_secs(1)) {
             Ok(Ok(report)) => return report,
@@ -109,7 +108,7 @@ fn run_within(call_max: Duration, run: Run, plan: &Plan, options: RunOptions) ->
     failed(plan, format!("no end after {seconds} s of real time"))
 }
 
-/// The report of a run that has left none.
+/// The report for a run that panicked, hung or could not start.
 fn failed(plan: &Plan, detail: String) -> RunReport {
     let violation = Violation::new(Invariant::NoPanic, detail);
     RunReport {

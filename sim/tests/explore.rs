@@ -1,5 +1,5 @@
-//! Cuts the power at every file operation of the named workloads, also twice in a row and with torn
-//! writes: the engine loses nothing, and planted bugs are found.
+//! Cuts the power at every file operation of the workloads in `SCENARIOS`, also twice in a row and
+//! with torn writes. The engine must break no invariant, and planted bugs (mutants) must be found.
 
 use afterimage_sim::explore::{Bounds, Counts, Explored, Level, SCENARIOS, explore, find};
 use afterimage_sim::mutants;
@@ -23,7 +23,7 @@ fn describe(explored: &Explored) -> String {
     violations.collect()
 }
 
-/// Explores every workload at this level, with `depth` crashes in a row. Returns the counts.
+/// Asserts that no workload fails at this level with `depth` crashes in a row. Returns the counts.
 fn survives(level: Level, depth: u32) -> Vec<(&'static str, Counts)> {
     let survived = SCENARIOS.iter().map(|scenario| {
         let bounds = Bounds {
@@ -48,9 +48,9 @@ fn survives(level: Level, depth: u32) -> Vec<(&'static str, Counts)> {
 
 #[test]
 fn the_engine_survives_every_crash_of_every_workload() {
-    let mut all = [0; 4];
+    let mut totals = [0; 4];
     for (name, counts) in survives(Level::Torn, 2) {
-        for (sum, count) in all.iter_mut().zip([
+        for (sum, count) in totals.iter_mut().zip([
             counts.states,
             counts.crash_points,
             counts.distinct_images,
@@ -58,14 +58,14 @@ fn the_engine_survives_every_crash_of_every_workload() {
         ]) {
             *sum += count;
         }
-        // None of them is empty by mistake.
+        // Lower bounds, so that a workload can't pass by doing almost nothing.
         assert!(counts.crash_points > 500, "{name}: {counts:?}");
         assert!(counts.distinct_images > 400, "{name}: {counts:?}");
         assert!(counts.recoveries > counts.distinct_images);
         assert!(counts.states > counts.recoveries);
     }
     let page = include_str!("../../docs/explore.md").replace(',', "");
-    let row = all.map(|sum| sum.to_string()).join(" | ");
+    let row = totals.map(|sum| sum.to_string()).join(" | ");
     assert!(
         page.contains(&row),
         "docs/explore.md has other sums than {row}"
@@ -81,8 +81,8 @@ fn the_engine_survives_one_crash_of_every_workload() {
     }
 }
 
-/// The planted bug breaks this invariant in this workload, and so does a replay of the plan that
-/// the exploration returns.
+/// Asserts that `mutant` breaks `invariant` within `depth` crashes in a row, and that a replay of
+/// the resulting plan does, too.
 #[track_caller]
 fn finds(scenario: &str, mutant: &str, depth: u32, invariant: &str) {
     let mutant = mutants::find(mutant).expect("a mutant");
@@ -98,7 +98,7 @@ fn finds(scenario: &str, mutant: &str, depth: u32, invariant: &str) {
     assert_eq!(verdict.to_string(), format!("fail({invariant})"));
     assert_eq!(found.replayed, verdict, "{}", describe(&explored));
 
-    // Through a file, as the command line does it.
+    // Replay from the text of a seed file, as the command line does.
     let file = SeedFile {
         about: found.crash_point(),
         expect: vec![Expectation {
@@ -158,7 +158,7 @@ fn an_old_log_that_outlives_an_install_is_found() {
     finds("install-gap", "install-keeps-old-log", 1, "no-resurrection");
 }
 
-/// It takes a kill and then a power cut.
+/// Needs depth 2: a kill, and then a power cut.
 #[cfg(feature = "mutants")]
 #[test]
 fn a_recovery_that_trusts_the_cache_is_found() {

@@ -6,8 +6,10 @@ use afterimage_sim::explore::{Level, SCENARIOS, explained};
 
 #[test]
 fn nothing_is_missing_in_the_engine() {
+    let (mutant, jobs) = (None, 1);
     for scenario in SCENARIOS {
-        let (recording, explained) = explained(&scenario.plan(), None, Level::Prefixes, 1).unwrap();
+        let plan = scenario.plan();
+        let (recording, explained) = explained(&plan, mutant, Level::Prefixes, jobs).unwrap();
         let findings = &explained.findings;
         let report = Report {
             recording: &recording,
@@ -25,6 +27,8 @@ fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
     use afterimage_sim::explore::{Bounds, explore, find};
     use afterimage_sim::mutants;
 
+    /// With the bug `mutant` planted, the report must ask for a sync of the path `missing`, in
+    /// which `*` replaces numbers. `raft` is the store's directory.
     #[track_caller]
     fn check(mutant: &str, workload: &str, missing: &str) {
         let planted = mutants::find(mutant).expect("a mutant");
@@ -36,6 +40,7 @@ fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
         // Some bugs need a kill before the power cut. The exploration finds such a plan.
         let explored = explore(&plan, Some(planted), bounds, &mut |_| true);
         let found = explored.violations.first().expect("it is found");
+        // `unbroken` is the failing plan without its last crash.
         let plan = found.unbroken.as_ref().expect("one power cut");
         let (recording, explained) = explained(plan, Some(planted), Level::TwoFlips, 1).unwrap();
         let findings = explained.findings.iter();

@@ -1,5 +1,5 @@
-//! Readers that are open while the log is written, truncated, purged and
-//! discarded beside them, one file operation at a time.
+//! Tests that open readers of the log and of snapshots return consistent data while the store
+//! appends, truncates, purges and installs. Random operations are compared with a plain list.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ fn open(disk: &SimFs, trailing_entries: u64) -> Store {
         .0
 }
 
-/// A state that tells which one it is.
+/// Snapshot data that is different for each term and last index.
 fn state(term: u64, last: u64) -> Vec<u8> {
     [term, last].map(u64::to_le_bytes).concat().repeat(30)
 }
@@ -40,18 +40,18 @@ struct Reading {
     reader: LogReader,
     from: u64,
     read: Vec<EntryId>,
-    /// The log was discarded since.
+    /// An installed snapshot has replaced the whole log since the reader was opened.
     discarded: bool,
 }
 
-/// How often each case came up.
+/// How often each case came up. The test requires them all, so that it can't pass vacuously.
 #[derive(Debug, Default)]
 struct Tally {
-    /// Entries that a purge would have taken.
+    /// Entries that were read although the snapshot covers them, so that they could be purged.
     pinned: u64,
     replaced: u64,
     purged: u64,
-    /// Given up by a reader, and gone.
+    /// Purges that became possible when a reader was closed.
     released: u64,
     /// Snapshots read to their end although newer ones replaced them.
     outlived: u64,
@@ -85,7 +85,7 @@ impl Workload<'_> {
             14 => self.read_snapshots(),
             _ => self.clean(),
         }
-        // The cleaner is one operation further now and then.
+        // Interleave the cleaner, which purges the log, one file operation at a time.
         if self.rng.below(2) == 0 {
             self.tasks.cleaner.step().unwrap();
         }
@@ -98,7 +98,7 @@ impl Workload<'_> {
         self.log.truncate(from as usize - 1);
         self.log.extend(entries.iter().map(Entry::id));
         self.store.submit(Batch::from(entries)).unwrap();
-        // At times the next thing happens while this is on its way.
+        // One time in three, stop the writer early, so that the next operation overlaps the write.
         let steps = match self.rng.below(3) {
             0 => self.rng.below(4),
             _ => u64::MAX,
@@ -144,19 +144,19 @@ impl Workload<'_> {
         }
     }
 
-    /// Far ahead: the whole log goes.
+    /// Installs a snapshot past the end of the log, which discards the whole log.
     fn install(&mut self) {
         self.drain();
         self.term += 1;
         let last = self.log.len() as u64 + self.rng.between(1, 5);
         let data = state(self.term, last);
         finish(&mut self.store.receive(meta(self.term, last), data));
-        let nothing = EntryId {
+        let placeholder = EntryId {
             index: Index(0),
             term: Term(self.term),
             fingerprint: 0,
         };
-        self.log = vec![nothing; last as usize];
+        self.log = vec![placeholder; last as usize];
         self.took_snapshot(self.term, last);
         for reading in &mut self.readings {
             reading.discarded = true;
@@ -222,12 +222,12 @@ impl Workload<'_> {
             }
             Err(e) => panic!("a reader at {next}: {e}"),
         }
-        // It says so as often as it is asked.
+        // A reader that has failed keeps failing.
         assert!(reading.reader.read(max_bytes).is_err());
         self.readings.remove(at);
     }
 
-    /// What only this reader kept goes.
+    /// Closes a random reader, and counts whether that lets the cleaner purge more.
     fn close_reader(&mut self) {
         self.clean();
         let first = self.store.first_index();
@@ -282,7 +282,7 @@ fn a_reader_reads_one_history_to_its_end_whatever_is_purged() {
         for _ in 0..150 {
             workload.step();
         }
-        // Readers leave nothing behind that an open would see.
+        // The readers must not affect the log that is recovered after a power cut.
         workload.drain();
         let (first, last) = (workload.covered + 1, workload.log.len() as u64);
         let expected = workload.log.split_off(first as usize - 1);

@@ -4,8 +4,8 @@
 use afterimage_sim::plan::{Action, Plan, generate};
 use afterimage_sim::run::{RunOptions, run_fresh};
 
-/// The number of steps that say what their power cut kept.
-fn cuts(plan: &Plan) -> usize {
+/// The number of crash steps that record their *fates*: which unsynced changes survived.
+fn resolved_cuts(plan: &Plan) -> usize {
     let fates = plan.steps.iter().filter_map(|step| match &step.action {
         Action::Crash { keep, .. } => keep.as_ref(),
         _ => None,
@@ -21,7 +21,7 @@ fn a_resolved_plan_has_the_fates_of_every_power_cut_and_replays_alike() {
         let first = run_fresh(&plan, RunOptions::default());
         crashes += first.activity.crashes;
         assert_eq!(
-            cuts(&first.resolved) as u64,
+            resolved_cuts(&first.resolved) as u64,
             first.activity.crashes,
             "seed {seed}: a power cut without a step, or a step whose fates are unknown"
         );
@@ -30,5 +30,6 @@ fn a_resolved_plan_has_the_fates_of_every_power_cut_and_replays_alike() {
         assert_eq!(again.digest, first.digest, "seed {seed} drifts");
         assert_eq!(again.resolved.to_string(), text, "seed {seed}");
     }
+    // Without enough power cuts, the loop would prove nothing.
     assert!(crashes > 30, "{crashes}");
 }

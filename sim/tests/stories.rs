@@ -1,8 +1,8 @@
 //! Tests the stories: plans for a cluster that are written by hand (`src/stories`).
 //!
-//! With every seed, a story passes and its trace has the expected lines in their order. The trace
-//! of one seed is kept as a snapshot, without the routine events. And each story fails with the
-//! planted bug that it was written for.
+//! With each of `SEEDS`, a story must pass, and its trace must have the expected lines in order
+//! (`n1` is a node, `s5` a step of the plan). A shortened trace of seed 1 is an insta snapshot.
+//! Each story must also fail with the planted bug (*mutant*) that it was written for.
 
 use afterimage_sim::mutants;
 use afterimage_sim::report::RunReport;
@@ -10,11 +10,10 @@ use afterimage_sim::run::{Detail, RunOptions, run_fresh};
 use afterimage_sim::stories;
 use afterimage_sim::verdict::Verdict;
 
-/// With other seeds come other latencies, and clients that do other things.
+/// The seed varies the latencies and the clients' operations, not the plan's steps.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=12;
 
-/// What must be seen of a story, in this order. A line is compared by its
-/// beginning, without time and the number of a file operation.
+/// An expectation of the trace. Its text matches the beginning of a line, after `words`.
 enum Expected {
     Then(&'static str),
     /// No such line comes between the `Then` before this and the one after it.
@@ -22,7 +21,7 @@ enum Expected {
 }
 use Expected::{Not, Then};
 
-/// A trace's line without its time, as single words: `n1 write log-1.1 @0+8`.
+/// A trace line without its time, operation number and padding: `n1 write log-1.1 @0+8`.
 fn words(line: &str) -> String {
     let words = line.split_whitespace().skip(1);
     let is_no_op_number = |word: &&str| {
@@ -41,8 +40,8 @@ fn run(name: &str, seed: u64, mutant: Option<&str>) -> RunReport {
     run_fresh(&plan, options)
 }
 
-/// The snapshot shows only these `members`, and only operations on files whose name contains
-/// `files`.
+/// Runs the story `name` and checks its trace. The insta snapshot shows only these `members`, and
+/// file operations only if a fault hit them or their line contains `files`.
 #[track_caller]
 fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str>) {
     for seed in SEEDS {
@@ -66,7 +65,7 @@ fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str
     settings.bind(|| insta::assert_snapshot!(name, trace));
 }
 
-/// Whether nothing was skipped and the expected lines come in their order.
+/// Checks that no step of the plan was skipped, and that the expected lines come in order.
 fn check_order(trace: &str, expected: &[Expected]) -> Result<(), String> {
     let mut lines = trace.lines().map(words);
     if let Some(line) = lines
@@ -163,7 +162,7 @@ fn is_shown(line: &str, members: &[&str], files: Option<&str>) -> bool {
 #[test]
 fn figure_8() {
     let expected = [
-        // (a)
+        // Stage (a) of figure 8 in the Raft paper.
         Then("n1 role leader term=1"),
         Then("step s5 n1: cut off"),
         Then("n1 durable"),
@@ -264,7 +263,7 @@ fn save_during_transfer() {
         Then("n1 saved"),
         Not("n3 installed"),
         Then("n1 purged"),
-        // The old one to its end, and then the one that is needed.
+        // The old snapshot is sent to its end. Because of the purge, the new one must follow.
         Then("n3 installed snapshot=1/10"),
         Then("n1 send n3 snapshot term=1"),
         Then("n3 installed snapshot=1/"),
@@ -285,7 +284,7 @@ fn crash_in_install() {
         Not("n3 installed"),
         Then("n3 create snapshot.tmp CRASH after"),
         Not("n3 installed"),
-        // Before a write, in the middle of it, and after the second.
+        // That power cut, then three more: before a write, in its middle, and after the next write.
         Then("n3 CRASH"),
         Not("n3 installed"),
         Then("n3 CRASH"),
@@ -353,12 +352,12 @@ fn corrupt_follower() {
     check("corrupt-follower", &expected, &["n3"], None);
 }
 
-/// Each fails with the bug that it was written for.
+/// Each story fails with the bug that it was written for.
 #[cfg(feature = "mutants")]
 #[test]
 fn each_kills_its_mutant() {
     use afterimage_sim::verdict::Invariant::{self, *};
-    // A recovery may be judged on a copy of the disk first, or on the disk.
+    // Recovery is also tried on a copy of the disk, so either rule may catch the bug first.
     const RECOVERY: &[Invariant] = &[RecoveryAvailable, RecoveryIdempotent];
     let written_for: [(&str, &str, &[Invariant]); 9] = [
         ("figure-8", "commit-old-term", &[LeaderCompleteness]),

@@ -11,14 +11,14 @@ use afterimage_sim::run::{Detail, RunOptions};
 use afterimage_sim::single;
 use afterimage_sim::verdict::{Invariant, Verdict};
 
-/// Runs a plan and compares its trace; `mutant`: with this bug planted.
+/// Runs the plan `text`, with the bug `mutant` if given. Checks its trace, replay and verdict.
 #[track_caller]
 fn check(name: &str, text: &str, mutant: Option<&str>, verdict: Verdict) {
     let plan: Plan = text.parse().expect("a plan");
     let mutant = mutant.map(|name| mutants::find(name).expect("a mutant"));
     let options = RunOptions::with_mutant(mutant).traced(Detail::Story);
     let report = single::run(&plan, &options);
-    // The plan says what every power cut leaves; none is drawn.
+    // Each power cut must list the changes that survive (`keep`), so that none is random.
     let lacks_keep = |step: &Step| {
         matches!(
             step.action,
@@ -96,7 +96,7 @@ traces! {
     purge_unsynced_planted: "purge-unsynced" with "snapshot-name-not-synced" => Verdict::Fail(Invariant::RecoveryAvailable);
 }
 
-/// Bugs that only a changed engine has.
+/// These bugs are planted in the engine's own code, which needs the feature `mutants`.
 #[cfg(feature = "mutants")]
 mod planted {
     use super::*;

@@ -1,8 +1,8 @@
-//! The modes of `fallocate`: reserving space, making holes, and removing or inserting whole blocks.
+//! `fallocate` on the simulated disk: reserves space, makes holes, removes or inserts whole blocks.
 //!
-//! Reserving space takes effect at once. Only a longer length is then pending. An operation that
-//! removes bytes persists like a shorter length: in the order of the filesystem's log if it has
-//! one, otherwise sector by sector.
+//! A reservation is durable at once. If it extends the file, the new length is *pending*: a power
+//! cut may lose it until it is synced. Removing bytes becomes durable as a truncation does: in the
+//! order of the filesystem's journal if it has one, otherwise sector by sector.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -113,9 +113,8 @@ enum Shift {
 }
 
 impl Inode {
-    /// Reserves space for these sectors. This leaves no pending effect: a reserved sector reads as
-    /// zeros until its first write is durable, like an unwritten extent, and the hole read as
-    /// zeros, too.
+    /// Reserves space for these sectors, durably at once. Losing that in a power cut would change
+    /// no content: a reserved sector reads as zeros until it is written, just as the hole did.
     pub fn reserve(&mut self, sectors: Range<u32>) {
         self.reserved_on_disk.insert(sectors.clone());
         self.reserved.insert(sectors);
@@ -134,7 +133,7 @@ impl Inode {
         self.cache.get(sector).is_none() && !self.reserved.contains(&sector)
     }
 
-    /// Makes a hole. Blocks that lie completely inside it are freed.
+    /// Makes a hole, and frees the blocks completely inside it. `dropped` gets their old sectors.
     fn punch(&mut self, op: OpId, range: Range<u64>, dropped: impl FnMut(u32, Arc<SectorData>)) {
         let range = range.start..range.end.min(self.cache_len.next_multiple_of(BLOCK));
         if range.is_empty() {

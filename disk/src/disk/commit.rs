@@ -1,7 +1,8 @@
-//! What a sync makes durable besides its own file.
+//! Simulates the side effects of a sync: the changes that become durable besides the file's data.
 //!
-//! If the filesystem has a log, a sync may have to write it. That persists all earlier entries,
-//! too: names and lengths of other files.
+//! The *log* here is the filesystem's journal. If all files share one (`Log::Whole`, as on ext4),
+//! committing it also persists earlier names and lengths of other files. With `Tear::Journal`
+//! (`data=journal`), it holds their data, too. A change is *pending* until it is durable.
 
 use afterimage_fs::SyncMode;
 
@@ -36,7 +37,7 @@ impl State {
             return Commit::All;
         }
         let pending = FilePending::of(inode, file, self);
-        // Writing the data adds these to the log.
+        // Writing the data adds log entries if it allocates blocks or sets a length not yet logged.
         let adds_length = pending.length_is_logged.contains(&false);
         let mut blocks = pending.facts.iter().map(|facts| facts.block);
         if adds_length || blocks.any(|block| block == BlockChange::Added) {
@@ -60,7 +61,7 @@ impl State {
         last.map_or(Commit::Nothing, Commit::Until)
     }
 
-    /// Makes durable what persists besides the file, after its sync. `commit` comes from
+    /// Applies the side effects of a sync, after the file itself was synced. `commit` comes from
     /// [`State::commit_of_sync`].
     pub fn commit(&mut self, commit: Commit, inode: u64) {
         if !self.profile.sync_persists_name {
@@ -99,7 +100,7 @@ impl State {
         }
     }
 
-    /// The same without the lengths and the data that a log would bring along.
+    /// Like `persist_names`, without the lengths and data that a commit of the log would persist.
     pub fn persist_only_names(&mut self, dir: Option<u64>, chosen: impl FnMut(&NameOp) -> bool) {
         let durable = self.names.sync(self.profile.names, dir, chosen);
         self.update_paths(durable.delta);
@@ -108,7 +109,7 @@ impl State {
         }
     }
 
-    /// If the log also has the data, the data persists with the names.
+    /// Commits a log that also holds data, up to the operation `last`.
     fn write_journal(&mut self, last: OpId) {
         self.persist_only_names(None, |pending| pending.op <= last);
         for inode in self.pending_inodes() {

@@ -1,7 +1,9 @@
-//! Carries out a power cut: gives every name and file what is left of it.
+//! Carries out a power cut on the simulated disk.
 //!
-//! `resolve.rs` has decided which pending effects survive. A pending effect is a change that was
-//! not durable yet: a name operation, a length of a file, or a version of a sector.
+//! A *pending effect* (identified by a `Unit`) is a change that is not durable yet: a name
+//! operation, a file length, or a version of a sector. Its *fate* is to be kept or lost.
+//! `power_cut` lists the effects (`pending.rs`), decides their fates (`resolve.rs`), and then
+//! rebuilds the directories and files from those that are kept.
 
 use std::sync::Arc;
 
@@ -49,7 +51,8 @@ impl State {
         }
     }
 
-    /// Leaves only what persists by the `outcome`, and the names in `tree`.
+    /// Makes durable the effects that `outcome` keeps, drops the others, and turns the power on
+    /// again. `tree`: the directories after the cut.
     fn apply(
         &mut self,
         pending: &Pending,
@@ -66,7 +69,7 @@ impl State {
                 report.add_kept_unit(op.unit());
             }
         }
-        // Only these files can change. All others are as the disk has them.
+        // Collect the files that the cut may change.
         let mut inodes: Vec<u64> = changed.iter().map(|(inode, _)| *inode).collect();
         for (_, node) in self.names.pending_bindings() {
             inodes.extend(node.file());
@@ -80,8 +83,8 @@ impl State {
         inodes.sort_unstable();
         inodes.dedup();
 
-        // Garbage comes only from blocks that were freed before the cut, not from those that the
-        // cut frees. Otherwise the fate of one file would depend on that of another.
+        // A newly allocated block may show the data of a freed one (see `garbage`). Blocks freed by
+        // this cut are collected in a copy, so that one file's content can't depend on another's.
         let mut freed = self.freed.clone();
         let mut fates = pending.files.iter().zip(&outcome.files).peekable();
         for id in inodes {
@@ -199,7 +202,7 @@ impl FileCut<'_> {
         let mut durable = file.lengths.take();
         let lost = durable.split_off(durable.partition_point(persists));
         file.free_reserved(&durable);
-        // Without a log, blocks may be free although the length that freed them was lost.
+        // Without a journal, blocks may be free although the truncation that freed them was lost.
         let has_log = self.state.profile.log != Log::None;
         if has_log && lost.iter().any(|length| !length.freed.is_empty()) {
             file.reserved.clone_from(&file.reserved_on_disk);
@@ -207,7 +210,7 @@ impl FileCut<'_> {
     }
 
     /// Gives a sector its content. `chain`: its pending versions, of which `pick` chooses one.
-    /// Returns a note on what the sector shows instead of new data.
+    /// `pick` is `None` past the end of the file. Returns the report's note for the lost versions.
     fn apply_pick(
         &self,
         file: &mut Inode,
@@ -267,7 +270,7 @@ impl FileCut<'_> {
     }
 }
 
-/// Reports that everything pending of a file is lost, because it has no name left.
+/// Reports all pending effects of a file as lost, because it has no name left.
 fn report_deleted(file: &Inode, name: &str, report: &mut ReportWriter) {
     let mut before = file.disk_len;
     for length in file.lengths.iter() {

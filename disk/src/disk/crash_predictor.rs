@@ -1,11 +1,11 @@
 //! Predicts the hash of what a power cut would leave on a disk, without carrying it out. A search
 //! asks for millions of power cuts, and carries out only those with a new hash.
 //!
-//! The hash of a disk is an XOR over all that has a path, and the hash of a file is an XOR over its
-//! sectors. So each possible version of a sector is hashed once, and a power cut is a few choices
-//! among these hashes.
+//! The hash of a disk is an XOR over its files and directories, and that of a file an XOR over its
+//! sectors. So each possible version of a sector is hashed once, and a prediction combines hashes.
 //!
-//! A *unit* is a change that is not durable yet, which a power cut keeps or loses as a whole.
+//! A *unit* is an unsynced change that a power cut keeps or loses as a whole. `Fates` say which are
+//! kept. A *chain* is the list of unsynced versions of one sector.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ use super::slots::Slots;
 use super::state::State;
 use crate::rng::hash;
 
-/// All power cuts at one moment. Made by [`SimFs::predictor`]. Later changes to the disk do not
-/// affect it.
+/// Predicts the result of any power cut at one moment. Made by [`SimFs::predictor`]. Later changes
+/// to the disk do not affect it.
 ///
 /// ```
 /// # use afterimage_disk::disk::{Fates, SimFs};
@@ -48,7 +48,7 @@ pub struct CrashPredictor {
     names: Slots,
     /// The files that a power cut may change, in the order that `names` has them.
     files: Vec<File>,
-    /// Memory that each prediction uses again.
+    /// A scratch buffer, reused by each prediction.
     outcome: Outcome,
 }
 
@@ -85,7 +85,7 @@ struct LengthHashes {
 #[derive(Debug)]
 struct SectorHashes {
     durable: u64,
-    /// For each version its hash, and that of the garbage that may stand in its place.
+    /// For each version: (its hash, the hash of the garbage shown if only its allocation persists).
     versions: Vec<(u64, u64)>,
 }
 
@@ -163,7 +163,7 @@ impl CrashPredictor {
             };
             disk_hash ^= file_part(paths.hash, len, content);
         }
-        // After a power cut, the disk and the cache have the same hash.
+        // `image_hash` combines the hashes of disk and cache, which are equal after a power cut.
         hash(&[disk_hash, disk_hash])
     }
 }
@@ -193,7 +193,8 @@ impl CrashPredictor {
             // The filesystem is read-only, so all pending effects are lost: there is nothing to
             // choose.
             let mut lost = state.fork();
-            lost.power_cut(&Fates::Lose, false);
+            let with_report = false;
+            lost.power_cut(&Fates::Lose, with_report);
             return CrashPredictor::of(&lost);
         }
         let mut pending = Pending::of(state);
@@ -256,7 +257,7 @@ impl FileHashes {
     }
 }
 
-/// What a sector may show, by its `chain` of pending versions, in a file of `len` bytes.
+/// The possible hashes of the sector with this `chain`, in a file of `len` bytes.
 fn sector_hashes(
     state: &State,
     pending: &FilePending,

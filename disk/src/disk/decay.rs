@@ -1,11 +1,11 @@
 //! Damages durable data without an error: flips a bit, makes a sector unreadable, or loses or
 //! misplaces a write.
 //!
-//! The plan chooses when a bit flips or a sector becomes unreadable
-//! ([`SimFs::damage`](super::SimFs::damage)). A write that is lost or goes to a wrong sector does
-//! so during its sync ([`FaultKind::Lost`]). In both cases the cache does not change: reads show
-//! the damage only after the pages were evicted or the power was off. Only an unreadable sector
-//! fails at once, unless a write of it is still pending.
+//! The caller chooses when a bit flips or a sector becomes unreadable
+//! ([`SimFs::damage`](super::SimFs::damage)). A write is lost or misdirected during its sync
+//! ([`FaultKind::Lost`]). In both cases the cache does not change: reads show the damage (the
+//! *decay*) only after an eviction or a power cut. Only an unreadable sector fails at once, unless
+//! a write to it is still pending, that is, unsynced.
 
 use std::fmt;
 use std::io;
@@ -152,6 +152,7 @@ fn drawn_bit(bytes: &[u8; SECTOR], draw: u64) -> u64 {
 }
 
 impl State {
+    /// Implements `SimFs::damage`. `draw` is a random number. `None`: no sector matches.
     pub fn damage(&mut self, damage: &Damage, draw: u64) -> Option<Damage> {
         let targets = self.possible_targets(&damage.file, damage.sector);
         let (name, inode, sector) = drawn(&targets, hash(&[draw, 0]))?.clone();
@@ -165,7 +166,7 @@ impl State {
             }
             DamageKind::Unreadable => None,
         };
-        // No other sector shares this copy, so it can be told from the data that replaces it.
+        // A fresh allocation: `is_unreadable` compares pointers to detect a later overwrite.
         let data = Some(SectorData::unshared(bytes));
         let may_be_cached = self.boot > 0;
         let file = self.file(inode);

@@ -12,8 +12,8 @@ use super::tree::{Node, Special};
 pub struct Entry {
     /// Relative to the disk's root, without a slash before it.
     pub path: String,
-    /// A number that nothing else on the disk has. It stays the same across renames, forks and
-    /// crashes. Two paths with the same number are hard links.
+    /// The inode number. It stays the same across renames, forks of the disk and crashes. Two paths
+    /// with the same number are hard links.
     pub id: u64,
     pub kind: Kind,
 }
@@ -60,11 +60,11 @@ impl SimFs {
         entries
     }
 
-    /// Calls `found` with the offsets and bytes of a file that are not zeros. It gets whole
-    /// sectors, neighbours together, at most `max` bytes at a time. The last piece ends with the
-    /// file. Holes cost nothing.
+    /// Calls `visit(offset, bytes)` for each run of non-zero sectors in the file with this
+    /// [`Entry::id`]. Runs longer than `max` bytes are split between sectors. The last one is cut
+    /// at the end of the file.
     ///
-    /// `found` may use this disk. If it breaks, its value is returned.
+    /// `visit` may use this disk. If it breaks, its value is returned.
     ///
     /// # Panics
     ///
@@ -73,7 +73,7 @@ impl SimFs {
         &self,
         file: u64,
         max: usize,
-        mut found: impl FnMut(u64, &[u8]) -> ControlFlow<B>,
+        mut visit: impl FnMut(u64, &[u8]) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
         let (image, len) = {
             let state = self.disk.state();
@@ -82,10 +82,10 @@ impl SimFs {
         };
         let mut extent = Vec::new();
         let mut from = 0;
-        for (offset, bytes) in sectors(&image, len) {
+        for (offset, bytes) in nonzero_sectors(&image, len) {
             let next = from + extent.len() as u64;
             if !extent.is_empty() && (next != offset || extent.len() + bytes.len() > max) {
-                found(from, &extent)?;
+                visit(from, &extent)?;
                 extent.clear();
             }
             if extent.is_empty() {
@@ -96,12 +96,12 @@ impl SimFs {
         if extent.is_empty() {
             ControlFlow::Continue(())
         } else {
-            found(from, &extent)
+            visit(from, &extent)
         }
     }
 }
 
-fn sectors(image: &Image, len: u64) -> impl Iterator<Item = (u64, &[u8])> {
+fn nonzero_sectors(image: &Image, len: u64) -> impl Iterator<Item = (u64, &[u8])> {
     let written = image.iter().filter(|(_, data)| !data.is_zero());
     let written = written.map(|(sector, data)| (start_of(sector), data));
     let inside = written.take_while(move |(offset, _)| *offset < len);

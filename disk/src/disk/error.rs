@@ -1,4 +1,5 @@
-//! Errors that only a simulated disk gives.
+//! Errors that only a simulated disk gives. They are wrapped in an `io::Error`, and the `is_..`
+//! functions let a test harness tell them from a store's own mistakes.
 
 use std::io;
 
@@ -26,7 +27,7 @@ impl From<DiskError> for io::Error {
         let kind = match error {
             DiskError::Injected(FaultKind::Enospc) => io::ErrorKind::StorageFull,
             DiskError::ReadOnly => io::ErrorKind::ReadOnlyFilesystem,
-            // EIO has no `ErrorKind` of its own: a real EIO arrives as `Other`, too.
+            // EIO has no `ErrorKind` of its own.
             _ => io::ErrorKind::Other,
         };
         io::Error::new(kind, error)
@@ -37,18 +38,18 @@ fn disk_error(error: &io::Error) -> Option<DiskError> {
     error.get_ref()?.downcast_ref::<DiskError>().copied()
 }
 
-/// Whether the operation was refused because its handle belongs to an
-/// incarnation that is gone: it changed nothing.
+/// Whether the operation was refused, without effect, because its handle belongs to a process (an
+/// *incarnation*) that has since been killed or lost power.
 pub fn is_fenced(error: &io::Error) -> bool {
     disk_error(error) == Some(DiskError::Fenced)
 }
 
-/// Whether the operation failed because an armed power cut fired, during it or before it.
+/// Whether the operation failed because a scheduled power cut came during it or before it.
 pub fn is_power_lost(error: &io::Error) -> bool {
     disk_error(error) == Some(DiskError::PowerLost)
 }
 
-/// Whether the error comes from a fail trigger, now or earlier, from a space limit or from damage.
+/// Whether the cause is an injected fault: a `FailTrigger`, a space limit or a damaged sector.
 pub fn is_injected(error: &io::Error) -> bool {
     matches!(
         disk_error(error),

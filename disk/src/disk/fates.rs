@@ -1,4 +1,4 @@
-//! Chooses which pending effects survive a power cut.
+//! Chooses the *fate* of each pending effect at a power cut: whether it survives or is lost.
 //!
 //! A *pending effect* is a change that a process already sees, but that no sync has made durable: a
 //! name operation, a new length of a file, or a new version of one sector. So one file operation
@@ -225,7 +225,7 @@ impl<'a> Chooser<'a> {
             Policy::Random { bias, .. } if !matches!(bias, Bias::OneKept { .. }) => {
                 Repair::LoseLater
             }
-            // What was asked for survives: `OneKept` has a target, and a plan has a list.
+            // Effects that were asked for by name must survive: the target of `OneKept`, or a list.
             _ => Repair::KeepEarlier,
         }
     }

@@ -31,7 +31,7 @@ impl State {
         }
     }
 
-    /// The file, for a change of its content. A power cut may then change it, too.
+    /// The file, for a change of its content. Marks it as *touched*: a power cut may change it.
     pub fn file(&mut self, inode: u64) -> &mut Inode {
         if !self.touched.contains(&inode) {
             self.touched.insert(inode);
@@ -39,7 +39,7 @@ impl State {
         self.inode(inode)
     }
 
-    /// The file, for any other change.
+    /// The file, for bookkeeping such as link counts. Does not mark it as touched.
     pub fn inode(&mut self, inode: u64) -> &mut Inode {
         match self.inodes.get_mut(&inode) {
             Some(file) => Arc::make_mut(file),
@@ -60,7 +60,7 @@ impl State {
         self.pending_files().map(|(inode, _)| inode).collect()
     }
 
-    /// Deletes the file.
+    /// Removes the inode, and its contribution to the hash of the durable state.
     pub fn forget(&mut self, inode: u64) {
         if let Some(file) = self.inodes.remove(&inode) {
             self.durable_hash ^= file.hash_share;
@@ -86,7 +86,8 @@ impl State {
         }
     }
 
-    /// Changes names in the cache; the change is pending until it is durable.
+    /// Applies a name operation to the cache, where it is pending until it is durable. Each
+    /// `Binding` is one changed directory entry: a rename has two.
     pub fn change(&mut self, op: OpId, kind: OpKind, first: Binding, second: Option<Binding>) {
         let change = Change {
             kind,
@@ -118,7 +119,7 @@ impl State {
     /// The file has lost its last name in the cache. Blocks that are allocated from now on may show
     /// its old content.
     fn unlinked(&mut self, inode: u64) {
-        // With a log, its blocks are free only once the log has the unlink: see `delete_unused`.
+        // With a journal, its blocks are free only once the unlink is durable: see `delete_unused`.
         if self.profile.log == Log::None {
             let file = self.inode(inode);
             file.freed = true;

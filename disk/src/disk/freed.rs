@@ -1,5 +1,5 @@
-//! Remembers the content of freed blocks, because a newly allocated block may still show it after a
-//! power cut.
+//! Remembers the content of the simulated disk's freed blocks. After a power cut, a newly allocated
+//! block whose data was lost may still show such stale bytes; `crash.rs` gets them from here.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -38,9 +38,10 @@ impl Freed {
         }
     }
 
-    /// What a block shows that was newly allocated as this sector of a file. Most likely these are
-    /// the bytes that an older file had in the same sector, because they look most like real data.
-    /// Otherwise they are bytes of any older file, or noise.
+    /// The content of a block that was allocated as this sector of a file, but never written. The
+    /// random number `draw` chooses it. Bytes that an older file had in the same sector are
+    /// preferred, because they look most like real data. The alternatives are any freed sector, or
+    /// noise.
     pub fn garbage(&self, sector: u32, draw: u64) -> Arc<SectorData> {
         match draw % 8 {
             0 => noise(draw),
@@ -48,7 +49,7 @@ impl Freed {
         }
     }
 
-    /// The same, but only bytes of an older file. `None` if there are none.
+    /// Like `garbage`, but never noise. `None` if no freed sector is remembered.
     pub fn stale(&self, sector: u32, draw: u64) -> Option<Arc<SectorData>> {
         let same_place: Vec<_> = self
             .sectors

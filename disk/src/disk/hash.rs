@@ -1,5 +1,6 @@
-//! The hash of all names and contents on a disk. It is an XOR over a *part* for each file,
-//! directory and special file. So a change only replaces the parts that it concerns.
+//! The hash of all names and contents on a simulated disk, by which a search recognizes crash
+//! states that it has seen. It is the XOR of one *part* per file, directory and special file
+//! (symlink, FIFO, socket), so it can be updated incrementally. Paths are given as hashes here.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -34,12 +35,12 @@ pub(super) fn file_part(paths: u64, len: u64, content: u64) -> u64 {
 /// Which paths appear and disappear when names change.
 #[derive(Debug, Default)]
 pub(super) struct Delta {
-    /// XOR over the directories and special files that appeared or disappeared.
+    /// The XOR of the parts of the directories and special files that appeared or disappeared.
     pub others: u64,
     pub files: Vec<PathChange>,
 }
 
-/// A file has got a path or lost one.
+/// A file gained a path, or `lost` one.
 #[derive(Debug)]
 pub(super) struct PathChange {
     pub inode: u64,
@@ -47,7 +48,7 @@ pub(super) struct PathChange {
     pub path: u64,
 }
 
-/// The paths of a file: how many, and their XOR.
+/// The paths (hard links) of a file: their number, and the XOR of their hashes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Paths {
     pub links: u32,
@@ -67,14 +68,13 @@ impl Paths {
 }
 
 impl Delta {
-    /// The files whose paths changed, sorted by number, each with its new paths. `before` returns
-    /// the old ones.
+    /// `(inode, new paths)` for each changed file, sorted by inode. `before` gives the old paths.
     pub fn paths(mut self, before: impl Fn(u64) -> Paths) -> Vec<(u64, Paths)> {
         // The new paths of a file come first, so that its number of links never drops below 0.
         self.files
             .sort_unstable_by_key(|change| (change.inode, change.lost));
-        let of_one = self.files.chunk_by(|a, b| a.inode == b.inode);
-        let changed = of_one.map(|changes| {
+        let by_inode = self.files.chunk_by(|a, b| a.inode == b.inode);
+        let changed = by_inode.map(|changes| {
             let inode = changes[0].inode;
             let mut paths = before(inode);
             for change in changes {

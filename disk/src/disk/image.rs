@@ -1,5 +1,5 @@
-//! The content of a file in sectors of 512 bytes, with its hash. Copies share the sectors that are
-//! the same in both.
+//! An `Image` is the content of one simulated file, in sectors of 512 bytes. It is copy-on-write
+//! and keeps its hash up to date, so that forking a disk and comparing crash states is cheap.
 
 use std::ops::Range;
 use std::sync::{Arc, LazyLock};
@@ -215,7 +215,7 @@ pub(super) fn sector_part(sector: Option<&Arc<SectorData>>, index: u32) -> u64 {
     }
 }
 
-/// The same in a file of this length: bytes past its end do not count.
+/// Like `sector_part`, in a file of `len` bytes: bytes past its end do not count.
 pub(super) fn sector_part_within(sector: Option<&Arc<SectorData>>, index: u32, len: u64) -> u64 {
     match (sector, len.saturating_sub(start_of(index))) {
         (_, 0) => 0,

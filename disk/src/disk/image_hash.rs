@@ -1,7 +1,7 @@
-//! Computes the hash of a disk: of what is durable, and of what the cache shows.
+//! Hashes a simulated disk, so that a search can recognise a state that it has already checked.
 //!
-//! The hash of what is durable is kept up to date with each change. The hash of the cache is
-//! derived from it, because most files are the same in both.
+//! The durable hash is an XOR of parts, one *share* for each file, and is updated with each change.
+//! The hash of the page cache is derived from it, by replacing the shares of the changed files.
 
 use super::hash::{Delta, file_part};
 use super::image::{SECTOR, sector_part, sector_part_within};
@@ -13,7 +13,8 @@ impl State {
     /// The hash of the disk and the cache.
     pub fn image_hash(&self) -> u64 {
         let mut cache_hash = self.durable_hash;
-        let names = self.names.outcome(&vec![true; self.names.pending.len()]);
+        let all_persist = vec![true; self.names.pending.len()];
+        let names = self.names.outcome(&all_persist);
         cache_hash ^= names.delta.others;
         let renamed = names.delta.paths(|inode| self.peek(inode).paths);
         let written = self.touched().filter(|(inode, _)| {
@@ -52,7 +53,7 @@ impl State {
 }
 
 impl Inode {
-    /// What it should contribute to the hash of the durable state.
+    /// Recomputes the file's share of the durable hash. `hash_share` is the one last XORed in.
     pub fn current_hash_share(&self) -> u64 {
         match self.paths.links {
             0 => 0,

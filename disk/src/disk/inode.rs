@@ -1,9 +1,9 @@
-//! A file, apart from its names: what the disk has of it, what the cache shows, and the changes in
-//! between.
+//! A file of the simulated disk: its durable content (`disk`), the content that reads see
+//! (`cache`), and the *pending* changes that lead from the one to the other.
 //!
-//! These changes are *pending*: a sync makes them durable, and a power cut decides the fate of each
-//! by itself. They are kept as a version of one 512-byte sector each, and as lengths. What a sync
-//! does to them is in `inode_sync.rs`.
+//! A pending change is a new `Version` of a 512-byte sector, or a new `Length`. A sync makes them
+//! durable (`inode_sync.rs`), and a power cut keeps or loses each (`crash.rs`). Space is allocated
+//! in blocks of 4096 bytes; *reserved* means preallocated, as by `fallocate`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,7 +17,7 @@ use super::keep::OpId;
 use super::list::List;
 use super::tree::Name;
 
-/// What one operation made of one sector.
+/// The content of one sector after one operation.
 #[derive(Debug, Clone)]
 pub(super) struct Version {
     pub op: OpId,
@@ -33,15 +33,14 @@ pub(super) struct Version {
     pub fresh: bool,
     /// Space for its block was reserved before. So the block can't show bytes of other files.
     pub reserved: bool,
-    /// The operation removed or moved bytes instead of writing them, as a shorter length does.
+    /// The operation removed or moved bytes instead of writing them, as a truncation does.
     pub without_write: bool,
-    /// A sync failed after this version was written. The cache takes it for durable, so no later
+    /// A sync failed after this version was written. The cache now considers it clean, so no later
     /// sync writes it. But it may have reached the disk before the error.
     pub sync_failed: bool,
 }
 
-/// The length that one operation made. It is equal to the previous one if the operation only freed
-/// blocks.
+/// The file's length after one operation. It is unchanged if the operation only freed blocks.
 #[derive(Debug, Clone)]
 pub(super) struct Length {
     pub op: OpId,
@@ -59,7 +58,7 @@ pub(super) struct Length {
 pub(super) type Frees = Vec<(OpId, Range<u32>)>;
 
 impl Length {
-    /// The lengths that the file had in the middle of the write. Recorded on ext4: 5000 bytes are
+    /// The lengths that the file had in the middle of the write. Observed on ext4: 5000 bytes are
     /// appended to a 5000-byte file, and after the crash it is 8192 bytes long.
     pub fn partial(&self) -> impl Iterator<Item = u64> + use<> {
         let len = self.len;
@@ -80,12 +79,12 @@ pub(super) struct Inode {
     pub links: u32,
     /// Its paths on the disk.
     pub paths: Paths,
-    /// What it contributes to [`State::durable_hash`](super::state::State::durable_hash) now.
+    /// Its current share of [`State::durable_hash`](super::state::State::durable_hash).
     pub hash_share: u64,
     /// How often pending operations add or remove one of its names.
     pub pending_names: u32,
-    /// Whether the file was deleted, and newly allocated blocks may show its content. With a log,
-    /// that is so once the file has no durable name.
+    /// Whether the file was deleted, so that newly allocated blocks may show its content. On a
+    /// journaling filesystem, that is only once the file has no durable name.
     pub freed: bool,
     pub disk: Image,
     pub disk_len: u64,
@@ -97,7 +96,7 @@ pub(super) struct Inode {
     pub lengths: List<Length>,
     /// Sectors that were reserved. They are not holes, even if they were never written.
     pub reserved: RangeSet<u32>,
-    /// The same on the disk: with those that were freed since, as long as that is not durable.
+    /// Like `reserved`, but still includes sectors whose release is not durable yet.
     pub reserved_on_disk: RangeSet<u32>,
     /// Whether `sync_failed` is true for any pending version.
     pub has_failed_versions: bool,
@@ -119,7 +118,7 @@ impl Inode {
         }
     }
 
-    /// Writes to the cache: those sectors for whose [`Version::index`] `lands` returns true.
+    /// Writes to the cache, skipping each sector for whose [`Version::index`] `lands` is false.
     pub fn write(
         &mut self,
         op: OpId,
@@ -281,14 +280,13 @@ pub(super) fn sectors_of(blocks: &Range<u32>) -> Range<u32> {
     blocks.start * SECTORS..blocks.end.saturating_mul(SECTORS)
 }
 
-/// What happens at a power cut.
 impl Inode {
     /// Whether a power cut would leave the content as it is.
     pub fn is_at_rest(&self) -> bool {
         !self.has_pending() && self.failed_syncs == 0 && self.hidden_damage.is_empty()
     }
 
-    /// After a power cut, only what is on the disk is left.
+    /// Resets the file to its durable state after a power cut, with the paths that survived.
     pub fn restart(&mut self, paths: Paths, name: Name) {
         self.links = paths.links;
         self.paths = paths;

@@ -1,9 +1,8 @@
-//! Brings the pending changes of one file from the cache to the disk: all of them in a sync, or
-//! some of them if the sync is torn or the filesystem only writes its log. Also what is left in the
-//! cache if a sync fails.
+//! Moves the pending changes of one simulated file from the cache to the disk: all of them in a
+//! sync, or some if the sync is torn or the filesystem only commits its journal. Syncs may fail.
 //!
-//! A *version* is what one operation made of one sector. A page is *clean* if the cache takes it
-//! for written. `ops.rs` and `commit.rs` decide what is synced when.
+//! A *version* is the content that one operation gave one sector. A page is *clean* if the cache
+//! considers it written. `ops.rs` and `commit.rs` decide what is synced when.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,8 @@ impl Inode {
     /// Makes data and length durable, except for versions whose sync failed.
     pub fn sync(&mut self) {
         if self.has_failed_versions {
-            return self.sync_some(|_| true, true);
+            let with_len = true;
+            return self.sync_some(|_| true, with_len);
         }
         for version in self.pending.take() {
             self.disk.set(version.sector, version.data);
@@ -82,9 +82,8 @@ impl Inode {
         self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
     }
 
-    /// Makes the pending length with this index durable, or the part of it up to `len`, because the
-    /// filesystem has written its log. Blocks that this operation or an earlier one freed become
-    /// free.
+    /// Makes `lengths[index]` durable in a journal commit; only up to `len`, if its write was not
+    /// complete. The freeing of blocks by this or an earlier operation becomes durable with it.
     pub fn persist_len(&mut self, index: usize, len: u64) {
         let op = self.lengths[index].op;
         let freed = self.frees();
@@ -123,8 +122,8 @@ impl Inode {
         }
     }
 
-    /// Lets a sync fail: the pages become clean although they are not on the disk. The length stays
-    /// pending. A later sync persists it, but not the data.
+    /// Models a failed sync: the pages become clean although they are not on the disk. A later sync
+    /// persists the pending length, but not their data.
     pub fn fail_sync(&mut self) {
         let mut pending = self.pending.take();
         for version in &mut pending {
@@ -135,8 +134,8 @@ impl Inode {
         self.failed_syncs += 1;
     }
 
-    /// Drops the pages whose sync failed or whose sectors have decayed: reads show the disk again.
-    /// Returns whether there were any.
+    /// Drops cached pages whose sync failed or whose sectors were damaged on the disk, so that
+    /// reads show the disk again. Returns whether there were any.
     pub fn evict(&mut self) -> bool {
         let decayed = !self.hidden_damage.is_empty();
         self.show_decay();

@@ -24,9 +24,9 @@
 //! block by block: `7#0` is the length at the end of the first block that it
 //! made longer.
 //!
-//! For each sector, only the version that it takes is listed. It includes the older versions, and
-//! newer ones are lost. The same goes for lengths. Name operations are all listed. Anything that is
-//! not listed is lost, and anything that does not apply is ignored.
+//! If a sector was written several times, only the newest surviving write is listed: it includes
+//! the older ones. The same goes for lengths. Each surviving name operation is listed. Unlisted
+//! effects are lost, and listed ones that are not pending are ignored.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -163,8 +163,7 @@ impl fmt::Display for Keep {
         let units: Vec<Unit> = self.units().collect();
         let mut separator = "";
         for of_op in units.chunk_by(|a, b| a.op == b.op) {
-            // The name and the data of one operation are two items: a part belongs to the operation
-            // before it, and an operation without a part is the name.
+            // A name change is written as a bare number, so it needs an item of its own: `7,7#`.
             if of_op[0].part == Part::Name {
                 write!(f, "{separator}{}", of_op[0].op)?;
                 separator = ",";
@@ -232,8 +231,8 @@ struct Parser<'a> {
     rest: &'a str,
 }
 
-/// The most sectors in one range. It keeps `[0-4294967295]` from being built.
-const RUN_MAX: u32 = 1 << 21;
+/// The most sectors in one range, so that `[0-4294967295]` can't exhaust the memory.
+const RANGE_SECTORS_MAX: u32 = 1 << 21;
 
 impl Parser<'_> {
     fn items(&mut self, keep: &mut Keep) -> Result<(), &'static str> {
@@ -286,7 +285,7 @@ impl Parser<'_> {
         loop {
             let first = self.number()?;
             let last = if self.eat("-") { self.number()? } else { first };
-            if first > last || last - first > RUN_MAX {
+            if first > last || last - first > RANGE_SECTORS_MAX {
                 return Err("not a range of sectors");
             }
             (first..=last).for_each(&mut found);

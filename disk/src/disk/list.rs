@@ -1,17 +1,16 @@
-//! A vector that is cheap to copy, for the pending changes of a file: a disk is copied at each
-//! crash point. All but the last part of a long list is shared between the copies.
+//! A vector that is cheap to clone. It holds a file's unsynced changes, which are cloned with the
+//! disk at each crash point. Items are stored in fixed-size *parts*; clones share all but the last.
 
 use std::ops::Index;
 use std::sync::Arc;
 
-/// The number of items in a part.
-const PART: usize = 64;
+const PART_LEN: usize = 64;
 
 #[derive(Debug, Clone)]
 pub(super) struct List<T> {
-    /// The full parts.
+    /// Parts of exactly `PART_LEN` items each.
     parts: Vec<Arc<[T]>>,
-    /// The items after the full parts. Empty only if the list is.
+    /// The last 1 to `PART_LEN` items. Empty only if the list is.
     last: Vec<T>,
 }
 
@@ -26,7 +25,7 @@ impl<T> Default for List<T> {
 
 impl<T> List<T> {
     pub fn len(&self) -> usize {
-        self.parts.len() * PART + self.last.len()
+        self.parts.len() * PART_LEN + self.last.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -47,7 +46,7 @@ impl<T> List<T> {
     }
 
     pub fn push(&mut self, item: T) {
-        if self.last.len() == PART {
+        if self.last.len() == PART_LEN {
             let full = std::mem::take(&mut self.last);
             self.parts.push(full.into());
         }
@@ -62,9 +61,9 @@ impl<T> List<T> {
     /// true must come first.
     pub fn partition_point(&self, mut before: impl FnMut(&T) -> bool) -> usize {
         let parts = &self.parts;
-        let parts = parts.partition_point(|part| before(&part[PART - 1]));
-        let within: &[T] = self.parts.get(parts).map_or(&self.last, |part| part);
-        parts * PART + within.partition_point(before)
+        let skipped = parts.partition_point(|part| before(&part[PART_LEN - 1]));
+        let within: &[T] = self.parts.get(skipped).map_or(&self.last, |part| part);
+        skipped * PART_LEN + within.partition_point(before)
     }
 }
 
@@ -75,7 +74,7 @@ impl<T: Clone> List<T> {
         if parts.is_empty() {
             return last;
         }
-        let mut all = Vec::with_capacity(parts.len() * PART + last.len());
+        let mut all = Vec::with_capacity(parts.len() * PART_LEN + last.len());
         for part in &parts {
             all.extend_from_slice(part);
         }
@@ -94,9 +93,9 @@ impl<T> Index<usize> for List<T> {
     type Output = T;
 
     fn index(&self, index: usize) -> &T {
-        match self.parts.get(index / PART) {
-            Some(part) => &part[index % PART],
-            None => &self.last[index % PART],
+        match self.parts.get(index / PART_LEN) {
+            Some(part) => &part[index % PART_LEN],
+            None => &self.last[index % PART_LEN],
         }
     }
 }

@@ -1,9 +1,9 @@
 //! A simulated disk with its filesystem, whose power can be cut.
 //!
-//! [`SimFs`] is what a store writes to in a simulation. It also decides what is left after a power
-//! cut. For names as well as for the content of files, it knows what is durable, what a process
-//! sees, and the changes between the two: the *pending effects*. These are the rules of the default
-//! [`Profile`], which the tests in `tests` check one by one:
+//! A test gives a store the `Fs` from [`SimFs::boot`], calls [`SimFs::power_cut`], and boots again.
+//! For names and for file contents, the disk tracks what is durable, what a process sees, and the
+//! changes between the two: the *pending effects*. [`Fates`] say which of these survive a power
+//! cut. These are the rules of the default [`Profile`], which `tests` checks one by one:
 //!
 //! 1. A sync that returned `Ok` makes its scope durable and nothing else: of a file its data and
 //!    length, of a directory its names. It does not persist the name of a new file, nor another
@@ -18,10 +18,10 @@
 //!    bytes of older files.
 //! 5. Killing the process loses nothing. A power cut keeps or loses every pending effect.
 //! 6. A crash may come between two operations or in the middle of one.
-//! 7. After a kill or a power cut, the handles of the old incarnation (one run of the process) fail
-//!    and change nothing.
+//! 7. After a kill or a power cut, the handles of the old incarnation (one run of the process) are
+//!    *fenced*: they fail and change nothing.
 //! 8. A file lives as long as it has a name or an open handle. After a crash only names count.
-//! 9. An operation that removes or moves bytes of a file persists like a shorter length.
+//! 9. An operation that removes or moves bytes of a file persists like a truncation.
 //!
 //! Some things are random: the order of `list`, where a short read ends, which sectors of a torn
 //! write landed. They are derived from the disk's seed and the number of the operation, so that
@@ -107,13 +107,13 @@ impl fmt::Debug for SimFs {
 }
 
 impl SimFs {
-    /// An empty disk. `seed` drives what a plan does not say: the order of `list`, where short
-    /// operations end, the content of garbage.
+    /// An empty disk. `seed` determines the order of `list`, where short reads and writes end, and
+    /// the content of garbage.
     pub fn new(seed: u64) -> Self {
         SimFs::with_profile(seed, Profile::default())
     }
 
-    /// An empty disk with a profile other than posix-worst.
+    /// An empty disk that follows the crash rules of this filesystem profile.
     pub fn with_profile(seed: u64, profile: Profile) -> Self {
         SimFs::of(State::new(seed, profile))
     }
@@ -142,8 +142,8 @@ impl SimFs {
         Process::new(self.disk.clone(), epoch)
     }
 
-    /// The process dies, but the machine keeps running: the cache survives. If an armed crash
-    /// fired, it killed the process there, and did not cut the power.
+    /// The process dies, but the machine keeps running: the cache survives. Called after an armed
+    /// crash fired, this turns that crash into a kill instead of a power cut.
     pub fn kill(&self) {
         let mut state = self.disk.state();
         state.power_lost = false;
@@ -155,12 +155,14 @@ impl SimFs {
     ///
     /// If an error made the filesystem read-only, all pending effects are lost, whatever the fates.
     pub fn power_cut(&self, fates: &Fates) -> CrashReport {
-        self.disk.state().power_cut(fates, true)
+        let with_report = true;
+        self.disk.state().power_cut(fates, with_report)
     }
 
     /// The same without the report, in about half the time.
     pub fn power_cut_unreported(&self, fates: &Fates) {
-        self.disk.state().power_cut(fates, false);
+        let with_report = false;
+        self.disk.state().power_cut(fates, with_report);
     }
 
     /// Everything that is pending, in the order of the operations: the units that
@@ -185,9 +187,9 @@ impl SimFs {
 
 /// Faults.
 impl SimFs {
-    /// Arms a power cut, in place of one that was armed before. When it fires, the operation and
-    /// all later ones fail (see [`is_power_lost`]), and [`SimFs::crash_fired`] is true. The owner
-    /// must then call `power_cut`.
+    /// Schedules a power cut at a future operation, replacing any earlier one. When it fires, that
+    /// operation and all later ones fail (see [`is_power_lost`]), and [`SimFs::crash_fired`] is
+    /// true. The caller must then call `power_cut` or `kill`.
     pub fn arm_crash(&self, trigger: CrashTrigger) {
         assert!(trigger.nth > 0, "crash points count from 1");
         self.disk.state().armed.crash = Some(trigger);
@@ -239,8 +241,8 @@ impl SimFs {
         self.disk.state().evict()
     }
 
-    /// Damages a durable sector without changing the cache. `draw` chooses what `damage` leaves
-    /// open. Returns the damage with the sector that was hit, or `None` if no sector matches.
+    /// Damages a durable sector without changing the cache. The random number `draw` picks whatever
+    /// `damage` does not specify. Returns the exact damage, or `None` if no sector matches.
     pub fn damage(&self, damage: &Damage, draw: u64) -> Option<Damage> {
         self.disk.state().damage(damage, draw)
     }

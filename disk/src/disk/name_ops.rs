@@ -1,6 +1,9 @@
-//! What each operation on a name does on a simulated disk: create, link, rename, unlink, list and
-//! others. They return the same errors as Linux. An [`Attempt`] is the current operation, with the
-//! faults that it meets.
+//! The directory operations of a simulated disk: create, link, rename, unlink, list and others.
+//! `process.rs` calls them, and they return the same errors as Linux. A change is visible at once
+//! in `names.cache`, and pending until it is synced.
+//!
+//! An [`Attempt`] is the current operation, with the faults injected into it. A `Binding` is a name
+//! with its old and its new node. The empty path is the root.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
@@ -14,21 +17,21 @@ use super::tree::{Name, Node, ROOT, Special};
 use super::{FaultKind, OpKind};
 use crate::rng::SimRng;
 
-/// What stands in records for the name of a file that has not had one yet.
+/// The placeholder name of a file that was created without one (`O_TMPFILE`).
 pub(super) const UNNAMED: &str = "(unnamed)";
 
 /// New names.
 impl State {
     pub fn create(&mut self, attempt: &mut Attempt, path: &str) -> io::Result<u64> {
-        let name = self.free_name(path)?;
+        let name = self.vacant_name(path)?;
         self.check_room(attempt)?;
         let inode = self.add_file(name.clone());
         self.bind(attempt, OpKind::Create, name, Node::File(inode));
         Ok(inode)
     }
 
-    /// Creates a file and opens it. Like all functions here that open a file, it returns what
-    /// [`State::opened`] returns.
+    /// Creates a file and opens it. Like the other functions that open a file, it returns the inode
+    /// and the number of its failed syncs so far.
     pub fn create_new(&mut self, attempt: &mut Attempt, path: &str) -> io::Result<(u64, u64)> {
         let inode = self.create(attempt, path)?;
         self.open_created(attempt, inode)
@@ -46,7 +49,7 @@ impl State {
 
     fn open_created(&mut self, attempt: &mut Attempt, inode: u64) -> io::Result<(u64, u64)> {
         if attempt.fault == Some(FaultKind::EioDone) {
-            // The caller gets no handle.
+            // The file was created, but the caller gets an error instead of a handle.
             return Err(attempt.inject(FaultKind::EioDone));
         }
         Ok(self.opened(inode))
@@ -60,7 +63,7 @@ impl State {
     }
 
     pub fn create_dir(&mut self, attempt: &Attempt, path: &str) -> io::Result<()> {
-        let name = self.free_name(path)?;
+        let name = self.vacant_name(path)?;
         let dir = self.next_id();
         self.bind(attempt, OpKind::CreateDir, name, Node::Dir(dir));
         Ok(())
@@ -73,7 +76,7 @@ impl State {
         path: &str,
         special: Special,
     ) -> io::Result<()> {
-        let name = self.free_name(path)?;
+        let name = self.vacant_name(path)?;
         let id = self.next_id();
         self.bind(attempt, kind, name, Node::Special(id, special));
         Ok(())
@@ -82,7 +85,7 @@ impl State {
     /// Gives a file one more name.
     pub fn link(&mut self, attempt: &Attempt, from: &str, to: &str) -> io::Result<()> {
         let node = self.names.cache.find(from)?.clone();
-        let name = self.free_name(to)?;
+        let name = self.vacant_name(to)?;
         if let Node::Dir(_) = node {
             return Err(ErrorKind::PermissionDenied.into());
         }
@@ -96,7 +99,7 @@ impl State {
         if file.links == 0 && *file.name.entry != *UNNAMED {
             return Err(ErrorKind::NotFound.into());
         }
-        let name = self.free_name(to)?;
+        let name = self.vacant_name(to)?;
         self.bind(attempt, OpKind::Link, name, Node::File(inode));
         Ok(())
     }
@@ -106,7 +109,7 @@ impl State {
         self.change(attempt.op, kind, first, None);
     }
 
-    fn free_name(&self, path: &str) -> io::Result<Name> {
+    fn vacant_name(&self, path: &str) -> io::Result<Name> {
         if path.is_empty() {
             return Err(ErrorKind::AlreadyExists.into());
         }
@@ -181,7 +184,6 @@ impl State {
         Ok(())
     }
 
-    /// Exchanges two names.
     pub fn exchange(&mut self, attempt: &Attempt, a: &str, b: &str) -> io::Result<()> {
         let (one, of_one) = self.named(a)?;
         let (other, of_other) = self.named(b)?;
@@ -246,7 +248,8 @@ impl State {
     pub fn sync_dir(&mut self, attempt: &Attempt, dir: &str) -> io::Result<()> {
         let dir = self.names.cache.find_dir(dir)?;
         let mut coins = SimRng::new(self.draw(Draw::Torn, attempt, 0), "sync_dir");
-        // If a sync of a file makes its name durable, so does a sync of a directory.
+        // In profiles where syncing a file also persists its name, syncing a directory persists its
+        // own name and the creation of its ancestors.
         let (own_node, above) = if self.profile.sync_persists_name {
             (Some(Node::Dir(dir)), self.names.cache.up_from(dir))
         } else {
@@ -256,6 +259,7 @@ impl State {
             let covered = change.is_in(dir)
                 || own_node.as_ref().is_some_and(|own| change.binds(own))
                 || change.creates(&above);
+            // If the power is cut during this sync, a coin decides for each change.
             covered && (!attempt.torn || coins.below(2) == 1)
         });
         self.delete_unused();
@@ -265,7 +269,7 @@ impl State {
     pub fn lock(&mut self, path: &str) -> io::Result<u64> {
         let inode = self.file_named(path)?;
         if !self.locks.insert(inode) {
-            // The holder is always this incarnation: a boot releases all older locks.
+            // The holder can only be the current process: a boot releases all older locks.
             let by = format!("incarnation {}", self.boot);
             return Err(Held { by }.into());
         }

@@ -1,9 +1,9 @@
-//! The names of files and directories: those on the disk, those that a process sees, and the
-//! operations in between, such as creates, renames and unlinks.
+//! The directory entries (*names*) of the simulated disk: the durable ones, those that a process
+//! sees, and the creates, renames and unlinks that make the difference.
 //!
-//! These operations are *pending* until a sync makes them durable. A power cut keeps any subset of
-//! them in which each has those that it builds on. An operation persists completely or not at all.
-//! With [`NameOrder::Prefix`], it builds on all earlier ones, otherwise on
+//! These operations are *pending* until a sync makes them durable. A power cut keeps or loses each
+//! as a whole, but can keep one only together with those that it *builds on*. With
+//! [`NameOrder::Prefix`], an operation builds on all earlier ones, otherwise on
 //! - the previous one on each of its names. So the entry that a rename removed can be created again
 //!   only after that rename;
 //! - if it removes a directory: what was done in that directory. Otherwise a file that was moved
@@ -38,6 +38,7 @@ pub(super) struct Change {
     pub kind: OpKind,
     /// For a rename, the old name.
     pub first: Binding,
+    /// For a rename, the new name.
     pub second: Option<Binding>,
 }
 
@@ -101,8 +102,7 @@ impl Change {
         self.bindings().any(|binding| binding.name == *name) || self.removed_dir() == Some(name.dir)
     }
 
-    /// The directories that got something from another directory: two if the operation exchanges
-    /// names.
+    /// The target directories of a move between directories: two for an exchange, else at most one.
     fn moves_into(&self) -> Vec<u64> {
         match &self.second {
             Some(second) if second.name.dir != self.first.name.dir => {
@@ -222,7 +222,7 @@ impl Namespace {
     }
 
     /// Makes the operations durable for which `chosen` returns true, and those that they build on.
-    /// `dir`: the directory that is synced, if the sync is of one.
+    /// `dir`: the directory that is being synced, if this is a directory sync.
     pub fn sync(
         &mut self,
         order: NameOrder,
@@ -287,7 +287,7 @@ impl Namespace {
         }
     }
 
-    /// The indexes of the given operations, as far as they are still pending.
+    /// The indexes in `self.pending` of those `ops` that are still pending.
     fn pending_indexes(&self, ops: &[OpId]) -> impl Iterator<Item = usize> {
         let indexes = ops
             .iter()
@@ -324,8 +324,7 @@ impl Namespace {
         self.cache = self.disk.without_tracking();
     }
 
-    /// Which pending operation builds on which earlier one: pairs of indexes, later one first, in
-    /// the order of the later ones.
+    /// The dependencies among pending operations, as (later, earlier) indexes, sorted by `later`.
     pub fn builds_on(&self, order: NameOrder) -> Vec<(u32, u32)> {
         match order {
             NameOrder::Prefix => (1..self.pending.len() as u32)

@@ -1,4 +1,4 @@
-//! The kinds of file operations, the record of one, and the faults that it can meet.
+//! The kinds of file operations on the simulated disk, their trace records, and injectable faults.
 //!
 //! An *incarnation* is one run of the process that uses the disk.
 
@@ -121,7 +121,7 @@ pub enum OpOutcome {
     Injected(FaultKind),
     /// The power was cut before, during or right after the operation.
     Crash(CrashPoint),
-    /// The handle belongs to an incarnation that is gone.
+    /// The operation was rejected, because its handle belongs to an incarnation that has ended.
     Fenced,
 }
 
@@ -142,8 +142,7 @@ named_enum! {
     /// An I/O error of an operation that was carried out nevertheless. For a read it is the same as
     /// `Eio`.
     EioDone "eio-done"
-    /// A sync returns `Ok`, but one of its sectors never reaches the disk. There is no error: this
-    /// is a latent fault, like the next one.
+    /// A sync returns `Ok`, but one of its sectors never reaches the disk.
     Lost "lost"
     /// A sync returns `Ok`, but one of its sectors overwrites another one, of this file or of
     /// another.

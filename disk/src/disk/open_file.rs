@@ -1,5 +1,5 @@
-//! A file that a process has open on a simulated disk, with its operations: reads, writes, syncs
-//! and others.
+//! The simulated disk's implementation of `File`. Its operations go through `State::operate`, which
+//! is where faults and crashes are injected.
 
 use std::fmt;
 use std::io;
@@ -19,7 +19,8 @@ pub struct OpenFile {
     pub(super) epoch: u64,
     pub(super) inode: u64,
     pub(super) opened_as: Arc<str>,
-    /// How many failed syncs of the file this handle need not report any more.
+    /// The file's count of failed syncs when this handle was opened or last synced. As on Linux,
+    /// each handle reports a newer failure once.
     pub(super) seen: Mutex<u64>,
 }
 

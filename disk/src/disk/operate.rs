@@ -57,7 +57,7 @@ pub(super) struct Call<'a> {
 /// An operation that is being carried out, with the faults that it meets.
 pub(super) struct Attempt {
     pub op: OpId,
-    /// Its number among all operations. What is drawn for the operation depends on it.
+    /// Its number among all operations, which seeds its random choices.
     call: u64,
     /// The fault that the operation meets.
     pub fault: Option<FaultKind>,
@@ -77,8 +77,8 @@ impl Attempt {
 }
 
 impl State {
-    /// Carries out one operation: fences it, counts it, applies the faults that are armed for it,
-    /// and records it.
+    /// Carries out one operation. `epoch` identifies the calling process. `body` does the actual
+    /// work, unless a fault or a power cut prevents it.
     pub fn operate<T>(
         &mut self,
         epoch: u64,
@@ -111,7 +111,7 @@ impl State {
             len: call.len,
             injected: None,
         };
-        let is_done = match crash {
+        let runs_body = match crash {
             Some(CrashPoint::Before) => false,
             // An atomic operation has no middle: it is done or not done.
             Some(CrashPoint::Mid) if !can_tear(call.kind) => {
@@ -135,8 +135,8 @@ impl State {
             Some(FaultKind::EioDone) if call.kind.mutates() => {
                 body(self, &mut attempt).and_then(|_| Err(attempt.inject(FaultKind::EioDone)))
             }
-            Some(fault) if !acts_out(call.kind, fault) => Err(attempt.inject(fault)),
-            _ if is_done => body(self, &mut attempt),
+            Some(fault) if !body_handles(call.kind, fault) => Err(attempt.inject(fault)),
+            _ if runs_body => body(self, &mut attempt),
             _ => Err(DiskError::PowerLost.into()),
         };
         if let Some(point) = crash {
@@ -153,8 +153,8 @@ impl State {
         result
     }
 
-    /// Whether the operation would create something that already exists. A read-only filesystem
-    /// answers this like any other.
+    /// Whether the operation would create something that already exists. Even a read-only
+    /// filesystem then reports "already exists".
     fn exists_already(&self, call: Call<'_>) -> bool {
         let creates = matches!(call.kind, OpKind::Create | OpKind::CreateDir);
         let exists = |path: &str| self.names.cache.find(path).is_ok();
@@ -226,8 +226,8 @@ impl State {
         }
     }
 
-    /// A number for this operation that depends only on the seed and the operation's number. So an
-    /// earlier fault does not change it.
+    /// A random number from the seed, the operation's number, `purpose` and `index`. No generator
+    /// state is involved, so earlier draws do not change it.
     pub fn draw(&self, purpose: Draw, attempt: &Attempt, index: u64) -> u64 {
         hash(&[self.seed, purpose as u64, attempt.call, index])
     }
@@ -241,14 +241,14 @@ fn can_tear(kind: OpKind) -> bool {
     )
 }
 
-/// Whether the operation itself acts out the fault. Otherwise it only returns an error.
-fn acts_out(kind: OpKind, fault: FaultKind) -> bool {
+/// Whether the operation's body simulates this fault. Otherwise `operate` returns the error.
+fn body_handles(kind: OpKind, fault: FaultKind) -> bool {
     match fault {
         FaultKind::Short => true,
         FaultKind::Eio => matches!(kind, OpKind::Write | OpKind::Sync),
         FaultKind::Enospc => kind == OpKind::Sync,
         FaultKind::Lost | FaultKind::Misdirected => true,
-        // Handled where the operation is carried out.
+        // `operate` has separate cases for these.
         FaultKind::Erofs | FaultKind::EioDone => false,
     }
 }

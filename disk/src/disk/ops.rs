@@ -1,5 +1,6 @@
-//! What each operation on an open file does on a simulated disk, and each operation on the whole
-//! disk. An [`Attempt`] is the current operation, with the faults that it meets.
+//! The effects of reads, writes and syncs on the simulated disk. `operate.rs` first chooses the
+//! faults for an operation, and passes them here in an [`Attempt`]. An attempt is *torn* if the
+//! power fails in the middle of it. The *log* is the simulated filesystem's journal.
 
 use std::io::{self, ErrorKind};
 
@@ -66,8 +67,8 @@ impl State {
         Ok(fits)
     }
 
-    /// A write that fails may have done nothing. Or it has made the file as long as it should, but
-    /// has written only its first sectors or none.
+    /// Draws one of three outcomes of a failed write: no effect, only the first sectors written, or
+    /// no sector written. In the last two, the file still grows to the end of the write.
     fn fail_write(&mut self, attempt: &Attempt, inode: u64, bytes: &[u8], offset: u64) {
         let sectors = pieces(offset, bytes.len()).count() as u64;
         let landed = match self.draw(Draw::FailedWrite, attempt, 0) % 3 {
@@ -121,6 +122,7 @@ impl State {
         files.map(|file| file.allocated()).sum()
     }
 
+    /// Leaves `bytes` of free space from now on. `None` removes the limit.
     pub fn limit_space(&mut self, bytes: Option<u64>) {
         self.sector_limit = bytes.map(|bytes| self.allocated() + bytes / SECTOR as u64);
     }
@@ -138,7 +140,8 @@ impl State {
         Ok(())
     }
 
-    /// `seen`: how many failed syncs of the file the handle need not report any more.
+    /// Syncs one file. `seen` is the file's count of failed syncs when this handle was opened or
+    /// last synced. As on Linux, each handle reports a newer failure once.
     pub fn sync(
         &mut self,
         attempt: &mut Attempt,
@@ -152,8 +155,9 @@ impl State {
         }
         if attempt.torn {
             let mut coins = SimRng::new(self.draw(Draw::Torn, attempt, 0), "sync");
-            let length = coins.below(2) == 1;
-            self.file(inode).sync_some(|_| coins.below(2) == 1, length);
+            let keeps_length = coins.below(2) == 1;
+            self.file(inode)
+                .sync_some(|_| coins.below(2) == 1, keeps_length);
             self.update_hash(inode);
             return Ok(());
         }
@@ -205,6 +209,7 @@ impl State {
         self.delete_unused();
     }
 
+    /// Implements `SimFs::evict`. Returns whether reads may now show other data.
     pub fn evict(&mut self) -> bool {
         let inodes: Vec<u64> = self.touched().map(|(inode, _)| inode).collect();
         let mut has_changed = false;

@@ -1,8 +1,9 @@
-//! Lists all pending effects of a disk, with what a power cut needs to know to choose among them.
+//! The first step of a power cut: lists the pending effects, for `resolve.rs` to choose from.
 //!
 //! A *pending effect* is a change that a process already sees, but that no sync has made durable.
-//! The changes themselves are in `names.rs` and `inode.rs`. The *log* is the filesystem's journal
-//! ([`Log`]), and *garbage* is what a new block shows if its data was lost.
+//! The changes themselves are in `names.rs` and `inode.rs`. A [`Unit`] is the id of an effect. The
+//! *log* is the filesystem's journal ([`Log`]). *Garbage* is the old content that a newly allocated
+//! block shows if the allocation persists and the data does not; that outcome has its own unit.
 
 use super::image::{BLOCK, block_of, start_of};
 use super::inode::{Frees, Inode, Length, Version};
@@ -23,7 +24,7 @@ pub(super) struct Effect {
     /// The index of its unit in [`Pending::units`]. Like the next field, it is 0 until
     /// [`Pending::number`] has been called.
     pub unit_index: u32,
-    /// The index of the unit that keeps its block without the data.
+    /// The same for its garbage unit; 0 if it has none.
     pub garbage_index: u32,
 }
 
@@ -46,9 +47,9 @@ impl Chain {
 pub(super) struct FilePending {
     pub inode: u64,
     pub durable_len: u64,
-    /// The lengths, oldest first. Those from the middle of a write come before its final one.
+    /// The file's pending sizes, oldest first, including those from the middle of a write.
     pub lengths: Vec<Effect>,
-    /// For each length, its number of bytes.
+    /// For each of `lengths`, the size in bytes.
     pub lens: Vec<u64>,
     /// The versions of all sectors, sorted by sector. Those of one sector are in order, the oldest
     /// first.
@@ -78,8 +79,8 @@ pub(super) struct SectorFacts {
 pub(super) struct Pending {
     /// The name operations, in order.
     pub names: Vec<Effect>,
-    /// Which name operation can persist only with which earlier one: pairs of indexes, the
-    /// later one first, in order.
+    /// Pairs `(later, earlier)` of indexes into `names`, in order: `later` can persist only if
+    /// `earlier` does.
     pub builds_on: Vec<(u32, u32)>,
     /// The files that have pending effects, by inode.
     pub files: Vec<FilePending>,
@@ -223,7 +224,7 @@ impl FilePending {
         self.version_indexes[chain.from as usize + index] as usize
     }
 
-    /// All versions of the chain, from those that were in [`Inode::pending`].
+    /// The versions in `chain`. `versions` is the content of [`Inode::pending`].
     pub fn versions<'a>(
         &self,
         versions: &'a [Version],
@@ -233,7 +234,7 @@ impl FilePending {
         indexes.map(|index| &versions[*index as usize])
     }
 
-    /// The number of bytes of the pending length with this index. `None`: of the durable one.
+    /// The file's size if `lengths[length]` persists; its durable size for `None`.
     pub fn len(&self, length: Option<usize>) -> u64 {
         length.map_or(self.durable_len, |index| self.lens[index])
     }
@@ -310,8 +311,8 @@ impl Length {
         }
     }
 
-    /// The lengths that may persist, each with its number of bytes and whether the log has it. If
-    /// the file grew, the shortest comes first.
+    /// The sizes that a power cut may leave of this change, as `(part, size in bytes, is logged)`.
+    /// If the file grew, the shortest comes first.
     pub fn stages(&self, file: &Inode, frees: &Frees, profile: &Profile) -> Vec<(Part, u64, bool)> {
         let was_set = self.grew_from == self.len;
         let last = |is_logged| (Part::Size, self.len, is_logged);

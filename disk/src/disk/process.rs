@@ -1,5 +1,5 @@
-//! The file operations of a process that runs on a simulated disk: opening files, changing names,
-//! and syncing directories.
+//! A process's handle to a simulated disk: it opens files, changes names and syncs directories.
+//! Operations go through `operate.rs`, which counts them and injects faults, to `name_ops.rs`.
 
 use std::borrow::Cow;
 use std::ffi::OsString;
@@ -42,7 +42,7 @@ impl SharedState {
 /// Symbolic links are not followed.
 pub struct Process {
     disk: SharedState,
-    /// The number of this process. The disk refuses operations of all but the latest.
+    /// Identifies this process. Once it is killed or replaced, the disk refuses its operations.
     epoch: u64,
 }
 
@@ -55,14 +55,14 @@ impl Process {
         Process { disk, epoch }
     }
 
-    /// Like [`Fs::open`], but returns a file that has all operations.
+    /// Like [`Fs::open`], but returns the concrete type, which has more methods than [`File`].
     pub fn open_file(&self, path: &Path) -> io::Result<OpenFile> {
         let path = relative(path)?;
         let file = self.operate(OpKind::Open, &path, None, |disk, _| disk.open(&path))?;
         Ok(self.file(&path, file))
     }
 
-    /// Like [`Fs::create_new`], but returns a file that has all operations.
+    /// Like [`Fs::create_new`], but returns the concrete type.
     pub fn create_file(&self, path: &Path) -> io::Result<OpenFile> {
         let path = relative(path)?;
         let file = self.operate(OpKind::Create, &path, None, |disk, attempt| {
@@ -71,8 +71,8 @@ impl Process {
         Ok(self.file(&path, file))
     }
 
-    /// The number of the file or directory at a path, as in [`Entry::id`](super::Entry::id). This
-    /// is not an operation: it meets no fault.
+    /// The number of the file or directory at a path, as in [`Entry::id`](super::Entry::id). The
+    /// call is not counted as an operation, and no fault is injected into it.
     pub fn id(&self, path: &Path) -> io::Result<u64> {
         let path = relative(path)?;
         Ok(self.disk.state().names.cache.find(&path)?.id())
@@ -135,6 +135,7 @@ impl Process {
     pub fn sync_all(&self) -> io::Result<()> {
         self.operate(OpKind::SyncAll, "", None, |disk, attempt| {
             if attempt.torn {
+                // The power is cut in the middle of this sync.
                 disk.sync_some(attempt);
             } else {
                 disk.sync_all();
@@ -174,13 +175,13 @@ impl Process {
         self.disk.state().operate(self.epoch, call, body)
     }
 
-    fn file(&self, path: &str, (inode, seen): (u64, u64)) -> OpenFile {
+    fn file(&self, path: &str, (inode, failed_syncs): (u64, u64)) -> OpenFile {
         OpenFile {
             disk: self.disk.clone(),
             epoch: self.epoch,
             inode,
             opened_as: path.into(),
-            seen: Mutex::new(seen),
+            seen: Mutex::new(failed_syncs),
         }
     }
 }
@@ -192,7 +193,7 @@ impl fmt::Debug for Process {
 }
 
 impl Fs for Process {
-    /// This is not an operation: it has no number, and meets no fault.
+    /// Not counted as an operation, and no fault is injected into it.
     fn free_space(&self, _: &Path) -> Option<u64> {
         let room = self.disk.state().room();
         Some(room.map_or(u64::MAX, |sectors| sectors * SECTOR as u64))
@@ -284,7 +285,7 @@ impl Drop for SimLock {
 fn relative(path: &Path) -> io::Result<Cow<'_, str>> {
     let text = path.to_str().ok_or(ErrorKind::InvalidInput)?;
     let rest = text.strip_prefix('/').unwrap_or(text);
-    // Nearly all paths need no change, and each operation has a path.
+    // A fast path without allocation: nearly all paths are already normalized.
     if rest.split('/').all(|name| !matches!(name, "" | "." | "..")) {
         return Ok(Cow::Borrowed(rest));
     }

@@ -1,14 +1,14 @@
-//! What each filesystem may do at a power cut: a [`Profile`] for ext4, xfs, btrfs and others.
+//! What each filesystem may do at a power cut: a [`Profile`] for ext4, xfs, btrfs and others. The
+//! simulated disk applies it in `rules.rs`; `docs/crash-model.md` compares the profiles.
 //!
-//! A profile is a set of knobs. Each stands for a mechanism, and its documentation names the
-//! source: *recorded* means our recordings of Linux 6.18, some of which are in `disk/tests/data`.
-//! `afterimage litmus` shows how well the profiles match them. `docs/crash-model.md` compares the
-//! profiles side by side.
+//! A change *persists* if it survives the cut. A *name operation* is a create, rename, link or
+//! unlink. *Recorded* marks behaviour that we observed on Linux 6.18; some of the recordings are in
+//! `disk/tests/data`, and `afterimage litmus` shows how well the profiles match them.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// The knobs. The default is [`Profile::POSIX_WORST`].
+/// One filesystem's crash behaviour, one field per mechanism. Default: [`Profile::POSIX_WORST`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Profile {
     pub name: &'static str,
@@ -23,9 +23,9 @@ pub struct Profile {
     /// and those that created the directories above it. POSIX does not ask for this, but all Linux
     /// filesystems do it (recorded).
     pub sync_persists_name: bool,
-    /// Whether `sync_persists_name` also holds for a data sync that only had overwritten blocks to
-    /// write. ext4 then writes no transaction, and the file may still have its old name. xfs and
-    /// btrfs log the inode (recorded).
+    /// Whether `sync_persists_name` also holds for an fdatasync after nothing but overwrites. ext4
+    /// then commits no transaction, and the file may still have its old name. xfs and btrfs log the
+    /// inode (recorded).
     pub data_sync_persists_rename: bool,
 }
 
@@ -71,7 +71,7 @@ impl Profile {
         ..Profile::EXT4_ORDERED
     };
 
-    /// The data goes through the journal, in one order with the names.
+    /// Data goes through the journal too, so writes and name operations persist in order.
     pub const EXT4_JOURNAL: Profile = Profile {
         name: "ext4-journal",
         about: "ext4 with data=journal",
@@ -149,26 +149,25 @@ impl FromStr for Profile {
 /// In which order name operations persist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameOrder {
-    /// Independently, except that operations on one name persist in order. btrfs
-    /// does it where its log tree is replayed (ALICE; not seen in recordings).
+    /// Independently, except that operations on one name persist in order. btrfs does this when its
+    /// log tree is replayed (according to the ALICE paper; not seen in our recordings).
     Free,
     /// A prefix of all operations persists: ext4's journal and xfs' log write them in order
     /// (recorded; jbd2 merges all operations that run at the same time into one transaction).
     Prefix,
 }
 
-/// Which changes share one order with the name operations.
+/// Which changes the filesystem's journal (its *log*) makes persist in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Log {
     /// None: each length and sector persists by itself.
     None,
-    /// Within each file, a length that was set, and the data written after it. btrfs inserts an
-    /// extent into its trees when its data is written, after the earlier changes to the file.
+    /// Within each file, an explicit length change persists before data that is written after it.
+    /// btrfs inserts an extent when its data is written, after the earlier changes to the file.
     File,
-    /// Lengths that were set, the blocks that they freed, and blocks that were added. All are
-    /// entries of one log. A sync of a file that has any of them writes the log up to there, with
-    /// the names of other files (recorded on ext4 and xfs: a sync of a file that grew commits
-    /// earlier renames).
+    /// Name operations, explicit length changes, and the freeing and adding of blocks all share one
+    /// log. Syncing a file that has such a change commits the log up to there, including other
+    /// files' names (recorded on ext4 and xfs: a sync of a file that grew commits earlier renames).
     Whole,
 }
 
@@ -177,22 +176,19 @@ pub enum Log {
 pub enum Tear {
     /// Any of its sectors.
     Sector,
-    /// Any of its blocks of 4096 bytes, each from its start at least up to some sector. Data is
-    /// overwritten in place, a block is one command to the disk, and a command is carried out from
-    /// its first sector on (recorded on ext4 and xfs: in every torn block, the first sectors are
-    /// new).
+    /// Any of its 4096-byte blocks, each completely or as a prefix of its sectors. A block is
+    /// overwritten in place by one disk command, which starts at the first sector (recorded on ext4
+    /// and xfs: in every torn block, the first sectors are new).
     Block,
     /// All that one write wrote, or nothing: the data goes to a new place, and one change of a tree
     /// makes it visible (recorded on btrfs).
     Write,
-    /// Like `Write`, but in one order with all other operations. A long write may end after any of
-    /// its blocks, because each has a journal handle of its own (recorded on ext4 with
-    /// data=journal, except for the blocks).
+    /// Like `Write`, but in order with all other operations (recorded on ext4 with data=journal). A
+    /// long write may end after any block, because each has its own journal handle (not recorded).
     Journal,
 }
 
-/// If a write made a file longer: when the new length persists. (For a length that was set, see
-/// [`Log`].)
+/// When the new length persists after a write that extends a file. For `set_len`, see [`Log`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Growth {
     /// At any time, block by block.

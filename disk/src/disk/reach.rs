@@ -1,8 +1,9 @@
 //! Which files a power cut can leave: whether given ones are possible, and a hash of each possible
 //! content. The litmus tests compare this with what real filesystems left.
 //!
-//! Here all outcomes are listed for the names, for the end of the filesystem's log, and for the
-//! length of each file. What a file may contain then is in `reach_file.rs`.
+//! This file enumerates the outcomes for metadata: the names, each file's length, and the
+//! *frontier*, which is the point up to which the filesystem's journal (its *log*) is durable.
+//! `reach_file.rs` then works out the contents. *Pending* means not yet durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -246,8 +247,8 @@ impl<'a> PowerCut<'a> {
 }
 
 impl FilePending {
-    /// The frontier if each file has a log of its own: it ends with the length that the file gets.
-    /// The next length that was set is lost, with all that follows.
+    /// The frontier if each file has its own log. `length` is the index of the pending length that
+    /// persists (`None`: none does). The next logged length is lost, with everything after it.
     fn frontier_at(&self, length: Option<usize>) -> Frontier {
         let next = length.map_or(0, |index| index + 1);
         let lost = (next..self.lengths.len()).find(|index| self.length_is_logged[*index]);

@@ -27,9 +27,10 @@ use super::rules::Decided;
 /// A file with one of its possible lengths. What its sectors contain is still open.
 pub(super) struct SizedFile<'a> {
     pub file: &'a Inode,
-    /// Its pending effects, and what is decided of them. `None`: it has none.
+    /// Its unsynced changes, and the choices that `reach.rs` has made. `None`: all is synced.
     pub pending: Option<(&'a FilePending, Decided)>,
     pub profile: &'a Profile,
+    /// Old contents of freed sectors. A newly allocated block may expose them as *garbage*.
     pub freed: &'a Freed,
     pub len: u64,
 }

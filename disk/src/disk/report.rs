@@ -20,12 +20,14 @@ pub struct CrashReport {
     /// kept  .5    size          log-1 624 -> 1768
     /// lost  1.7   rename        snapshot.tmp -> snapshot
     /// ```
+    /// `.4` is operation 4 of the running process, `1.7` operation 7 of the first one that was
+    /// killed since the last power cut. `@624+400` is an offset and a length in bytes.
     /// Sectors are counted from the start of the file. `zeroed`, `garbage`: what the sector shows
     /// instead of new data. `past the end`: beyond the length that the file got. `at 8192`: the
     /// length that the file got is one from the middle of a write. `nameless`: the file itself is
     /// gone.
     pub fates: Vec<String>,
-    /// With `Fates::Explicit`, it repeats this power cut on the same disk.
+    /// The effects that were kept. As `Fates::Explicit`, they repeat this cut on the same disk.
     pub keep: Keep,
     /// The number of pending effects that are gone. If `lost` and `kept` are both 0, the power cut
     /// had no effect.
@@ -39,7 +41,7 @@ pub struct CrashReport {
 /// Collects a report while the power cut is carried out.
 #[derive(Debug)]
 pub(super) struct ReportWriter {
-    /// The incarnation that was running when the power was cut.
+    /// The number of the process that was running when the power was cut.
     boot: u32,
     /// If false, the report stays empty. Writing its lines takes longer than the power cut.
     is_wanted: bool,
@@ -150,7 +152,7 @@ impl ReportWriter {
     }
 }
 
-/// The unit as plans and reports write it: the incarnation that is `running` has number 0.
+/// Renumbers an effect's id for plans and reports, where the `running` process has number 0.
 pub(super) fn shown(running: u32, mut unit: Unit) -> Unit {
     if unit.op.boot == running {
         unit.op.boot = 0;
@@ -158,7 +160,6 @@ pub(super) fn shown(running: u32, mut unit: Unit) -> Unit {
     unit
 }
 
-/// The note with a space before it, if there is one.
 fn spaced(note: &str) -> String {
     match note {
         "" => String::new(),

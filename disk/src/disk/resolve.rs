@@ -1,10 +1,12 @@
-//! Decides which pending effects survive a power cut: the first half of it.
+//! The first half of a simulated power cut: decides which *pending* (unsynced) effects survive.
+//! Callers run `resolve_names`, set `has_name` for each file, and then run `resolve_files`.
 //!
 //! `fates.rs` makes a choice, which may be impossible because a plan can list any effects. It is
 //! turned into a possible one here, with the rules of the filesystem in `rules.rs`. Then `crash.rs`
 //! carries it out, or `crash_predictor.rs` only computes its result.
 //!
-//! The *log* is the filesystem's journal, and the [`Frontier`] says how far it is durable.
+//! The *log* is the filesystem's journal, and the [`Frontier`] says how far it is durable. There is
+//! none, one for each file, or one for all (`Log::Whole`). With `Tear::Journal` it also holds data.
 
 use super::fates::{Chooser, Pick, Repair};
 use super::image::{BLOCK, block_of, start_of};
@@ -33,7 +35,7 @@ pub(super) struct FileOutcome {
     /// One for each *chain*, which is the pending versions of one sector: what that sector gets.
     /// `None`: it lies past the end of the file.
     pub picks: Vec<Option<Pick>>,
-    /// Memory for [`FilePending::adjust_levels`], kept because predictions reuse the outcome.
+    /// Scratch space for [`FilePending::adjust_levels`]: how many versions of each sector survive.
     levels: Vec<usize>,
 }
 
@@ -111,7 +113,7 @@ impl Pending {
         }
     }
 
-    /// Decides what those files get that keep a name.
+    /// Decides the length and the sectors of each file that keeps a name.
     pub fn resolve_files(
         &self,
         profile: &Profile,
@@ -151,8 +153,8 @@ impl FilePending {
         }
     }
 
-    /// Chooses the length and the sectors, except what the log is known to lack. Extends `frontier`
-    /// as far as the choice needs.
+    /// Chooses the length and the sectors, leaving out operations that `frontier` has already lost.
+    /// Extends `frontier` to cover the chosen ones.
     fn choose_with_log(
         &self,
         profile: &Profile,
@@ -186,9 +188,9 @@ impl FilePending {
         }
     }
 
-    /// What a sector gets instead of the chosen version if the log ends before it, or before one
-    /// that it builds on. The log is then extended to this version. So the report of the power cut
-    /// lists what really survived, and a plan that repeats the report has the same result.
+    /// Lowers the `chosen` version of a sector to the last one before any that the log has lost.
+    /// The caller extends the log only to that version. So the report of the power cut lists what
+    /// really survived, and replaying the report gives the same result.
     fn before_first_lost(
         &self,
         profile: &Profile,

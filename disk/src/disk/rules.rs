@@ -1,9 +1,9 @@
-//! What a power cut can leave of a file's sectors if the filesystem has a log, like ext4, xfs and
-//! btrfs.
+//! Limits what a power cut can leave of a file's sectors on filesystems like ext4, xfs and btrfs.
+//! In this file, the *log* is the filesystem's journal.
 //!
 //! The log has the changes of names, lengths and blocks, and becomes durable in order. Data is
-//! mostly written apart from it, but some of it must be durable before the log refers to it. Here,
-//! any choice of sector versions is turned into a possible one.
+//! mostly written separately, but some must be durable before the log refers to it. `resolve.rs`
+//! passes any choice of sector versions to `adjust_levels`, which makes it a possible one.
 //!
 //! The pending versions of one sector are a *chain*, and a version is known by its index among
 //! those of all sectors. A *level* says what a sector has after the power cut: 0 is its durable
@@ -140,12 +140,12 @@ impl FilePending {
                 lowest = level;
             }
         }
-        // The log has the last word: what it lacks has not happened.
+        // If the bounds conflict, the upper one wins: a change that the log lost can't persist.
         (lowest.min(highest), highest)
     }
 
-    /// Marks new blocks as written, all at once in each run of changed neighbours. The log has
-    /// added them as *unwritten*, which reads as zeros.
+    /// New blocks start as *unwritten* extents, which read as zeros. Each run of adjacent changed
+    /// blocks is converted to written at once. Finds these runs, and adjusts each.
     fn convert_runs(&self, frontier: Frontier, levels: &mut [usize]) {
         let mut from = 0;
         while from < self.chains.len() {
@@ -237,8 +237,7 @@ impl FilePending {
         self.facts[version].block == BlockChange::Freed
     }
 
-    /// What the sector gets if it is written as of that operation. Blocks that are freed are not
-    /// written.
+    /// The sector's level if it is written back right after `op`. Skips versions that free it.
     fn level_as_of(&self, chain: Chain, op: Option<OpId>) -> usize {
         let is_written =
             |version: &usize| !self.frees_block(*version) && Some(self.op(*version)) <= op;

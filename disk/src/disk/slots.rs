@@ -1,5 +1,6 @@
-//! Predicts which paths there are after a power cut, without carrying it out: for a
-//! [`CrashPredictor`](super::CrashPredictor), which asks for thousands of power cuts.
+//! Predicts which paths exist after a power cut, and their share of the disk's hash (`hash.rs`). A
+//! [`CrashPredictor`](super::CrashPredictor) calls `Slots::of` once, and then `resolve` for each of
+//! thousands of possible outcomes.
 //!
 //! A directory entry that a power cut may change gets a *slot*. Everything else is folded into one
 //! hash, `rest`. Say that `a` and `b` are on the disk, and a rename of `b` to `c` is pending: `b`
@@ -15,19 +16,19 @@ use super::tree::Node;
 /// disk.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
-    /// XOR over all that has no slot, but for the files in `files`.
+    /// The XOR of the hashes of everything without a slot, excluding the files in `files`.
     rest: u64,
     slots: Vec<Slot>,
-    /// The slots, by directory. The first element has those in all directories that can't change.
-    /// Each of the others is one directory that may appear, vanish or move.
+    /// Slot indexes, by directory. `dirs[0]` stands for all directories whose path can't change.
+    /// Each other element is one directory that may appear, vanish or move.
     dirs: Vec<Vec<u32>>,
-    /// What the pending operations do, in their order.
+    /// The effects of the pending name operations, in order.
     changes: Vec<Change>,
-    /// The paths of each file that need no slot.
+    /// For each file that a power cut may affect, those of its paths that have no slot.
     files: Vec<Paths>,
 
     // The results of the last `resolve`.
-    /// What each slot leads to.
+    /// The target of each slot.
     targets: Vec<Target>,
     /// The directories that exist, each with the hash of its path.
     dirs_found: Vec<(u32, u64)>,
@@ -39,10 +40,11 @@ pub(super) struct Slots {
 struct Slot {
     /// The hash of the whole path. If the path may change, the hash of the entry alone.
     name: u64,
-    /// What the entry leads to on the disk.
+    /// The entry's durable target, before any pending operation.
     target: Target,
 }
 
+/// If the pending name operation number `op` persists, `slot` points to `target`.
 #[derive(Debug)]
 struct Change {
     op: u32,
@@ -60,8 +62,8 @@ enum Target {
 }
 
 impl Slots {
-    /// Finds out which paths there are if these operations persist. Returns the XOR over all but
-    /// the files in `files`.
+    /// Computes the paths that exist if the name operations marked in `kept` persist. Returns the
+    /// disk's hash without the files in `files`, which the caller adds using `paths`.
     pub fn resolve(&mut self, kept: &[bool]) -> u64 {
         self.targets.clear();
         self.targets
@@ -99,15 +101,15 @@ impl Slots {
         sum
     }
 
-    /// The paths of a file, by the last `resolve`.
+    /// The paths of a file, as computed by the last `resolve`.
     pub fn paths(&self, file: usize) -> Paths {
         self.paths[file]
     }
 }
 
-/// Preparation.
 impl Slots {
-    /// Also returns the inode of each file in `files`, in order. Those in `pending` come first.
+    /// Builds the slots. Also returns the inode numbers of `files`, in order. The inodes in
+    /// `pending`, which have unsynced changes, come first.
     pub fn of(state: &State, pending: impl Iterator<Item = u64>) -> (Self, Vec<u64>) {
         let mut builder = Builder {
             state,
@@ -123,8 +125,7 @@ impl Slots {
         for inode in pending {
             builder.file(inode);
         }
-        // Directories come first: a slot in a directory that may move is known by its entry, and
-        // any other by its whole path.
+        // Directories that may move come first: `Slot::name` differs for the slots inside them.
         for dir in state
             .names
             .pending_bindings()
@@ -156,7 +157,7 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
-    /// The index of a directory that may appear, vanish or move. All that is in it gets a slot.
+    /// Registers a directory that may appear, vanish or move, with a slot for each of its entries.
     fn dir(&mut self, dir: u64) -> u32 {
         if let Some(index) = self.indexes.get(&dir) {
             return *index;
@@ -170,6 +171,7 @@ impl<'a> Builder<'a> {
         index
     }
 
+    /// Moves a file from `rest` to `files`, unless it is there already. Returns its index.
     fn file(&mut self, inode: u64) -> u32 {
         if let Some(index) = self.indexes.get(&inode) {
             return *index;

@@ -1,8 +1,8 @@
 //! The state of a simulated disk, and of the process that runs on it. Each file operation reaches
 //! it through `operate.rs`.
 //!
-//! An *incarnation* is one run of the process that uses the disk, and its *epoch* is the number by
-//! which its handles are known.
+//! An *incarnation* is one run of the process that uses the disk. Its *epoch* is a serial number.
+//! Each handle carries one, so that handles of an earlier incarnation can be rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(super) struct State {
     pub inodes: OrdMap<u64, Arc<Inode>>,
     /// The number of the next file or directory.
     pub next_id: u64,
-    /// All files whose content a power cut may change, and some others.
+    /// A superset of the files whose content a power cut may change.
     pub touched: OrdSet<u64>,
     /// Files that may have lost their last name or handle.
     pub maybe_unused: Vec<u64>,
@@ -36,6 +36,7 @@ pub(super) struct State {
     pub open: BTreeMap<u64, u32>,
     /// The files that exist only because a handle is open.
     pub nameless: BTreeSet<u64>,
+    /// Old contents of freed sectors, which a power cut may expose in newly allocated blocks.
     pub freed: Freed,
     /// The epoch of the running incarnation. Only its handles work.
     live_epoch: Option<u64>,
@@ -51,12 +52,13 @@ pub(super) struct State {
     pub power_lost: bool,
     /// An error made the filesystem read-only, until the power is off.
     pub read_only: bool,
+    /// The faults and the power cut that are scheduled for future operations.
     pub armed: Armed,
     /// The most sectors that may be allocated in total.
     pub sector_limit: Option<u64>,
     /// The probability that a read or write stops short.
     pub short_io: Ratio,
-    /// Whether files can be written through.
+    /// Whether files support `write_through`: a write and a sync in one call.
     pub direct_io: bool,
     /// Inodes locked by the running incarnation.
     pub locks: BTreeSet<u64>,
@@ -114,7 +116,7 @@ impl State {
         self.delete_unused();
     }
 
-    /// Ends the incarnation and resets the counters: nothing is pending.
+    /// Called after a power cut has been applied: ends the incarnation and resets its counters.
     pub fn power_on(&mut self) {
         self.stop();
         self.power_lost = false;

@@ -10,8 +10,8 @@ use super::{FaultKind, OpKind, OpOutcome, OpRecord};
 pub const VERB: usize = 11;
 
 impl OpRecord {
-    /// Whether the operation may have changed something, or failed where it should not. Creating a
-    /// directory that already exists is neither.
+    /// Whether the operation belongs in a trace that omits reads: it may have changed something, or
+    /// it met a fault or a crash. Creating a directory that already exists does not count.
     pub fn counts(&self) -> bool {
         let dir_existed = self.kind == OpKind::CreateDir
             && self.outcome == OpOutcome::Refused(ErrorKind::AlreadyExists);
@@ -23,8 +23,8 @@ impl OpRecord {
         may_change || !is_normal
     }
 
-    /// Writes the verb in its column, what the operation is on, and its outcome. `shown` turns a
-    /// path into the name that is printed.
+    /// Writes a line such as `write      log @0+512`, with the outcome unless it is `Ok`. `shown`
+    /// turns a file's path into the name that is printed.
     pub fn write(&self, out: &mut dyn Write, shown: fn(&str) -> Cow<'_, str>) -> fmt::Result {
         let name = shown(&self.path);
         let dir = if self.path.is_empty() {
@@ -47,7 +47,7 @@ impl OpRecord {
                 let to = self.to.as_deref().map_or("?".into(), shown);
                 write!(out, "{verb:<VERB$}{name} -> {to}")
             }
-            // For a directory, its path is all there is to say.
+            // A directory's path is printed in full, without `shown`.
             OpKind::List | OpKind::CreateDir | OpKind::SyncDir | OpKind::RemoveDir => {
                 write!(out, "{verb:<VERB$}{dir}")
             }

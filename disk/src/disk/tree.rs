@@ -1,6 +1,8 @@
-//! The directories of a disk and their entries. A directory is known by a number, so that it can
-//! be renamed without a change to what is in it. The tree can also report which paths appear and
-//! disappear, for the hash of the disk.
+//! The directory tree of the simulated disk. `names.rs` keeps two: the durable and the cached one.
+//!
+//! A directory is identified by a number, so renaming it does not touch its entries. The durable
+//! tree also *tracks paths*: it adds each path that appears or disappears to a `Delta`, from which
+//! the disk's hash is updated incrementally.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -77,12 +79,12 @@ struct Dir {
     /// The latest name that the directory had. `None`: the root, or a directory that has no name
     /// yet.
     name: Option<Name>,
-    /// The hash of its path, if it has one. It is valid only while paths are tracked.
+    /// The hash of its path; `None` if the root does not reach it. Valid only if `tracks_paths`.
     path: Option<u64>,
     entries: OrdMap<Arc<str>, Node>,
 }
 
-/// All directories at one moment. A copy costs little: it shares what neither has changed since.
+/// All directories at one moment. Cloning is cheap, because the maps are persistent.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tree {
     dirs: OrdMap<u64, Dir>,
@@ -124,7 +126,8 @@ impl Tree {
         dir.entries.insert(name.entry.clone(), node.clone());
         if let Some(path) = dir.path.filter(|_| self.tracks_paths) {
             let path = path_hash(path, entry_hash(&name.entry));
-            self.report_path(&node, path, false, delta);
+            let lost = false;
+            self.report_path(&node, path, lost, delta);
         }
     }
 
@@ -136,11 +139,13 @@ impl Tree {
             && self.tracks_paths
         {
             let path = path_hash(path, entry_hash(&name.entry));
-            self.report_path(&node, path, true, delta);
+            let lost = true;
+            self.report_path(&node, path, lost, delta);
         }
     }
 
-    /// Reports that a path has appeared, or was `lost`, with all that is below it.
+    /// Adds the path with this hash, and all paths below it, to `delta`: as removed if `lost`,
+    /// otherwise as new.
     fn report_path(&mut self, node: &Node, path: u64, lost: bool, delta: &mut Delta) {
         match node {
             Node::File(inode) => delta.files.push(PathChange {

@@ -1,4 +1,5 @@
-//! Armed power cuts and failures: each waits for the n-th file operation that matches a pattern.
+//! Triggers for power cuts and I/O failures. A test *arms* one on the simulated disk. It then fires
+//! once, at the n-th file operation that matches its pattern.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,8 +7,8 @@ use std::str::FromStr;
 use super::image::SECTOR;
 use super::{CrashPoint, FaultKind, OpKind};
 
-/// Which operations a trigger counts, in text `write`, `sync:log-*`, `*:log-*` or `*`. A rename or
-/// link counts by its new name: `rename:snapshot`.
+/// Selects operations by kind (`None`: any) and file name. Written as `write`, `sync:log-*`,
+/// `*:log-*` or `*`. A rename or link is matched by its new name: `rename:snapshot`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     pub kind: Option<OpKind>,
@@ -25,7 +26,6 @@ impl Pattern {
         }
     }
 
-    /// Whether the pattern is for this operation on the file of this name.
     pub fn matches(&self, kind: OpKind, name: &str) -> bool {
         if self.kind.is_some_and(|wanted| wanted != kind) {
             return false;
@@ -109,8 +109,8 @@ impl Armed {
         self.crash.take().map(|trigger| trigger.point)
     }
 
-    /// Counts one operation on `len` bytes. Returns the fault that it meets, if any. If several
-    /// fall on the same operation, the one that was armed first counts.
+    /// Counts one operation on `len` bytes. Returns the fault to inject, if any. If several
+    /// triggers fire at once, all are used up, and the one that was armed first wins.
     pub fn fail(&mut self, kind: OpKind, name: &str, offset: u64, len: u64) -> Option<FaultKind> {
         let mut fired = None;
         self.fails.retain_mut(|trigger| {
@@ -131,9 +131,8 @@ impl Armed {
     }
 }
 
-/// Whether an operation on `len` bytes from `offset` can stop short. A write of one whole sector
-/// can't: a power cut could then leave half of the sector. But stores rely on such a write being
-/// done completely or not at all.
+/// Whether an operation may transfer fewer than its `len` bytes. A write of exactly one aligned
+/// sector may not, because stores rely on it being atomic across a power cut.
 pub(super) fn can_be_short(kind: OpKind, offset: u64, len: u64) -> bool {
     let sector = SECTOR as u64;
     match kind {

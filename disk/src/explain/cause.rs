@@ -32,7 +32,7 @@ pub(super) struct Cause {
     pub needs: Vec<Need>,
     /// What must be synced, each with the event that the sync makes durable.
     pub syncs: Vec<(Scope, usize)>,
-    /// For a kill: the first moment at which it does no harm any more.
+    /// For `NothingLost`: the first crash point at which killing the process is harmless again.
     pub harmless_after: usize,
     /// How many other failures have the same cause.
     pub repeated: usize,
@@ -75,7 +75,8 @@ pub(super) struct Trial<'t, 'a> {
 }
 
 impl<'a> Search<'a> {
-    /// `known`: the needs of the causes that are already known. Their syncs are in place.
+    /// Shrinks a failure that `run.rs` has found, and looks for the missing sync. `known`: the
+    /// needs of earlier causes, whose syncs are in place.
     pub fn explain(
         &mut self,
         found: Failure,
@@ -112,9 +113,8 @@ impl<'a> Search<'a> {
         Ok(cause)
     }
 
-    /// Whether there is a reason that no sync can change. If not, [`Reason::NoSyncHelps`] stands
-    /// until a sync was found that helps. `lost_before`: what was lost of the events before
-    /// `fatal`.
+    /// Classifies the failure before any sync is tried. [`Reason::NoSyncHelps`] is provisional: the
+    /// caller then looks for a sync. `lost_before`: the lost effects of the events before `fatal`.
     fn reason_without_sync(
         &self,
         smallest: &Failure,
@@ -141,7 +141,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether the loss is in the middle of a record at the end of a file: a later part of the
-    /// record persisted, an earlier one did not, and nothing was promised between the two writes.
+    /// record persisted, an earlier one did not, and nothing was printed between the two writes.
     fn is_torn_end(&self, lost_before: &[Effect], fatal: usize) -> bool {
         let events = &self.recording.events;
         let Op::Write { file, offset, .. } = &events[fatal].op else {
@@ -163,8 +163,8 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Whether everything that was lost had been written while a kill was enough to fail. Then the
-    /// loss is not to blame: the program wrote it too late in any case.
+    /// Whether all lost data was written within a *kill window*: a span in which merely killing the
+    /// process fails the check in the same way. Then the loss is not a separate bug.
     pub fn is_written_too_late(&self, cause: &Cause) -> bool {
         let (crash, message) = (&cause.smallest.crash, &cause.smallest.message);
         if cause.is_missing_sync() || crash.is_kill() {

@@ -1,16 +1,17 @@
-//! A crash, described by what did not persist. Its text form is used on the command line.
+//! A crash of a recorded program, described by the changes that it loses. Reports print its text
+//! form, and the user passes that on the command line to get the same disk state.
 //!
 //! ```text
 //! crash   = events *("-" event *part) ["@" profile]
-//! part    = "n" | "s" | ("p" | "d" | "g") indexes     none: all that the event did
+//! part    = "n" | "s" | ("p" | "d" | "g") indexes     no part: the whole event is lost
 //! indexes = range *("." range)
 //! range   = index [":" index]                         the first and the last
 //! ```
 //! `57` is the moment after 57 events with everything persistent, which is also what a kill of the
 //! process leaves. `57-12` is a power cut at that moment that lost everything event 12 had done.
-//! `n` is a name, and `s` is a file's new length. `p0` is the length that the file had in the middle
-//! of the event, see [`Part::PartialSize`]. `d0.2` is the data of the first and third sector that
-//! the event wrote. `g0` is a new sector that shows old bytes of another file. Events count from 0.
+//! The parts: `n` is a name, and `s` is a file's new length. `p0` is a length from the middle of
+//! the event, see [`Part::PartialSize`]. `d0.2` is the data of the first and third sector that the
+//! event wrote. `g0` is a new sector that shows old bytes of another file. Events count from 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,7 +22,7 @@ use crate::disk::{Part, Profile, write_ranges};
 /// The most sectors of one write: 2 GiB, which is the kernel's limit.
 const SECTORS_MAX: u32 = 1 << 22;
 
-/// The smallest thing that a power cut can lose: a part of what this event did to the disk.
+/// The smallest change that a power cut can lose: an event's index, and one part of that event.
 pub type Effect = (usize, Part);
 
 /// A moment of a recording, and what a power cut there loses.
@@ -30,7 +31,7 @@ pub struct Crash {
     pub profile: Profile,
     /// The number of events before the crash.
     pub at: usize,
-    /// What did not persist. Everything else did.
+    /// The lost parts of events. Whatever is neither here nor in `lost_events` persists.
     pub lost: BTreeSet<Effect>,
     /// Events that were lost as a whole.
     pub lost_events: BTreeSet<usize>,

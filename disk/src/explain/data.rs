@@ -1,4 +1,5 @@
-//! Writes a recording and its findings as JSON, for the page that explains a program.
+//! Writes a recording and its findings as JSON, for the HTML report (`scenarios/src/page`).
+//! `Teller` supplies the wording, which is shared with the terminal report.
 //!
 //! The field names are those that the page reads. The events have short ones, because there may be
 //! thousands.
@@ -111,7 +112,7 @@ impl<'a> ShownEvent<'a> {
     }
 }
 
-/// The disks right before the crashes, by the name of the profile and the number of events.
+/// The disk right before each crash. The key: (profile name, number of events before the crash).
 type Moments = BTreeMap<(&'static str, usize), Moment>;
 
 fn moments(recording: &Recording, findings: &[Finding]) -> io::Result<Moments> {
@@ -134,7 +135,7 @@ fn moments(recording: &Recording, findings: &[Finding]) -> io::Result<Moments> {
     Ok(all)
 }
 
-/// The crash that is shown.
+/// The crash that the page shows for a finding.
 struct Scene<'a> {
     crash: Crash,
     /// The disk right before the crash.
@@ -144,8 +145,8 @@ struct Scene<'a> {
 }
 
 impl<'a> Scene<'a> {
-    /// The smallest crash may be one that only POSIX permits. If it leaves the same files on the
-    /// finding's own profile, it is shown on that one.
+    /// Shrinking may have moved the crash to a more permissive filesystem profile. Shows it on the
+    /// profile of the finding instead, if it leaves the same files there.
     fn of(found: &Finding, moments: &'a Moments) -> Self {
         let on = |profile: Profile| {
             let mut crash = found.smallest.clone();
@@ -210,8 +211,8 @@ fn finding(teller: &Teller<'_>, found: &Finding, scene: &Scene<'_>) -> Value {
     })
 }
 
-/// What the crash did to the events that were not durable yet. Successive events with the same fate
-/// share a row: the first event, the last event, and the fate.
+/// The *fate* of each event that was not durable at the crash: kept, lost, or kept in part.
+/// Consecutive events with the same fate share a row: (first event, last event, fate).
 fn fates(crash: &Crash, moment: &Moment) -> Vec<(usize, usize, &'static str)> {
     let mut events: BTreeMap<usize, Vec<(Part, bool)>> = BTreeMap::new();
     for effect in moment.pending() {

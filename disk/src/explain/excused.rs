@@ -1,5 +1,5 @@
-//! Remembers the failures that the search goes past. A failure that no sync prevents appears again
-//! at every later crash point. So it is explained a few times, and *excused* from then on.
+//! Remembers which failures the search for missing syncs skips. A failure that no sync prevents can
+//! recur at every later crash point. So it is explained a few times, and then *excused*: skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -10,8 +10,8 @@ const REPEATS_MAX: usize = 3;
 /// After this many of one kind on any files, all further ones of that kind are excused.
 const ALL_REPEATS_MAX: usize = 12;
 
-/// What the result of a check depends on: the hash of the image, and the number of promises that it
-/// must hold.
+/// Identifies a check: the hash of the disk, and the number of promises (printed lines) that the
+/// program had made before the crash.
 pub(super) type StateKey = (u64, usize);
 
 #[derive(Default)]
@@ -23,8 +23,8 @@ pub(super) struct Excused {
     pub kill_windows: Vec<KillWindow>,
 }
 
-/// Successive moments at which a kill of the process is enough to fail. A power cut there tells
-/// nothing more.
+/// A range of crash points at which even a kill of the process, which loses no data, makes the
+/// check fail. A power cut there would show nothing new.
 pub(super) struct KillWindow {
     pub message: String,
     pub moments: Range<usize>,

@@ -1,6 +1,5 @@
-//! Shows how a crash changed the files: each one as the program last saw it, and as it is after the
-//! crash. The page that explains a finding displays this, so the JSON names are those that the page
-//! reads.
+//! Compares the files as the program last saw them with the files after a crash. The result goes as
+//! JSON into the HTML page of a failure, whose script expects the `serde` names below.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -77,7 +76,7 @@ impl FileChanges {
         paths.dedup();
         let total = paths.len();
         paths.retain(|path| {
-            // The kind of a file has its length and the hash of its content.
+            // `Kind::File` includes the length and a content hash, so this compares contents too.
             let old_kind = old_entries.get(*path).map(|entry| &entry.kind);
             old_kind != new_entries.get(*path).map(|entry| &entry.kind)
         });
@@ -156,7 +155,7 @@ fn first_bytes(disk: &SimFs, entry: &Entry) -> Vec<u8> {
         return Vec::new();
     };
     let mut bytes = vec![0; len.min(LOADED_MAX) as usize];
-    // The value only says whether the file goes on after the buffer.
+    // `Break` only means that the file is longer than the buffer.
     let _ = disk.extents(entry.id, 1 << 20, |offset, piece| {
         let Some(rest) = bytes.get_mut(offset as usize..) else {
             return ControlFlow::Break(());

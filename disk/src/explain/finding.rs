@@ -1,5 +1,5 @@
-//! What is reported: one [`Finding`] for each cause of failures, with what the crash does to the
-//! files.
+//! The result of the search: one [`Finding`] for each cause of failures, with what the crash does
+//! to the files. `merge.rs` builds them with `Finding::of`, and `text.rs` prints them.
 //!
 //! Events are given by their number in the recording. The *fatal* event is the one that makes a
 //! loss harmful, for example a rename that persists without the content of the renamed file.
@@ -18,7 +18,7 @@ use crate::disk::{self, Part, Profile};
 use crate::recording::{Allocate, FileNames, Op, Recording, Scope};
 
 /// How many events after the fatal one are searched for the program's own sync.
-const LATE_MAX: usize = 5_000;
+const LATE_SYNC_WINDOW: usize = 5_000;
 
 /// One cause of failures after a crash.
 #[derive(Debug, Clone)]
@@ -39,14 +39,15 @@ pub struct Finding {
     pub kill: bool,
     /// Whether there was no time to find out if a sync would help.
     pub unexplained: bool,
+    /// The syncs to add.
     pub missing: Vec<Missing>,
     /// Whether one of these syncs is enough. Otherwise all of them are needed.
     pub one_is_enough: bool,
-    /// Every place in this recording where they are missing: they belong right before these events.
+    /// Each event of the recording right before which one of these syncs is missing.
     pub places: Vec<usize>,
     /// The program's own sync that covers the loss, but comes too late.
     pub too_late: Option<usize>,
-    /// The program's last sync of the file before what is lost, which comes too early.
+    /// The program's last sync of the file, if it came before the lost write instead of after it.
     pub too_early: Option<usize>,
     /// For a kill: the event after which it does no harm any more. If there is none, this is the
     /// number of events.
@@ -127,11 +128,11 @@ impl Finding {
         let crash = &cause.smallest.crash;
         let events = crash.parts_by_event();
         let names = FileNames::at(search.recording, crash.at);
-        let is_longer_write = |(event, parts): (&usize, &Vec<Part>)| {
+        let loses_new_length = |(event, parts): (&usize, &Vec<Part>)| {
             matches!(search.recording.events[*event].op, Op::Write { .. })
                 && parts.contains(&Part::Size)
         };
-        let lens = if events.iter().any(is_longer_write) {
+        let lens = if events.iter().any(loses_new_length) {
             lens_after(search.recording, crash)?
         } else {
             BTreeMap::new()
@@ -200,8 +201,8 @@ impl Finding {
     }
 }
 
-/// The missing sync of what an event did, which must come before another event. It has to come
-/// after the last change that it covers.
+/// Describes the sync of `scope` that must make `event` durable before the event `before`. It has
+/// to come after the last change in between that it covers.
 fn missing_sync(search: &Search<'_>, scope: &Scope, event: usize, before: usize) -> Missing {
     let covers = |event: &usize| search.is_covered(*event, scope);
     let (path, dir) = match scope {
@@ -244,7 +245,7 @@ fn too_early(search: &Search<'_>, (scope, event): &(Scope, usize)) -> Option<usi
 fn too_late(timelines: &Timelines<'_>, cause: &Cause, fatal: usize) -> io::Result<Option<usize>> {
     let mut late = None;
     let lost = &cause.smallest.crash.lost;
-    let range = fatal + 1..fatal + LATE_MAX;
+    let range = fatal + 1..fatal + LATE_SYNC_WINDOW;
     timelines.unordered.walk(&Syncs::new(), range, |moment| {
         if moment.pending().iter().any(|effect| lost.contains(effect)) {
             return ControlFlow::Continue(());
@@ -300,7 +301,7 @@ fn state(search: &Search<'_>, event: usize, parts: &[Part], len: Option<u64>) ->
         Op::Write { offset, data, .. } if parts.contains(&Part::Size) => match len {
             Some(0) => "is empty",
             None if *offset == 0 && !in_place => "is empty",
-            // A later write made it longer, or it was cut before this one, and that is lost, too.
+            // Still long enough: a later write extended it, or an earlier truncation is lost.
             Some(len) if len >= offset + data.len() as u64 => "lacks new bytes",
             _ => "lacks its new end",
         },

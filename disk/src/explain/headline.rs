@@ -1,5 +1,8 @@
-//! Puts a finding into whole sentences, for the page: what is lost, why, and what to do. They are
-//! for people who have never heard of a sync. Names stand in backticks.
+//! Puts a finding into sentences for the HTML report: what is lost, why, and what to do. They are
+//! for people who have never heard of a sync. File names are in backticks.
+//!
+//! Events are indexes into the recording, and `refer` puts one into words. The *fatal* event makes
+//! the loss harmful: a printed promise, or an operation that persisted ahead of the lost one.
 
 use super::finding::{Finding, Kind, Missing};
 use super::teller::Teller;
@@ -110,7 +113,7 @@ impl Teller<'_> {
     }
 }
 
-/// Whether a part of what the event did was lost.
+/// Whether the crash lost some or all of the event's effects.
 fn is_lost(found: &Finding, event: Option<usize>) -> bool {
     found.lost.iter().any(|loss| Some(loss.event) == event)
 }

@@ -1,6 +1,8 @@
-//! Turns the explained failures of a search, its *causes*, into findings. A program repeats its
-//! steps, so one bug is often found several times. Such causes have the same *role*, and are
-//! merged.
+//! The last step of a search (`run.rs`): turns its explained failures, the *causes*, into the
+//! findings of the report. A program repeats its steps, so one bug is often found several times.
+//! Such causes have the same *role* (see `Search::role`), and are merged.
+//!
+//! A cause's `fatal` event makes its loss harmful. Its `needs` are the places that lack a sync.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -64,16 +66,18 @@ impl Search<'_> {
     /// Adds a cause to a known one with the same role. The better example of the two is kept.
     fn merge(&self, known: &mut Cause, mut cause: Cause) {
         known.repeated += 1 + cause.repeated;
-        let is_on_chosen = |cause: &Cause| cause.found.crash.profile == self.options.profile;
-        if is_on_chosen(&cause) && !is_on_chosen(known) {
+        let is_on_chosen_profile =
+            |cause: &Cause| cause.found.crash.profile == self.options.profile;
+        if is_on_chosen_profile(&cause) && !is_on_chosen_profile(known) {
             std::mem::swap(known, &mut cause);
             known.repeated = cause.repeated;
         }
-        // Of several causes that no sync prevents, the simplest is shown.
+        // If no sync helps, show the simplest example. Prefer, in this order: the user's profile,
+        // no garbage sectors, a crash after a promise, fewer lost effects.
         let rank = |cause: &Cause| {
             let crash = &cause.smallest.crash;
             (
-                !is_on_chosen(cause),
+                !is_on_chosen_profile(cause),
                 !crash.garbage.is_empty(),
                 cause.found.promised == 0,
                 crash.lost.len(),

@@ -1,7 +1,8 @@
 //! Finds the sync that prevents a failure: searches again with each candidate in place.
 //!
-//! The *fatal* event is the one that makes a loss harmful, so the sync must come before it. A
-//! [`Need`] is a place in the recording where the sync is missing.
+//! `cause.rs` calls this with a shrunk failure. The *fatal* event makes the loss harmful (a rename
+//! of an unsynced file, for example), so the sync must come before it. A [`Need`] is a place in the
+//! recording where the sync is missing. A [`Scope`] is the file or directory to sync.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,8 +18,8 @@ use crate::recording::Scope;
 const OTHERS_MAX: usize = 20;
 
 impl<'a> Search<'a> {
-    /// Tries each sync that makes a part of the loss durable before it is fatal, then all of them
-    /// together. `lost_before`: what was lost of the events before `fatal`.
+    /// Tries each sync that would save a lost effect, then all of them together, and stores the
+    /// result in `cause`. `lost_before`: the lost effects of the events before `fatal`; not empty.
     pub fn look_for_sync(
         &mut self,
         cause: &mut Cause,
@@ -40,7 +41,7 @@ impl<'a> Search<'a> {
                     continue;
                 }
                 let mut needs = self.needs_everywhere((*effect, index), fatal);
-                // Earlier places were searched, and are sound without the sync.
+                // Earlier places have already passed the check without the sync.
                 needs.retain(|need| need.before >= fatal);
                 self.retain_missing(trial, &mut needs)?;
                 candidates.push(Candidate {
@@ -54,8 +55,8 @@ impl<'a> Search<'a> {
         let to = cause.found.crash.at.max(fatal + 1) + 1;
         let message = cause.smallest.message.clone();
         let mut is_stopped = false;
-        let mut helps = |search: &mut Self, more: &[Need]| -> io::Result<bool> {
-            let helps = search.prevents(trial, more, lost_before, from..to, &message)?;
+        let mut helps = |search: &mut Self, extra: &[Need]| -> io::Result<bool> {
+            let helps = search.prevents(trial, extra, lost_before, from..to, &message)?;
             is_stopped |= helps.is_none();
             Ok(helps == Some(true))
         };
@@ -84,7 +85,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Drops the places at which the program itself has made durable what the sync is for.
+    /// Drops the needs whose scope has nothing unsynced at that point of the recording.
     fn retain_missing(&self, trial: Trial<'_, 'a>, needs: &mut Vec<Need>) -> io::Result<()> {
         let mut is_missing = Vec::new();
         // The needs are in the order of the events that they must come before.
@@ -106,18 +107,18 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Whether `more` syncs prevent the harm that the loss of `lost` does at these moments. A
-    /// failure because of another loss has another cause, even if the checker's message is the
-    /// same. `None`: there was no time to find out.
+    /// Whether adding the syncs of `extra` prevents the failure caused by losing `lost`, at the
+    /// crash points in `range`. Failures from other losses are ignored, even if they have the same
+    /// `message`. `None`: the search was stopped before it could tell.
     pub fn prevents(
         &mut self,
         trial: Trial<'_, 'a>,
-        more: &[Need],
+        extra: &[Need],
         lost: &[Effect],
         range: Range<usize>,
         message: &str,
     ) -> io::Result<Option<bool>> {
-        let syncs = syncs(trial.known.iter().chain(more));
+        let syncs = syncs(trial.known.iter().chain(extra));
         let mut set_aside = BTreeSet::new();
         let mut from = range.start;
         let answer = loop {

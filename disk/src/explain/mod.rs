@@ -3,8 +3,8 @@
 //! The recording is replayed on a simulated disk. The power is cut after each event, once for each
 //! choice of what persists. If a check fails on what is left, the failure is explained:
 //!
-//! 1. The loss is reduced to the fewest effects that still make the check fail (`shrink`). The
-//!    crash is moved to the first moment at which this loss does harm.
+//! 1. The *loss* (the unsynced changes that did not persist) is reduced as far as the check still
+//!    fails (`shrink`). The crash is moved to the first moment at which this loss does harm.
 //! 2. The last event before that moment is the *fatal* one: an operation that persisted too early,
 //!    or a printed line, which promises something. A sync of what was lost has to come before it.
 //! 3. That sync is added to the recording, wherever the program does the same, and the search is
@@ -56,8 +56,7 @@ pub trait CrashChecker: Sync {
     /// everything that had been promised by then. The error says what is wrong.
     fn check(&self, disk: &SimFs, promised: usize) -> Result<(), String>;
 
-    /// The same, but without remembered results. This shows whether the answer is the same each
-    /// time.
+    /// Like `check`, but bypasses any cache of results. Used to detect a flaky check.
     fn check_again(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
         self.check(disk, promised)
     }
@@ -77,21 +76,22 @@ pub trait CrashChecker: Sync {
 /// How far to search.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
+    /// The filesystem whose crash behaviour is simulated.
     pub profile: Profile,
     /// Whether to search again for losses that only POSIX permits. The syncs that were missing on
     /// the chosen profile are then in place.
     pub then_posix: bool,
+    /// How many of the possible states are tried at each crash point.
     pub level: Level,
     /// How many checks run at the same time. The result does not depend on it.
     pub jobs: usize,
     /// The search ends after this many causes.
     pub findings_max: usize,
-    /// The search reports at most this many sound states.
+    /// At most this many *sound* states, which pass the check, are returned in `Explained::sound`.
     pub sound_max: usize,
     /// No crash comes before this many events.
     pub safe_events: usize,
-    /// Only these crash points are searched. A failure that is found there is explained with the
-    /// help of all.
+    /// The share of the crash points to search. Explaining a failure may use the others, too.
     pub shard: Shard,
 }
 
@@ -133,10 +133,9 @@ pub struct Explained {
     pub progress: Progress,
     /// Whether all states of the chosen level were checked, on the chosen profile.
     pub complete: bool,
-    /// A state failed, but passed when it was checked again. This is what the checker said the
-    /// first time.
+    /// Set if the check is flaky: the message for a state that failed once and then passed.
     pub fickle: Option<String>,
-    /// Sound states, each with the number of promises that it had to hold.
+    /// States that passed the check, each with the number of promises made before its crash.
     pub sound: Vec<(Crash, usize)>,
     /// The passes that were begun, each with how much of it was searched.
     pub passes: Vec<Pass>,
@@ -153,7 +152,7 @@ pub struct Proof {
     pub states: u64,
 }
 
-/// How far the states of one kind were searched.
+/// One walk through the recording, which tries one kind of states on one profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pass {
     pub profile: Profile,

@@ -13,7 +13,8 @@ use super::search::Search;
 use crate::recording::{FileId, Recording, Scope};
 
 impl<'a> Search<'a> {
-    /// If the harm is done by a page that persists without another one, tries a sync between them.
+    /// If the failure comes from one page persisting without another, tries a sync between them,
+    /// and records it in `cause` if it helps. `cause.rs` calls this before it tries ordinary syncs.
     pub fn look_between_pages(
         &mut self,
         cause: &mut Cause,
@@ -50,7 +51,7 @@ impl<'a> Search<'a> {
         };
         let harmful: BTreeSet<(FileId, u64)> = harmful.into_keys().collect();
         let mut needs = needs_between_pages(self.recording, file, &harmful);
-        // Earlier places were searched, and are sound without the sync.
+        // Earlier places have already passed the check without the sync.
         needs.retain(|need| need.before > fatal);
         let range = (pages.start + 1).max(self.options.safe_events)..pages.end + 1;
         if let Some(need) = needs.first()
@@ -65,8 +66,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// A sync of `file` is needed wherever one of its pages is written back together with one of the
-/// `last` pages, which must come after it.
+/// One `Need` (a place where a sync is missing) for each write-back that contains both one of the
+/// `last` pages and another page of `file`. The `last` pages must become durable after the others.
 fn needs_between_pages(
     recording: &Recording,
     file: FileId,
@@ -74,12 +75,12 @@ fn needs_between_pages(
 ) -> Vec<Need> {
     let page = |event: usize| recording.events[event].op.page();
     let is_last = |event| page(event).is_some_and(|page| last.contains(&page));
-    let is_synced = |event| page(event).is_some_and(|page| page.0 == file) && !is_last(event);
+    let must_come_first = |event| page(event).is_some_and(|page| page.0 == file) && !is_last(event);
     let mut needs = Vec::new();
     let mut next = 0;
     while next < recording.events.len() {
         let pages = recording.written_back_with(next);
-        if pages.clone().any(is_synced) && pages.clone().any(is_last) {
+        if pages.clone().any(must_come_first) && pages.clone().any(is_last) {
             needs.push(Need {
                 scope: Scope::Pages {
                     file,

@@ -12,7 +12,7 @@ use super::timeline::Syncs;
 use crate::disk::Part;
 use crate::recording::{Op, Scope};
 
-/// A sync that has to come somewhere after one event and before another one.
+/// A sync of `scope` that must come between the events with the indexes `after` and `before`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Need {
     pub scope: Scope,
@@ -43,8 +43,8 @@ pub(super) fn syncs<'a>(needs: impl IntoIterator<Item = &'a Need>) -> Syncs {
 }
 
 impl Search<'_> {
-    /// What has to be synced for an effect to be durable. For a move between two directories, these
-    /// are both of them, the new one first.
+    /// The files or directories to sync so that an effect (a name, length or sector that an event
+    /// changed) is durable. A move between two directories gives both, the new one first.
     pub fn scopes(&self, effect: Effect) -> Vec<Scope> {
         let (event, part) = effect;
         let op = &self.recording.events[event].op;
@@ -60,9 +60,9 @@ impl Search<'_> {
 
     /// Finds every place that needs the same sync, in the order of [`Need::before`].
     ///
-    /// What event `cause` did must be durable before event `fatal` comes. The same holds wherever
-    /// an event like `cause` is followed by one like `fatal`. `scope_index` says which of the
-    /// scopes of `cause` the sync has.
+    /// The effect `cause` must be durable before event `fatal`, which makes its loss harmful. The
+    /// same holds for each pair of events of the same *shapes*: the same operations on similar
+    /// files. `scope_index` selects one of `self.scopes(cause)`.
     pub fn needs_everywhere(
         &self,
         (cause, scope_index): (Effect, usize),

@@ -2,8 +2,9 @@
 //! and finds out how late the others may come.
 //!
 //! A *cause* is one explained failure. Its *needs* are the places in the recording where its sync
-//! is missing. The *deadline* of a need is the event before which the sync must come. Events have
-//! the same *shape* if the program does the same thing in them.
+//! is missing: after the event `need.after`, and before the *deadline* `need.before`. Events have
+//! the same *shape* if the program does the same thing in them. A *walk* checks crashes in a range
+//! of events, with given syncs added. The *chosen* disk has the profile that the user asked for.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,7 +20,7 @@ use crate::recording::{Scope, Step};
 
 /// How often the deadlines of a cause are moved at most, and how many of its needs are tried.
 const DEADLINES_MAX: usize = 8;
-/// Without its sync, a need must do harm within this many events after its deadline.
+/// How many events past a deadline are searched for a failure.
 const HARM_EVENTS_MAX: usize = 32;
 /// With more needs than this, it is not checked whether each one does harm.
 const NEEDS_MAX: usize = 64;
@@ -50,9 +51,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Checks the needs that end with a promise. Only the one that was explained is known to do
-    /// harm. At the similar places, another thread may have promised something else. Drops the
-    /// needs without which nothing fails, and moves the deadlines of the others to their failures.
+    /// Checks the needs whose deadline is a printed line (a promise). Only the explained need is
+    /// known to matter: at similar places, another thread may have promised something else. Drops a
+    /// need if nothing fails without it, and otherwise moves its deadline to the failure.
     pub fn drop_harmless(&mut self) -> io::Result<()> {
         if self.needs().len() > NEEDS_MAX {
             return Ok(());
@@ -98,7 +99,7 @@ impl Run<'_> {
             if needs.iter().any(is_page) {
                 continue;
             }
-            // An event that is too late at one place is too late at all of them.
+            // If a shape is the deadline of one need, it is a deadline for the others, too.
             let steps = &self.search.outline.steps;
             let shapes = needs.iter().map(|need| steps[need.before].shape);
             let shapes: BTreeSet<u32> = shapes.collect();
@@ -114,13 +115,13 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Makes the syncs of a cause right at their deadlines. If something fails nevertheless, moves
-    /// the deadlines forward. Returns whether one was moved.
+    /// Adds the syncs of a cause just before their deadlines. If a crash still fails, moves the
+    /// deadlines earlier. Returns whether one was moved.
     fn move_deadline(&mut self, index: usize) -> io::Result<bool> {
         let cause = &self.causes[index];
         let all = self.search.recording.events.len();
-        // If all syncs are in place that a disk without order needs, the deadlines found there hold
-        // on any disk.
+        // If the whole recording was searched with `POSIX_WORST`, which keeps no order, use that
+        // disk: its deadlines hold on any other.
         let is_on_unordered =
             |pass: &Pass| (pass.profile, pass.events) == (Profile::POSIX_WORST, all);
         let is_portable = self.passes.iter().any(is_on_unordered);
@@ -174,8 +175,8 @@ impl Search<'_> {
     }
 }
 
-/// Moves each deadline to the first event of this shape after which the sync is needed. Returns
-/// whether any of them was moved.
+/// Moves each deadline earlier, to the first event of this shape after `need.after`, if there is
+/// one. Returns whether any was moved.
 fn bring_forward(needs: &mut [Need], steps: &[Step], shape: u32) -> bool {
     let mut is_moved = false;
     for need in needs {

@@ -4,8 +4,9 @@
 //! explained, which gives a *cause* with its *needs*: the places where a sync is missing. These
 //! syncs are added to the recording, and the pass goes on. So each cause is found once.
 //!
-//! The *chosen* disk has the profile that the user asked for. The disk *without order* does all
-//! that POSIX permits.
+//! The *chosen* disk has the filesystem profile that the user asked for. The disk *without order*
+//! (`unordered`) may lose anything that POSIX permits. A *moment* is a crash point between two
+//! events, and a *promise* is something that the program printed.
 
 use std::io;
 
@@ -21,7 +22,7 @@ use crate::recording::Recording;
 /// Programs repeat their steps. So bugs are found in all kinds of states before a slow check has
 /// used up the time.
 const FIRST_EVENTS: usize = 16;
-const MORE_EVENTS: usize = 8;
+const GROWTH_FACTOR: usize = 8;
 /// In longer recordings, it is not checked whether one sync makes another superfluous: that takes a
 /// whole search for each.
 const PRUNE_EVENTS_MAX: usize = 20_000;
@@ -61,7 +62,7 @@ pub fn explain(
         complete = proof.is_some() || run.needs().is_empty();
     }
     if is_level_finished && options.then_posix && options.profile != Profile::POSIX_WORST {
-        // The likely losses show the syncs that another filesystem would need.
+        // Search the unordered disk too, for syncs that only other filesystems would need.
         let chosen = std::mem::replace(&mut run.timelines.chosen, run.timelines.unordered.clone());
         run.pass(States::Likely, all)?;
         run.retry_on(&chosen)?;
@@ -94,16 +95,17 @@ pub(super) struct Run<'a> {
     pub timelines: Timelines<'a>,
     pub causes: Vec<Cause>,
     pub passes: Vec<Pass>,
-    /// See [`Explained::fickle`].
+    /// The message of a failure that did not repeat on the same state: the check is flaky.
     fickle: Option<String>,
 }
 
 enum PassResult {
     /// The pass went over all its events.
     Finished {
-        /// No crash point had more choices than are tried.
+        /// Every state of this kind was tried, at every crash point.
         complete: bool,
     },
+    /// The search was cut short: by a limit, or by a flaky check.
     Stopped,
 }
 
@@ -138,11 +140,11 @@ impl Run<'_> {
             if events == all {
                 return Ok(all_complete);
             }
-            more = more.saturating_mul(MORE_EVENTS);
+            more = more.saturating_mul(GROWTH_FACTOR);
         }
     }
 
-    /// Goes once over this many events.
+    /// Runs one pass over the first `events` events, and records in `passes` how far it got.
     fn pass(&mut self, states: States, events: usize) -> io::Result<PassResult> {
         self.search.progress.pass += 1;
         let (result, events) = self.search_pass(states, events)?;
@@ -225,7 +227,7 @@ impl Run<'_> {
                 cause.reason = Reason::NoSyncHelps;
             }
             match cause.needs.iter().map(|need| need.after).min() {
-                // With the new syncs, the disk is another one from there on.
+                // The new syncs change the disk states from there on, so search those again.
                 Some(after) => from = from.min(after).max(first),
                 None => self.excuse(&cause.found),
             }
@@ -242,8 +244,8 @@ impl Run<'_> {
     fn retry_on(&mut self, chosen: &Timeline<'_>) -> io::Result<()> {
         let profile = chosen.profile;
         let is_on_chosen = |cause: &Cause| cause.found.crash.profile == profile;
-        let own = self.causes.iter().filter(|cause| is_on_chosen(cause));
-        let needs: Vec<Need> = own.flat_map(|cause| cause.needs.clone()).collect();
+        let on_chosen = self.causes.iter().filter(|cause| is_on_chosen(cause));
+        let needs: Vec<Need> = on_chosen.flat_map(|cause| cause.needs.clone()).collect();
         for cause in &mut self.causes {
             if is_on_chosen(cause) {
                 continue;
@@ -259,8 +261,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Asks the checker once more. Its message may differ each time, but it must not find the same
-    /// state sound.
+    /// Checks the same state again, to detect a flaky check. A different message still counts.
     fn fails_again(&mut self, failure: &Failure, syncs: &Syncs) -> io::Result<bool> {
         let moment = self.timelines.chosen.moment(syncs, failure.crash.at)?;
         let Some(message) = self.search.check_crash_again(&moment, &failure.crash) else {
@@ -272,8 +273,8 @@ impl Run<'_> {
         Ok(true)
     }
 
-    /// A failure that no sync prevents appears again at every later crash point, so it is excused
-    /// there.
+    /// Makes the search ignore this failure from now on. No sync prevents it, so it would be
+    /// reported again at later crash points.
     fn excuse(&mut self, found: &Failure) {
         let path = self.search.path_of(&found.crash);
         let state = (found.image, found.promised);

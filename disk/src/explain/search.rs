@@ -1,8 +1,10 @@
-//! Searches a recording for the next disk state on which the check fails.
+//! Searches a recording for the next disk state on which the user's check fails. `run.rs` calls
+//! `Search::walk`, explains the [`Failure`] that it returns, and then searches on.
 //!
-//! At each moment of the recording, the power is cut once for each choice of what persists. Many
-//! choices leave the same image, and each image is checked only once for a number of promises
-//! (printed lines). The result is a [`Failure`]. What is known to fail is *excused*, and skipped.
+//! *Moment* `at` is the time after the first `at` events. At each moment, the power is cut once for
+//! each *choice* of which unsynced effects persist. A *state* is the resulting disk image plus the
+//! number of *promises* (lines printed so far). It is checked once, and is *sound* if it passes.
+//! Failures that were already explained are *excused*: the search skips them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,11 +21,11 @@ use crate::parallel;
 use crate::recording::{Event, Outline, Recording};
 use crate::shard::Shard;
 
-/// The number of checks between two looks at their results. It does not depend on the number of
-/// jobs, so the search does not either.
+/// The number of states that are checked in parallel before their results are examined. It is
+/// fixed, so that the outcome does not depend on the number of jobs.
 const BATCH: usize = 16;
 
-/// What all steps of explaining a recording share. Other files of this module add methods to it.
+/// The state shared by all stages of explaining a recording. Sibling files add methods to it.
 pub(super) struct Search<'a> {
     pub recording: &'a Recording,
     pub outline: Outline,
@@ -33,9 +35,9 @@ pub(super) struct Search<'a> {
     results: BTreeMap<StateKey, Option<String>>,
     pub progress: Progress,
     pub excused: Excused,
-    /// Whether the checker gives another message each time that it checks the same state.
+    /// Whether the checker's message varies between checks of the same state.
     pub is_noisy: bool,
-    /// See [`Explained::sound`](super::Explained::sound).
+    /// Up to `options.sound_max` crashes that passed, each with its number of promises.
     pub sound: Vec<(Crash, usize)>,
 }
 
@@ -54,7 +56,6 @@ impl From<Range<usize>> for Moments {
     }
 }
 
-/// A state that fails.
 #[derive(Debug, Clone)]
 pub(super) struct Failure {
     pub crash: Crash,
@@ -75,9 +76,9 @@ pub(super) struct WalkResult {
     pub failure: Option<Failure>,
     /// The number of events that were searched.
     pub events: usize,
-    /// No crash point had more states than are tried.
+    /// Whether all choices were tried at every crash point.
     pub is_complete: bool,
-    /// There was no time to go on.
+    /// Whether the checker's `go_on` ended the walk early, for example at a time limit.
     pub is_stopped: bool,
 }
 
@@ -96,8 +97,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The first state at these moments that fails and is not excused. If `like` is given, the
-    /// checker's message must also be of the same kind as this one.
+    /// Finds the first state at these moments that fails and is not excused, with `syncs` inserted
+    /// into the recording. If `like` is given, only failures with that kind of message count.
     pub fn walk(
         &mut self,
         timeline: &Timeline<'a>,
@@ -124,7 +125,7 @@ impl<'a> Search<'a> {
             result.events = moment.at;
             self.progress.events = moment.at;
             if self.excused.is_in_kill_window(moment.at) {
-                // New effects are tried at the first moment after the window.
+                // Even a kill is known to fail here. Try the new effects after the window instead.
                 is_after_kill_window = true;
                 return ControlFlow::Continue(());
             }
@@ -133,7 +134,8 @@ impl<'a> Search<'a> {
                 has_promise: last_promised.replace(promised) != Some(promised),
                 event: std::mem::replace(&mut last_at, moment.at),
             };
-            // The shard that has the moment after the window may not know of the window.
+            // Search the first moment after a kill window even if it belongs to another shard,
+            // which may not know of the window.
             if !std::mem::take(&mut is_after_kill_window) && !shard.has(moment.at) {
                 return ControlFlow::Continue(());
             }
@@ -146,15 +148,15 @@ impl<'a> Search<'a> {
             self.check_batches(&mut queue, BATCH, like, &mut result)
         })?;
         if result.failure.is_none() && !result.is_stopped && !queue.is_empty() {
-            // Whether to go on does not matter: there is nothing left to do.
+            // Check the last, partial batch. The outcome is in `result`.
             let _ = self.check_batches(&mut queue, 1, like, &mut result);
         }
         Ok(result)
     }
 
-    /// Checks what is queued, a batch at a time, until fewer than `min` states are left. The
-    /// batches give the user a chance to stop: one crash point may have thousands of states, and
-    /// thousands of crash points may have nothing new.
+    /// Checks queued states in batches until fewer than `min` are left. Breaks at a failure, or if
+    /// `go_on` says to stop. That is asked before each batch, and even if no batch is due: one
+    /// crash point may have thousands of states, and thousands of crash points may have none.
     fn check_batches(
         &mut self,
         queue: &mut Vec<Candidate>,
@@ -192,8 +194,8 @@ impl<'a> Search<'a> {
         range.find(|at| !self.is_within_write_back(*at))
     }
 
-    /// The pages of a memory map that are written back together have no order. So no crash comes
-    /// between them, and each of them may be lost afterwards.
+    /// Whether moment `at` lies between two write-backs of memory-mapped pages. Such pages have no
+    /// order, so the power is cut only after the last one, where any of them may be lost.
     fn is_within_write_back(&self, at: usize) -> bool {
         let is_page = |event: &Event| event.op.page().is_some();
         let events = &self.recording.events;
@@ -201,9 +203,9 @@ impl<'a> Search<'a> {
             && at.checked_sub(1).is_some_and(|last| is_page(&events[last]))
     }
 
-    /// Which effects are pages of memory maps that were written back again since. An example is
-    /// SQLite's shared memory: it is written back before each operation, and means nothing after a
-    /// crash.
+    /// For each effect, whether it is a memory-mapped page that was written back again later.
+    /// SQLite's shared memory is an example: it is written back before each operation, and means
+    /// nothing after a crash.
     fn superseded(&self, effects: &[Effect]) -> Vec<bool> {
         let page = |event: usize| self.recording.events[event].op.page();
         let mut latest = BTreeMap::new();
@@ -218,7 +220,7 @@ impl<'a> Search<'a> {
     }
 
     /// Queues the moment's states that are not known to be sound, and were not `seen` in this walk.
-    /// Returns whether all choices of the level were tried.
+    /// Returns false if the moment has too many choices to try them all.
     fn queue(
         &mut self,
         timeline: &Timeline<'_>,
@@ -270,7 +272,7 @@ impl<'a> Search<'a> {
         is_complete
     }
 
-    /// Checks those that have no result yet. Returns the first failure that is not excused.
+    /// Checks the states that have no cached result. Returns the first failure that is not excused.
     fn check_batch(&mut self, batch: Vec<Candidate>, like: Option<&str>) -> Option<Failure> {
         let jobs = self.options.jobs;
         let (checker, results) = (self.checker, &self.results);
@@ -307,7 +309,7 @@ impl<'a> Search<'a> {
         first
     }
 
-    /// The moments from a failure on at which a kill is enough to fail in the same way.
+    /// The *kill window*: the moments from a failure on at which a mere kill fails in the same way.
     pub fn kill_window(
         &mut self,
         timeline: &Timeline<'a>,
@@ -354,7 +356,7 @@ impl<'a> Search<'a> {
         message
     }
 
-    /// The same, but without remembered results.
+    /// Like `check_crash`, but bypasses the cached results.
     pub fn check_crash_again(&mut self, moment: &Moment, crash: &Crash) -> Option<String> {
         self.progress.checks += 1;
         let promised = self.checker.promise(moment.at, moment.promised);
@@ -362,8 +364,8 @@ impl<'a> Search<'a> {
         self.checker.check_again(&disk, promised).err()
     }
 
-    /// The file that a crash is about: the one that was changed last, or otherwise the last one
-    /// that lost something.
+    /// The file to attribute a crash to: that of the last event or, if that event is a print, that
+    /// of the last lost effect.
     pub fn path_of(&self, crash: &Crash) -> Arc<str> {
         let latest = crash.at.checked_sub(1);
         let latest = latest.filter(|event| !self.recording.events[*event].op.is_print());

@@ -2,7 +2,8 @@
 //! first moment of the recording at which it does.
 //!
 //! The *loss* of a crash is the effects that did not persist. An *effect* is a part of what an
-//! event did to the disk: a name, a length, or one sector.
+//! event did to the disk: a name, a length, or one sector. A `Moment` is the disk after some number
+//! of events. `cause.rs` calls `smallest` before it looks for the missing sync.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -23,8 +24,8 @@ impl<'a> Search<'a> {
         timelines: &Timelines<'a>,
         syncs: &Syncs,
     ) -> io::Result<Failure> {
-        // On a disk that keeps an order, one loss causes others, which are not to blame. So the
-        // disk without order is taken if the failure shows there.
+        // On a disk that persists in order, losing one effect also loses later, unrelated ones. So
+        // use the unordered disk if the failure reproduces there.
         let moment = timelines.unordered.moment(syncs, found.crash.at)?;
         let timeline = match self.fails_like(&moment, &found.crash, found) {
             Some(_) => &timelines.unordered,
@@ -43,7 +44,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Removes from the loss all that the failure does not depend on.
+    /// Removes from the loss the effects that are not needed for the check to fail.
     pub fn shrink(&mut self, moment: &Moment, failure: &mut Failure) {
         if !failure.crash.garbage.is_empty() && self.checker.go_on(&self.progress) {
             let mut without = failure.crash.clone();
@@ -83,7 +84,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Gives the failure this crash if it fails in the same way. Returns whether it does.
+    /// Replaces the failure's crash by `crash` if that fails in the same way. Returns whether so.
     fn take_if_alike(&mut self, moment: &Moment, failure: &mut Failure, crash: Crash) -> bool {
         let Some(message) = self.fails_like(moment, &crash, failure) else {
             return false;
@@ -137,8 +138,8 @@ fn events(lost: &BTreeSet<Effect>) -> Vec<usize> {
     events.into_iter().collect()
 }
 
-/// The number of items at the front for which `before` holds, by binary search. std does not say
-/// which items its search tries, and here each try is a check that is counted.
+/// Like `slice::partition_point`, which does not specify which items it probes. Here each probe
+/// runs a check that is counted, so the order must be fixed.
 fn partition_point<T>(items: &[T], mut before: impl FnMut(&T) -> bool) -> usize {
     let (mut low, mut high) = (0, items.len());
     while low < high {

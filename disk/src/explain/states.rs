@@ -1,8 +1,8 @@
-//! Chooses which losses are tried at a crash point.
+//! Chooses which crash states `search.rs` tries at one crash point of a recording.
 //!
-//! A *choice* says for each pending unit whether it persists. A unit is the smallest thing that a
-//! power cut keeps or loses: a name, a length, or one sector. With hundreds of them, not every
-//! choice can be tried, so each kind of [`States`] has its own selection.
+//! A *unit* is the smallest thing that a power cut keeps or loses: a name, a length, or one sector.
+//! It is *pending* until it is synced. A *choice* has one `bool` for each pending unit, `true` if
+//! it persists. There are too many choices to try all, so each kind of [`States`] selects some.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +15,10 @@ use crate::recording::FileId;
 /// If more events are pending than this, only the latest are tried as likely losses.
 const LIKELY_MAX: usize = 200;
 /// A group is the name, the data or the length that one event has changed. If more groups than this
-/// are pending, the oldest share a fate in the passes by level: some programs leave hundreds of
-/// writes unsynced, and trying all pairs of them would take too long.
+/// are pending, `States::Level` keeps or loses the oldest ones together: some programs leave
+/// hundreds of writes unsynced, and trying all pairs of them would take too long.
 const GROUPS_MAX: usize = 24;
-/// The most choices at one crash point: a long write can be torn in this many places.
+/// The most choices of `States::Level` at one crash point. A long write can tear in many places.
 const CHOICES_MAX: usize = 20_000;
 /// Two losses at once are tried among at most this many events, the latest ones.
 const PAIRS_MAX: usize = 8;
@@ -28,23 +28,24 @@ const FILES_MAX: usize = 8;
 /// What is pending at a crash point. Each list has one item for each unit, in the same order.
 pub(super) struct Pending {
     pub units: Vec<Unit>,
+    /// The index of the event that the unit comes from, and which part of the event it is.
     pub effects: Vec<Effect>,
     /// The file whose content the unit belongs to.
     pub files: Vec<Option<FileId>>,
-    /// Whether a later unit replaces this one. The levels then never keep it.
+    /// Whether a later unit replaces this one. If so, `States::Level` never keeps it.
     pub superseded: Vec<bool>,
 }
 
-/// What has happened since the last crash point. Everything else was tried there.
+/// What is new since the previous crash point, so that states that were tried there can be skipped.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SinceLast {
-    /// A line was printed, so that every state must hold more.
+    /// The program printed a line, which is a promise: a state that passed before may fail now.
     pub has_promise: bool,
     /// The first new event.
     pub event: usize,
 }
 
-/// The choices to try, and whether none of this kind were left out.
+/// Returns `(choices, is_complete)`. The list is incomplete if it was cut off at `CHOICES_MAX`.
 pub(super) fn choices(
     pending: &Pending,
     states: States,
@@ -102,7 +103,7 @@ fn pairs(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
         if !since_last.has_promise && *event < since_last.event {
             break;
         }
-        // An empty loss stands for a single one instead of a pair.
+        // Pairing a loss with this empty one tries it alone.
         let none: &[usize] = &[];
         let earlier = latest[number + 1..].iter().flat_map(|(_, losses)| losses);
         let earlier: Vec<&[usize]> = earlier.map(Vec::as_slice).chain([none]).collect();

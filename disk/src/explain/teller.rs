@@ -1,7 +1,8 @@
-//! What is said about a finding both in the terminal (`text.rs`) and on the page (`headline.rs`,
-//! `data.rs`): the events that matter, the state of the files, and the advice.
+//! Builds the sentences about a finding that the terminal (`text.rs`) and the HTML page
+//! (`headline.rs`, `data.rs`) share: the relevant events, the state of the files, and the advice.
 //!
-//! An event is given by its index in the recording. The *fatal* one makes the loss harmful.
+//! An event is given by its index in the recording. The *fatal* event is the one after which losing
+//! the unsynced data makes the check fail. A *promise* is a line that the program printed.
 
 use std::collections::BTreeSet;
 
@@ -61,7 +62,7 @@ impl<'a> Teller<'a> {
         states
     }
 
-    /// The last promise that was kept, if there is one, and the events that matter, in order.
+    /// The events to show: the last promise before the loss, and the relevant ones in order.
     pub fn story(&self, found: &Finding) -> (Option<usize>, Vec<usize>) {
         let events = &self.recording.events;
         // If pages are written back together, the lost one may come last.
@@ -85,13 +86,13 @@ impl<'a> Teller<'a> {
         let promise = before.rposition(|event| event.op.is_print());
         let mut shown: Vec<usize> = (first..end).filter(|event| matters(*event)).collect();
         if found.missing.iter().any(|missing| missing.pages) {
-            // The pages have no order except the one that the sync must ensure.
+            // The order of stores to mapped pages is unknown, so show the fatal page last.
             shown.sort_by_key(|event| Some(*event) == found.fatal);
         }
         (promise, shown)
     }
 
-    /// Says why the program's own syncs of what is lost do not help.
+    /// Says why the program's own syncs don't prevent the loss: they come too late or too early.
     pub fn own_syncs(&self, found: &Finding) -> Vec<String> {
         let late = found.too_late.map(|late| {
             let late = self.refer(late);
@@ -105,7 +106,7 @@ impl<'a> Teller<'a> {
         late.into_iter().chain(early).collect()
     }
 
-    /// Says when a kill of the process is enough.
+    /// Says at which points a kill of the process, without a power cut, causes the failure.
     pub fn kill_sentence(&self, found: &Finding) -> String {
         let fatal = self.refer_to_fatal(found);
         let dies =

@@ -1,5 +1,6 @@
-//! Writes findings as text for a terminal. It is for people who have never heard of crash
-//! consistency.
+//! Formats the findings of a search as the terminal report ("2 SYNCS ARE MISSING"), for readers who
+//! are new to crash consistency. `teller.rs` has the sentences that the HTML page shares. An event
+//! is an index into the recording; the *fatal* one makes the loss harmful.
 
 use std::fmt;
 

@@ -23,15 +23,16 @@ pub(super) struct Timeline<'a> {
     start: SimFs,
 }
 
-/// The recording on the two disks on which a failure is examined.
+/// The same recording on two filesystem profiles, for examining a failure.
 pub(super) struct Timelines<'a> {
     /// A disk with the chosen profile.
     pub chosen: Timeline<'a>,
-    /// A disk that keeps no order: there, a loss does not cause other losses.
+    /// A disk without ordering guarantees, where losing one write does not force the loss of
+    /// others.
     pub unordered: Timeline<'a>,
 }
 
-/// The disk after `at` events. These are the first ones, except in the middle of a [`WriteBack`].
+/// The disk after the first `at` events were played. Only a [`WriteBack`] changes their order.
 pub(super) struct Moment {
     pub at: usize,
     /// The number of lines that had been printed.
@@ -92,8 +93,8 @@ impl<'a> Timeline<'a> {
                     _ => player.sync(scope)?,
                 }
             }
-            // A sync between pages stands before the first page of their write-back. So the
-            // previous write-back is finished.
+            // Page syncs are listed at the first event of their write-back, so the previous
+            // write-back is finished by now.
             if !page_syncs.is_empty() {
                 write_back = WriteBack::of(self.recording, at, page_syncs);
             }
@@ -119,7 +120,7 @@ impl<'a> Timeline<'a> {
         Ok(())
     }
 
-    /// Copies of these moments, which must increase. Those after the last event are left out.
+    /// The moments after these numbers of events, in ascending order. Skips those past the end.
     pub fn moments(&self, syncs: &Syncs, moments: &[usize]) -> io::Result<Vec<Moment>> {
         let mut wanted = moments.iter().peekable();
         let mut found = Vec::new();
@@ -174,8 +175,8 @@ impl Moment {
         }
     }
 
-    /// What a crash can keep or lose by itself is a *unit* of the disk, named by the number of the
-    /// disk's own operation, from 1. Here it is an *effect*, named by the event.
+    /// Translates units to effects. Both name the smallest thing that a crash keeps or loses: a
+    /// `Unit` by the disk's operation number (from 1), an `Effect` by the index of the event.
     pub fn effects(&self, units: &[Unit]) -> Vec<Effect> {
         let effect = |unit: &Unit| {
             assert!(unit.op.boot == 0, "one process made the recording");
@@ -211,8 +212,8 @@ impl Moment {
     }
 }
 
-/// Pages of memory maps that were written back together, in an order that lets syncs come in the
-/// middle. The pages are given by their events.
+/// Pages of memory maps that the kernel wrote back together. Their recorded order is arbitrary, so
+/// they are split into those to play before and after the added syncs, as indexes of events.
 #[derive(Default)]
 struct WriteBack<'a> {
     before_syncs: VecDeque<usize>,
@@ -241,7 +242,7 @@ impl<'a> WriteBack<'a> {
         }
     }
 
-    /// The event to play in place of this one, after the syncs to make before it.
+    /// Returns the syncs to make now, and the event to play next in place of `event`.
     fn next(&mut self, event: usize) -> (Vec<&'a Scope>, usize) {
         if let Some(first) = self.before_syncs.pop_front() {
             return (Vec::new(), first);

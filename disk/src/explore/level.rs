@@ -1,4 +1,5 @@
-//! How thorough a search is. `subset.rs` lists the choices of each level.
+//! How thoroughly the explorer tries the states of one power cut (`--level`). `subset.rs` works out
+//! which sets of unsynced changes survive at each level.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,13 +7,13 @@ use std::str::FromStr;
 /// How many of the states that a power cut may leave are tried. Each level includes those below it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// What came first persists, what came later does not.
+    /// The unsynced changes persist in order up to some point, and all later ones are lost.
     Prefixes = 1,
-    /// The same with up to two exceptions.
+    /// Each prefix with up to two changes flipped: lost instead of kept, or the reverse.
     TwoFlips = 2,
     /// Also each write torn at every sector.
     Torn = 3,
-    /// Every subset of the unsynced changes, where there are few.
+    /// Also every subset of the unsynced changes, if there are at most 16.
     All = 4,
 }
 

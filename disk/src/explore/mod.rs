@@ -1,19 +1,17 @@
-//! Tests a store against every crash: at each of its file operations, with every state of the disk
-//! that a crash there may leave.
+//! Tests a store against a crash at each of its file operations. Start with [`Explore`].
 //!
-//! A workload runs. Before each of its mutating file operations, a copy of the disk is kept.
-//! The power of this copy is cut once for each choice of which pending effects persist (see
-//! [`Level`]). The store is then opened on what is left, checked, and used further. These are file
-//! operations, too, so the power is cut again in the middle of them, up to a given number of
-//! crashes in a row. At each point the process is also killed, which keeps the cache. What the next
-//! process recovers from the cache may be lost if the power is cut later.
+//! A workload runs, and the disk is copied before each mutating file operation: a *crash point*. On
+//! each copy the power is cut once for each choice of which unsynced changes persist (see
+//! [`Level`]). The store is then reopened, checked, and used further. That has crash points too, up
+//! to a given number of crashes in a row. At each point a kill of the process is also tried. It
+//! keeps the page cache, so the next process may recover data that a later power cut loses.
 //!
-//! A point between two operations also covers the middle of the first one: everything that this
-//! operation did is pending, so the choices include those of its middle. The middle of a sync is
+//! A crash in the middle of an operation needs no point of its own. At the next point all its
+//! changes are still unsynced, so they may persist in part. A crash in the middle of a sync is
 //! covered by the point before it.
 //!
-//! Many choices leave the same files. What was checked once is not checked again, unless the store
-//! had promised something else.
+//! Many choices leave the same files. Such a state is checked again only if the store had
+//! acknowledged different data by then.
 
 mod level;
 mod own;

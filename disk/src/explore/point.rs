@@ -1,4 +1,5 @@
-//! Describes where a crash can come, how it ends a run, and which crashes came before.
+//! The types with which an exploration describes crashes: where one comes (`Point`, `Place`), its
+//! kind (`End`), and the sequence of crashes that led to a state (`Trail`).
 //!
 //! A *run* is one process of the system under test, from its start to its crash. After the
 //! crash, the next run starts on what the disk kept.
@@ -14,7 +15,7 @@ pub struct Point<P> {
     pub place: Place,
     /// A copy of the disk at that moment, with its unsynced changes.
     pub disk: SimFs,
-    /// What was promised by then.
+    /// What the system had acknowledged by then, and so must still have after the crash.
     pub promised: P,
     /// A hash of `promised`. A state that was checked with the same promises is skipped.
     pub key: u64,
@@ -133,6 +134,6 @@ impl Trail {
 pub struct RecoveryRun<P, F> {
     /// The crash points of the run, in order.
     pub points: Vec<Point<P>>,
-    /// What was wrong with the run.
+    /// The failure that the check found, if any. This is not an injected fault.
     pub fault: Option<F>,
 }

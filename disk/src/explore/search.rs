@@ -13,15 +13,15 @@ use crate::parallel;
 use crate::rng::hash;
 use crate::shard::Shard;
 
-/// The number of runs between two looks at their results. It does not depend on the number of jobs,
-/// so the search does not either.
+/// The number of runs that are done in parallel before their results are merged. It is fixed, so
+/// that the outcome of the search does not depend on the number of threads.
 const BATCH: usize = 128;
 
 /// The system that is explored. It runs on a disk, and says what the disk must have after a crash.
 pub trait SystemUnderTest: Sync {
-    /// What was promised up to some moment.
+    /// What the system has promised to be durable, up to a crash point.
     type Promised: Send + Sync;
-    /// What is wrong after a crash.
+    /// A violation that the check finds after a crash; not an injected fault.
     type Fault: Send + Sync;
 
     /// Starts on a disk that a crash left, checks what it finds there, and goes on to use it.
@@ -97,6 +97,7 @@ struct Task<P> {
     image: Option<u64>,
     point: Arc<Point<P>>,
     end: End,
+    /// The earlier crashes that led to `point`. `None` for a crash point of the workload.
     trail: Option<Arc<Trail>>,
     /// How many more crashes may follow it.
     depth: u32,
@@ -149,8 +150,8 @@ pub fn search<S: SystemUnderTest>(
 struct Search<'a, S: SystemUnderTest> {
     subject: &'a S,
     bounds: Bounds,
-    /// The depth of the search from each state that was found, by its key: a hash of the image, of
-    /// what was promised and, after a kill, of what is pending.
+    /// For each state seen so far, the greatest `Task::depth` with which it was queued. The key is
+    /// a hash of the image, the promises and, after a kill, the unsynced changes.
     known: BTreeMap<u64, u32>,
     images: BTreeSet<u64>,
     counts: Counts,
@@ -159,7 +160,7 @@ struct Search<'a, S: SystemUnderTest> {
 }
 
 impl<S: SystemUnderTest> Search<'_, S> {
-    /// Returns whether the search came to an end by itself.
+    /// Returns `false` if `watch` or the limit on violations stopped the search.
     fn run(
         &mut self,
         points: Vec<Point<S::Promised>>,
@@ -214,7 +215,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
                 self.stack.push(task);
             }
         }
-        // The stack is reversed, so that what was found first is done first.
+        // Reverse the new tasks, so that the earliest is on top of the stack.
         self.stack[first..].reverse();
         self.counts.distinct_images = self.images.len() as u64;
     }
@@ -256,7 +257,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
         result
     }
 
-    /// Adds the states that a crash at this point may leave, if they are new.
+    /// Adds a task to `result` for each new state that a crash at this point may leave.
     fn expand(
         &self,
         point: &Arc<Point<S::Promised>>,

@@ -1,15 +1,18 @@
-//! Chooses which pending changes a power cut keeps: lists every choice up to a [`Level`].
+//! Lists the crash states to try at one crash point. Each *choice* is a subset of the pending
+//! (unsynced) changes, which the power cut keeps. A higher [`Level`] has more choices.
 //!
 //! A [`Unit`] is one pending change, for example the data of one sector. A *group* has all units of
 //! one kind that one operation left: its change of names, its data, or its length. Groups are in
 //! the order of the operations. *Garbage* is a new block that persists without its data.
 //!
-//! | level | choices |
-//! |---|---|
-//! | 1 | the prefixes: what came first persists, what came later does not |
-//! | 2 | each prefix, with the fates of up to two groups reversed; if lost data had allocated blocks, also the blocks without their data |
-//! | 3 | those of level 2, and each write torn at every sector: its first or last sectors, all but one, only one; each with what came before it, also with its length, and with everything else; and the lengths that a long write had in its middle |
-//! | 4 | every subset: of the units if there are at most [`FULL_UNITS`], otherwise of the groups if there are at most that many; and those of level 3 |
+//! - Level 1: the prefixes of the groups. Earlier ones persist, later ones do not.
+//! - Level 2 adds each prefix with up to two groups flipped between kept and lost. From here on,
+//!   each choice that loses the data of new blocks is also tried with garbage.
+//! - Level 3 adds each write torn at every sector: its first or last sectors, all but one, only
+//!   one. Each is tried with the earlier groups, with those and its length, and with all other
+//!   groups. It also adds the lengths that a file had in the middle of a long write.
+//! - Level 4 adds every subset of the units, if there are at most [`FULL_UNITS`]; otherwise every
+//!   subset of the groups, if there are at most that many.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -117,8 +120,8 @@ impl Choices {
         }
     }
 
-    /// The order in which prefixes of these lengths are tried. If there is no room for all choices,
-    /// the long prefixes come first.
+    /// The order in which prefixes of these lengths are tried: shortest first, but longest first if
+    /// the number of choices is limited.
     fn order_of(&self, prefixes: RangeInclusive<usize>) -> Vec<usize> {
         match self.max {
             usize::MAX => prefixes.collect(),
@@ -134,8 +137,7 @@ impl Choices {
 /// All units of one kind that one operation left.
 struct Group {
     units: Subset,
-    /// The sectors of a write in their order. Each is the index of its unit, and the index of the
-    /// unit that keeps its new block without the data.
+    /// For each sector of a write, in order: the index of its data unit, and of its garbage unit.
     sectors: Vec<(usize, Option<usize>)>,
 }
 
@@ -143,8 +145,8 @@ struct Group {
 struct Pending {
     unit_count: usize,
     groups: Vec<Group>,
-    /// The lengths from the middle of writes, each with the number of groups up to the end of its
-    /// operation.
+    /// The file lengths reached in the middle of writes. Each is the index of its unit, and the
+    /// number of groups up to the end of its operation.
     middle_lengths: Vec<(usize, usize)>,
     /// The units without garbage and without `middle_lengths`.
     plain: Vec<usize>,
@@ -269,7 +271,7 @@ impl Pending {
         }
     }
 
-    /// Adds the subset, and also the one with garbage if there is one.
+    /// Adds the subset, and its variant with garbage if there is one.
     fn add_both(&self, subset: Subset, chosen: &mut Choices) {
         let with_garbage = self.with_garbage(&subset);
         chosen.add(subset);
@@ -358,6 +360,7 @@ mod tests {
         units
     }
 
+    /// The choices in the text form of `Keep`: `2[0-1]#` is two sectors and the length of write 2.
     fn shown(level: Level) -> Vec<String> {
         let units = pending();
         let mut kept = vec![false; units.len()];

@@ -1,13 +1,14 @@
-//! Reads a litmus file: tests that were run on real filesystems, and what power cuts left there.
+//! Parses a litmus file: tests that were run on real filesystems, and what power cuts left there.
+//! `litmus::compare` then checks that the simulated disk can leave the same.
 //!
 //! The file is JSON. A test has `setup` operations, which are all durable before it begins, and
 //! `steps`, each with a label. `observed[fs][label]` lists what was found after a power cut when
 //! that step was the last one done. The label `start` stands for the time before the first step.
 //!
-//! Each *content* that was found has the files of the test's directory, by name, with their bytes
-//! as runs. `A6000 B2192 .10` is 6000 bytes `A`, 2192 bytes `B` and 10 zeros. An empty text is an
-//! empty file. Names may have directories in them (`d/f`). A content does not include empty
-//! directories, and does not say whether two names are one file. Unknown fields are ignored.
+//! One observation is a *content*: a map from each file in the test's directory to its bytes,
+//! run-length encoded. `A6000 B2192 .10` is 6000 bytes `A`, 2192 bytes `B` and 10 zeros. An empty
+//! string is an empty file. Names may include directories (`d/f`). A content shows neither empty
+//! directories nor whether two names are one file. Unknown JSON fields are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;

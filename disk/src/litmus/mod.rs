@@ -1,14 +1,13 @@
 //! Litmus tests: can the simulated disk leave everything that power cuts left on a real filesystem?
 //!
-//! Each profile of [`SimFs`] imitates one filesystem. A file of tests (`file.rs` describes its
-//! form) says what was done on the real one. For each step, it also says what was found after a
-//! power cut during the next step. A profile is *sound* if it can leave all of that, and *tight* if
-//! it leaves little else. Each outcome is tested by itself, without a list of all possible ones,
-//! which would be too long for posix-worst.
+//! Each profile of [`SimFs`] imitates one filesystem. A test (see `file.rs`) lists labelled steps
+//! that were run on the real one, and for each label the *contents* (all files with their data)
+//! found after power cuts during the next step. [`compare`] replays the steps on a profile, which
+//! should be able to leave all those contents and few others. Each content is checked separately:
+//! posix-worst, the most permissive profile, can leave too many to list.
 //!
-//! The power may be cut between two operations or in the middle of one. What an operation has done
-//! by its middle is a part of what is pending after it (or, for a sync, of what was pending before
-//! it). So the moments after each operation also cover the middles.
+//! Only cuts between operations are simulated. A cut in the middle of an operation leaves a subset
+//! of the changes that are unsynced after it (for a sync: before it), so it adds no new contents.
 
 mod file;
 mod play;
@@ -28,7 +27,7 @@ pub use play::OTHER;
 /// If there are more distinct contents than this, they are not counted.
 pub const REACHABLE_MAX: usize = 1_000_000;
 
-/// Why a profile could not be judged. This is never a verdict.
+/// The comparison could not be run. A mismatch is no error: see [`Row::missing`].
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("not a litmus file: {0}")]
@@ -96,7 +95,7 @@ pub fn compare(suite: &Suite, profile: Option<Profile>) -> Result<Vec<Row>, Erro
 
 /// A test, carried out on a profile.
 struct PlayedTest {
-    /// For each label, the moments at which the power may have been cut.
+    /// For each label, a copy of the disk at each moment at which the power may have been cut.
     moments: BTreeMap<String, Vec<SimFs>>,
     /// See [`Row::reachable`].
     reachable: Option<usize>,

@@ -1,5 +1,5 @@
-//! Carries out a litmus test on a simulated disk, and keeps a copy of the disk for each moment at
-//! which the power may have been cut.
+//! Runs a litmus test, a few file operations whose crash outcomes were recorded on real
+//! filesystems, on a simulated disk. The caller checks that those outcomes are possible here too.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,8 +15,8 @@ use crate::disk::{Allocate, Process, Profile, SimFs};
 /// write to some other file. It is left out when contents are compared.
 pub const OTHER: &str = "other";
 
-/// For each label, copies of the disk: when that step was done, and after each operation of the
-/// next step.
+/// Maps each step's label to the disks on which the power may fail while that is the last completed
+/// step: a copy from its end, and one after each operation of the next step.
 pub(super) fn moments(
     test: &Test,
     profile: Profile,
@@ -54,7 +54,7 @@ pub(super) fn moments(
 fn carry_out(process: &Process, op: &Op) -> io::Result<()> {
     let open = |name: &str| process.open_file(Path::new(name));
     let allocate =
-        |how, file: &str, offset, len| open(file)?.allocate_as(how, offset, checked(len)?);
+        |how, file: &str, offset, len| open(file)?.allocate_as(how, offset, bounded(len)?);
     match op {
         Op::Create { file } => process.create_file(Path::new(file)).map(drop),
         Op::Append { file, byte, len } => {
@@ -68,7 +68,7 @@ fn carry_out(process: &Process, op: &Op) -> io::Result<()> {
             byte,
             len,
         } => write(&open(file)?, *offset, *byte, *len),
-        Op::SetLen { file, len } => open(file)?.set_len(checked(*len)?),
+        Op::SetLen { file, len } => open(file)?.set_len(bounded(*len)?),
         Op::Allocate { file, offset, len } => allocate(Allocate::Extend, file, *offset, *len),
         Op::PunchHole { file, offset, len } => allocate(Allocate::PunchHole, file, *offset, *len),
         Op::ZeroRange { file, offset, len } => {
@@ -92,11 +92,11 @@ fn carry_out(process: &Process, op: &Op) -> io::Result<()> {
 
 fn write(file: &dyn File, offset: u64, letter: char, len: u64) -> io::Result<()> {
     let byte = byte_of(letter).ok_or(io::ErrorKind::InvalidInput)?;
-    file.write_all_at(&vec![byte; checked(len)? as usize], offset)
+    file.write_all_at(&vec![byte; bounded(len)? as usize], offset)
 }
 
-/// A wrong number in a test must not fill the memory.
-fn checked(len: u64) -> io::Result<u64> {
+/// Rejects a huge length, so that a typo in a test does not exhaust the memory.
+fn bounded(len: u64) -> io::Result<u64> {
     match len {
         0..=LEN_MAX => Ok(len),
         _ => Err(io::ErrorKind::FileTooLarge.into()),

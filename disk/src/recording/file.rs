@@ -1,4 +1,4 @@
-//! Saves a recording to a file, and loads it.
+//! The file format of a `Recording`, which holds a program's file operations and printed lines.
 //!
 //! The first line has the format and its version. The second one is the [`Head`] as JSON. Then each
 //! event is a line of JSON. After the last event come the written bytes, up to the end of the file.
@@ -17,7 +17,7 @@ use super::{End, Event, Existing, Frame, Node, Op, Owner, Recording};
 pub const FORMAT: &str = "afterimage recording";
 const VERSION: u32 = 1;
 
-/// Everything but the events and the written bytes.
+/// The recording without its events and written bytes: `events` and `bytes` are only their counts.
 #[derive(Serialize, Deserialize)]
 struct Head {
     command: Vec<String>,
@@ -105,14 +105,14 @@ impl Recording {
             notes: head.notes,
             end: head.end,
         };
-        if !recording.has_all_that_it_refers_to() {
+        if !recording.references_are_valid() {
             let why = "it refers to bytes or stacks that it does not have";
             return Err(ReadError::Damaged(why.into()));
         }
         Ok(recording)
     }
 
-    fn has_all_that_it_refers_to(&self) -> bool {
+    fn references_are_valid(&self) -> bool {
         let has_bytes = |range: &Range<usize>| self.data.get(range.clone()).is_some();
         let has_files = self.before.iter().all(|existing| match &existing.node {
             Node::File { extents, .. } => extents.iter().all(|(_, range)| has_bytes(range)),

@@ -1,4 +1,5 @@
-//! Works out the permission bits of everything that ever had a name in a recording.
+//! Computes the permission bits of each path in a recording, for `Recording::rights`. The simulated
+//! disk keeps no permissions, so they are added when a crash state is written to real files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,8 +37,9 @@ struct Modes {
     inodes: Vec<u32>,
     /// The index of each file in `inodes`.
     files: BTreeMap<FileId, usize>,
+    /// The paths that exist at this point of the recording, each with its index in `inodes`.
     current: Paths<usize>,
-    /// What each path led to last, even if it is gone.
+    /// Like `current`, but a path stays here after it was removed: a crash may bring it back.
     last: BTreeMap<Arc<str>, usize>,
 }
 
@@ -91,6 +93,7 @@ impl Modes {
 mod tests {
     use crate::recording::{Event, Existing, FileId, Node, Op, Recording};
 
+    /// Checks the modes after `ops`, in a recording that starts with `dir` and `dir/secret`.
     #[track_caller]
     fn check(ops: Vec<Op>, expected: &[(&str, u32)]) {
         let event = |op| Event {

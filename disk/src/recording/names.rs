@@ -1,4 +1,5 @@
-//! Follows the names of files through a recording, event by event.
+//! Tracks which path belongs to which file during a recording. Writes and syncs name their file
+//! only by [`FileId`], so [`FileNames`] replays the creates, renames and unlinks to find its path.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 
 use super::{FileId, Node, Op, Recording};
 
-/// What each current path leads to.
+/// A map from paths to `T`, in which renaming a directory moves all paths below it.
 #[derive(Debug)]
 pub(super) struct Paths<T>(BTreeMap<Arc<str>, T>);
 
@@ -128,7 +129,7 @@ impl FileNames {
     }
 }
 
-/// A path in the form that recordings use: relative, without `.` and `..`.
+/// A path in the form that recordings use: relative. `.` and `..` are dropped, not resolved.
 pub fn relative(path: &Path) -> String {
     let names = path.components().filter_map(|part| match part {
         Component::Normal(name) => Some(name.to_string_lossy()),

@@ -1,5 +1,5 @@
-//! Works out for each event of a recording what the event itself does not say: its path, and which
-//! other events do the same thing.
+//! An [`Outline`] adds to each event of a recording the facts that depend on earlier events: its
+//! file's path, whether it overwrites data, and which events are alike.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ pub struct Outline {
 pub struct Step {
     /// The number in reports, see [`Recording::numbers`].
     pub number: Option<u32>,
-    /// The path that the event is on, by its name at that time. For a rename it is the new name,
-    /// for a deleted file its last one. It is empty if the event has no path.
+    /// The path of the event's file at that time. For a rename it is the new name, for a deleted
+    /// file its last one. It is empty if the event has no path.
     pub path: Arc<str>,
     /// Whether the event changes or removes bytes that the file already had.
     pub in_place: bool,
@@ -71,8 +71,7 @@ impl Files {
         files
     }
 
-    /// Follows the file's length. Returns whether the operation changes or removes bytes that the
-    /// file already had.
+    /// Updates the file's length. Returns the value for `Step::in_place`.
     fn follow_len(&mut self, op: &Op) -> bool {
         let len = |file: &FileId| self.lens.get(file).copied().unwrap_or(0);
         match op {

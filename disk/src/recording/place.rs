@@ -1,10 +1,10 @@
-//! Describes a place in a program as a [`Frame`]: a short text such as `src/main.rs:8 in save`, and
-//! whether the place belongs to a library.
+//! Turns symbols and debug information into the [`Frame`]s of a recorded call stack: a short text
+//! such as `src/main.rs:8 in save`, and whether it is library code. Reports prefer the user's code.
 
 use super::Frame;
 
-/// A place with a known source line: `src/main.rs:8 in save_metas`. The function has the first of
-/// `names` that can be used. `dir` is where the compiler ran, and `module` is the binary's name.
+/// A place with a known source line: `src/main.rs:8 in save_metas`. `names` are candidates for the
+/// function's name, best first. `dir` is where the compiler ran, and `module` is the binary's name.
 pub fn with_line(
     file: &str,
     line: u32,

@@ -1,4 +1,5 @@
-//! Replays a recording on a simulated disk.
+//! Replays a program's recorded file operations on a simulated disk. `prepare` builds the initial
+//! disk. A `Player` then applies one event at a time, so that a caller can try crashes in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -56,13 +57,13 @@ pub struct Player<'a> {
     files: BTreeMap<FileId, OpenFile>,
 }
 
-/// What a sync makes durable.
+/// The target of a sync that is added to a recording, to test whether it prevents a failure.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     File(FileId),
     Dir(Arc<str>),
-    /// The pages of one memory-mapped file, in the middle of a write-back of several pages. Those
-    /// in `last`, given by file and offset, are stored to only after the sync.
+    /// An `msync` that splits a write-back of several mapped pages. The pages in `last`, given by
+    /// file and offset, are written after the sync.
     Pages {
         file: FileId,
         last: BTreeSet<(FileId, u64)>,

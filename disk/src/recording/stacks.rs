@@ -1,5 +1,5 @@
-//! Collects the call stacks from which this process used the simulated disk, so that a report can
-//! name the source line of each operation.
+//! Collects the call stack of each file operation that `tape.rs` records, so that a report can name
+//! its source line. Our own frames are marked as `library`, to set them apart from the user's.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -54,8 +54,8 @@ fn is_our_function(name: &str) -> bool {
     name.contains("afterimage_disk::") || name.contains("afterimage_fs::")
 }
 
-/// The same for a source file, because the names of inlined functions have no path. The directories
-/// of all our crates are next to each other, in the repository as in a package registry's cache.
+/// Whether a source file is ours. Needed because the names of inlined functions lack their crate.
+/// Our crates are sibling directories, both in the repository and in Cargo's registry cache.
 fn is_our_file(path: &str) -> bool {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent();
     let inside = crates.and_then(|crates| Path::new(path).strip_prefix(crates).ok());

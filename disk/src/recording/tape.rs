@@ -1,5 +1,5 @@
-//! Records what a store in this process does to its filesystem. The result is a [`Recording`], as
-//! if the store were a program of its own.
+//! [`Tape`] wraps an `Fs` and records what a store in this process does to it. The result is a
+//! [`Recording`] like that of an external program, so `explain` can search it for missing syncs.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -27,7 +27,7 @@ struct State {
     /// The number of files so far.
     files: u64,
     stacks: Stacks,
-    /// The disk that is marked with the number of events.
+    /// Set by `Tape::marking`.
     marked: Option<SimFs>,
 }
 
@@ -37,25 +37,26 @@ impl Tape {
         Tape { fs, state }
     }
 
-    /// A tape that also marks the disk with the number of events so far: see [`SimFs::mark`].
+    /// A tape that also passes its event count to [`SimFs::mark`], so that each captured state of
+    /// the disk can be matched to a position in the recording.
     pub fn marking(disk: &SimFs) -> Self {
         let tape = Tape::new(disk.boot());
         tape.state().marked = Some(disk.clone());
         tape
     }
 
-    /// The same tape for the next process, which finds the same files.
+    /// Continues this recording after a simulated restart. `fs` must have the same files.
     pub fn next(&self, fs: Arc<dyn Fs>) -> Self {
         let state = self.state.clone();
         Tape { fs, state }
     }
 
-    /// Records that something was promised.
+    /// Records an acknowledgement of the store, as if a program had printed this line.
     pub fn print(&self, line: String) {
         self.state().push(Op::Print { line });
     }
 
-    /// What was recorded so far.
+    /// Takes out the recording so far.
     pub fn take(&self) -> Recording {
         let mut state = self.state();
         let stacks = std::mem::take(&mut state.stacks).frames();

@@ -1,4 +1,4 @@
-//! Names events, paths and printed text in the sentences of reports.
+//! Formats the events, paths and printed lines of a recording for use in a report's sentences.
 
 use super::{Allocate, Op, Outline, Recording};
 use crate::lines::printable;
@@ -7,7 +7,8 @@ use crate::lines::printable;
 const SHOWN_MAX: usize = 200;
 
 impl Outline {
-    /// An event within a sentence: `write 3`, `deleting db-journal (6)`.
+    /// A phrase for the event with this index: `write 3`, `deleting db-journal (6)`. The numbers
+    /// are those of the report. A write without one is a store to a memory map.
     pub fn refer(&self, recording: &Recording, event: usize) -> String {
         let step = &self.steps[event];
         let number = step

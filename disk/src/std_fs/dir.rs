@@ -1,4 +1,5 @@
-//! Lists and creates directories: [`ReadDir`] and [`DirBuilder`].
+//! Stand-ins for the directory types of `std::fs`, such as [`ReadDir`] and [`DirBuilder`]. They
+//! work on the `Disk` of the calling thread, which `current()` returns.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -9,7 +10,7 @@ use std::vec;
 
 use super::{Disk, FileType, Metadata, current};
 
-/// Like [`std::fs::ReadDir`].
+/// Like [`std::fs::ReadDir`], but all entries are read up front.
 pub struct ReadDir {
     dir: PathBuf,
     entries: vec::IntoIter<DirEntry>,
@@ -131,9 +132,9 @@ fn create_all(disk: &Disk, path: &Path) -> io::Result<()> {
     let mut created = create(disk, path);
     if let Err(error) = &created
         && error.kind() == ErrorKind::NotFound
-        && let Some(above) = path.parent()
+        && let Some(parent) = path.parent()
     {
-        create_all(disk, above)?;
+        create_all(disk, parent)?;
         created = create(disk, path);
     }
     match created {

@@ -1,4 +1,5 @@
-//! The disk on which the functions of this module work. Each thread has a current one.
+//! The thread-local *current disk*. The functions of `std_fs` mirror those of `std::fs`, so they
+//! take no disk argument and use this one.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -58,7 +59,7 @@ pub fn current() -> Disk {
     disk
 }
 
-/// A disk as one process sees it. Clones share the locks.
+/// A disk as one process sees it. Clones share the process's file locks.
 #[derive(Clone)]
 pub struct Disk {
     pub(super) fs: Arc<dyn Fs>,
@@ -68,7 +69,7 @@ pub struct Disk {
 #[derive(Default)]
 struct Shared {
     state: Mutex<State>,
-    /// Notified when a lock is released, or changed to the other kind.
+    /// Notified when a file lock is released, or converted between shared and exclusive.
     lock_released: Condvar,
 }
 
@@ -117,7 +118,7 @@ impl Disk {
         state.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// If another lock is in the way, the error is the thread that took it.
+    /// Takes a file lock without waiting. On a conflict, the error is the holder's thread.
     pub(super) fn take_lock(
         &self,
         state: &mut State,
@@ -178,8 +179,7 @@ impl Disk {
         let (from, to) = (self.resolve(from)?, self.resolve(to)?);
         let mut state = self.state();
         self.fs.rename(&from, &to)?;
-        // Makes sure that `from` has a number, even if it was never opened. So `to` no longer has
-        // its old one.
+        // Give `from` an id even if it was never opened: the rename must replace the id of `to`.
         state.id(&from);
         let (from, to) = (relative(&from), relative(&to));
         state.names.follow(&Op::Rename { from, to });
@@ -222,7 +222,7 @@ impl State {
         (self.names.get(&path) == Some(id)).then_some(path)
     }
 
-    /// The file or the directory that has this name now.
+    /// The id of the file or directory that has this name now. Assigns one on first use.
     pub fn id(&mut self, path: &Path) -> FileId {
         let path = relative(path);
         if let Some(id) = self.names.get(&path) {

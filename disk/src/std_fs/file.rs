@@ -25,7 +25,7 @@ struct Handle {
     node: Node,
     options: OpenOptions,
     file: FileId,
-    /// The number of this handle, by which it holds a lock.
+    /// Identifies this handle as the holder of an advisory lock.
     number: u64,
     position: Mutex<u64>,
 }
@@ -346,7 +346,7 @@ mod tests {
             let (waits, is_waiting) = channel();
             let (locked, is_locked) = channel();
             let waiter = thread::spawn(move || {
-                // This thread has the state until it waits, so `here` can't change its lock before.
+                // Holding the mutex keeps `here` from changing its lock before this thread waits.
                 let state = there.0.disk.state();
                 waits.send(()).unwrap();
                 there.0.lock_from(state, true).unwrap();

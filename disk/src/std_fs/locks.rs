@@ -1,4 +1,5 @@
-//! Keeps track of the locks that are held on files, with the rules of `flock`.
+//! The table of advisory locks on simulated files, with the rules of `flock`: many shared holders,
+//! or one exclusive. It never blocks; its caller, `disk.rs`, handles conflicts.
 
 use std::thread::{self, ThreadId};
 
@@ -17,8 +18,8 @@ struct Lock {
 }
 
 impl Locks {
-    /// If another lock is in the way, the error is the thread that took it. The holder must not
-    /// have a lock of the other kind: see [`Locks::release_other_kind`].
+    /// Takes the lock, or returns the thread that took a conflicting one. Call
+    /// [`Locks::release_other_kind`] first: this succeeds if `handle` has any lock already.
     pub fn take(&mut self, file: FileId, handle: u64, shared: bool) -> Result<(), ThreadId> {
         if self.0.iter().any(|lock| lock.handle == handle) {
             return Ok(());

@@ -1,4 +1,4 @@
-//! [`Metadata`] and [`FileType`], as far as a simulated disk has them.
+//! The stand-ins for std's [`Metadata`] and [`FileType`]. They know only files and directories.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
@@ -52,7 +52,7 @@ impl Metadata {
         self.len
     }
 
-    /// The same for all files, and for all directories: see the [module](super).
+    /// Fixed values, since permissions are not simulated: see the [module](super).
     pub fn permissions(&self) -> Permissions {
         Permissions::from_mode(if self.is_dir() { 0o40755 } else { 0o100644 })
     }

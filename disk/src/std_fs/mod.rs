@@ -1,5 +1,5 @@
-//! `std::fs` on a simulated disk. A store that is written against `std::fs` is explored
-//! by changing an import:
+//! `std::fs` on a simulated disk. To crash-test a store that is written against `std::fs`, change
+//! one import:
 //!
 //! ```
 //! #[cfg(test)]

@@ -1,4 +1,5 @@
-//! [`OpenOptions`]: opens and creates files.
+//! The replacement for `std::fs::OpenOptions`. It opens files on the thread's current disk, which
+//! is usually a simulated one: see `mod.rs`.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt;
@@ -62,7 +63,7 @@ impl OpenOptions {
         let path = disk.resolve(path.as_ref())?;
         // The state stays locked, so that no rename comes in between.
         let mut state = disk.state();
-        let node = self.node(&disk, &path)?;
+        let node = self.open_or_create(&disk, &path)?;
         let (file, number) = (state.id(&path), state.new_number());
         drop(state);
         Ok(File::new(disk, node, self.clone(), file, number))
@@ -72,7 +73,7 @@ impl OpenOptions {
         self.write || self.append
     }
 
-    fn node(&self, disk: &Disk, path: &Path) -> io::Result<Node> {
+    fn open_or_create(&self, disk: &Disk, path: &Path) -> io::Result<Node> {
         if self.create_new {
             return Ok(Node::File(disk.fs.create_new(path)?));
         }

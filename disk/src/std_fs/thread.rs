@@ -1,10 +1,10 @@
-//! `std::thread`, but new threads work on the disk of the thread that starts them.
+//! A replacement for `std::thread` in which a new thread inherits its parent's simulated disk.
 //!
-//! [`spawn`] and [`Builder`] do so. Everything else is that of `std`. A thread of a [`scope`] must
-//! be given the disk: see [`current`](super::current).
+//! Only [`spawn`] and [`Builder`] differ; the rest is re-exported from `std`. A thread of a
+//! [`scope`] must be given the disk: see [`current`](super::current).
 //!
-//! The same file operations must come in the same order each time. So a thread may work while the
-//! thread that started it waits for its answer, but not at the same time.
+//! File operations must come in the same order in every run. So threads must not use the disk
+//! concurrently: the parent should wait while its worker runs.
 
 use std::io;
 

@@ -4,8 +4,8 @@
 pub fn unnumbered(text: &str) -> String {
     let mut parts = text.split(".rs:");
     let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |told, part| {
+    parts.fold(first, |masked, part| {
         let rest = part.trim_start_matches(|c: char| c.is_ascii_digit());
-        told + ".rs:N" + rest
+        masked + ".rs:N" + rest
     })
 }

@@ -1,5 +1,7 @@
 //! Correct programs, each with a classic way to survive a crash. Every sync in them is needed:
 //! `explain.rs` leaves out one after another, and expects the report to name it.
+//!
+//! The nth `print` promises that version n is durable. A check gets the number of such promises.
 
 use std::io;
 use std::path::Path;
@@ -223,7 +225,7 @@ fn deliver(files: &Files) -> io::Result<()> {
         files.write(&new, 0, &page(n))?;
         files.sync(&new)?;
         files.tape.rename(Path::new(&new), Path::new(&done))?;
-        // A move leaves one name or both: the old one is what has to go.
+        // A crash may leave both names. Syncing the source directory removes the old one for good.
         files.sync_dir("new")?;
         files.print();
     }
@@ -243,19 +245,19 @@ fn publish(files: &Files) -> io::Result<()> {
     Ok(())
 }
 
-/// Longer than a sector: it can be torn.
+/// The data of version `n`. It is longer than a sector, so a crash can tear it.
 fn page(n: u8) -> [u8; 700] {
     [n; 700]
 }
 
-/// Which page the file has, if it is whole.
+/// `Some(n)` if the file holds exactly `page(n)`.
 fn whole(fs: &dyn Fs, path: &str) -> Option<u8> {
     let found = fs.read(Path::new(path)).ok()?;
     let n = *found.first()?;
     (n > 0 && found == page(n)).then_some(n)
 }
 
-/// The last of the whole pages, from `first` on, that the file begins with.
+/// The last `n` of the intact sequence `page(first)`, `page(first + 1)`, ... at the file's start.
 fn records(fs: &dyn Fs, path: &str, first: u8) -> Option<u8> {
     let found = fs.read(Path::new(path)).ok()?;
     let pages = (first..).zip(found.chunks(700));
@@ -298,7 +300,7 @@ impl Files {
         self.tape.sync_dir(Path::new(path))
     }
 
-    /// A new file takes the place of the old one.
+    /// Atomically and durably replaces the file's content with `page(n)`.
     fn publish(&self, path: &str, n: u8) -> io::Result<()> {
         self.write("new.tmp", 0, &page(n))?;
         self.sync("new.tmp")?;

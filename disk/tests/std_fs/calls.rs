@@ -1,5 +1,5 @@
-//! Carries out the calls that `same_as_std.rs` draws, and returns each result as text. This file is
-//! compiled twice: `fs` is `std::fs` in `real.rs`, and `std_fs` in `simulated.rs`.
+//! Runs the random calls of `same_as_std.rs`, which compares the results as text. This file is
+//! compiled twice: `fs` is `std::fs` in `real.rs`, and our simulated `std_fs` in `simulated.rs`.
 
 use std::fmt::Debug;
 use std::io::{self, Read, Seek, Write};
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::fs::{self, File, OpenOptions};
 use crate::same_as_std::{Call, Flags, OnFile};
 
-/// A process that has some files open.
+/// Makes calls below `root`. A call names an open file by its *slot*, an index into `files`.
 pub struct Caller {
     root: PathBuf,
     files: [Option<File>; 3],
@@ -28,7 +28,7 @@ impl Caller {
         match call {
             Call::Open(slot, name, flags) => self.opened(*slot, options(flags).open(path(name))),
             Call::OpenToRead(slot, name) => self.opened(*slot, File::open(path(name))),
-            Call::Close(slot) => said(Ok(self.files[*slot].take().is_some())),
+            Call::Close(slot) => text(Ok(self.files[*slot].take().is_some())),
             Call::Clone(slot, to) => match &self.files[*slot] {
                 Some(file) => self.opened(*to, file.try_clone()),
                 None => "closed".into(),
@@ -37,28 +37,28 @@ impl Caller {
                 Some(file) => on_file(file, call),
                 None => "closed".into(),
             },
-            Call::Read(name) => said(fs::read(path(name))),
-            Call::ReadToString(name) => said(fs::read_to_string(path(name))),
-            Call::Write(name, bytes) => said(fs::write(path(name), bytes)),
-            Call::Copy(from, to) => said(fs::copy(path(from), path(to))),
-            Call::Rename(from, to) => said(fs::rename(path(from), path(to))),
-            Call::Link(from, to) => said(fs::hard_link(path(from), path(to))),
-            Call::RemoveFile(name) => said(fs::remove_file(path(name))),
-            Call::RemoveDir(name) => said(fs::remove_dir(path(name))),
-            Call::RemoveDirAll(name) => said(fs::remove_dir_all(path(name))),
-            Call::CreateDir(name) => said(fs::create_dir(path(name))),
-            Call::CreateDirAll(name) => said(fs::create_dir_all(path(name))),
-            Call::ReadDir(name) => said(self.names(&path(name))),
-            Call::Metadata(name) => said(fs::metadata(path(name)).map(metadata)),
-            Call::Exists(name) => said(fs::exists(path(name))),
-            Call::Canonicalize(name) => said(fs::canonicalize(path(name)).map(|path| {
+            Call::Read(name) => text(fs::read(path(name))),
+            Call::ReadToString(name) => text(fs::read_to_string(path(name))),
+            Call::Write(name, bytes) => text(fs::write(path(name), bytes)),
+            Call::Copy(from, to) => text(fs::copy(path(from), path(to))),
+            Call::Rename(from, to) => text(fs::rename(path(from), path(to))),
+            Call::Link(from, to) => text(fs::hard_link(path(from), path(to))),
+            Call::RemoveFile(name) => text(fs::remove_file(path(name))),
+            Call::RemoveDir(name) => text(fs::remove_dir(path(name))),
+            Call::RemoveDirAll(name) => text(fs::remove_dir_all(path(name))),
+            Call::CreateDir(name) => text(fs::create_dir(path(name))),
+            Call::CreateDirAll(name) => text(fs::create_dir_all(path(name))),
+            Call::ReadDir(name) => text(self.names(&path(name))),
+            Call::Metadata(name) => text(fs::metadata(path(name)).map(metadata)),
+            Call::Exists(name) => text(fs::exists(path(name))),
+            Call::Canonicalize(name) => text(fs::canonicalize(path(name)).map(|path| {
                 let inside = path.strip_prefix(&self.root);
                 inside.expect("it is inside").to_owned()
             })),
         }
     }
 
-    /// Every path, and what is there.
+    /// One line for each path below the root, with the bytes if it is a file.
     pub fn contents(&self) -> Vec<String> {
         let mut found = Vec::new();
         self.walk(&self.root, &mut found);
@@ -78,7 +78,7 @@ impl Caller {
         }
     }
 
-    /// What is in a directory, and whether it is one.
+    /// The sorted entries of `dir`, as `(path relative to the root, is a directory)`.
     fn names(&self, dir: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
         let names = fs::read_dir(dir)?.map(|entry| {
             let entry = entry?;
@@ -95,8 +95,8 @@ impl Caller {
     }
 
     fn opened(&mut self, slot: usize, opened: io::Result<File>) -> String {
-        // What was open there stays open if this failed.
-        said(opened.map(|file| drop(self.files[slot].replace(file))))
+        // If the open failed, the slot keeps its old file.
+        text(opened.map(|file| drop(self.files[slot].replace(file))))
     }
 }
 
@@ -118,32 +118,32 @@ fn on_file(file: &mut File, call: &OnFile) -> String {
     match call {
         OnFile::Read(len) => {
             let mut buf = vec![0; *len];
-            said(file.read(&mut buf).map(|read| buf[..read].to_vec()))
+            text(file.read(&mut buf).map(|read| buf[..read].to_vec()))
         }
         OnFile::ReadToEnd => {
             let mut bytes = Vec::new();
-            said(file.read_to_end(&mut bytes).map(|_| bytes))
+            text(file.read_to_end(&mut bytes).map(|_| bytes))
         }
         OnFile::ReadExactAt(len, offset) => {
             let mut buf = vec![0; *len];
-            said(file.read_exact_at(&mut buf, *offset).map(|()| buf))
+            text(file.read_exact_at(&mut buf, *offset).map(|()| buf))
         }
-        OnFile::Write(bytes) => said(file.write_all(bytes)),
+        OnFile::Write(bytes) => text(file.write_all(bytes)),
         OnFile::WriteVectored(bytes) => {
             let both = [io::IoSlice::new(bytes), io::IoSlice::new(b"and more")];
-            said(file.write_vectored(&both))
+            text(file.write_vectored(&both))
         }
-        OnFile::WriteAt(bytes, offset) => said(file.write_all_at(bytes, *offset)),
-        // Where a directory's end is, each filesystem says differently.
+        OnFile::WriteAt(bytes, offset) => text(file.write_all_at(bytes, *offset)),
+        // Seeking in a directory differs between filesystems, so it is not compared.
         OnFile::Seek(_) if is_dir => "a directory".into(),
-        OnFile::Seek(to) => said(file.seek(*to)),
-        OnFile::SetLen(len) => said(file.set_len(*len)),
-        OnFile::SyncAll => said(file.sync_all()),
-        OnFile::SyncData => said(file.sync_data()),
-        OnFile::Metadata => said(file.metadata().map(metadata)),
-        OnFile::TryLock => said(file.try_lock().map_err(io::Error::from)),
-        OnFile::TryLockShared => said(file.try_lock_shared().map_err(io::Error::from)),
-        OnFile::Unlock => said(file.unlock()),
+        OnFile::Seek(to) => text(file.seek(*to)),
+        OnFile::SetLen(len) => text(file.set_len(*len)),
+        OnFile::SyncAll => text(file.sync_all()),
+        OnFile::SyncData => text(file.sync_data()),
+        OnFile::Metadata => text(file.metadata().map(metadata)),
+        OnFile::TryLock => text(file.try_lock().map_err(io::Error::from)),
+        OnFile::TryLockShared => text(file.try_lock_shared().map_err(io::Error::from)),
+        OnFile::Unlock => text(file.unlock()),
     }
 }
 
@@ -156,6 +156,6 @@ fn metadata(metadata: fs::Metadata) -> (bool, bool, bool, Option<u64>) {
     )
 }
 
-fn said(result: io::Result<impl Debug>) -> String {
+fn text(result: io::Result<impl Debug>) -> String {
     format!("{:?}", result.map_err(|error| error.kind()))
 }

@@ -1,4 +1,5 @@
-//! A store of `std::fs`, explored without a change to it.
+//! Crash-tests a small key-value store that is written for `std::fs`, and compiled unchanged with
+//! the simulated `std_fs`. `Explore::run` takes a workload, and a check for each crash state.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,10 +12,10 @@ use crate::real;
 use crate::simulated::store::Store;
 
 const DIR: &str = "/db";
-/// What the check puts.
+/// The key and value that the check writes after recovery.
 const NEXT: (u8, u8) = (9, 9);
 
-/// What the store can forget.
+/// A step that the store can be told to skip (`forgets`), to plant a bug.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Step {
     /// The bytes of a checkpoint are durable before it gets its name.
@@ -37,8 +38,8 @@ fn fill(forgets: Option<Step>, acks: &Acks<(u8, u8)>) -> Outcome {
     Ok(())
 }
 
-/// The last value of each key, or one that was being put.
-fn find(store: &Store, put: &[(u8, u8)]) -> Outcome {
+/// Checks that each key in `put` has its last value there, or a later one: values only grow.
+fn check_values(store: &Store, put: &[(u8, u8)]) -> Outcome {
     for (key, _) in put {
         let last = put.iter().rfind(|(of, _)| of == key);
         let last = last.map(|(_, value)| *value);
@@ -55,17 +56,17 @@ fn explore(forgets: Option<Step>) -> Explored {
         |_, acks| fill(forgets, acks),
         |_, acked| {
             let mut store = Store::open(Path::new(DIR), forgets)?;
-            find(&store, acked)?;
+            check_values(&store, acked)?;
             store.put(NEXT.0, NEXT.1)?;
             drop(store);
             let store = Store::open(Path::new(DIR), forgets)?;
-            find(&store, acked)?;
-            find(&store, &[NEXT])
+            check_values(&store, acked)?;
+            check_values(&store, &[NEXT])
         },
     )
 }
 
-/// What is said of it must name the store's own source.
+/// Asserts that the bug's explanation contains `says`, and points to `function` in `store.rs`.
 #[track_caller]
 fn check(forgets: Step, says: &str, function: &str) {
     let failure = explore(Some(forgets)).failure.expect("it forgets a step");
@@ -96,8 +97,8 @@ fn a_name_that_is_never_synced_is_found() {
     check(Step::SyncNames, "fsync directory db", "in open");
 }
 
-/// All that was acknowledged lies before the torn tail, and stays there. What recovery
-/// appends is lost, and only a check that opens the store again asks for that.
+/// The acknowledged records lie before the torn tail, and survive. Only records appended after
+/// recovery are lost, so the check must open the store a second time to notice.
 #[test]
 fn a_log_that_appends_behind_a_torn_tail_is_found_by_opening_it_again() {
     let forgets = Some(Step::CutTornTail);
@@ -105,7 +106,7 @@ fn a_log_that_appends_behind_a_torn_tail_is_found_by_opening_it_again() {
         |_, acks| fill(forgets, acks),
         |_, acked| {
             let mut store = Store::open(Path::new(DIR), forgets)?;
-            find(&store, acked)?;
+            check_values(&store, acked)?;
             store.put(NEXT.0, NEXT.1)?;
             Ok(())
         },
@@ -117,7 +118,7 @@ fn a_log_that_appends_behind_a_torn_tail_is_found_by_opening_it_again() {
     assert_eq!(failure.what, "9: put Some(9), found None");
 }
 
-/// Compiled with `std::fs`, and with `std_fs` as the other tests of such a crate need it.
+/// The store works on real files both with `std::fs`, and with `std_fs` on top of `OsFs`.
 #[test]
 fn the_same_store_works_on_a_real_disk() {
     let root = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! `std_fs` against `std::fs`: the same source files are compiled with each.
+//! Tests that `std_fs`, the stand-in for `std::fs` on a simulated disk, behaves like the original.
+//! `real` and `simulated` compile the same source files with each; the other modules are the tests.
 
 #![allow(clippy::duplicate_mod, reason = "it is what this is about")]
 

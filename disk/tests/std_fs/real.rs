@@ -1,4 +1,5 @@
-//! Compiles the calls and the store with `std::fs`.
+//! Compiles `calls.rs` and `store.rs` with `fs` bound to the real `std::fs`. They are also compiled
+//! with the simulated `std_fs`, so that the tests can compare the two.
 
 #![allow(clippy::disallowed_methods, reason = "this is about them")]
 

@@ -1,5 +1,5 @@
-//! Makes the same random calls with `std_fs` and with `std::fs`, and compares the results. An open
-//! file is known by the number of its slot.
+//! Makes the same random calls with the simulated `std_fs` and with the real `std::fs`, and compares
+//! the results.
 
 use std::io::SeekFrom;
 use std::path::Path;
@@ -11,14 +11,16 @@ use proptest::prelude::*;
 use crate::{real, simulated};
 
 type Name = &'static str;
+/// The number under which the test keeps an open file.
+type Slot = usize;
 
 #[derive(Debug, Clone)]
 pub enum Call {
-    Open(usize, Name, Flags),
-    OpenToRead(usize, Name),
-    Close(usize),
-    Clone(usize, usize),
-    OnFile(usize, OnFile),
+    Open(Slot, Name, Flags),
+    OpenToRead(Slot, Name),
+    Close(Slot),
+    Clone(Slot, Slot),
+    OnFile(Slot, OnFile),
     Read(Name),
     ReadToString(Name),
     Write(Name, Vec<u8>),
@@ -76,7 +78,7 @@ fn name() -> impl Strategy<Value = Name> {
 }
 
 /// These have no `..`: if both names are wrong, it would change which of them the error is about.
-fn names() -> impl Strategy<Value = (Name, Name)> {
+fn two_plain_names() -> impl Strategy<Value = (Name, Name)> {
     let name = || prop::sample::select(NAMES.to_vec());
     (name(), name())
 }
@@ -140,8 +142,8 @@ fn call() -> impl Strategy<Value = Call> {
         1 => name().prop_map(Call::ReadToString),
         2 => (name(), bytes()).prop_map(|(name, bytes)| Call::Write(name, bytes)),
         1 => (name(), name()).prop_map(|(from, to)| Call::Copy(from, to)),
-        4 => names().prop_map(|(from, to)| Call::Rename(from, to)),
-        1 => names().prop_map(|(from, to)| Call::Link(from, to)),
+        4 => two_plain_names().prop_map(|(from, to)| Call::Rename(from, to)),
+        1 => two_plain_names().prop_map(|(from, to)| Call::Link(from, to)),
         1 => name().prop_map(Call::RemoveFile),
         1 => name().prop_map(Call::RemoveDir),
         1 => name().prop_map(Call::RemoveDirAll),

@@ -1,5 +1,5 @@
-//! Tests of the current disk of a thread, and of what `std_fs` adds to `Fs`: open directories and
-//! locks that wait.
+//! `std_fs` imitates `std::fs` on the disk that `fs::on` sets for the calling thread. These tests
+//! cover that scope, and what `std_fs` adds to the `Fs` trait: open directories and blocking locks.
 
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -10,7 +10,7 @@ use afterimage_disk::disk::{Fates, SimFs};
 use afterimage_disk::panics::caught;
 use afterimage_disk::std_fs::{self as fs, File, thread};
 
-fn on_new<T>(work: impl FnOnce() -> T) -> T {
+fn on_new_disk<T>(work: impl FnOnce() -> T) -> T {
     fs::on(SimFs::new(1).boot(), work)
 }
 
@@ -18,16 +18,16 @@ fn on_new<T>(work: impl FnOnce() -> T) -> T {
 fn without_a_disk_a_call_says_what_to_do() {
     let said = caught(|| fs::read("a")).unwrap_err();
     assert!(said.contains("`std_fs::on(fs, || ...)`"), "{said}");
-    // At the call, and not in the module.
+    // The panic's location is the caller's, not one inside `std_fs`.
     assert!(said.contains("tests/std_fs/scope.rs"), "{said}");
 }
 
 #[test]
 fn the_disk_before_is_back_afterwards() {
-    on_new(|| {
+    on_new_disk(|| {
         fs::write("a", "outer").unwrap();
-        on_new(|| assert!(!fs::exists("a").unwrap()));
-        caught(|| on_new(|| panic!("in between"))).unwrap_err();
+        on_new_disk(|| assert!(!fs::exists("a").unwrap()));
+        caught(|| on_new_disk(|| panic!("in between"))).unwrap_err();
         assert_eq!(fs::read_to_string("a").unwrap(), "outer");
     });
     assert!(caught(fs::current).is_err());
@@ -35,7 +35,7 @@ fn the_disk_before_is_back_afterwards() {
 
 #[test]
 fn threads_of_the_module_are_on_the_same_disk() {
-    on_new(|| {
+    on_new_disk(|| {
         let mut log = File::create("log").unwrap();
         let spawned = thread::spawn(move || {
             log.write_all(b"line").unwrap();
@@ -63,7 +63,7 @@ fn an_open_directory_is_synced_by_the_name_that_it_has_now() {
         file.write_all(b"a").unwrap();
         file.sync_all().unwrap();
         fs::rename("new", "db").unwrap();
-        // Not this one.
+        // A decoy under the old name: the sync must reach "db".
         fs::create_dir("new").unwrap();
         dir.sync_all().unwrap();
         File::open(".").unwrap().sync_all().unwrap();
@@ -75,7 +75,7 @@ fn an_open_directory_is_synced_by_the_name_that_it_has_now() {
 /// The parent of a relative path may be empty, and that is no directory.
 #[test]
 fn the_empty_path_is_no_directory() {
-    on_new(|| {
+    on_new_disk(|| {
         let parent = Path::new("log").parent().unwrap();
         let error = File::open(parent).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::NotFound);
@@ -84,7 +84,7 @@ fn the_empty_path_is_no_directory() {
 
 #[test]
 fn a_lock_waits_for_another_thread_and_not_for_its_own() {
-    on_new(|| {
+    on_new_disk(|| {
         let open = || File::options().write(true).create(true).open("LOCK");
         let (here, there) = (open().unwrap(), open().unwrap());
         here.lock().unwrap();
@@ -107,11 +107,12 @@ fn a_lock_waits_for_another_thread_and_not_for_its_own() {
 
 #[test]
 fn what_a_simulated_disk_cannot_do_is_unsupported() {
-    on_new(|| {
+    on_new_disk(|| {
         fs::write("a", "").unwrap();
         let time = fs::metadata("a").unwrap().modified();
         assert_eq!(time.unwrap_err().kind(), ErrorKind::Unsupported);
-        let direct = File::options().read(true).custom_flags(0x4000).open("a");
+        let o_direct = 0x4000;
+        let direct = File::options().read(true).custom_flags(o_direct).open("a");
         assert_eq!(direct.unwrap_err().kind(), ErrorKind::Unsupported);
         let above = File::open("../a");
         assert_eq!(above.unwrap_err().kind(), ErrorKind::Unsupported);

@@ -1,5 +1,6 @@
-//! A small store as it is written against `std::fs`: a log that is appended to, and a
-//! checkpoint that replaces the last one by a rename. It can forget what it must do.
+//! A small key-value store on the `std::fs` API: an append-only log, and a checkpoint that is
+//! replaced by a rename. `super::fs` is the real or the simulated API. `forgets` plants a bug, by
+//! naming a step to skip, which `explored.rs` must then find.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Read, Write};
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::fs::{self, File, OpenOptions};
 use crate::explored::Step;
 
-/// A key, its value, and their checksum.
+/// The size of a record in bytes: key, value and CRC-32.
 const RECORD: usize = 6;
 
 pub struct Store {
@@ -98,7 +99,7 @@ fn record(key: u8, value: u8) -> [u8; RECORD] {
     record
 }
 
-/// How many bytes of `records` are whole records, up to the first that is not.
+/// Applies the records to `values`, up to the first damaged one. Returns the bytes consumed.
 fn replay(records: &[u8], values: &mut BTreeMap<u8, u8>) -> usize {
     let whole = records.chunks(RECORD).take_while(|found| {
         let is_whole = **found == record(found[0], *found.get(1).unwrap_or(&0));

@@ -1,10 +1,10 @@
-//! The engine's own source files, except for the module [`sync`]: here the scheduler `shuttle`
-//! decides which thread runs next. Tests try many interleavings, the same ones in each run, to find
-//! those in which a caller of the production host waits forever.
+//! Compiles the engine's source files a second time, with only the module [`sync`] replaced: here
+//! the scheduler `shuttle` decides which thread runs next. This crate's tests try many
+//! interleavings, deterministically, to find those in which a caller of `threads` waits forever.
 //!
-//! This is not a feature of the engine, because a feature is on for all tests of the same build.
+//! This is a crate and not a Cargo feature, because a feature would affect all tests of a build.
 
-// The tests use only a part of the engine, and its documentation is checked there.
+// The tests use only a part of the engine, and its documentation is checked in its own crate.
 #![allow(
     dead_code,
     unused_imports,

@@ -1,5 +1,5 @@
-//! Replaces `engine/src/sync.rs` in these tests, so it must have the same functions. The scheduler
-//! `shuttle` decides which thread runs next.
+//! Replaces `engine/src/sync.rs` when the engine is built for `shuttle`, a test scheduler that
+//! explores thread interleavings. Both files must offer the same functions and types.
 
 use std::io;
 use std::sync::PoisonError;
@@ -29,8 +29,7 @@ pub(crate) fn run<T>(job: Job<T>) -> T {
     shuttle::future::block_on(job)
 }
 
-/// Returns when the scheduler next runs this thread, as if the time was over then. (A wait for a
-/// condition of `shuttle` has no time limit.)
+/// Yields once, and returns as if timed out: `shuttle`'s condition variables have no timeouts.
 pub(crate) fn wait_at_most<'a, T>(
     _condition: &Condvar,
     mutex: &'a Mutex<T>,

@@ -1,4 +1,5 @@
-//! An open file of the store. Its operations are steps of a [`Job`](crate::job::Job).
+//! An open file of the store. The `async` methods do blocking I/O and then yield, which ends a step
+//! of the calling [`Job`](crate::job::Job). The simulator can crash between any two steps.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -22,7 +23,7 @@ pub(crate) struct Handle {
 
 #[derive(Clone)]
 enum Source {
-    Always(Arc<dyn File>),
+    AlwaysOpen(Arc<dyn File>),
     Pooled(Arc<Pooled>),
 }
 
@@ -35,15 +36,15 @@ impl fmt::Debug for Handle {
 impl Handle {
     pub(super) fn new(file: Box<dyn File>, path: PathBuf) -> Self {
         Handle {
-            file: Source::Always(file.into()),
+            file: Source::AlwaysOpen(file.into()),
             path: path.into(),
         }
     }
 
-    /// The same file in a pool, which may close it once it is released. The pool opens it again
-    /// by its current name.
+    /// Hands the file to the pool that limits the number of open files. After `release`, the pool
+    /// may close it, and reopen it by its current name.
     pub fn pooled(self, pool: &Pool) -> Self {
-        let Source::Always(file) = self.file else {
+        let Source::AlwaysOpen(file) = self.file else {
             return self;
         };
         let name = self.path.file_name().unwrap_or_default();
@@ -58,7 +59,7 @@ impl Handle {
     /// read.
     pub fn hold(&self) -> Result<()> {
         match &self.file {
-            Source::Always(_) => Ok(()),
+            Source::AlwaysOpen(_) => Ok(()),
             Source::Pooled(file) => file.hold().map_err(|e| self.error(Op::Open, e)),
         }
     }
@@ -73,7 +74,7 @@ impl Handle {
     /// The open file. The pool does not close it while the result exists.
     fn file(&self) -> Result<Cow<'_, Arc<dyn File>>> {
         match &self.file {
-            Source::Always(file) => Ok(Cow::Borrowed(file)),
+            Source::AlwaysOpen(file) => Ok(Cow::Borrowed(file)),
             Source::Pooled(file) => {
                 Ok(Cow::Owned(file.get().map_err(|e| self.error(Op::Open, e))?))
             }
@@ -170,8 +171,7 @@ impl Handle {
         Ok(done)
     }
 
-    /// Like [`Handle::read`], but all in the caller's step. This is for readers, which change
-    /// nothing.
+    /// Like [`Handle::read`], but without yielding. This is for readers, which change nothing.
     pub fn read_now(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         let file = self.file()?;
         let mut done = 0;
@@ -200,7 +200,7 @@ impl Handle {
 
     pub fn advise(&self, advice: Advice, offset: u64, len: u64) {
         match &self.file {
-            Source::Always(file) => file.advise(advice, offset, len),
+            Source::AlwaysOpen(file) => file.advise(advice, offset, len),
             Source::Pooled(file) => {
                 // This is not worth opening the file for.
                 if let Some(file) = file.get_open() {
@@ -210,7 +210,7 @@ impl Handle {
         }
     }
 
-    /// Like [`Handle::len`], but in the caller's step.
+    /// Like [`Handle::len`], but without yielding.
     pub fn len_now(&self) -> Result<u64> {
         let len = self.file()?.len();
         len.map_err(|e| self.error(Op::Len, e))
@@ -221,9 +221,8 @@ impl Handle {
         self.end_step(Op::Sync, result).await
     }
 
-    /// Frees the space of a file whose name was durably removed and that is not in use elsewhere.
-    /// Does so in pieces, because a filesystem frees a closed file all at once, and every sync
-    /// waits for that. `bytes` is the approximate length of the file.
+    /// Shrinks a durably unlinked, otherwise unused file in steps of `FREED` bytes. Just closing it
+    /// would free all space at once, and delay every sync. `bytes` is its approximate length.
     pub async fn free(self, bytes: u64) {
         if bytes <= FREED {
             return;
@@ -251,13 +250,13 @@ impl Handle {
     }
 }
 
-/// Lets the disk begin to write while more data is still to come, so that the sync at the end has
-/// little left to wait for.
+/// Starts write-back while more data is still to come, so that the final sync has little left to
+/// do. (It has nothing to do with a write-ahead log.)
 #[derive(Debug)]
 pub(crate) struct WriteAhead {
-    /// The disk was told to write everything up to here.
+    /// Write-back was requested up to this offset.
     begun: u64,
-    /// How many bytes it is told to write at once.
+    /// The minimum number of bytes for one request.
     every: u64,
 }
 

@@ -1,5 +1,7 @@
-//! The file operations of one directory, as steps of a [`Job`](crate::job::Job): after each one the
-//! job gives up its turn. Errors name the operation and the file.
+//! The file operations on a store's directory. Errors name the operation and the file.
+//!
+//! The `async` methods block on their I/O and then yield once, which ends a *step* of the calling
+//! [`Job`](crate::job::Job). Between steps, the simulator can run other work or crash the node.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,17 +17,15 @@ mod pool;
 pub(crate) use handle::{Handle, WriteAhead};
 pub(crate) use pool::Pool;
 
-/// Space is freed in pieces of this many bytes. With smaller pieces a sync waits less. But with
-/// pieces of half this size, a purge takes more than twice the time that the filesystem itself
-/// needs.
+/// A large file is freed this many bytes at a time, so that concurrent syncs are not held up for
+/// long. With half this size, a purge takes more than twice the time that the filesystem needs.
 pub(crate) const FREED: u64 = 512 << 10;
 
-/// A directory of a filesystem.
 #[derive(Debug, Clone)]
 pub(crate) struct Dir {
     fs: Arc<dyn Fs>,
     path: Arc<Path>,
-    /// The paths that are passed to `fs` are relative to the directory.
+    /// Whether `enter` has bound `fs` to this directory, so that it takes relative paths.
     is_entered: bool,
 }
 
@@ -46,7 +46,7 @@ impl Dir {
         }
     }
 
-    /// Keeps to this directory from here on, even if it is renamed: see [`Fs::in_dir`].
+    /// Binds to the directory itself, so that renaming it does no harm: see [`Fs::in_dir`].
     pub fn enter(self) -> Result<Self> {
         match self.fs.in_dir(&self.path) {
             Ok(Some(fs)) => Ok(Dir {
@@ -59,7 +59,7 @@ impl Dir {
         }
     }
 
-    /// Opens a file in the caller's step.
+    /// Opens a file without yielding.
     pub(super) fn open_now(&self, name: &str) -> io::Result<Box<dyn File>> {
         self.fs.open(&self.fs_path(name))
     }
@@ -86,7 +86,6 @@ impl Dir {
         &self.path
     }
 
-    /// The full path of a file.
     pub fn join(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
@@ -132,12 +131,12 @@ impl Dir {
         }
     }
 
-    /// See [`Fs::free_space`]. This changes nothing, and is not a step.
+    /// See [`Fs::free_space`]. Does not yield.
     pub fn free_space(&self) -> Option<u64> {
         self.fs.free_space(self.fs_dir())
     }
 
-    /// The error of an operation that found no space for this file.
+    /// Builds a "disk full" error for this file.
     pub fn no_space(&self, name: &str) -> Error {
         let full = io::ErrorKind::StorageFull.into();
         error(Op::Allocate, self.join(name), full)

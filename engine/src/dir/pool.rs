@@ -25,6 +25,7 @@ pub(crate) struct Pool {
     open: Arc<Mutex<VecDeque<Weak<Pooled>>>>,
 }
 
+/// One file of the pool. `file` is `None` while it is closed.
 pub(super) struct Pooled {
     pool: Pool,
     name: String,
@@ -41,7 +42,8 @@ impl fmt::Debug for Pooled {
 }
 
 impl Pool {
-    /// `dir` must have been entered. The pool allows at least one open file, even if `max` is 0.
+    /// `dir` must come from `Dir::enter`, so that files can be reopened after it was renamed. A
+    /// `max` of 0 counts as 1.
     pub fn new(dir: Dir, max: usize) -> Self {
         Pool {
             dir,
@@ -59,6 +61,7 @@ impl Pool {
         self.max
     }
 
+    /// Takes an open file into the pool. It is held until `Pooled::release`.
     pub(super) fn hold(&self, name: String, file: Arc<dyn File>) -> Arc<Pooled> {
         Arc::new(Pooled {
             pool: self.clone(),
@@ -97,6 +100,7 @@ impl Pool {
 }
 
 impl Pooled {
+    /// Returns the file, and reopens it if the pool has closed it.
     pub fn get(self: &Arc<Self>) -> io::Result<Arc<dyn File>> {
         if !self.is_used.load(Ordering::Relaxed) {
             self.is_used.store(true, Ordering::Relaxed);
@@ -122,7 +126,7 @@ impl Pooled {
         lock(&self.file).clone()
     }
 
-    /// Keeps the file open from now on.
+    /// Keeps the file open until `release`.
     pub fn hold(self: &Arc<Self>) -> io::Result<()> {
         {
             // The lock is needed because another thread may be closing the file at this moment.

@@ -16,29 +16,28 @@ use crate::job::run_now;
 use crate::log::segment::{self, Link, SegmentHeader};
 use crate::snapshot;
 
-/// How many bytes are copied at once.
-const COPY: usize = 1 << 20;
+const COPY_BYTES: usize = 1 << 20;
 
 impl Inspector {
-    /// Copies all files of the store to a new directory. The copy and its name are durable on
-    /// return.
+    /// Copies all files of the store to the directory `to`, and returns the number of bytes. The
+    /// copy and its name are durable on return.
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] with `AlreadyExists` if there is something under that name. After any other
-    /// error, above all a full disk, the copied files are removed again.
+    /// [`Error::Io`] with `AlreadyExists` if `to` exists and is not empty. If copying a file fails,
+    /// for example on a full disk, the files copied so far are removed.
     pub fn back_up(&self, to: &Path) -> Result<u64> {
         let copy = Dir::new(self.fs.clone(), to);
         if !run_now(copy.create())? && !run_now(copy.list())?.is_empty() {
             return Err(Error::exists(to));
         }
-        let ours = |name: &&String| {
+        let is_store_file = |name: &&String| {
             [hard_state::NAME, snapshot::NAME, commit_hint::NAME].contains(&name.as_str())
                 || segment::parse_name(name).is_some()
                 || is_unfinished(name)
         };
         let mut bytes = 0;
-        for name in self.names.iter().filter(ours) {
+        for name in self.names.iter().filter(is_store_file) {
             match self.copy_file(name, &copy) {
                 Ok(n) => bytes += n,
                 Err(e) => {
@@ -57,7 +56,7 @@ impl Inspector {
     fn copy_file(&self, name: &str, copy: &Dir) -> Result<u64> {
         let from = run_now(self.dir.open(name))?;
         let to = run_now(copy.create_new(name))?;
-        let mut buf = vec![0; COPY];
+        let mut buf = vec![0; COPY_BYTES];
         let mut at = 0;
         loop {
             let n = from.read_now(&mut buf, at)?;
@@ -72,7 +71,7 @@ impl Inspector {
     }
 
     /// Carries out the proposed repair. Its changes are durable on return. After a crash or an
-    /// error in the middle, another proposal leads to the same log.
+    /// error in the middle, proposing and repairing again leads to the same log.
     ///
     /// The inspector must come from [`Inspector::open_to_repair`], and nothing
     /// may have changed since the proposal.
@@ -88,7 +87,8 @@ impl Inspector {
             match action {
                 Action::RewriteSlot { .. } => {
                     let (mut file, _) = run_now(HardStateFile::open(&self.dir))?;
-                    run_now(file.recover(true))?;
+                    let may_be_outdated = true; // the bad slot may have been the newer one
+                    run_now(file.recover(may_be_outdated))?;
                 }
                 Action::EndLog {
                     before,
@@ -105,6 +105,8 @@ impl Inspector {
         Ok(())
     }
 
+    /// Ends the log before `base` by adding an empty segment there, which hides all older records
+    /// from `base` on. Its header states that the log is durable up to `floor`.
     fn create_segment(
         &self,
         base: Index,

@@ -1,6 +1,9 @@
-//! Checks whether each segment continues the one before it (their *joint*), and whether its records
-//! are good. It reads as an open does, but all records, and judges by the same rules.
-//! [`crate::recovery`] has those, and explains the *floor* and *torn* segments.
+//! Checks the log for `verify.rs`, and adds the problems to `Examined`. `check_chain` checks that
+//! each segment continues the previous one (their *joint*); then `check_records` reads all records.
+//! The rules are those of an open, in [`crate::recovery`].
+//!
+//! A *floor* is an index up to which a header or record states that the log was durable. *Torn*
+//! segments follow a break in the unsynced tail, so an open drops them.
 
 use super::look::{Found, SegmentFile};
 use super::problem::{Effect, Problem, ProblemKind};
@@ -16,7 +19,7 @@ use crate::recovery::decide::{self, Ending, Joint, Live, Missing};
 use crate::recovery::scan::{self, Records};
 
 impl Inspector {
-    /// Finds the segments that count, and whether each continues the one before.
+    /// Checks the joints, and sorts the live segments into `parts` of the log, `torn` and garbage.
     pub(super) fn check_chain(&self, examined: &mut Examined) -> Result<()> {
         let (snapshot_end, _) = examined.snapshot_end;
         let is_live = |i: &usize| examined.segments[*i].is_live();
@@ -110,16 +113,16 @@ impl Inspector {
         }
     }
 
-    /// Reads all records that count.
+    /// Reads the records of all `parts`, including those that an open would skip.
     pub(super) fn check_records(&self, examined: &mut Examined) -> Result<()> {
         let (snapshot_end, _) = examined.snapshot_end;
         let bases: Vec<Index> = examined.parts.iter().map(|part| part.base).collect();
         let durable = examined.floor.max(snapshot_end);
         // An open does not read the segments before this one.
-        let unproven = decide::first_to_read(&bases, durable).unwrap_or(0);
+        let first_unproven = decide::first_to_read(&bases, durable).unwrap_or(0);
         let mut at = 0;
         while at < examined.parts.len() {
-            let is_proven = at < unproven;
+            let is_proven = at < first_unproven;
             if let Some(bad) = self.check_part(at, is_proven, examined)? {
                 let name = examined.segments[examined.parts[at].segment].name.clone();
                 let index = examined.parts[at].end;
@@ -151,19 +154,19 @@ impl Inspector {
         self.check_torn(examined)
     }
 
-    /// Checks whether the log continues after the records of a segment. If not, returns what was
-    /// found there.
+    /// Reads the records of one segment. Returns `Some` if they end too early or before bad data.
+    /// `is_proven`: the segment is known to be durable, so an open does not read it.
     fn check_part(
         &self,
         at: usize,
         is_proven: bool,
         examined: &mut Examined,
-    ) -> Result<Option<Bad>> {
+    ) -> Result<Option<EarlyEnd>> {
         let next = examined.parts.get(at + 1).copied();
         let part = &mut examined.parts[at];
         let segment = &examined.segments[part.segment];
         let Some(header) = segment.good_header(examined.log_id) else {
-            return Ok(None); // a problem of its own
+            return Ok(None); // The bad header is reported separately.
         };
         // Only a segment that continues this one tells where this one's records end.
         let linked = next.filter(|next| next.is_linked);
@@ -207,7 +210,7 @@ impl Inspector {
         found.is_clean = next.is_none() && behind.is_clean;
         part.read = Some(found);
         let ends_well = found.is_clean && examined.torn.is_empty();
-        Ok((!ends_well).then_some(Bad {
+        Ok((!ends_well).then_some(EarlyEnd {
             offset: end.offset,
             floor: behind.floor,
         }))
@@ -253,13 +256,14 @@ impl Inspector {
 }
 
 /// Where a segment's records end too early.
-struct Bad {
+struct EarlyEnd {
     offset: u64,
-    /// Records after that state that everything up to here was durable.
+    /// The highest floor in the records after `offset`.
     floor: Index,
 }
 
-/// What it means that the log ends before `index`, although there is more data after that.
+/// Classifies a log that breaks off at `index`, given that it was durable up to `known`:
+/// corruption if durable entries are lost, otherwise a torn tail.
 fn bad_end(index: Index, known: Index, corruption: Corruption) -> (ProblemKind, Effect) {
     match decide::ending(index, known, false) {
         Ending::Corrupt => (ProblemKind::Corrupt(corruption), Effect::Refuses),
@@ -267,7 +271,7 @@ fn bad_end(index: Index, known: Index, corruption: Corruption) -> (ProblemKind, 
     }
 }
 
-/// The index from which on a segment counts.
+/// The first index of a segment: from its header or, if that is bad, from its name.
 pub(super) fn base_of(segment: &SegmentFile) -> Index {
     match &segment.header {
         Found::Good(header) => header.base,

@@ -1,4 +1,5 @@
-//! Passes on everything that is in a directory, piece by piece, without judging it.
+//! Walks the contents of a store's directory for `afterimage log dump`, which prints them. Damaged
+//! parts are items like the others; `verify.rs` decides what they mean for the store.
 
 use super::walk::{Piece, Walk};
 use super::{Found, Inspector, SegmentFile};
@@ -15,7 +16,7 @@ use crate::snapshot;
 /// and its chunks, each segment and its pieces, the other files.
 #[derive(Debug)]
 pub enum Item<'a> {
-    /// A slot of the hard state, 0 or 1. `counts`: it is the newer one.
+    /// A slot of the hard state, 0 or 1. `counts`: it is the newest valid slot, the one in effect.
     Slot {
         number: usize,
         slot: &'a Found<Slot>,
@@ -40,9 +41,9 @@ pub enum Item<'a> {
         len: u64,
         segment: &'a SegmentFile,
     },
-    /// A piece of the last segment that was passed on.
+    /// A record or another part of the preceding `Segment`.
     Piece(&'a Piece),
-    /// The rest of the last file cannot be read.
+    /// The rest of the preceding snapshot or segment cannot be read.
     Unreadable(Error),
     /// A file that is none of the above.
     Other {
@@ -51,7 +52,7 @@ pub enum Item<'a> {
 }
 
 impl Inspector {
-    /// Passes everything that is there to `visit`, until that fails.
+    /// Calls `visit` for each item, and stops at its first error.
     ///
     /// # Errors
     ///
@@ -94,7 +95,7 @@ impl Inspector {
         Ok(())
     }
 
-    /// Returns the generation below which segments are dead.
+    /// Returns the snapshot's `min_generation`, or 0: segments of lower generations are obsolete.
     fn dump_snapshot<E: From<Error>>(
         &self,
         visit: &mut impl FnMut(Item<'_>) -> Result<(), E>,
@@ -138,7 +139,7 @@ impl Inspector {
             segment,
         })?;
         let (Ok(file), Found::Good(header)) = (file, &segment.header) else {
-            return Ok(()); // the header says why
+            return Ok(()); // `segment.header` has reported the error.
         };
         let mut walk = match Walk::new(&file, header) {
             Ok(walk) => walk,

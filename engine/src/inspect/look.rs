@@ -1,6 +1,6 @@
-//! Reads what the other parts of an [`Inspector`] begin with: the slots of the hard state, the
-//! snapshot, and the header of each segment. Bad data is a result here ([`Found`]), not an error.
-//! No record is read here.
+//! The first stage of an inspection: reads the two slots (copies) of the hard state, the snapshot,
+//! and the header of each log segment, but no log record. Bad data is a result here ([`Found`]),
+//! not an error, so that the [`Inspector`] can go on and report it.
 
 use super::{Inspector, is_read_error};
 use crate::bytes::{SECTOR, Sector};
@@ -18,7 +18,7 @@ use crate::snapshot::{self, Header as SnapshotHeader};
 #[derive(Debug, Clone)]
 pub enum Found<T> {
     Good(T),
-    /// The data is not what belongs there.
+    /// The bytes do not decode.
     Bad,
     /// The data has this newer version of the format.
     Newer(u32),
@@ -65,9 +65,9 @@ impl<T> Found<T> {
 #[derive(Debug, Clone)]
 pub struct SegmentFile {
     pub name: String,
-    /// The base in the name.
+    /// The index of its first entry, according to the file name.
     pub base: Index,
-    /// The generation in the name.
+    /// Also from the file name. A newer segment has a higher generation.
     pub generation: u64,
     pub header: Found<SegmentHeader>,
     pub state: SegmentState,
@@ -76,12 +76,11 @@ pub struct SegmentFile {
 /// The role of a segment in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SegmentState {
-    /// It is part of the log. Its records below `until` count; from there on the next segment
-    /// does.
+    /// It is part of the log. The next segment, if there is one, takes over at index `until`.
     Live { until: Option<Index> },
     /// A segment of a higher generation replaced it.
     Hidden,
-    /// The snapshot discarded it.
+    /// An installed snapshot discarded the log that it belonged to.
     Dead,
 }
 
@@ -97,7 +96,7 @@ impl SegmentFile {
         matches!(self.state, SegmentState::Live { .. })
     }
 
-    /// The index from which on the next segment counts instead of this one.
+    /// The index at which the next live segment takes over.
     pub(super) fn next_base(&self) -> Option<Index> {
         match self.state {
             SegmentState::Live { until } => until,
@@ -122,7 +121,7 @@ pub(super) struct Chunk {
     pub offset: u64,
     /// Bytes of data.
     pub len: usize,
-    /// `None`: the CRC is wrong.
+    /// `None`: the chunk is cut short, or its CRC is wrong.
     pub crc: Option<u32>,
 }
 
@@ -145,12 +144,12 @@ impl SnapshotFile {
                 let got = self.file.read_now(&mut bytes, offset)?;
                 let crc = bytes.split_off(bytes.len() - 4);
                 let whole = bytes.len() == len && got == len + 4;
-                let right = chunks.crc(number, &bytes);
+                let computed = chunks.crc(number, &bytes);
                 Ok(Chunk {
                     number,
                     offset,
                     len,
-                    crc: (whole && right.to_le_bytes() == crc[..]).then_some(right),
+                    crc: (whole && computed.to_le_bytes() == crc[..]).then_some(computed),
                 })
             })
     }
@@ -212,8 +211,8 @@ impl Inspector {
         }))
     }
 
-    /// Every segment, in the order of names, and whether it counts. If a header is bad, the name
-    /// is used instead.
+    /// Every segment with its role, sorted by name. `min_generation` is from the snapshot's header.
+    /// If a segment's header is bad, its base and generation are taken from its name.
     pub(super) fn segments(&self, min_generation: u64) -> Result<Vec<SegmentFile>> {
         let mut segments = Vec::new();
         let mut headers = Vec::new();

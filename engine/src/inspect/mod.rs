@@ -1,14 +1,13 @@
 //! Examines a directory without opening it as a store, and repairs it on request.
 //!
-//! An open changes the directory: it writes the records again that are not proven durable, and
-//! removes unfinished files. But to find out what is on the disk, above all when the store refuses
-//! to open, nothing must be changed.
+//! Opening a store changes its directory: it rewrites records that may not be durable, and removes
+//! temporary files. A diagnosis must change nothing, above all if the store refuses to open. The
+//! command `afterimage log` is built on this module.
 //!
-//! - [`Inspector::dump`] passes on everything that is there, in whatever state it is, piece by
-//!   piece.
-//! - [`Inspector::verify`] reads everything, tells whether the store would open (with the code
+//! - [`Inspector::dump`] passes the contents to a callback item by item, damaged or not.
+//! - [`Inspector::verify`] reads everything, reports whether the store would open (using the code
 //!   that opens it), and names each problem with file, offset and remedy.
-//! - [`Inspector::propose`] tells what would repair the directory and what would be lost;
+//! - [`Inspector::propose`] reports what would repair the directory and what would be lost;
 //!   [`Inspector::back_up`] and [`Inspector::carry_out`] do it.
 //!
 //! Memory use: one piece of a file, or one record or snapshot chunk if that is larger, and a few
@@ -49,7 +48,7 @@ use crate::snapshot;
 pub struct Inspector {
     fs: Arc<dyn Fs>,
     dir: Dir,
-    /// Sorted.
+    /// The file names in the directory, sorted.
     names: Vec<String>,
     _lock: Option<Box<dyn Lock>>,
 }
@@ -74,8 +73,8 @@ impl Inspector {
         Self::with_lock(fs, dir, lock)
     }
 
-    /// The same, to carry out a repair: no other process can open the directory until the
-    /// inspector is dropped.
+    /// Like [`Inspector::open`], but for a repair: it always takes the lock, and creates the lock
+    /// file if there is none.
     ///
     /// # Errors
     ///
@@ -128,8 +127,8 @@ impl fmt::Debug for Inspector {
     }
 }
 
-/// An interrupted first open of a store counts too. It leaves a lock file, or an unfinished hard
-/// state.
+/// Fails unless the directory has a file of a store. A lock file or a temporary file is enough,
+/// since an interrupted first open leaves nothing else.
 fn check_is_ours(dir: &Dir, names: &[String]) -> Result<()> {
     let ours = |name: &String| {
         [LOCK, hard_state::NAME, snapshot::NAME].contains(&name.as_str())

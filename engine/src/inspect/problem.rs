@@ -1,4 +1,5 @@
-//! The problems that a store's directory can have, and the remedy for each.
+//! The problems that inspecting a store's directory can find, with the description and the advice
+//! that `afterimage log verify` prints for each.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -39,15 +40,15 @@ impl Effect {
 /// What is wrong.
 #[derive(Debug, Clone)]
 pub enum ProblemKind {
-    /// The error with which an open refuses.
+    /// Corruption for which an open returns an error.
     Corrupt(Corruption),
     /// A newer build wrote it.
     Version { found: u32, known: u32 },
     /// The operating system could not read it.
     Unreadable(Error),
-    /// A segment begins after a snapshot that ended here, and there is no such snapshot.
+    /// A segment continues a snapshot that ended at `last`, but that snapshot is missing.
     NoSnapshot { last: Index },
-    /// A segment has the name of another one. `truth` is the name that its header states.
+    /// A segment's file name does not match its header. `truth` is the name that would.
     Misnamed { truth: String },
     /// One slot of the hard state is bad. `term` is from the other one.
     Slot { term: Term },

@@ -1,10 +1,11 @@
-//! Proposes how to repair a directory, and tells what would be lost. `carry_out.rs` does it.
+//! Proposes how to repair a directory, and reports what would be lost. `carry_out.rs` applies it.
 //!
-//! The format makes this easy: a segment of a new generation hides every record from its base on,
-//! in whichever file it is. So to end the log before a record that cannot be read, one new file
-//! is created by an atomic rename. No existing data is overwritten or shortened. Files that make
-//! an open refuse are removed only after that. Otherwise the records that they had hidden would
-//! come back.
+//! A segment of a new generation hides all older records from its first index (its *base*) on. So
+//! to end the log before an unreadable record, one new file is created by an atomic rename. No
+//! record is overwritten or cut off. Files that prevent an open are removed only after that, or the
+//! records that they had hidden would come back.
+//!
+//! A *part* is a live segment, and a *run* is an unbroken sequence of parts (see `runs.rs`).
 
 use super::Inspector;
 use super::chain::base_of;
@@ -34,10 +35,10 @@ pub struct Repair {
 /// One step of a repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Write the hard state that counts into the bad slot.
+    /// Copy the current hard state into the damaged one of its file's two slots.
     RewriteSlot { number: u64 },
-    /// Begin a segment of this generation at this index, so that the log ends before it. `last`:
-    /// the file and the offset at which the last remaining record ends.
+    /// End the log by starting a new segment at index `before`. `link` refers to the last remaining
+    /// record, and `last` is its file and end offset.
     EndLog {
         before: Index,
         /// Everything up to here is known to be durable.
@@ -104,7 +105,7 @@ impl Inspector {
                     removals.push(Action::Remove { name, why });
                 }
                 Mend::Log => {}
-                Mend::No => repair.unmended.push(problem.clone()),
+                Mend::Impossible => repair.unmended.push(problem.clone()),
             }
         }
         if repair.is_possible() {
@@ -115,7 +116,7 @@ impl Inspector {
         Ok(repair)
     }
 
-    /// If the log loses anything, the commit hint may refer to that, so it is removed.
+    /// Removes the commit hint if the repair drops anything, since it may point at a lost entry.
     fn forget_hint(&self, repair: &Repair, removals: &mut Vec<Action>) {
         let ends_log = |action: &Action| matches!(action, Action::EndLog { .. });
         let loses = repair.actions.iter().any(ends_log) || !removals.is_empty();
@@ -204,7 +205,8 @@ impl Inspector {
                 self.link_to(segment, header, before)?
             };
             last = self.file_of(examined, &link);
-            // The remaining records may be only in the page cache.
+            // The remaining records may be only in the page cache, so claim no more as durable than
+            // the existing headers do.
             let headers =
                 (examined.parts.iter()).filter_map(|part| examined.good_header(part.segment));
             let known = headers.map(|header| header.floor).max();
@@ -299,7 +301,7 @@ enum Mend {
     Remove(&'static str),
     /// The changes to the log that `end_log` proposes repair it.
     Log,
-    No,
+    Impossible,
 }
 
 fn mend(problem: &Problem) -> Mend {
@@ -311,19 +313,19 @@ fn mend(problem: &Problem) -> Mend {
         ProblemKind::Corrupt(what) => match what {
             // There is no snapshot, so nothing would be left of the log. The missing entries are
             // the beginning of the state machine's history.
-            Corruption::Gap { from, .. } if *from == Index(1) => Mend::No,
+            Corruption::Gap { from, .. } if *from == Index(1) => Mend::Impossible,
             Corruption::DurableRecord | Corruption::BrokenChain | Corruption::Gap { .. } => {
                 Mend::Log
             }
-            // Here too, nothing would be left.
-            Corruption::Committed { from, .. } if *from == Index(1) => Mend::No,
+            // With entry 1 missing, nothing would be left of the log either.
+            Corruption::Committed { from, .. } if *from == Index(1) => Mend::Impossible,
             Corruption::Committed { .. } => Mend::Remove(HINT_BEYOND),
             Corruption::Foreign if is_segment => Mend::Remove("it belongs to another log"),
-            // At another offset, two segments have the same generation, and nothing tells which
-            // of them is right.
+            // Offset 0 means a bad header. Any other offset means that two segments have the same
+            // generation, and there is no way to know which is right.
             Corruption::SegmentHeader if problem.offset == 0 => Mend::Remove("its header is bad"),
-            _ => Mend::No,
+            _ => Mend::Impossible,
         },
-        _ => Mend::No,
+        _ => Mend::Impossible,
     }
 }

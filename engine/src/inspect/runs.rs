@@ -1,4 +1,4 @@
-//! Finds the part of a damaged log that a repair can keep. There is no I/O here.
+//! Finds the part of a damaged log that `repair.rs` can keep. `chain.rs` has read the segments.
 //!
 //! The live segments are a chain: each begins where the one before it ends. A bad record, a
 //! missing segment or a wrong link breaks the chain into unbroken runs. A log may begin anywhere
@@ -7,13 +7,13 @@
 
 use crate::ids::Index;
 
-/// A live segment, and what it holds.
+/// A live segment (one that is still part of the log), with the entries `base..end`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Part {
     /// Its position among all segments.
     pub segment: usize,
     pub base: Index,
-    /// The index after the last record that counts and can be read.
+    /// The index after the last readable record that the next segment does not replace.
     pub end: Index,
     /// Whether this segment continues the one before it.
     pub is_linked: bool,
@@ -33,7 +33,7 @@ pub(super) struct Read {
 /// Consecutive segments without a break.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Run {
-    /// Positions of the first and the last segment.
+    /// Positions of the first and the last segment in the list of `Part`s.
     pub first: usize,
     pub last: usize,
     pub from: Index,

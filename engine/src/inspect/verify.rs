@@ -1,7 +1,8 @@
-//! Verifies a directory: reads everything in it, and names each problem.
+//! Checks a store's directory without changing it, for `afterimage log verify` and before a repair.
+//! `chain.rs` checks the log's records; all else is here. Offsets are those of `docs/format.md`.
 //!
-//! `chain.rs` checks the log's records; all else is here. A *live* segment is one that is part of
-//! the log. The offsets in problems are those of the fields in `docs/format.md`.
+//! A segment (log file) is *live* if it is part of the log, and *dead* if a snapshot discarded it.
+//! A problem `Refuses` if the store does not open, and `Lurks` if only a later read fails.
 
 use super::look::{Chunk, Found, SegmentFile, SegmentState, SnapshotFile};
 use super::problem::{Effect, Problem, ProblemKind};
@@ -54,11 +55,11 @@ pub(super) struct Examined {
     /// Last index and term; (0, 0) without a snapshot.
     pub snapshot_end: (Index, Term),
     pub min_generation: u64,
-    /// All segments, in the order of their bases.
+    /// All segments, sorted by base (the index of their first record).
     pub segments: Vec<SegmentFile>,
-    /// The log's segments, and what they hold.
+    /// The live segments, each with its range of the log.
     pub parts: Vec<Part>,
-    /// Positions of the segments that an open tears off with the tail: see
+    /// Indexes into `segments` of those that an open drops as part of a torn tail: see
     /// [`Report::torn_segments`].
     pub torn: Vec<usize>,
     /// The highest index that any header states to be durable.
@@ -66,7 +67,7 @@ pub(super) struct Examined {
 }
 
 impl Examined {
-    /// The header of the segment at this position, if it is what the name says.
+    /// The header of `segments[at]`, if it is valid and matches the file name.
     pub fn good_header(&self, at: usize) -> Option<&SegmentHeader> {
         self.segments[at].good_header(self.log_id)
     }
@@ -141,6 +142,7 @@ impl Inspector {
         self.problem(name, offset, what, Effect::Refuses)
     }
 
+    /// Checks the hard state file: two *slots*, which take turns to store the term and vote.
     fn check_slots(&self) -> Result<Vec<Problem>> {
         let refuses = |what| Ok(vec![self.refuses(hard_state::NAME, 0, what)]);
         let Some(slots) = self.slots()? else {
@@ -165,7 +167,7 @@ impl Inspector {
         }
     }
 
-    /// A bad slot that held nothing newer is not a problem: the next open writes it again.
+    /// A bad slot is harmless if `other` is provably newer: the next open rewrites it.
     fn bad_slot(&self, number: u64, other: &Slot) -> Result<Vec<Problem>> {
         if other.is_newer_than(&self.sector(hard_state::NAME, number)?) {
             return Ok(Vec::new());
@@ -206,7 +208,7 @@ impl Inspector {
             let what = ProblemKind::Corrupt(Corruption::SnapshotHeader);
             problems.push(refuses(SECTOR as u64, what));
         } else if log_id.is_some_and(|id| id != header.log_id) {
-            problems.push(refuses(16, ProblemKind::Corrupt(Corruption::Foreign)));
+            problems.push(refuses(16, ProblemKind::Corrupt(Corruption::Foreign))); // at the log ID
         } else {
             problems.extend(self.check_chunks(&file));
         }
@@ -216,7 +218,7 @@ impl Inspector {
 
     fn check_chunks(&self, file: &SnapshotFile) -> Option<Problem> {
         let mut sum = crc32fast::Hasher::new();
-        // All bad chunks are one problem, because their number has no limit.
+        // Report all bad chunks as one problem, since there may be very many.
         let mut first_bad = None;
         let mut bad = 0;
         for chunk in file.read_chunks() {
@@ -234,7 +236,7 @@ impl Inspector {
         }
         let (offset, what) = match first_bad {
             Some((first, offset)) => (offset, ProblemKind::Chunks { first, bad }),
-            None if sum.finalize() != file.header.data_crc => (56, ProblemKind::Sum),
+            None if sum.finalize() != file.header.data_crc => (56, ProblemKind::Sum), // at the CRC
             None => return None,
         };
         Some(self.problem(snapshot::NAME, offset, what, Effect::Lurks))
@@ -278,14 +280,14 @@ impl Inspector {
                 Found::Newer(found) => (0, version(*found)),
                 Found::Failed(e) => (0, ProblemKind::Unreadable(e.clone())),
                 Found::Good(header) if examined.log_id.is_some_and(|id| id != header.log_id) => {
-                    (16, ProblemKind::Corrupt(Corruption::Foreign))
+                    (16, ProblemKind::Corrupt(Corruption::Foreign)) // at the log ID
                 }
                 Found::Good(header) if header.file_name() != segment.name => {
                     let truth = header.file_name();
                     (0, ProblemKind::Misnamed { truth })
                 }
                 Found::Good(header) if generations.contains(&header.generation) => {
-                    (32, ProblemKind::Corrupt(Corruption::SegmentHeader))
+                    (32, ProblemKind::Corrupt(Corruption::SegmentHeader)) // at the generation
                 }
                 Found::Good(header) => {
                     generations.push(header.generation);
@@ -298,8 +300,8 @@ impl Inspector {
         }
     }
 
-    /// Checks the log against the commit hint, which proves what was durable. An open checks this
-    /// last, so it may have refused before.
+    /// Checks that the log reaches the commit hint, a stored index that was committed and durable.
+    /// `examined.opens` may not show this, because an open checks it last.
     fn check_hint(&self, examined: &mut Examined) -> Result<()> {
         let Some(log_id) = examined.log_id.filter(|_| self.has(commit_hint::NAME)) else {
             return Ok(());
@@ -307,7 +309,7 @@ impl Inspector {
         let (snapshot_end, _) = examined.snapshot_end;
         let log_end = match examined.parts.last() {
             Some(last) if last.read.is_some() => last.end.prev(),
-            Some(_) => return Ok(()), // a problem of its own
+            Some(_) => return Ok(()), // the unreadable segment is reported separately
             None => Index(0),
         };
         let end = log_end.max(snapshot_end);

@@ -1,4 +1,5 @@
-//! Splits a segment's bytes, whatever they contain, into records, noise and prepared space.
+//! Splits a possibly damaged segment file into records, noise and preallocated zeros. After bad
+//! bytes it searches for the next valid record. Callers repeat `Walk::step` until it is `None`.
 
 use crate::bytes::first_nonzero;
 use crate::dir::Handle;
@@ -10,7 +11,7 @@ use crate::log::segment::{Mark, SegmentHeader, start_mark};
 
 /// How many bytes are read at once: few enough to stay in the processor's cache.
 const READ: u64 = 256 << 10;
-/// The disk reads at least this many bytes ahead meanwhile, and up to twice as many.
+/// The kernel is asked to read ahead by at least this many bytes, and up to twice as many.
 const AHEAD: u64 = 2 << 20;
 /// Every record begins at a multiple of this.
 const ALIGN: u64 = 8;
@@ -23,17 +24,17 @@ pub enum Piece {
         offset: u64,
         header: RecordHeader,
         crc: u32,
-        /// It continues the previous record: its place, index, term and CRC fit.
+        /// It continues the previous record: its offset, index, term and `prev_crc` fit.
         follows: bool,
     },
-    /// Bytes that are not a record; also zeros, if there is a record after them. `header`: they
-    /// begin with the valid header of one.
+    /// Bytes that are not a record, including zeros between records. `header` is set if they begin
+    /// with a valid record header.
     Noise {
         offset: u64,
         len: u64,
         header: Option<RecordHeader>,
     },
-    /// Zeros up to the end of the file: prepared space.
+    /// Zeros up to the end of the file: preallocated space.
     Zeros { offset: u64, len: u64 },
 }
 
@@ -49,7 +50,7 @@ pub(super) struct Walk<'a> {
     /// The bytes that were read last, from `window_offset` on.
     window: Vec<u8>,
     window_offset: u64,
-    /// A read past this offset tells the disk to read further ahead.
+    /// A read past this offset triggers the next read-ahead.
     ahead: u64,
 }
 
@@ -96,7 +97,7 @@ impl<'a> Walk<'a> {
         }))
     }
 
-    /// The bytes at `offset` are not a record. Finds out how far they reach.
+    /// There is no record at `offset`. Returns the noise or zeros there, and moves past them.
     fn search(&mut self, offset: u64) -> Result<Piece> {
         let seed = self.seed.clone();
         let first = self.bytes(offset, HEADER.min((self.len - offset) as usize))?;
@@ -136,7 +137,7 @@ impl<'a> Walk<'a> {
         })
     }
 
-    /// The record at `at`, if there is one. It is found faster if `guess` is its index.
+    /// The header and CRC of the record at `at`, if any. A right `guess` of its index saves time.
     fn parse(&mut self, at: u64, guess: Option<Index>) -> Result<Option<(RecordHeader, u32)>> {
         let (available, seed) = (self.len - at, self.seed.clone());
         let mut want = HEADER;

@@ -1,4 +1,5 @@
-//! The format of the log's files (*segments*), and how their records are found and read.
+//! The log's files (*segments*). `segment` and `record` define the format, `scan` validates
+//! records, `places` remembers their offsets, and `open_segment` reads them. `tasks` writes them.
 
 pub(crate) mod open_segment;
 pub(crate) mod places;

@@ -1,6 +1,6 @@
-//! A segment whose file is open, and how its records are read: in order with a [`Cursor`], or one
-//! by its index. A record's *place* is its offset in the file; places are learnt as records are
-//! written or read. The format is in `segment.rs`.
+//! Reads the records of an open segment (one file of the log): in order with a [`Cursor`], or one
+//! by its index. A record's *place* is its offset in the file; places are remembered as records are
+//! written or read. The format is in `segment.rs`. A `rule!` is always true in production.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ const READ: usize = 64 << 10;
 const READ_MIN: usize = 4 << 10;
 const READ_MAX: usize = 1 << 20;
 /// Up to this many bytes are read without an allocation: usually enough for one record.
-const SMALL: usize = 2 << 10;
+const STACK_BUFFER: usize = 2 << 10;
 
-/// A live segment. It can be read while it is being written, because readers ask only for records
-/// that the writer has finished.
+/// A segment of the log. It can be read while it is being written, because readers ask only for
+/// records that the writer has finished.
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub header: SegmentHeader,
@@ -163,7 +163,7 @@ impl Segment {
         Ok(entries)
     }
 
-    /// An upper limit for the number of bytes that hold these records, if their places are known.
+    /// An upper bound on the bytes that hold these records; `usize::MAX` if a place is unknown.
     fn len_of(&self, from: Index, to: Index) -> usize {
         let places = self.places();
         if to >= places.end().index {
@@ -194,7 +194,7 @@ impl Segment {
             }
         };
         let len = (bytes.end - bytes.start) as usize;
-        let mut small = [0; SMALL];
+        let mut small = [0; STACK_BUFFER];
         let mut large = Vec::new();
         let buf = if let Some(buf) = small.get_mut(..len) {
             buf

@@ -1,4 +1,5 @@
-//! Remembers where a segment's records begin, so that one is found by its index without a scan.
+//! A sparse in-memory index of one segment (log file), so that `open_segment.rs` finds a record
+//! without scanning the file. A *place* is the offset at which a record begins.
 
 use std::ops::Range;
 
@@ -7,7 +8,7 @@ use crate::ids::Index;
 
 /// There is at most one known place per this many bytes, so the places take at most 0.4 % of the
 /// log's size. A read by index reads everything between two places at once.
-const APART: u64 = 1 << 10;
+const BYTES_PER_PLACE: u64 = 1 << 10;
 /// An allowance in bytes, so that short records at the start of a segment have places too.
 const SLACK: u64 = 64 << 10;
 /// Every record begins at a multiple of this.
@@ -17,7 +18,7 @@ const ALIGN: u64 = 8;
 #[derive(Debug)]
 pub(crate) struct Places {
     base: Index,
-    /// Offsets divided by [`ALIGN`]. The first one is that of the base.
+    /// The offsets of the records `base`, `base + every`, ..., divided by [`ALIGN`].
     known: Vec<u32>,
     /// The number of records from one known place to the next.
     every: u64,
@@ -39,7 +40,7 @@ impl Places {
         self.end
     }
 
-    /// Notes that a record ends here. All records before it are complete.
+    /// Notes that a complete record ends at `mark`, where the record `mark.index` will begin.
     pub fn push(&mut self, mark: Mark) {
         if mark.index != self.end.index.next() {
             return; // already known, or not the next one
@@ -52,7 +53,7 @@ impl Places {
         // An offset that is too large is left out: that record is found from the last known
         // place, in more steps.
         self.known.extend(u32::try_from(mark.offset / ALIGN));
-        if self.known.len() as u64 * APART > mark.offset + SLACK {
+        if self.known.len() as u64 * BYTES_PER_PLACE > mark.offset + SLACK {
             // Keep every second place, beginning with the first.
             let mut is_kept = false;
             self.known.retain(|_| {
@@ -63,8 +64,8 @@ impl Places {
         }
     }
 
-    /// A record at or before `index`, and the bytes from there to the next known place. The
-    /// record `index` is among them. `index` must be before the end.
+    /// The nearest record at or before `index` whose place is known, and the byte range from there
+    /// to the next known place. The range contains the record `index`, which must be before `end`.
     pub fn around(&self, index: Index) -> (Index, Range<u64>) {
         assert!(self.base <= index && index < self.end.index);
         let offset = |place: &u32| u64::from(*place) * ALIGN;
@@ -91,7 +92,7 @@ mod tests {
         }
     }
 
-    /// Checks that each record is found, for records of these lengths, one after the other.
+    /// Pushes records of these lengths, from index 7 at offset 512, and checks that each is found.
     fn check(lengths: impl Iterator<Item = u64>) -> Places {
         let mut places = Places::new(mark(7, 512));
         let mut ends = vec![512];
@@ -108,7 +109,8 @@ mod tests {
             assert_eq!(bytes.start, ends[(from.0 - 7) as usize]);
             assert!(record[1] <= bytes.end);
         }
-        assert!(places.known.len() as u64 * APART <= ends.last().unwrap() + SLACK + APART);
+        let covered = places.known.len() as u64 * BYTES_PER_PLACE;
+        assert!(covered <= ends.last().unwrap() + SLACK + BYTES_PER_PLACE);
         places
     }
 

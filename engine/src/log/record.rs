@@ -1,5 +1,5 @@
-//! One record of a segment: an entry, the CRC of the record before it, and its own CRC. A *frame*
-//! is all bytes of a record.
+//! Encodes and parses one record of a segment (log file): an entry, the CRC of the record before
+//! it, and its own CRC. A *frame* is all bytes of a record. The *nonce* is random for each segment.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -11,7 +11,7 @@
 //! | 16 | 8 | `term` |
 //! | 24 | 8 | `timestamp`: ms since the epoch |
 //! | 32 | 4 | `prev_crc`: the CRC of the record before |
-//! | 36 | 4 | `sync_floor_delta`: `index` less the highest index that was known to be durable when this was written |
+//! | 36 | 4 | `sync_floor_delta`: `index` minus the highest index known durable at the write |
 //! | 40 | n | data |
 //! | 40 + n | 0..7 | zeros, so that the frame's length is a multiple of 8 |
 //! | | 4 | `crc` over all before, seeded with the segment's nonce |
@@ -154,7 +154,7 @@ pub(crate) fn encode(
     let mut header = [0; HEADER];
     Put::new(&mut header)
         .u32(len_field)
-        .bytes(&[entry.kind as u8, 0, 0, 0])
+        .bytes(&[entry.kind as u8, 0, 0, 0]) // kind, flags, room for `header_crc`
         .u64(entry.index.0)
         .u64(entry.term.0)
         .i64(entry.timestamp_ms)
@@ -221,7 +221,7 @@ pub(crate) fn parse_seeded(bytes: &[u8], available: u64, seed: &Seed) -> Parsed 
 
 /// Like [`parse`], but faster if the record there has the index `guess`.
 pub(crate) fn parse_guessing(bytes: &[u8], available: u64, seed: &Seed, guess: Index) -> Parsed {
-    match whole(bytes, available, seed, guess) {
+    match try_guess(bytes, available, seed, guess) {
         Some((header, crc)) => Parsed::Record { header, crc },
         None => parse_seeded(bytes, available, seed),
     }
@@ -229,7 +229,12 @@ pub(crate) fn parse_guessing(bytes: &[u8], available: u64, seed: &Seed, guess: I
 
 /// The record at the start of `bytes`, if it is complete and has this index. Its CRC covers the
 /// header too, so the header's own CRC need not be checked.
-fn whole(bytes: &[u8], available: u64, seed: &Seed, index: Index) -> Option<(RecordHeader, u32)> {
+fn try_guess(
+    bytes: &[u8],
+    available: u64,
+    seed: &Seed,
+    index: Index,
+) -> Option<(RecordHeader, u32)> {
     let header = RecordHeader::decode_fields(bytes.first_chunk()?)?;
     if header.index != index || header.frame_len() as u64 > available {
         return None;
@@ -328,7 +333,7 @@ mod tests {
             header[6..8].copy_from_slice(&crc);
             RecordHeader::decode(&header, 5)
         };
-        let (len, flags, index) = (0, 5, 8);
+        let (len, flags, index) = (0, 5, 8); // offsets in the header
         assert!(decode(index, &NUMBER_MAX.to_le_bytes()).is_some());
         assert!(decode(index, &(NUMBER_MAX + 1).to_le_bytes()).is_none());
         assert!(decode(index, &u64::MAX.to_le_bytes()).is_none());

@@ -1,5 +1,6 @@
-//! Finds the records of a segment one after the other, and checks that each continues the one
-//! before it (the *chain*). There is no I/O here: the caller reads the file.
+//! Parses the records of a segment (one file of the log) in order, and checks that each continues
+//! the one before it (the *chain*). There is no I/O here: when `step` returns `Need`, the caller
+//! reads the file into `space`, calls `filled`, and steps again.
 
 use std::ops::Range;
 
@@ -12,6 +13,7 @@ use crate::rule::rule;
 /// A position in a segment, and the bytes that were read from there on.
 #[derive(Debug)]
 pub(crate) struct Scan {
+    /// The CRC seed, from the segment's nonce. It makes records of other segments invalid here.
     seed: Seed,
     /// Where the next record is expected.
     pub next: Mark,
@@ -53,7 +55,7 @@ impl Scan {
         }
     }
 
-    /// Begins at a record that was found at this offset before.
+    /// Begins at a record with a known offset. Its link to the previous record is not checked.
     pub fn at_place(index: Index, offset: u64, nonce: u64) -> Self {
         let next = Mark {
             index,
@@ -78,8 +80,7 @@ impl Scan {
         }
     }
 
-    /// Like [`Scan::step`], for a rule that is broken on purpose: if the header is good, the data
-    /// is not checked.
+    /// Only for planted bugs (`rule.rs`): like [`Scan::step`], but skips the data's checksum.
     pub fn step_unchecked(&mut self, file_end: u64) -> Scanned {
         let (bytes, available) = self.ahead(file_end);
         let unchecked = || {
@@ -125,8 +126,8 @@ impl Scan {
         header.entry(&self.buf[self.found.clone()])
     }
 
-    /// Space for at least `n` bytes from the next record on, and its offset in the file.
-    /// Everything before the next record is dropped from the buffer.
+    /// Returns the file offset to read from, and the buffer to read into. Once that is full, at
+    /// least `n` bytes from the next record on are buffered. Earlier records are dropped.
     pub fn space(&mut self, n: usize) -> (u64, &mut [u8]) {
         let used = usize::try_from(self.next.offset - self.buf_offset).expect("within the buffer");
         let used = used.min(self.filled);

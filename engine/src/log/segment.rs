@@ -1,5 +1,5 @@
-//! A segment: one of the files that the log consists of. It has one header sector, then records up
-//! to the end or to zeros.
+//! The header and the name of a *segment*, one of the log's files. The header takes one sector.
+//! Records, one for each entry, follow up to the end of the file or to preallocated zeros.
 //!
 //! | offset | size | field |
 //! |---|---|---|
@@ -19,9 +19,9 @@
 //! | 508 | 4 | CRC |
 //!
 //! A segment's header completes the segment before it: it states where that one ends, and the CRC
-//! of its last record. So neither a roll nor a truncation writes to the old segment again. The
-//! header also states how far the log was durable at that time. That is all of it, unless a
-//! caller appended without asking for a sync. Only in that case does the header have version 2.
+//! of its last record. So starting a new segment, also for a truncation, never writes to the old
+//! one. The header also states how far the log was durable at that time: normally up to its end.
+//! If a caller had appended without a sync, the field at 76 is not 0, and the version is 2.
 
 use crate::bytes::{Put, SECTOR, Sector, fields, seal};
 use crate::ids::{Index, NUMBER_MAX, Term};
@@ -45,9 +45,9 @@ pub struct Link {
     /// Where it ends in its file.
     pub end: u64,
     pub crc: u32,
-    /// After this record there was data that a recovery treated as a torn tail, but that might
-    /// once have been durable. This is stored because that recovery may have crashed before it
-    /// reported the cut, and the next one does not look there.
+    /// Recovery cut the log after this record as a torn write, but can't rule out that the data
+    /// was once durable. The flag lets the next recovery report the cut if this one crashes first:
+    /// it will not read the discarded bytes again.
     pub doubtful: bool,
 }
 
@@ -138,7 +138,7 @@ impl SegmentHeader {
     }
 }
 
-/// The base and the generation in a segment's name. The name is only a hint: the header counts.
+/// The base and the generation in a segment's name. If the header differs, the header is right.
 pub(crate) fn parse_name(name: &str) -> Option<(Index, u64)> {
     let (base, generation) = name
         .strip_prefix("log-")?
@@ -165,7 +165,6 @@ pub(crate) struct Mark {
     pub prev_term: Term,
 }
 
-/// The position of a segment's first record.
 pub(crate) fn start_mark(header: &SegmentHeader) -> Mark {
     Mark {
         index: header.base,

@@ -1,4 +1,7 @@
 //! Remembers which clients wait for an answer from this node, and answers them.
+//!
+//! The node reports each stage of a request. A command is `proposed`, then `applied`, `replaced` or
+//! `skipped`. A read is `asked`, then either `refused`, or `confirmed` and answered by `serve`.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +24,7 @@ pub(super) struct Clients {
     /// Reads for which no quorum has confirmed yet that this node leads. The key is the read's
     /// *context*: the number by which the Raft core knows it.
     reads: BTreeMap<u64, Waiting>,
-    /// Reads that wait for the state machine to reach an index.
+    /// Confirmed reads that wait for the state machine to reach an index, by (index, context).
     confirmed: BTreeMap<(Index, u64), Waiting>,
     last_context: u64,
     /// The size of all their bodies, in bytes.
@@ -71,8 +74,8 @@ impl Clients {
         assert!(taken.is_none(), "a term proposes once at an index");
     }
 
-    /// The log from `from` on is replaced or discarded. The log may never reach these indexes again,
-    /// so the clients that proposed entries there get `Reply::Unknown` now. That is not a refusal:
+    /// The log from `from` on is replaced or discarded. It may never reach these indexes again, so
+    /// the clients that proposed entries there get `Reply::Unknown` now. That is not a refusal:
     /// another member may still have such an entry, and commit it.
     pub fn replaced(&mut self, from: Index, out: &mut Vec<Output>) {
         for command in self.commands.split_off(&(from, Term(0))).into_values() {
@@ -87,7 +90,7 @@ impl Clients {
         self.last_context
     }
 
-    /// The read waits for its leadership to be confirmed.
+    /// Registers a read, which now waits for a quorum to confirm that this node still leads.
     pub fn asked(&mut self, context: u64, request: Request) {
         self.bytes += request.body.len();
         let mut waiting = Waiting::new(&request);

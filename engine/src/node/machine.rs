@@ -10,12 +10,12 @@ pub trait StateMachine: Send + 'static {
     fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8>;
     /// Answers a read from the current state.
     fn query(&self, request: &[u8]) -> Vec<u8>;
-    /// Freezes the current state; it is read while later commands are applied.
+    /// Returns a frozen view of the state, which the node reads while it applies later commands.
     fn snapshot(&self) -> Box<dyn SnapshotSource>;
-    /// Discards the state. [`StateMachine::restore`] is then given a snapshot's data.
+    /// Discards the state, to load a snapshot: calls of `restore` follow, then one of `restored`.
     fn reset(&mut self);
-    /// The next piece of a snapshot's data.
+    /// Takes the next piece of the snapshot's data.
     fn restore(&mut self, piece: &[u8]);
-    /// All pieces were given. Returns an error if the data is not valid.
+    /// Ends the loading of a snapshot. Returns an error if its data is not valid.
     fn restored(&mut self) -> Result<(), String>;
 }

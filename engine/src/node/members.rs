@@ -1,4 +1,6 @@
-//! What an operator may ask of a node: to change the membership, or to hand over the leadership.
+//! The administrative calls of a Raft node: change the membership, or hand over the leadership. In
+//! their nested results, the outer error is a failure of the node. The inner `Refused` only says
+//! that Raft declines the request, for example because this node is not the leader.
 
 use crate::error::Result;
 use crate::ids::{Index, NodeId, Term};

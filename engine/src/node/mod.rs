@@ -37,7 +37,7 @@ use self::replica::{Replica, Restore};
 use self::session::Command;
 use self::transfer::Transfers;
 
-/// A snapshot's transfer has ended if nothing was heard of it for this many election timeouts.
+/// A snapshot transfer is abandoned after this many election timeouts without activity.
 const TRANSFER_IDLE_ELECTIONS: u32 = 10;
 
 /// The configuration of a [`Node`].
@@ -66,7 +66,8 @@ impl NodeConfig {
     }
 }
 
-/// The tasks of a node that use the disk. Each runs one file operation per step.
+/// The tasks of a node that use the disk. Each runs one file operation per step. `Save` writes a
+/// local snapshot, `Install` one from the leader, and `Hint` the commit index for the next open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Task {
     Writer,
@@ -193,6 +194,7 @@ impl<S: StateMachine> Node<S> {
     fn request(&mut self, request: Request) -> Result<()> {
         let (client, sequence) = (request.client, request.sequence);
         let bytes = request.body.len();
+        // `Some(leader)`: refuse, and point the client to this leader, if one is known.
         let refused = if bytes > session::BODY_BYTES_MAX || !self.clients.has_room(bytes) {
             Some(self.raft.leader())
         } else if request.kind == RequestKind::Command {
@@ -296,7 +298,7 @@ impl<S: StateMachine> Node<S> {
         };
         self.save = None;
         match result {
-            // Saved, or an install was faster.
+            // Either this snapshot was saved, or one at least as new was installed first.
             Ok(_) => {
                 if let Some(current) = self.store.snapshot() {
                     self.saved_index = current.last_index;
@@ -314,7 +316,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A disk error that affects no acknowledgement does not stop the node.
+    /// Reports an I/O error as an event, so that the work can be retried later. Any other error, or
+    /// any error once the store is poisoned, is fatal and is returned.
     fn put_off(&self, error: Error) -> Result<()> {
         if self.store.is_poisoned() || !matches!(error, Error::Io { .. }) {
             return Err(error);

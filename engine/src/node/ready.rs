@@ -13,7 +13,8 @@ use super::{Node, Output, StateMachine};
 /// How much data of entries is read from the log at once to apply them, in bytes.
 const APPLY_BYTES: usize = 1 << 20;
 
-/// A batch that the core wants persisted, before it is submitted to the store.
+/// A batch that the core wants persisted, before it is submitted to the store. Once it is durable,
+/// the node sends `after_persist`, and reports the batch's number `seq` to the core.
 #[derive(Debug)]
 pub(super) struct Held {
     seq: u64,
@@ -34,8 +35,8 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn drain(&mut self) -> Result<()> {
         loop {
             let ready = self.raft.ready(&self.store)?;
-            // The observer must see a new leader before its first entry, an entry before its
-            // commit, and a commit before what followed from it.
+            // Report the events before the first commit now, and the rest after the append. The
+            // observer must see a leader before its first entry, and an entry before its commit.
             let mut events = self.raft.take_events();
             let is_commit = |event: &Event| matches!(event, Event::Committed { .. });
             let first_commit = events.iter().position(is_commit).unwrap_or(events.len());
@@ -96,7 +97,7 @@ impl<S: StateMachine> Node<S> {
         Ok(())
     }
 
-    /// Submits a batch to the store, or keeps it while an install is being finished.
+    /// Submits a batch to the store, or holds it back while a snapshot install is being finished.
     fn persist(&mut self, new: Held) -> Result<()> {
         if let Receiving::Finishing { held, .. } = &mut self.receiving {
             assert!(
@@ -127,7 +128,7 @@ impl<S: StateMachine> Node<S> {
         Ok(())
     }
 
-    /// Sends the messages that waited for batches which are durable now.
+    /// For each batch that has become durable, sends its messages and notifies the core.
     pub(super) fn release_persisted(&mut self) -> Result<()> {
         let persisted = self.store.persisted();
         while let Some(batch) = self
@@ -135,8 +136,8 @@ impl<S: StateMachine> Node<S> {
             .pop_front_if(|batch| batch.ticket <= persisted)
         {
             let term = self.raft.term();
-            // A promise of an earlier term is of no use, and the entries that it covers may have
-            // been truncated since.
+            // Drop messages of an earlier term: they are useless, and the entries that they
+            // acknowledge may have been truncated since.
             let messages = batch.after_persist.into_iter();
             self.outputs
                 .extend(messages.filter(|m| m.term >= term).map(Output::Send));
@@ -146,7 +147,7 @@ impl<S: StateMachine> Node<S> {
         Ok(())
     }
 
-    /// Applies the entries that are committed and durable here.
+    /// Applies the entries that are committed and locally durable, then answers waiting reads.
     pub(super) fn apply_committed(&mut self) -> Result<()> {
         if !self.receiving.may_apply() {
             return Ok(());

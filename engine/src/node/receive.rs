@@ -1,5 +1,8 @@
 //! Receives a leader's snapshot. First its pieces are stored, then it is *installed* (it becomes
 //! the store's current snapshot), then the state machine is restored from it.
+//!
+//! `ready.rs` passes in the pieces that the *core* (`self.raft`) has accepted. The disk work is
+//! done in `step_install`, when the host runs `Task::Install`.
 
 use crate::error::Result;
 use crate::ids::{NodeId, Term};
@@ -25,7 +28,7 @@ pub(super) enum Receiving {
         term: Term,
         /// The leader that waits to hear which piece is wanted next.
         asker: Option<NodeId>,
-        /// Ticks since that leader was told.
+        /// Ticks since the next piece was requested.
         idle_ticks: u32,
     },
     /// All pieces have arrived. Nothing may be submitted to the store until the outcome, so
@@ -117,11 +120,10 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Gives up on a snapshot whose entries have arrived in the log meanwhile, or which its leader no
-    /// longer sends. A leader that was replaced never does: the next one begins its own from the
-    /// first piece. The same leader may have found out that it can send entries instead. Then only
-    /// time tells, and the pieces are kept while they do no harm: on a full disk the log waits until
-    /// their space is free.
+    /// Drops a partly received snapshot if its entries have been applied meanwhile, or if the
+    /// transfer was abandoned. That is certain in a new term, whose leader starts from the first
+    /// piece. But the same leader may also have switched to sending entries, which only a timeout
+    /// can detect. The timeout applies only on a full disk, where the log needs the pieces' space.
     pub(super) fn drop_useless_pieces(&mut self) {
         let Receiving::Pieces {
             install,
@@ -188,7 +190,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// An install has finished with this result.
+    /// Handles a finished install. `taken` is false if the store's snapshot was at least as new.
+    /// `kept_suffix`: the log after the snapshot was kept.
     fn installed(&mut self, Installed { taken, kept_suffix }: Installed) -> Result<()> {
         let Receiving::Finishing { install, .. } = &self.receiving else {
             panic!("an install ends after its last piece");

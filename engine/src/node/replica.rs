@@ -1,4 +1,6 @@
-//! The replicated state: the client sessions, and the user's state machine.
+//! The state to which a node applies committed entries: the user's state machine, and the client
+//! *sessions*. A session holds a client's last command number and answer, so that a retry is not
+//! applied twice. Snapshots contain both.
 
 use crate::entry::{Entry, EntryKind};
 use crate::error::{Corruption, Error, Result};
@@ -102,7 +104,7 @@ impl<S: StateMachine> Replica<S> {
 
 /// A snapshot's data: the sessions' table, then the state machine's own bytes.
 struct FrozenReplica {
-    /// `None` once the whole table was given.
+    /// `None` once the whole table has been read.
     sessions: Option<Frozen>,
     machine: Box<dyn SnapshotSource>,
 }

@@ -49,10 +49,10 @@ pub enum Reply {
     /// The command's answer, or the read's. The command is committed, and
     /// durable on a quorum.
     Done(Vec<u8>),
-    /// This node can't serve the request; try `leader`. The request had no effect here. `leader`
-    /// is this node itself if it leads, but has too many requests waiting, or if the body is
-    /// larger than [`BODY_BYTES_MAX`](super::session::BODY_BYTES_MAX). If this node is handing
-    /// its leadership to another member, `leader` is that member.
+    /// This node can't serve the request, which had no effect here; try `leader`. During a handover
+    /// of the leadership, that is the successor. A leader also gives this answer, naming itself, if
+    /// too many requests are waiting, or if the body is larger than
+    /// [`BODY_BYTES_MAX`](super::session::BODY_BYTES_MAX).
     NotLeader { leader: Option<NodeId> },
     /// The request may have taken effect, may still do so, or never will: retry it with the same
     /// sequence to get the answer. This is also the answer to a sequence older than the client's

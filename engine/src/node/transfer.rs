@@ -22,7 +22,8 @@ struct Transfer {
 }
 
 impl Transfers {
-    /// Creates the message that the core asked for. Reads one chunk of the snapshot.
+    /// Builds the `Snapshot` message that the Raft core asked for, with one chunk of data. If the
+    /// requested snapshot is no longer available, starts the current one from offset 0.
     pub fn read(&mut self, store: &Store, from: NodeId, read: &SnapshotRead) -> Result<Message> {
         let held = self
             .open
@@ -36,9 +37,9 @@ impl Transfers {
             // The beginning of the log was purged, otherwise the core would send entries.
             current.expect("what was purged from the log is in a snapshot")
         };
-        let wanted =
+        let can_resume =
             reader.meta().last_index == read.last_index && read.offset <= reader.data_len();
-        let offset = if wanted { read.offset } else { 0 };
+        let offset = if can_resume { read.offset } else { 0 };
         let data = reader.read(offset)?;
         let body = Body::Snapshot {
             meta: reader.meta().clone(),
@@ -60,8 +61,8 @@ impl Transfers {
         })
     }
 
-    /// One tick has passed. Closes each snapshot that was not asked for in `idle_ticks_max`
-    /// ticks, because it takes disk space although it may already be replaced.
+    /// Called once per tick. Closes snapshots that were idle for over `idle_ticks_max` ticks: an
+    /// open one keeps its disk space even after it was replaced.
     pub fn tick(&mut self, idle_ticks_max: u32) {
         self.open.retain(|_, transfer| {
             transfer.idle_ticks += 1;

@@ -1,11 +1,9 @@
 //! Changes of the membership, by one server at a time (Raft thesis, chapter 4).
 //!
-//! Joint consensus is not used. With it, any set of members can follow any other in one step. But
-//! every place that counts votes needs a second kind of quorum, and elections, reads, snapshots
-//! and restarts must also be correct in a state between two memberships. With one server at a
-//! time, none of that is needed: if two sets differ by one member, any majority of one and any
-//! majority of the other share a member. Replacing three servers takes longer this way, but an
-//! operator can wait for that. The rules that make it safe:
+//! Joint consensus is not used: it could replace any members in one step, but elections, reads,
+//! snapshots and restarts would all need a second kind of quorum. If two sets differ by only one
+//! member, any majority of one overlaps any majority of the other. These rules make that safe (in
+//! the code, `rule!(X)` is true unless a test breaks that rule on purpose):
 //!
 //! * A membership is in effect from the moment it is in a log, committed or not. If a member
 //!   waited for the commit, it could count quorums of two memberships that need not overlap,
@@ -84,7 +82,7 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// The member that may serve the request instead.
+    /// The member to retry at. `this`: the member that refused.
     pub fn leader(&self, this: NodeId) -> Option<NodeId> {
         match *self {
             Refused::NotLeader(NotLeader { leader }) => leader,
@@ -160,7 +158,7 @@ impl Raft {
         Ok(next)
     }
 
-    /// Whether everything that is committed is durable on this member.
+    /// Whether all committed entries are durable on member `id`.
     fn has_caught_up(&self, id: NodeId) -> bool {
         let State::Leader(leader) = &self.state else {
             return false;
@@ -169,7 +167,7 @@ impl Raft {
         progress.is_some_and(|other| other.match_index() >= self.commit_index)
     }
 
-    /// The leader's own membership has changed: it now sends to the members of the new one.
+    /// Makes the leader replicate to the new members. Added ones start at `next_index`.
     pub(super) fn follow_membership(&mut self, next_index: Index) {
         let others: Vec<NodeId> = quorum::others(self.members.current(), self.config.id).collect();
         let State::Leader(leader) = &mut self.state else {
@@ -207,8 +205,8 @@ impl Raft {
         self.members.changed_at() > self.commit_index
     }
 
-    /// The membership in effect with the log up to `index`, which must not be before the last
-    /// snapshot. A snapshot that ends at `index` stores it.
+    /// The membership in effect at `index`, to be stored in a snapshot that ends there. `index`
+    /// must not be before the last snapshot.
     pub fn membership_at(&self, index: Index) -> &Membership {
         if !rule!(SnapshotsHaveChangedMembers) {
             &self.config.membership

@@ -1,14 +1,14 @@
-//! The configuration with which a member starts.
+//! The settings with which one member of a Raft cluster starts.
 
 use crate::error::{Error, Result};
 use crate::ids::NodeId;
 use crate::membership::Membership;
 
-/// How the core behaves. Times are in ticks.
+/// The settings of one member. Times are in ticks: calls of `Raft::tick`.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub id: NodeId,
-    /// The first members. A snapshot's membership and the log override them. Empty for a server
+    /// The initial members, unless the snapshot or the log has a membership. Empty for a server
     /// that joins later: it learns the members from a leader.
     pub membership: Membership,
     /// An election starts after `election_ticks .. 2 * election_ticks` without a leader.
@@ -16,7 +16,7 @@ pub struct Config {
     pub heartbeat_ticks: u32,
     /// The most data in one `Append`, in bytes (but at least one entry).
     pub append_bytes_max: usize,
-    /// The most `Append`s that are on their way to one follower.
+    /// The most unanswered `Append` messages to one follower.
     pub inflight_max: usize,
 }
 

@@ -1,4 +1,6 @@
-//! The Raft core: the state of one member, and how a call changes it.
+//! The Raft core: one member's state, without I/O. Its *host* (`node`) calls `tick` and `step`,
+//! takes the resulting writes and messages from `ready`, and calls `persisted` once the writes of
+//! that *batch* are durable.
 //!
 //! Elections are in `election`, what a leader sends in `leader`, what a follower does with it in
 //! `follower`, and the transfer of snapshots in `transfer`. A `rule!` is always true in production:
@@ -20,7 +22,7 @@ use crate::ids::{Index, NodeId, Term};
 use crate::membership::Membership;
 use crate::rule::rule;
 
-/// This node can't do that, but `leader` may.
+/// Only the leader can do this. `leader` is its ID, if known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NotLeader {
     pub leader: Option<NodeId>,
@@ -41,8 +43,7 @@ pub struct Raft {
     /// The leader of this term, once known.
     pub(super) leader: Option<NodeId>,
     pub(super) commit_index: Index,
-    /// Entries for the next `Ready`. They replace the log's entries from the first one's index
-    /// on.
+    /// Entries not yet handed to the host. They replace the log's from the first one's index on.
     pub(super) fresh: Vec<Entry>,
     pub(super) durability: Durability,
     /// A follower's log is known to equal that of this term's leader up to here.
@@ -66,7 +67,7 @@ pub struct Raft {
 #[derive(Debug)]
 pub(super) enum State {
     Follower,
-    /// Asks whether it could win, before it disturbs other members (thesis, 9.6).
+    /// Asks whether it could win (Ongaro's thesis, 9.6). Both maps hold the votes: granted or not.
     PreCandidate(BTreeMap<NodeId, bool>),
     Candidate(BTreeMap<NodeId, bool>),
     Leader(Leader),
@@ -330,9 +331,9 @@ impl Raft {
         assert!(term > self.term(), "the term never decreases");
         self.hard_state = HardState { term, vote: None };
         self.durability.hard_state_changed();
-        // Nothing is compared with the new leader's log yet. Only the committed entries are the same.
+        // Beyond the commit index, no entry is known to match the new leader's log yet.
         self.verified_index = Index(0);
-        // The new leader has those anyway, so they are not acknowledged unless it asks.
+        // The new leader has the committed entries anyway: acknowledge them only if it asks.
         self.acked_index = self.acknowledgeable_index();
     }
 

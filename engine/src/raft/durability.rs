@@ -1,11 +1,11 @@
-//! Tracks which of the core's batches are durable, and so up to where the log is. A batch is what
-//! one `Ready` gives the host to persist: a hard state, entries, or both.
+//! Tracks how much of the Raft core's state is durable. The core does no I/O: each `Ready` may hand
+//! the host a *batch* to persist, with the hard state (term and vote), entries, or both. The core
+//! calls `submit` then, and `persisted` when the host reports the batch durable.
 
 use std::collections::VecDeque;
 
 use crate::ids::Index;
 
-/// Batches that are being written, and what is known to be durable.
 #[derive(Debug)]
 pub(super) struct Durability {
     /// The number of the batch that the next `Ready` may carry. The first one is 1.
@@ -13,8 +13,8 @@ pub(super) struct Durability {
     persisted_seq: u64,
     /// The batch that carries the current hard state; `next_seq` if no batch does yet.
     hard_state_seq: u64,
-    /// The batches that are being written. Each has the highest index of the *current* log that
-    /// is durable once the batch is.
+    /// For each batch being written: its number, and the highest index of the *current* log that it
+    /// will make durable.
     in_flight: VecDeque<(u64, Index)>,
     durable_index: Index,
 }
@@ -49,8 +49,8 @@ impl Durability {
         (self.hard_state_seq > self.persisted_seq).then_some(self.hard_state_seq)
     }
 
-    /// The entries from `from` on were replaced. Batches that are still being written must no
-    /// longer count for them, although their bytes do reach the disk (a bug in d-engine: #351).
+    /// The entries from `from` on were replaced. Batches in flight hold the old ones, so they must
+    /// not mark the new ones durable (bug #351 of d-engine, another Raft library).
     pub(super) fn truncate_suffix(&mut self, from: Index) {
         let kept = from.prev();
         self.durable_index = self.durable_index.min(kept);
@@ -59,7 +59,7 @@ impl Durability {
         }
     }
 
-    /// A batch is submitted. `last` is the index of its last entry, 0 if it has none.
+    /// Registers a batch, and returns its number. `last` is its last entry's index, 0 without any.
     pub(super) fn submit(&mut self, last: Index) -> u64 {
         let seq = self.next_seq;
         self.next_seq += 1;
@@ -79,7 +79,7 @@ impl Durability {
         }
     }
 
-    /// A durable snapshot covers everything up to `last`.
+    /// A durable snapshot covers the log up to `last`. `kept_suffix`: the later entries were kept.
     pub(super) fn snapshot_installed(&mut self, last: Index, kept_suffix: bool) {
         if !kept_suffix {
             self.truncate_suffix(last.next());
@@ -93,14 +93,14 @@ mod tests {
     use super::*;
 
     enum Do {
-        Submit(u64),
-        Truncate(u64),
-        Persisted(u64),
-        Install(u64, bool),
+        Submit(u64),        // last index
+        Truncate(u64),      // first index to drop
+        Persisted(u64),     // batch number
+        Install(u64, bool), // last index, kept_suffix
     }
     use Do::*;
 
-    /// Starts with 1..=4 durable.
+    /// Starts with entries 1..=4 durable. `expected` is the durable index after each step.
     fn check(steps: &[Do], expected: &[u64]) {
         let mut durability = Durability::new(Index(4));
         let got: Vec<u64> = steps
@@ -125,7 +125,7 @@ mod tests {
             &[4, 4, 6, 9],
         );
         check(&[Submit(6), Submit(9), Persisted(2)], &[4, 4, 9]);
-        // The hard state alone claims nothing.
+        // A batch without entries does not advance the durable index.
         check(&[Submit(0), Persisted(1)], &[4, 4]);
         // Replaced while the batch was being written.
         check(

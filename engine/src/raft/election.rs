@@ -1,5 +1,9 @@
-//! Elections: pre-votes, votes, and when a node follows a leader (Raft thesis, 3.4; pre-vote 9.6;
-//! the lease that protects a live leader 4.2.3 and 6.4).
+//! Elections (Raft thesis, 3.4; pre-vote 9.6; lease 4.2.3 and 6.4), driven by `core.rs`.
+//!
+//! A timeout leads to `start_pre_vote`, a majority of pre-votes to `start_election`, and a majority
+//! of votes to `become_leader`. `send` holds a message until the term and vote are durable;
+//! `send_now` does not. `rule!(..)` is true unless a test breaks that rule on purpose, and
+//! `sometimes!` only counts coverage.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -19,7 +23,7 @@ impl Raft {
     /// Whether this node may start an election now.
     pub(super) fn may_campaign(&self) -> bool {
         self.may_lead()
-            // A leader appends at once, and an install tolerates no appends.
+            // A new leader appends at once, which is not allowed while a snapshot install finishes.
             && !self.is_finishing_install()
             // If the disk is slower than the timeout, elections would raise the term for nothing.
             && self.durability.hard_state_waits_for().is_none()
@@ -28,8 +32,8 @@ impl Raft {
     /// Whether this node is a voter, or one whose removal may still be undone: its log may be the
     /// only one that can win (thesis, 4.2.2).
     fn may_lead(&self) -> bool {
-        let removal_is_open = self.members.changed_at() > self.commit_index;
-        let former = self.members.previous().filter(|_| removal_is_open);
+        let is_uncommitted = self.members.changed_at() > self.commit_index;
+        let former = self.members.previous().filter(|_| is_uncommitted);
         let mut memberships = former.into_iter().chain([self.membership()]);
         memberships.any(|membership| quorum::is_voter(membership, self.config.id))
     }
@@ -108,7 +112,7 @@ impl Raft {
         self.report_role(why);
     }
 
-    /// `from` is the leader of this term.
+    /// Handles a message from this term's leader: follows it, and restarts the election timer.
     pub(super) fn follow(&mut self, from: NodeId) {
         assert!(!self.is_leader(), "two leaders in term {}", self.term());
         match self.leader {
@@ -124,11 +128,10 @@ impl Raft {
     /// whether the message is to be processed further.
     pub(super) fn enter_newer_term(&mut self, from: NodeId, term: Term, body: &Body) -> bool {
         match body {
-            // The term of these messages may never begin.
+            // These carry a proposed term, which may never begin.
             Body::PreVote { .. } | Body::PreVoteReply { granted: true } => true,
-            // A live leader must not be disturbed. If the candidate is in the newer term anyway,
-            // its answer to the leader's heartbeat makes the leader step down. So no member is
-            // stuck.
+            // Ignore the request, to protect a live leader. The candidate is not stuck in its newer
+            // term: its reply to the next heartbeat makes the leader step down.
             Body::Vote {
                 handover: false, ..
             } if self.is_in_lease() => {
@@ -181,9 +184,9 @@ impl Raft {
         }
     }
 
-    /// Answers a pre-vote: would this node vote for the candidate? Changes nothing here, because
-    /// the answer is not a promise. Like votes, pre-votes are also given by members that are not
-    /// voters in their own membership; see `change`.
+    /// Answers whether this node would vote for the candidate. Changes no state, because the answer
+    /// is not binding. A node answers pre-votes and votes even if it does not know that it is a
+    /// voter; see `change.rs`.
     pub(super) fn on_pre_vote(
         &mut self,
         from: NodeId,
@@ -227,11 +230,11 @@ impl Raft {
         last_term: Term,
         log: &dyn LogView,
     ) -> Result<()> {
-        // The leader of this term needs no more votes, and no other candidate may get one.
-        let has_vote =
+        // Once this term's leader is known, no new vote is given.
+        let vote_is_free =
             self.leader.is_none() && (self.hard_state.vote.is_none() || self.votes_twice());
         // The same candidate may ask again: the first answer may be lost.
-        let may_vote = has_vote || self.hard_state.vote == Some(from);
+        let may_vote = vote_is_free || self.hard_state.vote == Some(from);
         let granted = may_vote && self.is_up_to_date(last_index, last_term, log)?;
         if granted {
             sometimes!(
@@ -290,20 +293,20 @@ impl Raft {
         Ok(())
     }
 
-    /// Whether this node heard from a leader within the shortest election timeout. On a leader:
-    /// whether a quorum followed it when it last checked.
+    /// The *lease*, during which candidates are ignored: whether this node heard from a leader
+    /// within the shortest election timeout. On a leader: whether its last quorum check passed.
     fn is_in_lease(&self) -> bool {
         self.leader.is_some() && self.timer.elapsed_ticks < self.config.election_ticks
     }
 
-    /// The election restriction (thesis, 3.6.1).
+    /// Whether the candidate's log is at least as up to date as this node's (thesis, 3.6.1).
     fn is_up_to_date(&self, last_index: Index, last_term: Term, log: &dyn LogView) -> Result<bool> {
         let (own_index, own_term) = self.view(log).last()?;
         let is_complete = (last_term, last_index) >= (own_term, own_index);
         Ok(is_complete || !rule!(OnlyCompleteLogsAreElected))
     }
 
-    /// Only if a rule is broken on purpose.
+    /// Whether to grant a second vote in one term. True only if a rule is broken on purpose.
     fn votes_twice(&self) -> bool {
         !rule!(OneVoteATerm) && !matches!(self.state, State::Candidate(_))
     }

@@ -21,7 +21,7 @@ impl Raft {
         log: &dyn LogView,
     ) -> Result<()> {
         self.follow(from);
-        // Nothing may be submitted now. The leader tries again after a heartbeat.
+        // No entries may go to the store during an install. The leader retries after a heartbeat.
         if self.is_finishing_install() {
             sometimes!(AppendDuringInstall);
             return Ok(());
@@ -34,7 +34,7 @@ impl Raft {
         self.append(fresh, log)?;
         self.verified_index = self.verified_index.max(last_new);
         let known = if rule!(FollowersCommitWhatWasCompared) {
-            // After the entries of the message there may be some that the leader doesn't have.
+            // Past the message's entries, this log may have stale ones that must not be committed.
             last_new
         } else {
             self.view(log).last_index()
@@ -55,7 +55,7 @@ impl Raft {
         log: &dyn LogView,
     ) -> Result<()> {
         self.follow(from);
-        // The leader sends a commit index that this node has acknowledged, so it is durable.
+        // The leader caps `commit` at what this node has acknowledged, so the logs match up to it.
         self.commit_to(commit.min(self.durable_index()), log)?;
         self.send(from, Body::HeartbeatReply { round });
         Ok(())
@@ -118,8 +118,8 @@ impl Raft {
         Ok(())
     }
 
-    /// The log is known to equal the leader's up to here: the leader showed it in this term, or
-    /// it is committed.
+    /// The log is known to equal the leader's up to here: an `Append` of this term proved it
+    /// (`verified_index`), or it is committed.
     fn matched_index(&self) -> Index {
         self.verified_index.max(self.commit_index)
     }

@@ -18,11 +18,11 @@ use crate::sometimes::sometimes;
 #[derive(Debug)]
 pub(super) struct Handover {
     pub(super) to: NodeId,
-    /// After an election timeout the leader continues to lead, because the target may be dead.
+    /// The handover is abandoned after an election timeout, because the target may be dead.
     elapsed_ticks: u32,
-    /// The target was told to campaign. It is told only once: if the message got lost, the
+    /// `TimeoutNow` tells the target to campaign. It is sent only once: if it gets lost, the
     /// handover times out.
-    was_told: bool,
+    timeout_now_sent: bool,
 }
 
 impl Raft {
@@ -37,7 +37,7 @@ impl Raft {
             leader.handover = Some(Handover {
                 to,
                 elapsed_ticks: 0,
-                was_told: false,
+                timeout_now_sent: false,
             });
         }
         Ok(())
@@ -57,6 +57,7 @@ impl Raft {
         }
     }
 
+    /// Called on each tick of a leader. Abandons a handover that has timed out.
     pub(super) fn tick_handover(&mut self) {
         if let State::Leader(leader) = &mut self.state
             && let Some(handover) = &mut leader.handover
@@ -69,16 +70,16 @@ impl Raft {
         }
     }
 
-    /// Tells the target to campaign once its log equals the leader's.
+    /// Tells the target to campaign if it has caught up. `leader.rs` calls this after replicating.
     pub(super) fn hand_over(&mut self, log: &dyn LogView) {
         if let State::Leader(leader) = &mut self.state
             && let Some(handover) = &mut leader.handover
-            && !handover.was_told
+            && !handover.timeout_now_sent
             && leader.progress.get(&handover.to).is_some_and(|target| {
                 target.match_index() == View::new(log, &self.fresh).last_index()
             })
         {
-            handover.was_told = true;
+            handover.timeout_now_sent = true;
             let to = handover.to;
             self.send(to, Body::TimeoutNow);
         }

@@ -1,5 +1,8 @@
 //! What a leader does: propose, replicate, commit, confirm reads, and step down once it has lost
-//! its quorum (Raft thesis, 3.5, 3.6, 6.2, 6.4).
+//! its quorum (Raft thesis, 3.5, 3.6, 6.2, 6.4). Nothing is sent here: messages are queued in
+//! `self.pending`. The outer `Result` of a method is an error, the inner one a refusal.
+//!
+//! `rule!(X)` is true unless a test breaks that rule on purpose. `sometimes!` counts test coverage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -170,16 +173,16 @@ impl Raft {
             };
             if heartbeat {
                 send(Body::Heartbeat {
-                    // Not above the index that is known to match, because a heartbeat compares
-                    // nothing.
+                    // A heartbeat has no log consistency check, so the follower may commit only as
+                    // far as its log is known to match.
                     commit: self.commit_index.min(progress.match_index()),
                     round: leader.reads.round(),
                 });
             }
             while progress.append_is_due(last_index, self.config.inflight_max) {
                 let bytes_max = self.config.append_bytes_max;
-                // Probes have entries too. If this rule is broken on purpose they have none,
-                // because breaking it would otherwise have no effect.
+                // A probe (an append that looks for where the logs match) carries entries too,
+                // except when a test breaks this rule: that bug needs empty probes to show.
                 let with_entries = progress.has_room(self.config.inflight_max)
                     && (rule!(FollowersCommitWhatWasCompared) || !progress.is_probe());
                 match next_append(progress, with_entries, bytes_max, &view)? {
@@ -228,8 +231,8 @@ impl Raft {
         );
         progress.was_heard = true;
         progress.accepted(match_index);
-        // A transfer ends as soon as the leader's log reaches back to the member's last entry, no
-        // matter how the member got there.
+        // A snapshot transfer ends as soon as the leader's log reaches back to the member's last
+        // entry, no matter how the member got there.
         if progress.is_transfer() && view.term_if_kept(progress.match_index())?.is_some() {
             progress.replicate();
         } else if progress.transfer_is_superfluous() && rule!(OutdatedTransfersBeginAgain) {
@@ -275,8 +278,8 @@ impl Raft {
         self.confirm_reads();
     }
 
-    /// Confirms the reads whose round a quorum has answered. Those members had not elected
-    /// another leader when they answered.
+    /// Confirms the reads whose heartbeat round a quorum has answered. Those members had not
+    /// elected another leader when they answered.
     fn confirm_reads(&mut self) {
         let State::Leader(leader) = &mut self.state else {
             return;

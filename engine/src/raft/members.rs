@@ -7,9 +7,9 @@ use crate::error::{Error, Result};
 use crate::ids::Index;
 use crate::membership::{Membership, decode_membership};
 
-/// The memberships in the log and in the snapshot before it, each by the index from which on it
-/// is in effect. A membership is in effect as soon as it is in the log, committed or not, until
-/// it is truncated (Raft thesis, 4.1).
+/// The memberships of the snapshot and the log, keyed by the index at which each takes effect. A
+/// membership is in effect as soon as it is in the log, committed or not, until it is truncated
+/// (Raft thesis, 4.1).
 #[derive(Debug)]
 pub(super) struct Members {
     /// Never empty. The first one is the snapshot's, or at index 0 the one that the member was
@@ -32,7 +32,7 @@ impl Members {
         self.in_effect().1
     }
 
-    /// The same, with the index from which on it is in effect.
+    /// Like `current`, with the index at which it took effect.
     pub(super) fn in_effect(&self) -> (Index, &Membership) {
         let upto = self.in_effect_upto.unwrap_or(Index(u64::MAX));
         let newest = self.by_index.range(..=upto).next_back();
@@ -45,8 +45,7 @@ impl Members {
         self.in_effect_upto = Some(index);
     }
 
-    /// The index from which on the newest membership is in effect. Once this index is committed,
-    /// the change is done.
+    /// The index of the newest membership. Once this index is committed, the change is done.
     pub(super) fn changed_at(&self) -> Index {
         *self.last().0
     }
@@ -57,7 +56,7 @@ impl Members {
         newest_first.nth(1)
     }
 
-    /// The membership in effect with the log up to `index`.
+    /// The membership in effect at `index`. Panics if that one was forgotten after a snapshot.
     pub(super) fn at(&self, index: Index) -> &Membership {
         let upto = self.by_index.range(..=index).next_back();
         upto.expect("a snapshot behind that index took its place").1
@@ -85,7 +84,7 @@ impl Members {
         self.by_index.split_off(&from);
     }
 
-    /// A snapshot covers everything up to `last`.
+    /// A leader's snapshot up to `last` was installed. `kept_suffix`: the log after it was kept.
     pub(super) fn snapshot_installed(
         &mut self,
         last: Index,
@@ -100,7 +99,7 @@ impl Members {
         self.by_index.insert(last, membership);
     }
 
-    /// Memberships for indexes before `index` are no longer needed.
+    /// Drops the memberships that are older than the one in effect at `index`.
     pub(super) fn forget_before(&mut self, index: Index) {
         if let Some((&base, _)) = self.by_index.range(..=index).next_back() {
             self.by_index = self.by_index.split_off(&base);
@@ -108,8 +107,8 @@ impl Members {
     }
 }
 
-/// The log is checksummed. So other data can only come from a host that wrote entries to the log
-/// without using the core.
+/// An invalid membership is misuse, not corruption: the log is checksummed, so the host must have
+/// written the entry itself, bypassing `Raft`.
 fn decode(entry: &Entry) -> Result<Membership> {
     decode_membership(&entry.data)
         .filter(is_sane)

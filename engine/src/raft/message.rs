@@ -16,6 +16,7 @@ pub struct Message {
 /// What a message says.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Body {
+    /// Asks whether the receiver would vote for the sender, without changing any term.
     PreVote {
         last_index: Index,
         last_term: Term,
@@ -23,7 +24,8 @@ pub enum Body {
     PreVoteReply {
         granted: bool,
     },
-    /// `handover`: the leader asked for this election, so its lease does not block it.
+    /// `handover`: the leader asked for this election (`TimeoutNow`), so members may vote even if
+    /// they have recently heard from it.
     Vote {
         last_index: Index,
         last_term: Term,
@@ -50,7 +52,7 @@ pub enum Body {
         hint_index: Index,
         hint_term: Term,
     },
-    /// `round` confirms the leadership for the reads of that round.
+    /// The reply echoes `round`. Once a quorum has, the leader may serve the reads waiting for it.
     Heartbeat {
         commit: Index,
         round: u64,

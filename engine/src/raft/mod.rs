@@ -1,5 +1,6 @@
 //! Raft without I/O: messages and ticks in, decisions out.
 //!
+//! The *core* is [`Raft`]. Its *host* is the code that drives it, such as this crate's `node`.
 //! The core has no clock (the host calls [`Raft::tick`]), no randomness (the host passes entropy
 //! in) and no disk: it reads older entries through [`LogView`] and states in each [`Ready`] what
 //! must be written. Persistence is asynchronous: the host continues to call the core while a
@@ -60,19 +61,19 @@ pub struct Ready {
     /// Must be sent at once.
     pub messages: Vec<Message>,
     /// Must be sent when this batch (and so all before it) is durable: before or right after
-    /// [`Raft::persisted`]. Always empty without a `seq`. If a promise depends on earlier batches
-    /// that are still being written, the core holds the message back, and returns it in
-    /// `messages` once they are durable.
+    /// [`Raft::persisted`]. Always empty without a `seq`. If a message depends on earlier batches
+    /// that are still being written, the core holds it back, and returns it in `messages` once
+    /// they are durable.
     pub after_persist: Vec<Message>,
-    /// Snapshot pieces that the host must read and send: fill `data` and `done`.
+    /// Snapshot pieces that the host must read and send to followers.
     pub snapshot_reads: Vec<SnapshotRead>,
-    /// A leader's snapshot piece that arrived; hand it to the install.
+    /// A piece of the leader's snapshot, which the host must store.
     pub snapshot_piece: Option<SnapshotPiece>,
     /// The commit index, if it rose.
     pub commit: Option<Index>,
     /// Reads that may be served once `index` is applied.
     pub reads: Vec<ReadState>,
-    /// Reads that must be refused: leadership was lost before they were confirmed.
+    /// The contexts of reads that must be refused: leadership was lost before they were confirmed.
     pub failed_reads: Vec<u64>,
 }
 
@@ -102,7 +103,7 @@ pub struct SnapshotPiece {
     pub done: bool,
 }
 
-/// A read that was asked for with `context` and is linearizable from `index` on.
+/// A read that may be served once `index` is applied. `context` is the id that the host gave it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadState {
     pub context: u64,

@@ -1,4 +1,5 @@
-//! What the leader knows about another member's log, and so what to send next.
+//! A Raft leader's replication state for one other member. It sends nothing itself: the leader
+//! reports answers to it, and asks it what to send next (`append_is_due`, `take_piece`).
 
 use std::collections::VecDeque;
 
@@ -24,9 +25,9 @@ enum Mode {
     /// a time. The next one follows when it is answered, or when the answer to a heartbeat shows
     /// that it may be lost.
     Probe { sent: bool },
-    /// `Append`s are sent without waiting for answers. `inflight` holds the last index of each
-    /// one that was not answered yet. `nudge` sends one in any case, which is rejected if an
-    /// earlier one was lost.
+    /// `Append`s are pipelined. `inflight` holds the last index of each unanswered one. `nudge`
+    /// forces one more `Append`, even an empty one: if the member rejects it, the leader learns
+    /// that an earlier one was lost.
     Replicate {
         inflight: VecDeque<Index>,
         nudge: bool,
@@ -38,8 +39,8 @@ enum Mode {
 /// A snapshot that is being sent to a member, piece by piece.
 #[derive(Debug)]
 struct Transfer {
-    /// Which snapshot to send, and from which offset: what the member asked for last. 0 until it
-    /// has asked: then the current snapshot is sent.
+    /// The last index of the snapshot that the member last asked for, at `offset`. 0 until it has
+    /// asked: then the current snapshot is sent.
     last_index: Index,
     offset: u64,
     /// The piece at `offset` must be sent now.
@@ -84,7 +85,7 @@ impl Progress {
         }
     }
 
-    /// Whether the window has room for entries; otherwise a nudge is empty.
+    /// Whether the next `Append` may carry entries. With `inflight_max` unanswered, it is empty.
     pub(super) fn has_room(&self, inflight_max: usize) -> bool {
         match &self.mode {
             Mode::Replicate { inflight, .. } => inflight.len() < inflight_max,
@@ -132,8 +133,8 @@ impl Progress {
         };
     }
 
-    /// Whether a rejection of `prev_index` says something new. Entries that matched stay matched,
-    /// and a probe has only one answer.
+    /// Whether a rejection of `prev_index` is current. It is stale if that index is known to match,
+    /// if it answers an earlier probe, or during a snapshot transfer.
     pub(super) fn is_news(&self, prev_index: Index) -> bool {
         match self.mode {
             Mode::Probe { .. } => prev_index == self.next_index.prev(),
@@ -145,7 +146,7 @@ impl Progress {
     /// `prev_index` was rejected; the logs may be equal up to `guess`.
     pub(super) fn rejected(&mut self, prev_index: Index, guess: Index) {
         assert!(self.is_news(prev_index));
-        // Go back at least one step, whatever the hint says, but never into entries that match.
+        // Go back at least one entry, whatever `guess` is, but never into entries that match.
         self.next_index = guess.next().min(prev_index).max(self.match_index.next());
         self.mode = Mode::Probe { sent: false };
     }
@@ -184,8 +185,8 @@ impl Progress {
         });
     }
 
-    /// The member asks for a piece. Its request counts, because after a restart it may have less
-    /// than before.
+    /// The member asks for a piece of a snapshot. The offset may go backwards, because a member
+    /// that has restarted may have lost earlier pieces.
     pub(super) fn piece_wanted(&mut self, last_index: Index, offset: u64) {
         let Mode::Snapshot(transfer) = &mut self.mode else {
             return;

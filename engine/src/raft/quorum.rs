@@ -1,5 +1,5 @@
-//! Counts majorities: whether one has voted for a candidate, and what one has reached. All counting
-//! of members is in this module. For which membership is used, see `members` and `change`.
+//! Majority arithmetic for elections, commits and reads. The caller passes the membership;
+//! `members.rs` and `change.rs` explain which one is in effect.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +16,7 @@ pub(super) enum Tally {
     Open,
 }
 
+/// `votes` has the answers so far: `true` if the vote was granted.
 pub(super) fn tally(membership: &Membership, votes: &BTreeMap<NodeId, bool>) -> Tally {
     if holds(membership, |id| votes.get(&id) == Some(&true)) {
         Tally::Won
@@ -32,7 +33,7 @@ pub(super) fn holds(membership: &Membership, condition: impl Fn(NodeId) -> bool)
     2 * count > membership.voters.len()
 }
 
-/// The highest value that a majority of the voters has reached.
+/// The highest `n` such that `value(id) >= n` for a majority of the voters, such as a commit index.
 pub(super) fn reached(membership: &Membership, value: impl Fn(NodeId) -> u64) -> u64 {
     let mut values: Vec<u64> = electors(membership).map(value).collect();
     // Sorted from the highest down: the first `majority` values belong to a majority.
@@ -41,7 +42,7 @@ pub(super) fn reached(membership: &Membership, value: impl Fn(NodeId) -> u64) ->
     values.get(majority - 1).copied().unwrap_or(0)
 }
 
-/// The members that are counted and asked for a vote: only the voters.
+/// The voters. Learners are included only when a test breaks the rule on purpose.
 pub(super) fn electors(membership: &Membership) -> impl Iterator<Item = NodeId> {
     let learners = (membership.learners.iter()).filter(|_| !rule!(LearnersDoNotVote));
     membership.voters.iter().chain(learners).copied()

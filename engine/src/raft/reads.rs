@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use super::ReadState;
 use crate::ids::Index;
 
-/// The reads that wait at a leader.
+/// The reads that wait at a leader. Each is identified by a *context*, an id chosen by the caller.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     /// Reads that arrived before the leader committed an entry of its own term. Until then it
@@ -26,7 +26,7 @@ impl Reads {
         self.round
     }
 
-    /// A read at a leader that knows the commit index.
+    /// Queues a read. `index` is the current commit index, which the read must reflect.
     pub(super) fn ask(&mut self, context: u64, index: Index) {
         // Only heartbeats sent from now on prove that no other leader was elected before this
         // read. So a round that has already begun does not count.
@@ -34,21 +34,21 @@ impl Reads {
             .push_back((self.round + 1, ReadState { context, index }));
     }
 
-    /// A read at a leader that must wait for its first commit.
+    /// Holds a read back until `commit_is_known` is called.
     pub(super) fn ask_early(&mut self, context: u64) {
         self.early.push(context);
     }
 
-    /// The leader knows the commit index now.
+    /// The leader has committed an entry of its own term: queues the reads that were held back.
     pub(super) fn commit_is_known(&mut self, index: Index) {
         for context in std::mem::take(&mut self.early) {
             self.ask(context, index);
         }
     }
 
-    /// Begins a new round if a read needs one and the previous round is done. So there is one
-    /// round at a time, however many reads arrive. If a heartbeat is due anyway, it begins a round
-    /// even then, because answers to the previous one may be lost. Returns whether one begins.
+    /// Begins a new round if a read needs one, and returns whether it did. Normally the previous
+    /// round must be complete, so that reads are batched. A due heartbeat overrides that, because
+    /// answers to the previous round may have been lost.
     pub(super) fn start_round(&mut self, heartbeat_is_due: bool) -> bool {
         let is_needed = matches!(self.asked.back(), Some((round, _)) if *round > self.round);
         let begins = is_needed && (heartbeat_is_due || !self.awaits_answers());

@@ -1,5 +1,6 @@
 //! Transfers snapshots: a leader sends one to a follower that needs entries which are no longer in
-//! the log. The follower asks for the next piece when it has stored the last one.
+//! the log. The follower's core hands each piece to its *host* (`node`), which answers with
+//! `snapshot_stored`, `snapshot_installed` or `snapshot_failed`. Only then is the next one taken.
 
 use super::core::{Raft, State};
 use super::{Body, LogView, SnapshotPiece};
@@ -32,7 +33,7 @@ enum AtHost {
 }
 
 impl Raft {
-    /// The member wants a piece. It may have restarted, or this node may have.
+    /// On the leader: a follower asks for the piece at `offset`. Either side may have restarted.
     pub(super) fn on_snapshot_wanted(&mut self, from: NodeId, last_index: Index, offset: u64) {
         if let State::Leader(leader) = &mut self.state
             && let Some(progress) = leader.progress.get_mut(&from)
@@ -99,7 +100,7 @@ impl Raft {
         Ok(())
     }
 
-    /// The install has stored this snapshot's pieces up to `offset` (bytes). Asks for more.
+    /// The host has stored this snapshot up to `offset` (bytes). Asks for the next piece.
     pub fn snapshot_stored(&mut self, leader: NodeId, last_index: Index, offset: u64) {
         let term = self.term();
         let Some(receiving) = &mut self.receiving else {
@@ -171,7 +172,7 @@ impl Raft {
         matches!(&self.receiving, Some(receiving) if receiving.at_host == AtHost::LastPiece)
     }
 
-    /// Whether the snapshot has nothing new for this node.
+    /// Whether this node already has all entries that the snapshot covers. If so, commits them.
     fn has_all_of(&mut self, meta: &SnapshotMeta, log: &dyn LogView) -> Result<bool> {
         if meta.last_index <= self.commit_index {
             return Ok(true);

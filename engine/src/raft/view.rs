@@ -1,12 +1,12 @@
-//! The log as the core sees it: the host's log, and the entries that the host does not have yet.
+//! The log as the Raft core sees it. The core does no I/O: it keeps new (*fresh*) entries until its
+//! *host*, the code that drives it, collects them in a `Ready` and adds them to the stored log.
 
 use super::LogView;
 use crate::entry::{Entry, fitting};
 use crate::error::{Error, Result};
 use crate::ids::{Index, Term};
 
-/// The host's log, with its suffix replaced by the `fresh` entries that the
-/// next `Ready` will hand over.
+/// The host's log, overlaid with the `fresh` entries. They replace it from their first index on.
 #[derive(Clone, Copy)]
 pub(super) struct View<'a> {
     log: &'a dyn LogView,
@@ -82,10 +82,9 @@ impl<'a> View<'a> {
         Ok(Some(fitting(fresh.iter(), max_bytes)))
     }
 
-    /// The last index at or below `from` whose term is not above `term`, but not below `floor`.
-    /// The other member can't have the entries after it, up to `from`. So the leader and the
-    /// follower skip whole terms when they look for the last entry that their logs share (Raft
-    /// thesis, 3.5).
+    /// Searches backwards from `from` for an entry whose term is at most `term`. Stops early at
+    /// `floor`, or at a purged entry. After a rejected append, this lets leader and follower skip
+    /// whole terms in the search for their last common entry (Raft thesis, 3.5).
     pub(super) fn last_not_above(&self, from: Index, floor: Index, term: Term) -> Result<Index> {
         let mut index = from.max(floor);
         while index > floor {

@@ -1,4 +1,5 @@
-//! The second half of an open: it makes durable what was found, and removes unneeded files.
+//! The second half of opening a store. The first half has read the files and decided which of them
+//! count (`Found`). This half makes that state durable, and removes unneeded files.
 //!
 //! *Unfinished* files are the temporary ones that the last process left. The *cleaner* is the task
 //! that removes *garbage*, the unneeded files, once the store is open. A `rule!` is always true in
@@ -49,7 +50,7 @@ pub(super) async fn apply(
     let state = State::new(recovered, options.cache_bytes);
     let shared = Shared::new(host, files, options, state, lock);
 
-    // Unfinished files mean nothing in any state.
+    // Recovery never uses unfinished files, so they can be removed before anything is synced.
     let is_unfinished = |name: &&String| name.ends_with(".tmp");
     let unfinished: Vec<String> = names.iter().filter(is_unfinished).cloned().collect();
     for name in &unfinished {
@@ -61,8 +62,8 @@ pub(super) async fn apply(
     notes.report.garbage.extend(unfinished);
     garbage.extend(copy::make_durable(&shared, &log, &mut notes).await?);
     garbage.retain(|name| !surplus.contains(name));
-    let was_there = names.iter().any(|name| name == hard_state::NAME);
-    write_hard_state(&shared, was_there, notes.report.bad_hard_state_slot).await?;
+    let had_file = names.iter().any(|name| name == hard_state::NAME);
+    write_hard_state(&shared, had_file, notes.report.bad_hard_state_slot).await?;
     shared.state().garbage.names.extend(garbage);
     shared.dir.sync().await?;
     reserve::begin(&shared).await?;
@@ -77,9 +78,9 @@ pub(super) async fn apply(
     Ok((shared, report))
 }
 
-/// Removes a file that is no longer needed. Removing the last name of a large file also frees its
-/// space, which may take as long as the rest of the open. So the file is kept open, and the
-/// cleaner frees its space later. The exception is the reserve on a disk with little room: its
+/// Removes a file that is no longer needed. Freeing the space of a large file may take as long as
+/// the rest of the open, so the file is kept open, and the cleaner frees it later. The exception is
+/// the *reserve* (the file that holds space back for a full disk) if the disk has little room: its
 /// space is needed again during this open.
 async fn remove(shared: &Shared, name: &str) -> Result<()> {
     if shared.options.segment_bytes > FREED
@@ -91,9 +92,9 @@ async fn remove(shared: &Shared, name: &str) -> Result<()> {
     shared.dir.unlink(name).await
 }
 
-/// Each open may add one unneeded segment: the one that the copy of its tail hides. If the process
-/// dies again and again before the cleaner removes it, the disk fills up. So an open that finds
-/// more than [`GARBAGE_MAX`] unneeded segments removes two of them. Returns their names.
+/// Each open may leave one more unneeded segment, because it replaces the log's tail by a copy. If
+/// the process keeps dying before the cleaner runs, the disk fills up. So an open that finds more
+/// than [`GARBAGE_MAX`] unneeded segments removes two of them. Returns their names.
 async fn limit_garbage(shared: &Shared, garbage: &[String]) -> Result<Vec<String>> {
     let is_segment = |name: &&String| segment::parse_name(name).is_some();
     let segments = garbage.iter().filter(is_segment);
@@ -101,7 +102,7 @@ async fn limit_garbage(shared: &Shared, garbage: &[String]) -> Result<Vec<String
         return Ok(Vec::new());
     }
     sometimes!(GarbageLimited);
-    // The segments that hide these may have names that are not durable yet.
+    // The names of the segments that replace these may not be durable yet.
     if rule!(OpensSyncBeforeTheyRemove) {
         shared.dir.sync().await?;
     }
@@ -112,11 +113,12 @@ async fn limit_garbage(shared: &Shared, garbage: &[String]) -> Result<Vec<String
     Ok(surplus)
 }
 
-/// Writes the hard state again: what was read may be only in the page cache.
-async fn write_hard_state(shared: &Shared, was_there: bool, doubtful: bool) -> Result<()> {
+/// Rewrites the hard state (term and vote), because the copy that was read may be only in the page
+/// cache. `doubtful`: one of its two slots was bad, so a newer state may have been lost.
+async fn write_hard_state(shared: &Shared, had_file: bool, doubtful: bool) -> Result<()> {
     let mut file = shared.state().hard_state_file.clone();
     if file.is_new() {
-        sometimes!(BirthCutShort, was_there);
+        sometimes!(BirthCutShort, had_file);
         // The parent directory is synced even if the file was found: the open that created the
         // directory may have crashed right before this sync. The write below proves that the sync
         // was done.

@@ -1,4 +1,5 @@
-//! Writes again what an open has read but may be only in the page cache, not on the disk.
+//! A step of opening a store (`apply.rs`): rewrites the log's last records. Recovery could read
+//! them, but they may be only in the page cache, not on the disk.
 //!
 //! A record is *proven* durable if a later record, a segment's header or the snapshot says so. The
 //! others are copied into a new segment, which *hides* (replaces) the originals. A cut of the log's
@@ -21,11 +22,11 @@ use crate::sometimes::sometimes;
 use crate::tasks::{NewSegment, link_before, publish_segment};
 
 /// How much data is in memory at once while records are copied, in bytes.
-const COPIED: usize = 1 << 20;
+const COPY_BYTES: usize = 1 << 20;
 
-/// Frees the space of files that this open has removed. Returns whether to try the copy again that
-/// found the disk full: not if there were no such files, and not after a failed sync, because a
-/// sync is never retried.
+/// After a copy found the disk full: closes the files that this open has unlinked, which frees
+/// their space. Returns whether to retry: not if there were no such files, and not after a failed
+/// sync, because a sync is never retried.
 fn make_room(shared: &Shared) -> bool {
     let (removed, poisoned) = {
         let mut state = shared.state();
@@ -34,16 +35,16 @@ fn make_room(shared: &Shared) -> bool {
     !removed.is_empty() && !poisoned
 }
 
-/// Writes the records that are not proven durable again, into a new segment. If segments were torn
-/// off after the log's end, it begins a new one in any case, to hide them. Returns the names of the
-/// segments that are garbage now.
+/// Copies the records that are not proven durable into a new segment. If a crash left segments past
+/// the log's end (`log.torn`), a new segment is begun even without such records, to hide them.
+/// Returns the names of the segments that can now be removed.
 pub(super) async fn make_durable(
     shared: &Shared,
     log: &Log,
     notes: &mut Notes,
 ) -> Result<Vec<String>> {
     let last = log.live.last().cloned();
-    // Only if a rule is broken on purpose.
+    // A planted bug: never taken in production.
     if let Some(segment) = &last
         && let Some(end) = planted::resume_in_place(log.end, log.len)
     {
@@ -84,12 +85,13 @@ pub(super) async fn make_durable(
         }
         copied => copied?,
     };
+    // Only with the planted bug above, which copies in two parts.
     if copied_to < to {
         let link = link_before(shared, copied_to.next())?;
         copy(shared, log, copied_to.next(), to, link).await?;
     }
-    let is_large = last.is_some_and(|last| from < last.header.base);
-    if is_large {
+    let spans_segments = last.is_some_and(|last| from < last.header.base);
+    if spans_segments {
         // An empty segment after the copy states that all of it is durable. Otherwise the next open
         // would write the same amount again.
         sometimes!(TailCopySealed);
@@ -126,7 +128,7 @@ fn link_at(shared: &Shared, base: Index) -> Result<Link> {
 /// Turns a corruption into a read error. A record that could be read a moment ago is bad now: it
 /// was only in the page cache, which has dropped it. The next open treats what is on the disk as a
 /// torn tail.
-fn changed(error: Error) -> Error {
+fn as_read_error(error: Error) -> Error {
     match error {
         Error::Corrupt { path, offset, .. } => {
             let what = format!("what stands at {offset} changed while it was recovered");
@@ -157,15 +159,16 @@ async fn copy(
         let after = log.live.partition_point(|s| s.header.base <= next);
         let (segment, next_segment) = (&log.live[after - 1], log.live.get(after));
         let end = next_segment.map_or(to, |s| s.header.base.prev().min(to));
-        let entries = segment.read(next, end, COPIED).map_err(changed)?;
+        let entries = segment.read(next, end, COPY_BYTES).map_err(as_read_error)?;
         next = next + entries.len() as u64;
         new.write(&entries).await?;
     }
-    let (segment, end) = new.finish(true).await?;
+    let durable_name = true;
+    let (segment, end) = new.finish(durable_name).await?;
     let hidden = publish_segment(shared, segment, end);
     if link.doubtful && from > to {
-        // The first entry after the cut ends the doubt. In this empty segment, it would look like a
-        // record that was copied. So it begins a new segment, which hides this one.
+        // The cut stays doubtful until a new entry is appended. In this segment, that entry would
+        // look like a copied record. So close the segment: the next append begins a new one.
         let active = shared.state().active.take();
         if let Some(active) = active {
             active.segment.file.release();

@@ -1,5 +1,8 @@
-//! Decides which of the segments that were found count, and where the log ends. There is no I/O
-//! here. The *floor* is the highest index that any segment's header states to be durable.
+//! The middle step of recovery (scan, decide, apply): decides without I/O which segment files are
+//! part of the log (*live*), and where the log ends. `inspect` uses the same decisions.
+//!
+//! A segment's *base* is the index of its first entry. The *floor* is the highest index that any
+//! segment's header states to be durable.
 //!
 //! `rule!(X)` is always true in production. The test harness breaks one rule at a time, and must
 //! notice: see `rule.rs`.
@@ -8,11 +11,10 @@ use crate::ids::Index;
 use crate::log::segment::{Mark, SegmentHeader};
 use crate::rule::rule;
 
-/// Which segments count, as positions in the given list of headers.
+/// Live and obsolete segments, as positions in the given list of headers.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Chain {
-    /// Segments that count, in the order of the log. Only the records before the next one's base
-    /// count.
+    /// In the order of the log. Of each, only the records before the next one's base are valid.
     pub live: Vec<usize>,
     /// Dead or hidden segments.
     pub garbage: Vec<usize>,
@@ -77,11 +79,11 @@ pub(crate) struct Followed {
     pub torn: usize,
     /// The highest index that any header states to be durable.
     pub floor: Index,
-    /// What was durable and is missing, newest first. If this is not empty, the log is corrupt.
+    /// The gaps in durable data, newest first. If there are any, the log is corrupt.
     pub missing: Vec<Missing>,
 }
 
-/// Something that was durable.
+/// A part of the log that was durable, but was not found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Missing {
     /// The records right before the segment at this position.
@@ -90,7 +92,8 @@ pub(crate) enum Missing {
     Entries { from: Index, to: Index },
 }
 
-/// Follows the live segments backwards from the newest one, as far as the log has to reach.
+/// Walks backwards from the newest live segment, and classifies each gap: covered by the snapshot,
+/// torn (never known to be synced), or corruption.
 pub(crate) fn follow(live: &[Live], snapshot_end: Index) -> Followed {
     let floor = live.iter().filter_map(|segment| segment.floor).max();
     let floor = floor.unwrap_or_default();

@@ -1,4 +1,6 @@
-//! Recovery: finds out which log a directory's files hold after a crash, and opens the store.
+//! Recovery: finds out which log a directory's files hold after a crash, and opens the store. The
+//! log's files are *segments*. Each new one has a higher *generation*, and *hides* the entries of
+//! older ones from its first index (its *base*) on.
 //!
 //! **Scan** reads, and changes nothing. **Decide** draws the conclusions, without any I/O. The
 //! two alternate, because each decision determines what must be read next:
@@ -119,7 +121,7 @@ struct Found {
 struct Log {
     /// The segments that count, oldest first, up to the one in which the log ends.
     live: Vec<SharedSegment>,
-    /// Torn-off segments after the end of the log. They were not known to be synced.
+    /// Segments after the end of the log, which are dropped. They were not known to be synced.
     torn: Vec<SharedSegment>,
     /// The position after the last record.
     end: Mark,
@@ -217,7 +219,8 @@ fn without_hidden(
     chain.live.iter().map(|&i| segments[i].clone()).collect()
 }
 
-/// Returns the segments that continue each other, the torn-off ones, and the floor.
+/// Checks the links between segments. Returns the unbroken chain, the segments after a break in it
+/// (*torn*), and the floor. Fails if durable entries are missing.
 async fn follow(
     files: &Pool,
     mut segments: Vec<SharedSegment>,
@@ -290,9 +293,9 @@ async fn find_end(
     // The log ends in this segment: those after it are torn off.
     torn.splice(..0, live.drain(at + 1..));
     let (last, end) = (&live[at], records.end);
-    let behind = scan::look_behind(last, end, records.len).await?;
-    let known_durable = behind.floor.max(floor).max(floor_in(&torn).await?);
-    let is_clean = behind.is_clean && torn.is_empty();
+    let after_end = scan::look_behind(last, end, records.len).await?;
+    let known_durable = after_end.floor.max(floor).max(floor_in(&torn).await?);
+    let is_clean = after_end.is_clean && torn.is_empty();
     let name = last.header.file_name();
     match decide::ending(end.index, known_durable, is_clean) {
         Ending::Corrupt => return Err(last.corrupt(end.offset)),
@@ -328,6 +331,7 @@ async fn find_end(
     })
 }
 
+/// The highest index that any valid record in these segments states to be durable.
 async fn floor_in(segments: &[SharedSegment]) -> Result<Index> {
     let mut floor = Index(0);
     for segment in segments {
@@ -347,7 +351,7 @@ async fn end_without_segments(
     if let Some(first) = torn.first() {
         let from = snapshot_end.next();
         let to = floor_in(&torn).await?.max(floor);
-        if decide::ending(from, to, false) == Ending::Corrupt {
+        if decide::ending(from, to, /* is_clean */ false) == Ending::Corrupt {
             return Err(first.file.corrupt(0, Corruption::Gap { from, to }));
         }
         notes.torn_tail(&first.file, 0);

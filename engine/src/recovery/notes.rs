@@ -1,4 +1,4 @@
-//! Records the decisions of an open, in the order of its file operations.
+//! Collects the decisions that recovery makes while a store is opened, and builds the [`Report`].
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::report::Report;
 use crate::rule::rule;
 use crate::sometimes::sometimes;
 
-/// Passes each decision to the observer at once, and all of them to the caller at the end.
+/// Sends each decision to `Env::observe` at once, and adds it to the report that the open returns.
 #[derive(Default)]
 pub(crate) struct Notes {
     /// `None`: the directory is only inspected.
@@ -35,19 +35,20 @@ impl Notes {
         }
     }
 
-    /// A segment that does not count.
+    /// Records that a segment file is not part of the log, and may be deleted.
     pub fn garbage(&mut self, name: String, why: &str) {
         self.say(format!("{name}: {why}"));
         self.report.garbage.push(name);
     }
 
-    /// The log was cut here, at the first bytes that are not known to have been durable.
+    /// Records that the log is cut at this offset, at a bad record not known to have been durable.
     pub fn torn_tail(&mut self, file: &Handle, offset: u64) {
         self.report.torn_tail = Some((file.path().to_owned(), offset));
+        // `rule!` is `true`, unless a test has planted the bug that breaks this rule.
         self.report.ambiguous_tail = rule!(DoubtfulCutsAreReported);
     }
 
-    /// These segments follow the cut, so they don't count.
+    /// Records that these segments are dropped, because they come after the cut.
     pub fn torn_segments(&mut self, torn: &[SharedSegment]) {
         for segment in torn {
             sometimes!(TornSegmentsCut);

@@ -1,7 +1,8 @@
 //! Reads the store's files for an open, and changes none. `decide.rs` decides what they mean.
 //!
 //! Each record states up to which index the log was durable when it was written: its *sync floor*.
-//! A segment is *dead* if its generation is below the snapshot's `min_generation`.
+//! A segment is *dead* if an installed snapshot has discarded it: its generation (serial number) is
+//! below the snapshot's `min_generation`. A *joint* is the link between two successive segments.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,8 +23,10 @@ use crate::log::segment::{self, Mark, SegmentHeader, start_mark};
 use crate::snapshot::{self, SnapshotReader};
 use crate::sometimes::sometimes;
 
-/// Bytes read at once.
-const READ: u64 = 1 << 20;
+const READ_BYTES: u64 = 1 << 20;
+/// Offsets of header fields, for error messages. See `docs/format.md`.
+const LOG_ID_AT: u64 = 16;
+const GENERATION_AT: u64 = 32;
 
 /// The hard state. `None`: there was never a store here.
 pub(super) async fn read_hard_state(
@@ -72,7 +75,7 @@ pub(super) async fn read_snapshot(
     if reader.log_id() != log_id {
         return Err(Error::Corrupt {
             path: dir.join(snapshot::NAME),
-            offset: 16,
+            offset: LOG_ID_AT,
             what: Corruption::Foreign,
         });
     }
@@ -101,9 +104,8 @@ pub(super) async fn read_segments(
         let mut opened = Vec::new();
         for name in names {
             let file = files.dir().open(name).await?;
-            // A disk serves many small reads at once faster than one by one. Only the header is
-            // read ahead, even of the newest segment: when a file is read in order, the system
-            // reads ahead by itself, in larger pages than it does on advice.
+            // Prefetch the headers in parallel. Do not prefetch the records: the kernel's own
+            // readahead for sequential reads uses larger pages.
             file.advise(Advice::WillRead, 0, SECTOR as u64);
             opened.push((name, file));
         }
@@ -113,7 +115,7 @@ pub(super) async fn read_segments(
                 continue;
             };
             if !generations.insert(header.generation) {
-                return Err(file.corrupt(32, Corruption::SegmentHeader));
+                return Err(file.corrupt(GENERATION_AT, Corruption::SegmentHeader));
             }
             let file = file.pooled(files);
             file.release();
@@ -133,7 +135,9 @@ async fn read_header(
     let mut sector = [0; SECTOR];
     file.read(&mut sector, 0).await?;
     match SegmentHeader::decode(&sector) {
-        Ok(Some(header)) if header.log_id != log_id => Err(file.corrupt(16, Corruption::Foreign)),
+        Ok(Some(header)) if header.log_id != log_id => {
+            Err(file.corrupt(LOG_ID_AT, Corruption::Foreign))
+        }
         // The header is the truth, and a segment is named only once: another name means that
         // files were moved or renamed.
         Ok(Some(header)) if header.file_name() == name => Ok(Some(header)),
@@ -143,8 +147,8 @@ async fn read_header(
     }
 }
 
-/// Whether each segment continues the one before it. Goes backwards from the newest one, as far
-/// as the log has to reach. The disk reads ahead in at most `at_once` files.
+/// Whether each segment continues the one before it. Goes backwards from the newest one, and stops
+/// at a break that the snapshot covers. Prefetches from `at_once` files at a time.
 pub(super) async fn check_joints(
     live: &[SharedSegment],
     snapshot_end: Index,
@@ -169,7 +173,7 @@ pub(super) async fn check_joints(
     Ok(joints)
 }
 
-/// Whether `next` was begun after a record of this segment, where it ends or was cut.
+/// Whether `segment` has the record that the header `next` names as its predecessor.
 pub(crate) async fn check_joint(segment: &Segment, next: &SegmentHeader) -> Result<Joint> {
     let link = next.prev;
     // A record ends with its CRC, in four bytes.
@@ -214,7 +218,7 @@ pub(crate) async fn read_records(
                 floor = floor.max(header.sync_floor);
             }
             Scanned::Need(n) => {
-                let want = (read_to - at.offset).min(READ).max(n as u64);
+                let want = (read_to - at.offset).min(READ_BYTES).max(n as u64);
                 let (offset, buf) = scan.space(want as usize);
                 let asked = buf.len();
                 let got = segment.file.read(buf, offset).await?;
@@ -243,7 +247,8 @@ pub(crate) struct Behind {
     pub floor: Index,
 }
 
-/// Looks for records after `end` in a file of `len` bytes.
+/// Looks for valid records after `end` in a file of `len` bytes. Their sync floors show whether a
+/// bad record at `end` had been durable (corruption), or may be a torn write.
 pub(crate) async fn look_behind(segment: &Segment, end: Mark, len: u64) -> Result<Behind> {
     let mut behind = Behind {
         is_clean: true,
@@ -253,7 +258,7 @@ pub(crate) async fn look_behind(segment: &Segment, end: Mark, len: u64) -> Resul
     let mut at = end.offset;
     let mut buf = Vec::new();
     while at < len {
-        let n = (len - at).min(READ) as usize;
+        let n = (len - at).min(READ_BYTES) as usize;
         buf.resize(n, 0);
         let got = segment.file.read(&mut buf, at).await?;
         let bytes = &buf[..got];
@@ -291,7 +296,7 @@ pub(crate) async fn look_behind(segment: &Segment, end: Mark, len: u64) -> Resul
             }
         }
         // A header may begin in the last bytes of this piece, so they are read again.
-        let step = if (got as u64) < READ {
+        let step = if (got as u64) < READ_BYTES {
             got
         } else {
             got - (HEADER - 8)
@@ -301,7 +306,7 @@ pub(crate) async fn look_behind(segment: &Segment, end: Mark, len: u64) -> Resul
     Ok(behind)
 }
 
-/// The highest sync floor of any record in a segment that is valid by itself.
+/// The highest sync floor among the segment's valid records, whether they form a chain or not.
 pub(crate) async fn find_floor(segment: &Segment) -> Result<Index> {
     let len = segment.file.len().await?;
     let found = look_behind(segment, start_mark(&segment.header), len).await?;

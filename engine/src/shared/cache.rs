@@ -1,4 +1,5 @@
-//! The newest entries of the log, in memory.
+//! Keeps the newest log entries in memory, so that they can be read before they are written, and
+//! without I/O afterwards. Part of the store's `State`, and protected by its lock.
 
 use std::collections::VecDeque;
 
@@ -7,9 +8,9 @@ use crate::ids::Index;
 
 /// Entries without data need memory too. So there is at most one entry for each 64 bytes of the
 /// cache's limit.
-const BYTES_AN_ENTRY: usize = 64;
+const BYTES_PER_ENTRY: usize = 64;
 /// This many entries are allowed even if the limit is low.
-const ENTRIES: usize = 1 << 10;
+const ENTRIES_ALWAYS_ALLOWED: usize = 1 << 10;
 /// How much data of evicted entries may wait for [`Cache::take_evicted`], in bytes.
 const EVICTED_BYTES: usize = 2 << 20;
 /// How many evicted entries may wait.
@@ -24,8 +25,8 @@ pub(crate) struct Cache {
     bytes: usize,
     /// The cache drops entries while `bytes` exceeds this, but keeps those that are not in a file.
     limit: usize,
-    /// Entries that left the cache and still have to be freed. Freeing small entries takes as
-    /// long as computing their CRCs, so it is done where no caller waits.
+    /// Evicted entries that are not freed yet. Freeing small entries costs as much as computing
+    /// their CRCs, so it is deferred until no caller is waiting.
     evicted: Vec<Entry>,
     evicted_bytes: usize,
 }
@@ -63,14 +64,13 @@ impl Cache {
         self.entries.iter().skip(position)
     }
 
-    /// Adds entries after those in the cache.
     pub fn extend(&mut self, entries: &[Entry]) {
         self.bytes += entries.iter().map(|e| e.data.len()).sum::<usize>();
         self.entries.extend(entries.iter().cloned());
     }
 
     /// Drops the oldest entries while the cache is over its limit, but only those up to
-    /// `settled`, which are in the segments.
+    /// `settled`: later ones can't be read from the log's files yet.
     pub fn trim(&mut self, settled: Index) {
         let (count, bytes) = self.surplus(settled);
         self.bytes -= bytes;
@@ -89,12 +89,11 @@ impl Cache {
         }
     }
 
-    /// Takes the evicted entries, so that they can be freed where no caller waits. `room` must be
-    /// empty; it receives the entries that are evicted next. Reusing its memory matters: a new
-    /// allocation would cost the evicting thread more than it saves.
-    pub fn take_evicted(&mut self, room: &mut Vec<Entry>) {
+    /// Swaps the evicted entries into `spare`, which must be empty, for the caller to free. The
+    /// cache reuses the allocation of `spare`: a new one would cost more than deferring saves.
+    pub fn take_evicted(&mut self, spare: &mut Vec<Entry>) {
         self.evicted_bytes = 0;
-        std::mem::swap(&mut self.evicted, room);
+        std::mem::swap(&mut self.evicted, spare);
     }
 
     /// Drops all entries from `from` on.
@@ -119,7 +118,7 @@ impl Cache {
     /// How many of the oldest entries, up to `settled`, are over the limit, and the size of their
     /// data in bytes.
     fn surplus(&self, settled: Index) -> (usize, usize) {
-        let entries_max = (self.limit / BYTES_AN_ENTRY).max(ENTRIES);
+        let entries_max = (self.limit / BYTES_PER_ENTRY).max(ENTRIES_ALWAYS_ALLOWED);
         let (mut count, mut bytes) = (0, 0);
         for entry in &self.entries {
             let fits =

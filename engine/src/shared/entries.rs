@@ -12,7 +12,7 @@ use crate::log::open_segment::SharedSegment;
 pub(crate) enum Place {
     /// The cache, at this position.
     Cached(usize),
-    /// A segment, which holds all entries up to this index.
+    /// A segment (a file of the log), and the last index that may be read from it.
     Segment(SharedSegment, Index),
 }
 

@@ -1,4 +1,4 @@
-//! Files and segments that are no longer needed. The cleaner removes them.
+//! The files that a store no longer needs, queued for `tasks/cleaner.rs` to remove.
 
 use crate::dir::Handle;
 use crate::log::open_segment::SharedSegment;
@@ -10,13 +10,13 @@ use crate::snapshot::SnapshotReader;
 /// open until the cleaner frees them.
 #[derive(Debug, Default)]
 pub(crate) struct Garbage {
-    /// May be removed at any time, in any order.
+    /// Files to unlink, at any time and in any order.
     pub names: Vec<String>,
     /// No longer in the log. Readers may still use them.
     pub segments: Vec<SharedSegment>,
     /// Durably replaced by a newer snapshot.
     pub snapshots: Vec<SnapshotReader>,
-    /// Files whose names an open has removed.
+    /// Files that recovery has already unlinked.
     pub files: Vec<Handle>,
 }
 

@@ -34,9 +34,9 @@ pub(crate) struct Shared {
     pub options: Options,
     pub log_id: u64,
     pub state: Mutex<State>,
-    /// Told when the store is poisoned, no matter which task failed.
+    /// Notified when the store is poisoned, no matter which task failed.
     pub watcher: Mutex<Option<Weak<dyn Watcher>>>,
-    /// The directory's lock. It is released when the last user of this is gone.
+    /// The directory's lock, held until this struct is dropped.
     pub _lock: Box<dyn Lock>,
 }
 
@@ -70,7 +70,7 @@ impl Shared {
         self.host.env.observe(event);
     }
 
-    /// A name that no earlier file can have had.
+    /// A random name for a temporary file.
     pub fn tmp_name(&self, kind: &str) -> String {
         format!("{kind}-{:016x}.tmp", self.host.env.random())
     }
@@ -79,7 +79,7 @@ impl Shared {
     pub fn poison(&self, cause: &Error) {
         if !std::mem::replace(&mut self.state().is_poisoned, true) {
             self.observe(Event::Poisoned);
-            self.tell_watcher(cause);
+            self.notify_watcher(cause);
         }
     }
 
@@ -89,23 +89,23 @@ impl Shared {
         result.inspect_err(|e| self.poison(e))
     }
 
-    /// Like [`Shared::poison`], for a job that is dropped. The observer is not told: a caller
-    /// that drops a job is usually shutting down.
+    /// Like [`Shared::poison`], for a job that is dropped. It notifies the watcher, but emits no
+    /// event: a caller that drops a job is usually shutting down.
     pub fn poison_unobserved(&self) {
         if !std::mem::replace(&mut self.state().is_poisoned, true) {
-            self.tell_watcher(&Error::Poisoned);
+            self.notify_watcher(&Error::Poisoned);
         }
     }
 
-    fn tell_watcher(&self, cause: &Error) {
+    fn notify_watcher(&self, cause: &Error) {
         let watcher = lock(&self.watcher).clone();
         if let Some(watcher) = watcher.and_then(|watcher| watcher.upgrade()) {
             watcher.poisoned(cause);
         }
     }
 
-    /// Handles the result of work that no acknowledgement depends on. An error only postpones the
-    /// work. If the store was poisoned meanwhile, the error is returned.
+    /// Handles the result of work that no acknowledgement depends on. An error becomes
+    /// `Step::Stalled`, which means "retry later". It is returned only if the store is poisoned.
     pub fn or_later(&self, result: Result<()>) -> Result<Step> {
         match result {
             Ok(()) => Ok(Step::Ran),
@@ -119,7 +119,7 @@ impl Shared {
     }
 }
 
-/// A host with callers that wait for the disk.
+/// Implemented in `threads`, to fail the callers that wait for the disk when the store is poisoned.
 pub(crate) trait Watcher: Send + Sync {
     /// Nothing more becomes durable. Called without any lock of the store held.
     fn poisoned(&self, cause: &Error);

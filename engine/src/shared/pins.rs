@@ -1,10 +1,10 @@
-//! Pins: each open reader has one, which keeps the entries that it still needs from being purged.
+//! Each open log reader *pins* the lowest index that it still needs. Purging stops at the pins.
 
 use std::collections::BTreeMap;
 
 use crate::ids::Index;
 
-/// The lowest index that each open reader needs.
+/// The pins of all open readers, by reader ID.
 #[derive(Debug, Default)]
 pub(crate) struct Pins {
     by_reader: BTreeMap<u64, Index>,
@@ -32,7 +32,7 @@ impl Pins {
         self.by_reader.remove(&reader);
     }
 
-    /// The log now begins at `first`, even if readers still needed earlier entries.
+    /// Drops the pins below `first`. Called by a snapshot install, which does not wait for readers.
     pub fn release_below(&mut self, first: Index) {
         self.by_reader.retain(|_, lowest| *lowest >= first);
     }

@@ -1,4 +1,4 @@
-//! Space that is held back, so that a store that has filled its own disk can recover.
+//! The *reserve*: disk space that is held back, so that a store that has filled its disk can go on.
 //!
 //! A log grows until it is purged, and it is purged only up to a snapshot. If the log has taken
 //! the whole disk, there is no space for that snapshot, and the log is never purged. An open
@@ -28,15 +28,15 @@ use crate::options::Options;
 use crate::rule::rule;
 use crate::sometimes::sometimes;
 
-/// Named like an unfinished file, so that a build that does not know it removes it.
+/// Named like a temporary file, so that a version without reserves removes it.
 pub(crate) const NAME: &str = "reserve.tmp";
-/// The reserve takes at most one part in this many of the space that the store can use.
-const OF_DISK: u64 = 4;
-/// When a snapshot is given space, one part in this many stays for the next open.
-const FOR_OPEN: u64 = 4;
-/// On a nearly full disk a group takes at most one part in this many of the reserve, because the
-/// next open writes the group again.
-const GROUP: u64 = 32;
+/// The reserve is at most a quarter of the space that the store can use.
+const DISK_DIVISOR: u64 = 4;
+/// When a snapshot borrows from the reserve, a quarter stays for the next open.
+const OPEN_DIVISOR: u64 = 4;
+/// On a nearly full disk, a *group* (the batches written together) is at most 1/32 of the reserve,
+/// because the next open writes the group again.
+const GROUP_DIVISOR: u64 = 32;
 
 /// The space that is held back, and whether a task is changing it.
 #[derive(Debug, Default)]
@@ -61,15 +61,15 @@ impl Reserve {
         self.held >= self.size
     }
 
-    /// How many bytes one group may take. Each such group must be synced, because the next open
-    /// may have no space to write more again. `None`: there is enough space.
+    /// The size limit of a group on a nearly full disk, else `None`. Each such group must be
+    /// synced, because the next open may have no space to rewrite more than one.
     pub fn group_bytes(&self) -> Option<u64> {
-        self.is_tight.then_some(self.size / GROUP)
+        self.is_tight.then_some(self.size / GROUP_DIVISOR)
     }
 }
 
-/// While this exists, no other task changes the file's size, and the space that the file gave up
-/// is not taken back.
+/// The exclusive right to resize the file. While a snapshot has it, the writer can't take back the
+/// space that was lent.
 #[derive(Debug)]
 struct Claim<S: Deref<Target = Shared>>(S);
 
@@ -86,7 +86,7 @@ impl<S: Deref<Target = Shared>> Drop for Claim<S> {
     }
 }
 
-/// Decides on the size of the reserve, and takes as much of it as there is.
+/// Called at the end of an open: chooses the reserve's size, and allocates as much of it as fits.
 pub(crate) async fn begin(shared: &Shared) -> Result<()> {
     let wanted = shared.options.reserve_bytes;
     let Some(mut space) = shared.dir.free_space().filter(|_| wanted > 0) else {
@@ -99,13 +99,13 @@ pub(crate) async fn begin(shared: &Shared) -> Result<()> {
     // The free space plus what the store already uses: the sum is the same at each open.
     space = space.saturating_add(snapshot.map_or(0, |s| s.data_len()));
     for segment in live.iter().rev() {
-        if space / OF_DISK >= wanted {
+        if space / DISK_DIVISOR >= wanted {
             break;
         }
         // The exact size does not matter: if a length is unknown, less is held back.
         space = space.saturating_add(segment.file.len().await.unwrap_or(0));
     }
-    shared.state().reserve.size = wanted.min(space / OF_DISK);
+    shared.state().reserve.size = wanted.min(space / DISK_DIVISOR);
     check_free_space(shared);
     match hold(shared).await {
         Err(e) if e.is_shortage() => Ok(()), // the writer will wait for the space
@@ -130,6 +130,7 @@ pub(crate) async fn hold_before(shared: &Shared, base: Index) -> Result<()> {
     hold(shared).await
 }
 
+/// Grows the file towards its full size. Fails with "no space" if it can't be reached now.
 async fn hold(shared: &Shared) -> Result<()> {
     if shared.state().reserve.is_whole() {
         return Ok(());
@@ -145,7 +146,7 @@ async fn hold(shared: &Shared) -> Result<()> {
     }
     let free = shared.dir.free_space().unwrap_or(0);
     let to = size.min(held.saturating_add(free));
-    if to < size && to - held < size / GROUP {
+    if to < size && to - held < size / GROUP_DIVISOR {
         return Err(no_space()); // too little to be worth an attempt
     }
     match extend(shared, file, held, to).await {
@@ -169,7 +170,7 @@ async fn extend(shared: &Shared, file: Option<Handle>, from: u64, to: u64) -> Re
         file
     };
     if let Err(e) = file.allocate(from, to - from).await {
-        // Some filesystems keep the space they had found until the file is cut back.
+        // Some filesystems keep a partial allocation until the file is truncated.
         file.set_len(from).await?;
         return Err(e);
     }
@@ -179,8 +180,8 @@ async fn extend(shared: &Shared, file: Option<Handle>, from: u64, to: u64) -> Re
     Ok(())
 }
 
-/// What a snapshot may take from the reserve, and whether it had to. If it had, the writer waits
-/// until this is dropped.
+/// Lets a snapshot borrow from the reserve when the disk is full (rule 2). Once it has borrowed,
+/// the writer waits until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Loan {
     shared: Arc<Shared>,
@@ -217,13 +218,13 @@ impl Loan {
         };
         let (file, held, kept) = {
             let reserve = &self.shared.state().reserve;
-            let kept = reserve.size / FOR_OPEN;
+            let kept = reserve.size / OPEN_DIVISOR;
             (reserve.file.clone(), reserve.held, kept)
         };
         let Some(file) = file.filter(|_| held > kept) else {
             return Ok(false);
         };
-        // This is noted before the file is cut, because the caller may be dropped right after that.
+        // Recorded before `set_len`, because the job may be dropped at that `await`.
         self.shared.state().reserve.held = kept;
         self.claim = Some(claim);
         if let Err(e) = file.set_len(kept).await {
@@ -239,11 +240,11 @@ impl Loan {
 /// of the first one is freed.
 pub(crate) fn has_spare(shared: &Shared) -> bool {
     let free = shared.dir.free_space();
-    free.is_some_and(|free| free / OF_DISK >= shared.options.reserve_bytes)
+    free.is_some_and(|free| free / DISK_DIVISOR >= shared.options.reserve_bytes)
 }
 
-/// Finds out whether the disk is nearly full. Then everything must be synced from now on: the next
-/// open might not find space to write unsynced records again.
+/// Notes and returns whether the disk is nearly full. While it is, every write must be synced: the
+/// next open might not find space to write unsynced records again.
 pub(crate) fn check_free_space(shared: &Shared) -> bool {
     let Options {
         unsynced_bytes,

@@ -1,4 +1,5 @@
 //! The state of an open store: what was submitted, and how much of it is written and durable.
+//! `Store` and its tasks (writer, cleaner and so on) share it under one lock.
 //!
 //! The log's files are *segments*. Each new one gets a higher *generation*. The writer takes the
 //! batches that wait, and writes them together as a *group*.
@@ -83,7 +84,7 @@ pub(crate) struct State {
     pub live: Vec<SharedSegment>,
     /// `None`: the next append begins a new segment.
     pub active: Option<Active>,
-    /// The last group was written with write-through.
+    /// The last group was written and made durable by a single operation (write-through).
     pub writes_through: bool,
     pub hard_state_file: HardStateFile,
     pub snapshot: Option<SnapshotReader>,
@@ -91,7 +92,9 @@ pub(crate) struct State {
     /// The highest generation used so far.
     pub generation: u64,
     pub prepared: Option<Prepared>,
+    /// Disk space that is held back, so that a snapshot can be saved on a full disk.
     pub reserve: Reserve,
+    /// Obsolete files, which the cleaner will remove.
     pub garbage: Garbage,
     pub publishers: Publishers,
     /// The writer is writing a group.
@@ -113,10 +116,10 @@ pub(crate) struct Recovered {
     pub hint: Hint,
 }
 
-/// How far the log is committed. The next open uses it.
+/// The commit hint: a lower bound of the commit index, saved for the next open.
 #[derive(Debug, Default)]
 pub(crate) struct Hint {
-    /// The value that the store was told.
+    /// The highest index passed to `Store::hint_commit`.
     pub commit: Index,
     /// The value in the file, or 0.
     pub written: Index,
@@ -124,12 +127,12 @@ pub(crate) struct Hint {
     pub file: Option<Handle>,
 }
 
-/// Saves and installs that want to make their snapshot the current one.
+/// A lock that lets one snapshot save or install at a time make its file the current snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Publishers {
-    /// One of them is between its decision and its directory sync.
+    /// The lock is held: from the decision to replace the snapshot until the directory is synced.
     pub is_busy: bool,
-    /// The others, which wait for that one.
+    /// The tasks that wait for the lock.
     pub waiting: Vec<Waker>,
 }
 
@@ -188,7 +191,6 @@ impl State {
         self.snapshot.as_ref().map_or(0, |s| s.min_generation())
     }
 
-    /// Makes this the current snapshot.
     pub fn replace_snapshot(&mut self, snapshot: SnapshotReader) {
         self.garbage
             .snapshots

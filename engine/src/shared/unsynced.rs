@@ -1,10 +1,9 @@
-//! What was written and not yet synced, because no caller has asked for a sync.
+//! Tracks the log data that the writer task has written without a sync, for its next sync.
 //!
-//! An append without a sync adds its segment here. If it also begins a new segment, that
-//! segment's name is not durable either. A sync covers all of it or fails, and none of it is
-//! acknowledged before the sync. Until then a power cut may take any part of it. The next
-//! segment's header states up to where the log was durable ([`SegmentHeader::floor`]), and
-//! recovery checks everything after that.
+//! An unsynced append adds its segment here. If it begins a new segment, that file's name is not
+//! durable either. The next sync covers all these records and names, or fails. Until then they are
+//! not acknowledged, and a power cut may lose any of them. Each new segment's header states up to
+//! where the log was durable ([`SegmentHeader::floor`]), and recovery checks the rest.
 //!
 //! [`SegmentHeader::floor`]: crate::format::SegmentHeader
 
@@ -48,8 +47,8 @@ impl Unsynced {
         self.has_new_names
     }
 
-    /// Whether this many more bytes may be left unsynced, for entries up to `last`. Segments stay
-    /// open until they are synced, so there may be no more of them than files that may be open.
+    /// Whether `bytes` more may be left unsynced, if the log then ends at `last` and is durable up
+    /// to `durable`. Unsynced segments stay open, so `open_files` limits their number.
     pub fn has_room(&self, bytes: u64, options: &Options, durable: Index, last: Index) -> bool {
         let limit = options.unsynced_bytes;
         self.segments.len() < options.open_files.max(1)
@@ -61,7 +60,7 @@ impl Unsynced {
         self.segments.iter().any(|s| Arc::ptr_eq(s, segment))
     }
 
-    /// This many bytes of records were written at the end of `segment`.
+    /// Notes that `bytes` of records were appended to `segment`.
     pub fn add(&mut self, segment: &SharedSegment, bytes: u64) {
         let is_new = (self.segments.last()).is_none_or(|last| !Arc::ptr_eq(last, segment));
         if is_new {
@@ -70,7 +69,7 @@ impl Unsynced {
         self.bytes += bytes;
     }
 
-    /// A segment was given its name, which is not durable yet.
+    /// Notes that a new segment got its name, so the directory needs a sync.
     pub fn add_name(&mut self) {
         self.has_new_names = true;
     }

@@ -1,5 +1,5 @@
-//! The header of the snapshot's file, and where its chunks of data are. The table of all
-//! fields is in `snapshot/mod.rs`.
+//! Encodes the header of the snapshot file, and computes the offsets in it. After the header come
+//! the membership and the data, in chunks with a CRC each. `snapshot/mod.rs` has the byte table.
 
 use crate::bytes::{Put, SECTOR, Sector, fields, seal};
 use crate::ids::{Index, NUMBER_MAX, Term};
@@ -18,7 +18,7 @@ pub struct Header {
     pub log_id: u64,
     pub last_index: Index,
     pub last_term: Term,
-    /// Segments of the log with a lower generation are dead.
+    /// Log segments with a lower generation (their serial number) are no longer part of the log.
     pub min_generation: u64,
     pub data_len: u64,
     pub data_crc: u32,
@@ -97,12 +97,10 @@ impl Header {
     }
 }
 
-/// The offset at which the chunks begin.
 pub(crate) fn chunks_start(membership_len: usize) -> u64 {
     (SECTOR + membership_len.next_multiple_of(SECTOR)) as u64
 }
 
-/// The layout of the chunks.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Chunks {
     pub start: u64,
@@ -143,7 +141,9 @@ mod tests {
             seal(&mut sector);
             if let Ok(Some(header)) = Header::decode(&sector) {
                 let _ = header.chunks().offset(u64::MAX / 2);
-                prop_assert_eq!(header.encode()[..72].to_vec(), { let mut s = sector; s[68..72].fill(0); s[..72].to_vec() });
+                // The first 72 bytes survive a round trip, except for the field that is always 0.
+                sector[68..72].fill(0);
+                prop_assert_eq!(header.encode()[..72].to_vec(), sector[..72].to_vec());
             }
         }
     }

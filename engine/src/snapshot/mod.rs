@@ -9,7 +9,7 @@
 //! | 16 | 8 | log id: the same in every file of the directory |
 //! | 24 | 8 | last index |
 //! | 32 | 8 | last term |
-//! | 40 | 8 | `min_generation`: segments of lower generations are dead |
+//! | 40 | 8 | `min_generation`: log segments of lower generations are obsolete |
 //! | 48 | 8 | length of the data, in bytes |
 //! | 56 | 4 | CRC over the CRCs of all chunks |
 //! | 60 | 4 | length of the membership, in bytes |
@@ -20,9 +20,9 @@
 //! | 512 | m | the membership, padded with zeros to whole sectors |
 //! | | | chunks: data, then a CRC over nonce, number and data; all but the last are full |
 //!
-//! The header is written last, when the length of the data is known and it is decided whether the
-//! log is kept. It is synced together with the data. So no separate footer is needed: if the
-//! header is valid, the file was written to its end.
+//! The header is written last: only then is the length of the data known, and whether the existing
+//! log is kept or discarded (`min_generation`). It is synced together with the data, before the
+//! rename. `tasks/snapshot_writer.rs` writes the file; this module has its format and its reader.
 
 mod format;
 mod reader;

@@ -9,7 +9,7 @@ use crate::entry::SnapshotMeta;
 use crate::error::{Corruption, Result};
 use crate::membership::decode_membership;
 
-/// An open snapshot. Clones share it. It stays readable after it was replaced.
+/// An open snapshot file, shared by its clones. It stays readable after a newer one replaces it.
 #[derive(Debug, Clone)]
 pub struct SnapshotReader {
     inner: Arc<Inner>,
@@ -72,7 +72,7 @@ impl SnapshotReader {
         self.inner.header.data_len
     }
 
-    /// Segments of a lower generation are dead.
+    /// Log segments of a lower generation were discarded by an install, and recovery ignores them.
     pub(crate) fn min_generation(&self) -> u64 {
         self.inner.header.min_generation
     }
@@ -86,7 +86,8 @@ impl SnapshotReader {
     ///
     /// # Errors
     ///
-    /// [`Error::Corrupt`](crate::Error::Corrupt) if the chunk's CRC is wrong, [`Error::Io`](crate::Error::Io).
+    /// [`Error::Corrupt`](crate::Error::Corrupt) if the chunk is cut short or its CRC is wrong;
+    /// [`Error::Io`](crate::Error::Io) if the read fails.
     pub fn read(&self, offset: u64) -> Result<Vec<u8>> {
         let Inner { file, header, .. } = &*self.inner;
         if offset >= header.data_len {

@@ -2,7 +2,8 @@
 //!
 //! A [`Store`] is a cheap handle. Writing is asynchronous: readers see a batch as soon as it was
 //! passed to [`Store::submit`], and the steps of the [`Writer`] write it to the disk.
-//! [`Store::persisted`] tells which batches are durable.
+//! [`Store::persisted`] reports which batches are durable. A store starts no threads: its *host*
+//! (`Threads`, or your own loop) must step the writer and the other [`Tasks`].
 
 mod read;
 mod reader;
@@ -64,8 +65,8 @@ impl From<HardState> for Batch {
     }
 }
 
-/// An open store. Clones share it. The directory's lock is released when the last clone is
-/// dropped, and the last job made from one.
+/// An open store. Clones share it. The directory stays locked until all clones, and all jobs and
+/// tasks made from them, are dropped.
 #[derive(Debug, Clone)]
 pub struct Store {
     shared: Arc<Shared>,
@@ -77,9 +78,8 @@ impl Store {
     ///
     /// Fails without having changed anything on [`Error::Corrupt`],
     /// [`Error::Version`] and [`Error::Locked`].
-    /// [`Error::Io`] may not occur again at the next open. After a failed sync the page cache may
-    /// hold data that never reached the disk. If the cache drops that data between two reads of
-    /// an open, this open fails, and the next one finds a torn tail.
+    /// After [`Error::Io`], a retry may succeed. For example, the page cache may drop the data of a
+    /// failed sync between two reads. Then this open fails, and the next one finds a torn tail.
     pub fn open(host: Host, dir: &Path, options: Options) -> Job<Result<(Store, Report)>> {
         let dir = dir.to_owned();
         Job::new(async move {
@@ -99,7 +99,7 @@ impl Store {
     /// covers. [`Error::Io`] or [`Error::Corrupt`] if the term before entries
     /// that replace others can't be read.
     pub fn submit(&self, batch: Batch) -> Result<Ticket> {
-        self.enqueue(batch, true)
+        self.enqueue(batch, /* needs_sync */ true)
     }
 
     /// Like [`Store::submit`], for entries that no caller waits for. The writer writes them, but
@@ -115,11 +115,11 @@ impl Store {
     ///
     /// As for [`Store::submit`].
     pub fn submit_unsynced(&self, entries: Vec<Entry>) -> Result<Ticket> {
-        self.enqueue(Batch::from(entries), false)
+        self.enqueue(Batch::from(entries), /* needs_sync */ false)
     }
 
     fn enqueue(&self, batch: Batch, needs_sync: bool) -> Result<Ticket> {
-        // Read before the lock is taken, because it may be in a file.
+        // Look up the preceding term before taking the lock, because that may read a file.
         let mut term_before = None;
         if let Some(first) = batch.entries.first() {
             term_before = match self.term(first.index.prev()) {
@@ -212,7 +212,7 @@ impl Store {
             state.last_index = from.prev();
             state.last_term = last_term;
         }
-        // Only if a rule is broken on purpose.
+        // Always `None`, unless a test has planted this bug: see `rule.rs`.
         let older_state = (truncates && !rule!(TermsNeverGoBack)).then_some(HardState {
             term: last_term,
             vote: None,
@@ -263,7 +263,7 @@ impl Store {
         self.shared.state().written
     }
 
-    /// The reason why the writer waits, if it does.
+    /// The error, such as a full disk, that currently keeps the writer waiting.
     pub(crate) fn stalled(&self) -> Option<Error> {
         self.shared.state().stalled.clone()
     }
@@ -273,7 +273,7 @@ impl Store {
         *lock(&self.shared.watcher) = Some(watcher);
     }
 
-    /// The highest generation used so far. It rises whenever a segment is begun.
+    /// The highest serial number for segments (log files) so far. It rises whenever one is begun.
     pub(crate) fn generation(&self) -> u64 {
         self.shared.state().generation
     }
@@ -341,7 +341,7 @@ impl Store {
         CommitHintWriter::new(self.shared.clone())
     }
 
-    /// Keeps one segment prepared. One per store.
+    /// Keeps a zero-filled file ready to become the next segment. One per store.
     pub fn preallocator(&self) -> Preallocator {
         Preallocator::new(self.shared.clone())
     }
@@ -367,8 +367,8 @@ impl Store {
 
     /// Begins to receive the leader's snapshot.
     ///
-    /// On a full disk the snapshot takes the space that is held back for it, and the log waits
-    /// until the install is done or dropped. So drop it if its leader is replaced.
+    /// On a full disk the install uses the store's reserved space, and appends wait until it is
+    /// done or dropped. So drop it if the leader that sends the snapshot is replaced.
     pub fn install(&self, meta: SnapshotMeta) -> Install {
         Install::new(self.shared.clone(), meta)
     }

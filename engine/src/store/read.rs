@@ -1,4 +1,4 @@
-//! The methods of a store that read its log.
+//! The methods of a store that read its log. They see all submitted entries, durable or not.
 
 use super::{LogScan, Store};
 use crate::entry::{Entry, EntryRef, fitting};
@@ -30,9 +30,9 @@ impl Store {
         LogScan::new(self.shared.clone(), from)
     }
 
-    /// The entries from `from` up to, but not including, `end`; only the first few if they have
-    /// more than `max_bytes` of data. `None` if they would have to be read from a file. Empty if
-    /// the log has no such entries. This is for callers that must not block.
+    /// Reads `from..end` without I/O, for callers that must not block. Stops at `max_bytes` of
+    /// data, but returns at least one entry. Empty if the range is empty or past the end of the
+    /// log. Otherwise `None` if `from` is not in the cache.
     pub fn cached_entries(&self, from: Index, end: Index, max_bytes: usize) -> Option<Vec<Entry>> {
         let state = self.shared.state();
         if from >= end || from > state.last_index {

@@ -20,12 +20,12 @@ use crate::sometimes::sometimes;
 #[derive(Debug)]
 pub struct LogReader {
     shared: Arc<Shared>,
-    /// The ID of its pin in the store.
+    /// The ID of its *pin*: the position that it registers in the store to hold back purges.
     pin: u64,
     next: Index,
     /// The last entry that was read.
     last_read: Option<(Index, Term)>,
-    /// The store's count of replacements when `last_read` was last known to be in the log.
+    /// The store's count of truncations and log discards when `last_read` was last verified.
     replacements: u64,
 }
 
@@ -104,8 +104,7 @@ impl LogReader {
             if let Some(entry) = entries.last() {
                 self.last_read = Some((entry.index, entry.term));
                 self.next = entry.index.next();
-                // The last entry read is kept too: after a truncation, the next entry must follow
-                // it.
+                // The last entry read stays pinned, for `check_last_read`.
                 state.pins.advance(self.pin, entry.index);
             }
             return Ok(entries);

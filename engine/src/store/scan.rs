@@ -1,4 +1,4 @@
-//! Reads the log entry by entry, from a start index to the end, with little memory.
+//! The reader that `Store::scan` returns: it goes through the log in order, with little memory.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ const CACHED: usize = 256;
 /// larger, are in memory. Every record is checked. The segment that is being read stays readable
 /// even if it is purged.
 ///
-/// It takes part after part of the log (the rest of a segment, or some cached entries). If the log
-/// is truncated meanwhile, it still returns the replaced entries of its part, and then new ones. A
-/// [`LogReader`](super::LogReader) never does that. Entries may not be durable yet.
+/// It fetches a range of entries at a time: the rest of a segment, or some cached entries. If the
+/// log is truncated meanwhile, it returns the rest of the old range and then new entries, whereas a
+/// [`LogReader`](super::LogReader) never mixes the two. Entries may not be durable yet.
 pub struct LogScan {
     shared: Arc<Shared>,
     next: Index,
@@ -33,6 +33,7 @@ enum Source {
         segment: SharedSegment,
         /// Boxed: it is large, and the other sources are not.
         cursor: Box<Cursor>,
+        /// The last index to read from this segment.
         end: Index,
     },
     Cached {
@@ -92,6 +93,7 @@ impl LogScan {
         }
     }
 
+    /// Fetches the range that begins at `next`. Returns `false` at the end of the log.
     fn refill(&mut self) -> Result<bool> {
         // Dropped before the lock is taken: this may be the last use of a purged file, and
         // closing it may take long.
@@ -105,8 +107,7 @@ impl LogScan {
                 returned: 0,
             },
             Ok(Place::Segment(segment, end)) => Source::Segment {
-                // The cursor is new, because data that was read past an earlier end may be out of
-                // date.
+                // Don't reuse the old cursor: the bytes that it has read ahead may be stale.
                 cursor: Box::new(segment.cursor(self.next, READ)),
                 segment,
                 end,

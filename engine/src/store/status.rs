@@ -1,4 +1,4 @@
-//! The state of an open store, in numbers.
+//! The figures that `Store::status` returns, for monitoring and tests.
 
 use crate::ids::Index;
 use crate::shared::State;
@@ -11,7 +11,7 @@ pub struct Status {
     pub durable_index: Index,
     /// The snapshot's last index; 0 without one.
     pub snapshot_index: Index,
-    /// The number of live segments.
+    /// The number of segment files that make up the log.
     pub segments: usize,
     /// Files that the cleaner has yet to remove, not counting segments that the snapshot covers.
     pub garbage: usize,
@@ -23,13 +23,14 @@ pub struct Status {
     pub cached_bytes: usize,
     /// Readers of the log that keep entries from being purged.
     pub readers: usize,
-    /// The file of the next segment is ready.
+    /// The file of the next segment is preallocated.
     pub is_prepared: bool,
     /// Space that is held back, so that a snapshot and an open are possible on a full disk, in
     /// bytes: see [`Options::reserve_bytes`](super::Options::reserve_bytes).
     pub reserved_bytes: u64,
     /// The writer waits for space.
     pub is_stalled: bool,
+    /// After an error such as a failed sync, the store refuses changes until it is opened again.
     pub is_poisoned: bool,
 }
 

@@ -1,4 +1,4 @@
-//! All tasks of a store together, for a host that runs them on one thread.
+//! The background tasks of a store together, for a host that runs them on one thread.
 //!
 //! The *host* is the program or the simulator that runs the store. A *step* is at most one file
 //! operation.
@@ -46,7 +46,7 @@ impl Tasks {
     ///
     /// # Errors
     ///
-    /// The error that poisoned the store.
+    /// A fatal error. The store is then *poisoned*: it must be reopened.
     pub fn step(&mut self) -> Result<Step> {
         let can_clean = self.cleaner.has_work();
         if self.writer.has_work() && !(self.is_stalled && can_clean) {

@@ -1,10 +1,11 @@
-//! The cleaner: removes files that are no longer needed, so that appends need not.
+//! The cleaner: the background task that deletes unneeded files (*garbage*), so that appends don't
+//! wait for that. A `rule!` is always true in production; `sometimes!` counts for tests.
 //!
 //! It may remove these files, in any order and at any time:
 //!
-//! - unfinished files;
-//! - segments that no longer count: a newer segment hides them, or a snapshot replaced the whole
-//!   log;
+//! - temporary files that were never finished;
+//! - obsolete segments (log files): a newer segment *hides* (overrides) their records, or a
+//!   snapshot replaced the whole log;
 //! - segments that the snapshot covers, once the snapshot's name is durable. It keeps those with
 //!   entries that open readers need, and with the *trail*: the last
 //!   [`trailing_entries`](crate::store::Options::trailing_entries) before the snapshot's end.
@@ -30,7 +31,7 @@ use crate::sometimes::sometimes;
 pub struct Cleaner {
     shared: Arc<Shared>,
     running: Option<Job<Result<()>>>,
-    /// Empty memory for the entries that the cache evicts next.
+    /// An empty buffer, reused to take evicted entries out of the cache and drop them unlocked.
     spare: Vec<Entry>,
 }
 
@@ -52,7 +53,8 @@ impl Cleaner {
 
     fn can_clean(&self) -> bool {
         let state = self.shared.state();
-        !state.is_poisoned && (!state.garbage.names.is_empty() || covered(&self.shared, &state) > 0)
+        let has_garbage = !state.garbage.names.is_empty();
+        !state.is_poisoned && (has_garbage || purgeable(&self.shared, &state) > 0)
     }
 
     /// Does the slow work of freeing: the space of replaced snapshots, the space of files that
@@ -93,13 +95,14 @@ impl Cleaner {
             let shared = self.shared.clone();
             self.running = Some(Job::new(async move { clean(&shared).await }));
         }
+        // `or_later` turns an error into `Stalled`, unless the store is poisoned.
         step_running(&mut self.running).map_or(Ok(Step::Ran), |done| self.shared.or_later(done))
     }
 }
 
 /// How many of the oldest segments are no longer needed: the snapshot covers them, and they hold
 /// neither the trail nor entries that a reader has yet to read.
-fn covered(shared: &Shared, state: &State) -> usize {
+fn purgeable(shared: &Shared, state: &State) -> usize {
     let mut end = state.snapshot_end().0;
     let options = &shared.options;
     if options.reserve_bytes > 0 && options.trailing_entries == 0 && end > Index(0) {
@@ -109,8 +112,8 @@ fn covered(shared: &Shared, state: &State) -> usize {
     if !rule!(OnlyWhatIsCoveredIsCleaned) && end > Index(0) {
         end = end + 8; // may include the segment that holds the next entry
     }
-    // Once these segments are gone, the next one must still hide what they have hidden. So its
-    // name must be durable, and it is if a record in it is durable.
+    // The first remaining segment must keep hiding the old records that the removed ones hid. So
+    // its name must be durable, which is certain once one of its records is durable.
     if rule!(PurgesStopAtTheDurableIndex) {
         end = end.min(state.durable_index);
     }
@@ -120,7 +123,7 @@ fn covered(shared: &Shared, state: &State) -> usize {
     {
         end = end.min(next);
     }
-    // Only some at a time: the files stay open until their space is freed.
+    // Limit the number per round, because the files stay open until their space is freed.
     segments_below(state, end).min(shared.files.max())
 }
 
@@ -145,7 +148,7 @@ async fn clean(shared: &Shared) -> Result<()> {
         let mut state = shared.state();
         let mut segments = std::mem::take(&mut state.garbage.segments);
         let mut names = std::mem::take(&mut state.garbage.names);
-        let purged = covered(shared, &state);
+        let purged = purgeable(shared, &state);
         let end = state.snapshot_end().0;
         let trail = trail_start(shared, end);
         sometimes!(

@@ -1,5 +1,6 @@
-//! Encodes entries as records and writes them piece by piece into a segment's file. A *frame* is
-//! all bytes of one record, with its header, checksum and padding.
+//! Encodes entries as records and writes them into a segment's file. A *frame* is all bytes of one
+//! record, with its header, checksum and padding. `writer.rs` and `new_segment.rs` call `encode`,
+//! and then `flush` or `write_through` for the frames that are still buffered.
 
 use crate::dir::{Handle, WriteAhead};
 use crate::entry::Entry;
@@ -11,13 +12,14 @@ use crate::log::segment::Mark;
 /// Frames are written as soon as there are this many bytes of them, while they are still in the
 /// processor's cache.
 pub(super) const PIECE: usize = 256 << 10;
-/// The disk is told to begin with each piece of this many bytes while the rest is encoded.
+/// Write-back is started after every this many bytes, so that the final sync waits less.
 pub(super) const WRITE_BACK: u64 = 1 << 20;
 
-/// The frames of a group that is being written into a file.
+/// The state of writing one group of entries.
 pub(super) struct Frames<'a> {
+    /// The segment's initial CRC state.
     pub seed: Seed,
-    /// Everything up to here is durable. Each record states this.
+    /// The log is durable up to this index. Each record stores it, for recovery.
     pub floor: Index,
     /// The position after the last encoded frame.
     pub end: Mark,
@@ -25,11 +27,12 @@ pub(super) struct Frames<'a> {
     pub marks: Vec<Mark>,
     /// Encoded frames, up to `end`, that are not written yet.
     pub buf: &'a mut Vec<u8>,
+    /// Starts write-back early. `None` if no sync is going to follow.
     pub ahead: Option<WriteAhead>,
 }
 
 impl Frames<'_> {
-    /// Encodes all entries, and writes the frames whenever they fill a piece.
+    /// Encodes all entries, and writes the buffer out whenever it holds `PIECE` bytes.
     pub async fn encode(&mut self, file: &Handle, entries: &[Entry]) -> Result<()> {
         for entry in entries {
             assert_eq!(entry.index, self.end.index, "a batch continues the log");
@@ -53,7 +56,7 @@ impl Frames<'_> {
         Ok(())
     }
 
-    /// Writes the remaining frames.
+    /// Writes the buffered frames, without a sync.
     pub async fn flush(&mut self, file: &Handle) -> Result<()> {
         let offset = self.end.offset - self.buf.len() as u64;
         file.write_all(self.buf, offset).await?;

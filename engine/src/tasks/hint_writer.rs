@@ -12,7 +12,7 @@ use crate::job::{Job, Step};
 use crate::rule::rule;
 use crate::shared::{Shared, State};
 
-/// Writes the hint that [`crate::store::Store::hint_commit`] was given.
+/// The background task that writes the index given to [`crate::store::Store::hint_commit`].
 #[derive(Debug)]
 pub struct CommitHintWriter {
     shared: Arc<Shared>,
@@ -40,7 +40,7 @@ impl CommitHintWriter {
     ///
     /// # Errors
     ///
-    /// The error that poisoned the store meanwhile.
+    /// Only if a fatal error has poisoned the store meanwhile, so that it must be reopened.
     pub fn step(&mut self) -> Result<Step> {
         if !self.has_work() {
             return Ok(Step::Idle);
@@ -49,6 +49,7 @@ impl CommitHintWriter {
             let shared = self.shared.clone();
             self.running = Some(Job::new(async move { write(&shared).await }));
         }
+        // `or_later` turns a failed write into `Step::Stalled`.
         step_running(&mut self.running).map_or(Ok(Step::Ran), |done| self.shared.or_later(done))
     }
 }

@@ -1,5 +1,6 @@
 //! Receives a snapshot from the leader, and makes it the current one (an *install*). The caller
-//! pushes the pieces as they arrive. A log without the snapshot's last entry is discarded.
+//! gets an `Install` from `Store::install`, calls `push` for each piece, and `step` until there is
+//! an `outcome`. If the log lacks the snapshot's last entry, the whole log is discarded.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -36,6 +37,7 @@ struct Inbox {
     /// The last piece was pushed.
     done: bool,
     waits_for_piece: bool,
+    /// The job waits for the log's writer, not for the `SnapshotWriter`.
     waits_for_writer: bool,
 }
 
@@ -86,8 +88,8 @@ impl Install {
         self.wanted
     }
 
-    /// Whether a step would find work. There is none while the install waits for the next piece,
-    /// or for the writer to write what was submitted before.
+    /// Whether a step would find work. There is none while the install waits for the next piece, or
+    /// for the log's writer to sync the batches that were submitted before.
     pub fn has_work(&self) -> bool {
         let inbox = lock(&self.inbox);
         let needs_writer = inbox.waits_for_writer && matches!(is_drained(&self.shared), Ok(false));
@@ -99,9 +101,9 @@ impl Install {
     ///
     /// # Errors
     ///
-    /// On a full disk nothing has changed: drop this and begin again later. After other errors
-    /// the old snapshot and log are intact too. But a failed rename or directory sync poisons the
-    /// store, whatever the reason, and so does dropping this between the two.
+    /// On a full disk nothing has changed: drop this and begin again later. After other errors the
+    /// old snapshot and log are intact too. But if the rename or the directory sync fails, or this
+    /// is dropped between the two, the store is poisoned: it must be reopened.
     pub fn step(&mut self) -> Result<Step> {
         if !self.has_work() {
             return Ok(Step::Idle);
@@ -144,6 +146,7 @@ impl fmt::Debug for Install {
     }
 }
 
+/// The job that `step` advances: writes the pieces to a temporary file, then calls `make_current`.
 async fn receive(
     shared: Arc<Shared>,
     meta: SnapshotMeta,
@@ -167,7 +170,7 @@ async fn receive(
         }
     }
     writer.finish_data().await?;
-    let installed = finish(&shared, writer, &inbox).await?;
+    let installed = make_current(&shared, writer, &inbox).await?;
     if installed.taken {
         tmp.keep();
     }
@@ -175,7 +178,8 @@ async fn receive(
     Ok(installed)
 }
 
-async fn finish(
+/// Decides whether the log is kept, and renames the file into place, unless it is out of date.
+async fn make_current(
     shared: &Arc<Shared>,
     writer: SnapshotWriter,
     inbox: &Mutex<Inbox>,
@@ -206,7 +210,8 @@ async fn finish(
         Err(e) => return Err(e),
     };
     let keeps_segments = kept_suffix || !rule!(InstallsKillOldSegments);
-    // Segments of lower generations no longer count once the snapshot is there.
+    // The snapshot's header stores this. Recovery ignores segments of lower generations, so the one
+    // rename can also discard the log.
     let min_generation = if keeps_segments {
         shared.state().min_generation()
     } else {
@@ -240,7 +245,7 @@ async fn finish(
     })
 }
 
-/// Asks for a sync of what was appended without one.
+/// Asks an idle log writer to sync the entries that were submitted unsynced.
 fn ask_for_sync(shared: &Shared) {
     let mut state = shared.state();
     if state.queue.is_empty() && !state.is_writing {
@@ -256,8 +261,8 @@ fn is_drained(shared: &Shared) -> Result<bool> {
     let state = shared.state();
     state.check_open()?;
     if let Some(full) = &state.stalled {
-        // The writer waits for space, and the received file may be what takes it. So the install
-        // gives the space back, and must begin again later.
+        // The disk is full, perhaps because of the received file. Failing frees that file's space,
+        // and the caller begins again later.
         return Err(full.clone());
     }
     Ok(state.is_drained())

@@ -1,5 +1,8 @@
-//! The tasks that write an open store's files. Each runs one file operation per step. They know
-//! each other only through the state that they share ([`crate::shared`]).
+//! The tasks that write an open store's files: they append to the log, preallocate and delete its
+//! segments, record the commit index, and save or install snapshots.
+//!
+//! The caller (`threads`, or the simulator) runs them in steps of one file operation each. They
+//! communicate only through the state that they share ([`crate::shared`]).
 
 mod all;
 mod cleaner;

@@ -1,4 +1,5 @@
-//! Creates a segment: first its file in the directory, then its place in the log.
+//! Creates a segment: `NewSegment::begin`, `write` and `finish` make its file, and
+//! `publish_segment` then adds it to the log.
 //!
 //! A segment is one of the log's files. The writer and recovery create them. A new one *hides* the
 //! records of all older segments from its first index (its *base*) on. A `rule!` is always true in
@@ -29,7 +30,7 @@ pub(crate) struct NewSegment<'a> {
     /// The file's current name.
     tmp: String,
     file: Handle,
-    /// What its sync has to cover.
+    /// `Data` for a file that the preallocator prepared, `All` for a newly created one.
     mode: SyncMode,
     frames: Frames<'a>,
     places: Places,
@@ -67,8 +68,7 @@ impl<'a> NewSegment<'a> {
             (p.name, p.file, SyncMode::Data)
         } else {
             let tmp = shared.tmp_name("segment");
-            // The name becomes garbage only after a failure, because the cleaner runs at the same
-            // time.
+            // List the name as garbage only on failure: the cleaner may remove it at once.
             let created = shared.dir.create_new(&tmp).await;
             let file = created.inspect_err(|_| shared.state().garbage.add(tmp.clone()))?;
             let continues_unsynced = floor < base.prev();
@@ -130,7 +130,7 @@ impl<'a> NewSegment<'a> {
         } = self;
         let end = self.frames.end;
         let is_empty = end.index == header.base;
-        // Always, unless a rule is broken on purpose.
+        // Always true in production.
         let needs_sync =
             rule!(TruncationsLowerTheDurableIndex) || end.index > shared.state().durable_index;
         if needs_sync {
@@ -156,8 +156,8 @@ impl<'a> NewSegment<'a> {
     }
 }
 
-/// Reserves space for a whole segment, if there is enough. Otherwise finding a place for each write
-/// costs a sixth of its time, and a sync may find the disk full, which poisons the store.
+/// Preallocates a whole segment, if there is space. Otherwise block allocation takes a sixth of
+/// each write's time, and a sync may find the disk full, which stops the store until a reopen.
 async fn reserve(shared: &Shared, file: &Handle) -> Result<()> {
     match file.allocate(0, shared.options.segment_bytes).await {
         Err(e) if !e.is_no_space() => Err(e),

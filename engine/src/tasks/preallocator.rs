@@ -3,6 +3,9 @@
 //!
 //! So an append need not allocate space. And a sync costs about half as much as in a growing file,
 //! because the filesystem need not record new blocks or a new size.
+//!
+//! The file has a temporary name. When the log rolls, `new_segment.rs` writes its header and
+//! renames it.
 
 use std::sync::Arc;
 
@@ -41,15 +44,15 @@ impl Preallocator {
     pub fn has_work(&self) -> bool {
         self.running.is_some() || {
             let state = self.shared.state();
-            // While segments are begun without a sync, no caller waits for one: then a prepared
-            // file gains nothing.
+            // A prepared file only makes syncs cheaper. It gains nothing in a bulk load, where the
+            // log has rolled to new segments without a sync.
             let is_wanted = state.active.is_some() && !state.unsynced.has_new_names();
             is_wanted && may_prepare(&state)
         }
     }
 
-    /// Begins to prepare a segment although nothing was appended yet. Otherwise the first segment
-    /// after an open would be one that grows. Then call `step` until no work is left.
+    /// Begins to prepare a segment. `step` does so by itself once something was appended. Call this
+    /// after an open to prepare the very first segment too, then `step` until no work is left.
     pub fn begin(&mut self) {
         let can_begin = self.running.is_none() && may_prepare(&self.shared.state());
         if can_begin {
@@ -65,7 +68,7 @@ impl Preallocator {
     ///
     /// # Errors
     ///
-    /// The error that poisoned the store meanwhile.
+    /// Only if the attempt failed, and the store was poisoned while it ran.
     pub fn step(&mut self) -> Result<Step> {
         if !self.has_work() {
             return Ok(Step::Idle);
@@ -80,7 +83,7 @@ impl Preallocator {
 }
 
 fn may_prepare(state: &State) -> bool {
-    // On a full disk the reserve needs the space first.
+    // The reserve, the space that the store holds back for a full disk, is refilled first.
     state.prepared.is_none() && state.reserve.is_whole() && !state.is_poisoned
 }
 
@@ -118,7 +121,8 @@ async fn fill(shared: &Shared, name: &str, allocates: bool) -> Result<Prepared> 
     }
     file.sync(SyncMode::All).await?;
     if shared.state().writes_through {
-        // Not the header's page: the header is written without write-through.
+        // Appends will bypass the page cache, so it need not keep the zeros. The header is written
+        // through the cache, so its page is left out.
         file.advise(Advice::WillWriteThrough, PAGE, len.saturating_sub(PAGE));
     }
     Ok(Prepared {

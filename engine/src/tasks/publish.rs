@@ -40,9 +40,9 @@ pub(super) async fn publish(shared: &Shared, finished: Finished) -> Result<Snaps
         shared.state().snapshot = Some(reader.clone());
         yield_now().await;
     }
-    // From here on a crash may leave either snapshot. If the new one discards the log, everything
-    // acknowledged meanwhile would go with it. So every error poisons the store, even a full
-    // disk: by now an install has announced that the log will be discarded.
+    // From here on a crash may leave either snapshot. If the new one discards the log, entries
+    // acknowledged meanwhile would be lost. So every error poisons the store, even a full disk: by
+    // now an install has announced that the log will be discarded.
     let mut poison = PoisonOnDrop(Some(shared));
     shared.or_poison(shared.dir.rename(&tmp, snapshot::NAME).await)?;
     shared.or_poison(shared.dir.sync().await)?;
@@ -62,15 +62,15 @@ impl Drop for PoisonOnDrop<'_> {
     }
 }
 
-/// Held from the decision whether a snapshot is taken until that snapshot is durable. Saves and
-/// installs both take it, so that neither overtakes the other.
+/// An async lock, held from the check that a snapshot is newer (`is_news`) until it is durable.
+/// Saves and installs both take it, so that an older snapshot can't replace a newer one.
 pub(super) struct Publishing<'a> {
     shared: &'a Shared,
 }
 
 impl<'a> Publishing<'a> {
-    /// Waits for the other save or install. A host that does not use wakers checks again with
-    /// each step.
+    /// Waits until no other save or install holds the lock. A caller that steps the job without a
+    /// waker polls again with each step.
     pub async fn begin(shared: &'a Shared) -> Self {
         poll_fn(|context| {
             let mut state = shared.state();

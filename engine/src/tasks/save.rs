@@ -15,7 +15,8 @@ use crate::rule::rule;
 use crate::shared::Shared;
 use crate::sometimes::sometimes;
 
-/// See [`crate::store::Store::save_snapshot`].
+/// The job of [`crate::store::Store::save_snapshot`]. `Ok(false)`: the snapshot was discarded,
+/// because the current one covers at least as much.
 pub(crate) fn save(
     shared: Arc<Shared>,
     meta: SnapshotMeta,

@@ -1,4 +1,5 @@
-//! Streams a snapshot's data into a temporary file. Its format is described in `snapshot/mod.rs`.
+//! Streams a snapshot into a temporary file (format: `snapshot/mod.rs`). `save.rs` and `install.rs`
+//! call `create`, `pull` or `push`, `finish_data` and `finish`; then `publish.rs` renames the file.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::shared::Shared;
 use crate::shared::reserve::Loan;
 use crate::snapshot::{self, Chunks, Header, MEMBERSHIP_BYTES_MAX, chunks_start};
 
-/// The disk is told to begin with each piece of this many bytes while the rest is still to come.
+/// Write-back is started after every this many bytes, so that the final sync has less to do.
 const WRITE_BACK: u64 = 8 << 20;
 
 /// A frozen state of a state machine, read once from start to end.
@@ -52,14 +53,14 @@ pub(crate) struct SnapshotWriter {
     /// The data of the current chunk.
     pending: Vec<u8>,
     ahead: WriteAhead,
-    /// Space for a full disk.
+    /// Takes space from the store's emergency reserve if the disk is full.
     loan: Loan,
     data_len: u64,
     data_crc: crc32fast::Hasher,
 }
 
 impl SnapshotWriter {
-    /// Creates the temporary file. It is garbage until it is renamed.
+    /// Creates the temporary file. The caller guards it with a `Tmp` until it is renamed.
     pub async fn create(shared: &Arc<Shared>, meta: SnapshotMeta) -> Result<Self> {
         let membership = encode_membership(&meta.membership);
         if membership.len() > MEMBERSHIP_BYTES_MAX {
@@ -181,7 +182,7 @@ impl SnapshotWriter {
     }
 }
 
-/// The temporary file of a snapshot. Unless it is kept, the cleaner removes it.
+/// A guard that hands the temporary file to the cleaner on drop, unless `keep` was called.
 pub(super) struct Tmp<'a> {
     shared: &'a Shared,
     name: Option<String>,

@@ -1,5 +1,6 @@
-//! Makes written data durable. A failed sync poisons the store: the kernel marks the pages clean
-//! although they were not written, so a second sync would prove nothing.
+//! The syncs of the log's writer. A failed sync *poisons* the store: it acknowledges nothing until
+//! it is reopened. The kernel marks the unwritten pages clean, so a retry would prove nothing. A
+//! `rule!` is always true in production: see `rule.rs`.
 
 use std::sync::Arc;
 
@@ -42,7 +43,7 @@ pub(super) async fn sync_unsynced(shared: &Shared) -> Result<()> {
         state.active.as_ref().map(|active| active.segment.clone())
     };
     let is_active = |s: &SharedSegment| active.as_ref().is_some_and(|a| Arc::ptr_eq(a, s));
-    // Only the active segment is still written to.
+    // Only the active segment is still written to, so the file pool may close the others.
     for segment in segments.iter().filter(|s| !is_active(s)) {
         segment.file.release();
     }

@@ -1,21 +1,22 @@
-//! The writer: writes submitted batches to the disk. Batches that wait at the same time form a
-//! *group*, which is written together and needs only one sync.
+//! The writer: writes submitted batches to the log's files, the *segments*. Batches that wait at
+//! the same time form a *group*, which needs only one sync. Each group goes through `take_group`,
+//! `write` and `complete`. A `rule!` is always true in production; `sometimes!` counts for tests.
 //!
 //! The order of the file operations is the durability contract:
 //!
 //! - **Append**: write the records after the last one, sync, acknowledge.
 //! - **Roll, truncate, continue after an open**: write the header and the first records into a
 //!   temporary file, sync it, rename it into place, sync the directory, acknowledge. The new
-//!   segment hides every record from its first index on in all older segments. Nothing is ever
-//!   appended after a cut.
+//!   segment *hides* (overrides) every record from its first index on in all older segments. A
+//!   truncated segment is never appended to.
 //! - **Append without a sync**: write, and leave the sync to the next group that needs one. That
 //!   group syncs every such segment and the directory before it is acknowledged. If a new segment
 //!   is begun without a sync, its header is still synced before the rename, so a segment with a
 //!   name always has a valid header. A truncation always syncs.
 //!
-//! A failed write or sync poisons the store: after a failed sync neither a second one nor a read
-//! proves anything. A full disk or a lack of file descriptors does not poison it: the group was
-//! never acknowledged, and is written into a new segment later.
+//! A failed write or sync *poisons* the store, which then refuses all changes: after a failed sync,
+//! neither a retry nor a read proves that the data is durable. A *shortage* (of space or of file
+//! descriptors) only stalls the writer: the group is written into a new segment later.
 
 use std::sync::Arc;
 
@@ -36,9 +37,8 @@ use crate::sometimes::sometimes;
 
 /// The most data in one group, in bytes. A group has at least one batch, even a larger one.
 const GROUP_BYTES: usize = 4 << 20;
-/// The same limit while the active segment has room for it. So much data is queued only if
-/// callers do not wait for each batch. The limit is not higher, because a recovery writes the
-/// last group again.
+/// The higher limit that applies while the active segment has room. So much data is queued only if
+/// callers do not wait for each batch. It is no higher because recovery rewrites the last group.
 const GROUP_BYTES_ROOMY: usize = 8 << 20;
 
 /// Writes submitted batches to the disk, in order.
@@ -55,16 +55,16 @@ pub struct Writer {
 /// Batches that are written to the disk together.
 #[derive(Debug, Default)]
 struct Group {
-    /// The last batch's ticket.
+    /// The last batch's ticket (its sequence number); 0 while the group is empty.
     ticket: Ticket,
     hard_state: Option<HardState>,
     /// The lowest index from which on a batch of this group replaces the log. The replaced entries
     /// may be in this group too, and never have been written.
     truncated: Option<Index>,
-    /// The lowest index from which on entries in the segments are replaced.
+    /// Like `truncated`, but only if entries that are already in the segments are replaced.
     cut: Option<Index>,
     entries: Vec<Entry>,
-    /// Whether to sync: a caller asked for it, or the writer has a reason of its own.
+    /// Whether to sync: for example, a caller asked for it, or the unsynced limit is reached.
     needs_sync: bool,
     /// Everything up to here was durable when the group was taken. A truncation that is queued
     /// meanwhile lowers the store's durable index, but not this one.
@@ -119,7 +119,7 @@ impl Writer {
             self.running.insert(Job::new(async move {
                 let mut result = write(&shared, &mut group).await;
                 if result.as_ref().is_err_and(Error::is_shortage) {
-                    result = sync_before(&shared, &mut group).await.and(result);
+                    result = sync_earlier_groups(&shared, &mut group).await.and(result);
                 }
                 (group, result)
             }))
@@ -263,9 +263,9 @@ fn complete(shared: &Shared, group: &Group) {
     }
 }
 
-/// The group waits for space, but everything written before it is synced now. A snapshot of those
-/// entries may be what makes space.
-async fn sync_before(shared: &Shared, group: &mut Group) -> Result<()> {
+/// Syncs the earlier groups while this one waits for space. A snapshot of their entries may be the
+/// only way to free space, and it needs them durable.
+async fn sync_earlier_groups(shared: &Shared, group: &mut Group) -> Result<()> {
     if shared.state().is_poisoned || !rule!(WrittenBatchesDoNotWaitForSpace) {
         return Ok(());
     }
@@ -288,7 +288,7 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
     if let Some(hard_state) = group.hard_state {
         write_hard_state(shared, hard_state).await?;
     }
-    // Where the log changes.
+    // The first index at which the log changes.
     let Some(base) = group.cut.or(group.entries.first().map(|e| e.index)) else {
         return if group.needs_sync {
             sync_unsynced(shared).await
@@ -304,7 +304,7 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
             append(shared, active, group).await?;
             shared.observe(Event::End(Phase::Append));
         }
-        // Only if a rule is broken on purpose.
+        // A planted bug: never taken in production.
         Some(active)
             if group
                 .cut
@@ -333,8 +333,8 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
 async fn write_hard_state(shared: &Shared, hard_state: HardState) -> Result<()> {
     shared.observe(Event::Begin(Phase::HardState));
     let mut file = shared.state().hard_state_file.clone();
-    // After an error either state may count, so the store can't continue. That holds for a full
-    // disk too, which an overwrite should never meet.
+    // After an error the disk may hold the old state or the new one, so the store can't continue.
+    // That includes a full disk, which an overwrite should never meet.
     shared.or_poison(file.write(hard_state).await)?;
     shared.state().hard_state_file = file;
     shared.observe(Event::HardStateDurable { hard_state });
@@ -344,9 +344,8 @@ async fn write_hard_state(shared: &Shared, hard_state: HardState) -> Result<()> 
 
 /// Continues in a new segment. It is durable on return if the group needs a sync.
 async fn begin_segment(shared: &Shared, base: Index, group: &mut Group) -> Result<()> {
-    // If the last segment is still empty, the new one hides it and makes it garbage. If a
-    // truncation had begun it, from then on only the new segment hides what was cut off, so that
-    // must be durable.
+    // If the last segment is still empty, the new one hides it and makes it garbage. The empty one
+    // may itself hide truncated records. The new one takes that over, so it must be durable.
     let last_base = shared.state().live.last().map(|last| last.header.base);
     let hides_last = last_base.is_some_and(|last_base| last_base >= base);
     group.needs_sync |= hides_last;
@@ -382,9 +381,9 @@ async fn begin_segment(shared: &Shared, base: Index, group: &mut Group) -> Resul
         state.unsynced.add(&segment, 0);
         state.unsynced.add_name();
     }
-    // If this finds the disk full, the segment stays as it is until a newer one hides it. To remove
-    // it, or to cut it, would free some space. But after a kill the next open would not see what a
-    // power cut can bring back.
+    // If this append finds the disk full, the segment is left as it is until a newer one hides it.
+    // Removing or truncating it would free space, but is unsafe: an open after a kill would not see
+    // the removed records, and a later power cut could bring them back.
     append(shared, Active { segment, end }, group).await
 }
 

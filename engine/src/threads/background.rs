@@ -1,4 +1,6 @@
-//! The background thread: work that no caller waits for, and no acknowledgement depends on.
+//! The background thread, spawned by `Threads::start`. It preallocates (*prepares*) the first
+//! segment, and only then releases the log's writer to the other threads. After that it prepares
+//! further segments, deletes obsolete files, and writes the commit hint.
 
 use std::time::Duration;
 
@@ -9,16 +11,16 @@ use crate::job::Step;
 use crate::store::{Preallocator, Store};
 use crate::sync::{Moment, wait_at_most};
 
-/// The pause after a task has stalled, as on a full disk. Each further time doubles it.
-const PAUSE: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The first retry delay of a stalled task, as on a full disk. It doubles with each further stall.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(3);
 
 pub(super) fn background_thread(shared: &Shared, store: &Store) -> Result<()> {
     let mut preallocator = store.preallocator();
     prepare_first(shared, &mut preallocator)?;
     offer_writer(shared, store, store.writer());
     let (mut cleaner, mut hint_writer) = (store.cleaner(), store.hint_writer());
-    let [mut preparing, mut cleaning, mut hinting] = [Pause::NONE; 3];
+    let [mut preparing, mut cleaning, mut hinting] = [Backoff::NONE; 3];
     while wait_for_work(shared, [&preparing, &cleaning, &hinting]) {
         cleaner.free_unused();
         // One step of each task in turn, because freeing a large file takes long, and the next
@@ -35,10 +37,9 @@ pub(super) fn background_thread(shared: &Shared, store: &Store) -> Result<()> {
     Ok(())
 }
 
-/// Prepares the first segment before anything is written. A segment that was not prepared grows
-/// with each append, and then each sync also has to store the new file size, until the next roll.
-/// This stops early if the disk is full, if the threads must end, or if a batch arrives
-/// that asks for no sync.
+/// Prepares the first segment before anything is written. Otherwise it would grow with each append,
+/// and each sync would also have to store the new file size. Stops early if the disk is full, if
+/// the threads must end, or if a batch arrives that asks for no sync.
 fn prepare_first(shared: &Shared, preallocator: &mut Preallocator) -> Result<()> {
     preallocator.begin();
     let is_wanted = || {
@@ -53,9 +54,9 @@ fn prepare_first(shared: &Shared, preallocator: &mut Preallocator) -> Result<()>
     Ok(())
 }
 
-/// Sleeps until there may be work; `false` once the threads must end. What is not prepared or
-/// cleaned by then is left to the next open.
-fn wait_for_work(shared: &Shared, pauses: [&Pause; 3]) -> bool {
+/// Sleeps until there may be work. Returns `false` once the threads must end; unfinished work is
+/// then left to the next open.
+fn wait_for_work(shared: &Shared, backoffs: [&Backoff; 3]) -> bool {
     let mut state = shared.lock();
     loop {
         if state.is_over() {
@@ -64,7 +65,7 @@ fn wait_for_work(shared: &Shared, pauses: [&Pause; 3]) -> bool {
         if std::mem::take(&mut state.background_is_due) {
             return true;
         }
-        let ends = pauses.iter().filter_map(|pause| pause.ends);
+        let ends = backoffs.iter().filter_map(|backoff| backoff.ends);
         state = match ends.map(Moment::left).min() {
             Some(Duration::ZERO) => return true,
             Some(left) => wait_at_most(&shared.background_has_work, &shared.state, state, left),
@@ -74,21 +75,21 @@ fn wait_for_work(shared: &Shared, pauses: [&Pause; 3]) -> bool {
 }
 
 /// When a stalled task is tried again. The other tasks continue meanwhile.
-struct Pause {
+struct Backoff {
     ends: Option<Moment>,
     next: Duration,
 }
 
-impl Pause {
-    const NONE: Pause = Pause {
+impl Backoff {
+    const NONE: Backoff = Backoff {
         ends: None,
-        next: PAUSE,
+        next: BACKOFF_MIN,
     };
 
-    /// Runs one step of the task, unless it pauses. Returns whether it did something.
+    /// Runs one step of the task, unless it is backing off. Returns whether it made progress.
     fn step(&mut self, has_work: bool, step: impl FnOnce() -> Result<Step>) -> Result<bool> {
         if !has_work {
-            *self = Pause::NONE;
+            *self = Backoff::NONE;
             return Ok(false);
         }
         if self.ends.is_some_and(|ends| !ends.left().is_zero()) {
@@ -98,7 +99,7 @@ impl Pause {
         let step = step()?;
         if step == Step::Stalled {
             self.ends = Some(Moment::after(self.next));
-            self.next = (2 * self.next).min(PAUSE_MAX);
+            self.next = (2 * self.next).min(BACKOFF_MAX);
         }
         Ok(step == Step::Ran)
     }
@@ -110,15 +111,15 @@ mod tests {
 
     #[test]
     fn a_stalled_task_pauses_until_it_has_no_work() {
-        let mut pause = Pause {
+        let mut backoff = Backoff {
             next: Duration::from_hours(1),
-            ..Pause::NONE
+            ..Backoff::NONE
         };
-        assert!(pause.step(true, || Ok(Step::Ran)).unwrap());
-        assert!(!pause.step(true, || Ok(Step::Stalled)).unwrap());
-        let tried = pause.step(true, || unreachable!("it pauses"));
+        assert!(backoff.step(true, || Ok(Step::Ran)).unwrap());
+        assert!(!backoff.step(true, || Ok(Step::Stalled)).unwrap());
+        let tried = backoff.step(true, || unreachable!("it pauses"));
         assert!(!tried.unwrap());
-        assert!(!pause.step(false, || unreachable!("no work")).unwrap());
-        assert!(pause.step(true, || Ok(Step::Ran)).unwrap());
+        assert!(!backoff.step(false, || unreachable!("no work")).unwrap());
+        assert!(backoff.step(true, || Ok(Step::Ran)).unwrap());
     }
 }

@@ -1,4 +1,4 @@
-//! The production host's clock, entropy and observer.
+//! The [`Env`] for production: the real clock and entropy, and an optional callback for events.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,12 +12,11 @@ pub struct SystemEnv {
     /// The state of a splitmix64 stream seeded by the system. Names, nonces and timeouts must
     /// differ from those of other processes, but need not be secret.
     random: AtomicU64,
-    /// `None`: there is no observer.
     observer: Option<Box<dyn Fn(Event) + Send + Sync>>,
 }
 
 impl SystemEnv {
-    /// `observer` is called with every decision, in order, on the thread that makes it. It should
+    /// `observer` is called with each [`Event`], in order, on the thread that causes it. It should
     /// be fast and must not call back into the store. Fails if the system has no entropy.
     pub fn new(observer: impl Fn(Event) + Send + Sync + 'static) -> io::Result<Self> {
         Ok(SystemEnv {

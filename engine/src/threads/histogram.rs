@@ -1,4 +1,5 @@
-//! Counts how long something took, in buckets whose limits are powers of two, in microseconds.
+//! A latency histogram, in which `Meter` records the durations of syncs. The limits of its buckets
+//! are powers of two, in microseconds.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -53,9 +54,8 @@ impl Latencies {
         self.counts.iter().sum()
     }
 
-    /// The limit in microseconds that `per_mille` of a thousand durations did not exceed. It is
-    /// rounded up to a power of two (but to no more than the longest duration). `None` if there
-    /// are no durations.
+    /// An upper bound of a quantile, in microseconds: `per_mille` is 500 for the median, 990 for
+    /// p99. Rounded up to a power of two, but capped at the longest duration. `None` if empty.
     pub fn quantile_us(&self, per_mille: u64) -> Option<u64> {
         let count = self.count();
         let wanted = (count * per_mille.min(1000)).div_ceil(1000).max(1);

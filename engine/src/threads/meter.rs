@@ -13,11 +13,10 @@ use crate::fs::{Advice, File, Fs, Lock, SyncMode};
 use crate::host::{Env, Host};
 use crate::store::{Status, Store};
 
-/// Counts and times the calls between a store and its host. A store without a meter measures
-/// nothing, because the meter wraps the host and is not part of the engine.
+/// Counts and times the calls from a store to its host. Open the store on the host that
+/// [`Meter::host`] returns, and read the metrics with [`Meter::stats`].
 ///
-/// If the store is closed and opened again, the meter can be used again. Then it continues to
-/// count.
+/// A meter can be reused when the store is reopened. Its counts then continue.
 ///
 /// ```
 /// # use std::{path::Path, sync::Arc};
@@ -68,22 +67,22 @@ struct Events {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stats {
     pub store: Status,
-    /// fdatasync: of appends and votes, and of segments that are being prepared.
+    /// fdatasync: of appends and votes, and of segments (log files) that are being preallocated.
     pub data_syncs: Latencies,
     /// fsync, of files that are new: segments and snapshots.
     pub file_syncs: Latencies,
     pub dir_syncs: Latencies,
-    /// Bytes read from files and written to them, including headers, checksums and prepared
-    /// zeros.
+    /// Bytes read from files and written to them, including headers, checksums and the zeros that
+    /// fill a preallocated segment.
     pub read_bytes: u64,
     pub written_bytes: u64,
     /// Opens that were completed.
     pub recoveries: u64,
-    /// How long the last one took.
+    /// How long the last open took.
     pub recovery: Duration,
-    /// Opens that found a torn tail.
+    /// Opens that found a partly written record at the end of the log.
     pub torn_tails: u64,
-    /// Segments begun: by rolls, truncations and opens.
+    /// Segments started: because the previous one was full, or by a truncation or an open.
     pub segments_begun: u64,
     /// Truncations that are durable.
     pub truncations: u64,
@@ -92,9 +91,9 @@ pub struct Stats {
     pub segments_purged: u64,
     /// How often a batch found the disk full. Each attempt counts.
     pub stalls: u64,
-    /// Failures of work that no acknowledgement depends on. It was tried again.
+    /// Failures of background work that is retried later, such as deleting an old segment.
     pub put_off: u64,
-    /// How often a store was poisoned by a failed write or sync.
+    /// How often a failed write or sync made the store unusable until it is reopened.
     pub poisonings: u64,
 }
 

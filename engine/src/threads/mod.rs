@@ -1,11 +1,10 @@
-//! The production host of a [`Store`]: a log thread and a background thread.
+//! Runs a [`Store`] in production. The rest of the engine starts no thread and reads no clock.
+//! [`Threads`] adds a *log thread*, which writes batches, and a *background thread*, which
+//! preallocates segments (log files) and deletes obsolete ones.
 //!
-//! The engine itself starts no thread and reads no clock. This module does, and is an example of
-//! how to run a store outside the simulator.
-//!
-//! **Group commit.** [`Threads::append`] only submits a batch. Everything that is submitted
-//! during one sync is written to the disk together, with the next sync. So many callers share one
-//! fdatasync, and a single caller does not wait for others.
+//! **Group commit.** [`Threads::append`] only submits a batch, and returns a *ticket* to wait for.
+//! All batches submitted during one sync are written together, with the next sync. So many callers
+//! share one fdatasync, and a single caller does not wait for others.
 //!
 //! **Which thread writes.** The first caller that waits writes on its own thread, because waking
 //! another thread, and being woken by it, costs up to half as much as a sync. The log thread
@@ -16,16 +15,15 @@
 //! opening the store again shows that. A failed write or sync is never retried (see
 //! [`Error::Poisoned`]).
 //!
-//! **Errors of the system** are handled by these rules.
+//! **I/O errors** are handled by these rules.
 //!
 //! - *If an error affects what is acknowledged*, all waiting callers fail at once, and so does
 //!   [`Threads::close`]. Such errors are a failed write or sync of the log or the hard state, and
 //!   a failure between a snapshot's rename and the sync of its new name, no matter on which
 //!   thread. All callers get the first error.
-//! - *If no acknowledgement depends on the work*, an error stops nothing. Examples are the next
-//!   segment's file, garbage that can't be removed, and the commit hint. The work is tried again
-//!   after a pause. The error is reported as [`Event::PutOff`](crate::Event::PutOff) and counted
-//!   in [`Stats`].
+//! - *If no acknowledgement depends on the work* (preallocating a segment, deleting a file, writing
+//!   the commit hint), an error stops nothing. The work is retried after a pause. The error is
+//!   reported as [`Event::PutOff`](crate::Event::PutOff) and counted in [`Stats`].
 //! - *If a call has failed without changing anything*, only that call returns the error: for
 //!   example, a snapshot that can't be written.
 //! - *If there is no space, or no file descriptor left*, the log waits and does not fail.
@@ -121,8 +119,8 @@ impl Threads {
             state.background_is_due = true;
             state.failure = threads.store.is_poisoned().then_some(Error::Poisoned);
         }
-        // If the second start fails, dropping `threads` ends the first thread. The log thread
-        // could not end then: it waits for the writer, which the background thread provides.
+        // The order matters. If the second spawn fails, dropping `threads` joins the first thread.
+        // A log thread alone would wait forever for the background thread to provide the writer.
         threads.spawn("afterimage-background", background_thread)?;
         threads.spawn("afterimage-log", log_thread)?;
         Ok(threads)
@@ -146,7 +144,7 @@ impl Threads {
     /// Submits a batch. Readers see it at once, but it is durable only when [`Threads::wait`] has
     /// returned. Blocks while too much data is in flight. Batches keep the order of the calls.
     ///
-    /// `Misuse` if the batch does not fit the log; otherwise the failure that stopped the
+    /// Fails with `Misuse` if the batch does not fit the log, or with the error that stopped the
     /// threads.
     pub fn append(&self, batch: Batch) -> Result<Ticket> {
         let ticket = self.queue(batch)?;
@@ -158,7 +156,8 @@ impl Threads {
     /// thread, so the batch may stay unwritten until a caller waits.
     pub fn queue(&self, batch: Batch) -> Result<Ticket> {
         let bytes = Entry::bytes_of(&batch.entries);
-        self.submit(bytes, true, |store| store.submit(batch))
+        let needs_sync = true;
+        self.submit(bytes, needs_sync, |store| store.submit(batch))
     }
 
     /// Submits entries that no caller waits for. They are written soon. They are synced with the
@@ -170,7 +169,8 @@ impl Threads {
     /// Blocks and fails like [`Threads::append`].
     pub fn append_unsynced(&self, entries: Vec<Entry>) -> Result<Ticket> {
         let bytes = Entry::bytes_of(&entries);
-        let ticket = self.submit(bytes, false, |store| store.submit_unsynced(entries))?;
+        let needs_sync = false;
+        let ticket = self.submit(bytes, needs_sync, |store| store.submit_unsynced(entries))?;
         self.shared.log_has_work.notify_one();
         Ok(ticket)
     }
@@ -185,7 +185,8 @@ impl Threads {
 
     /// Drops the suffix from `from` on. This is durable when [`Threads::wait`] has returned.
     pub fn truncate_suffix(&self, from: Index) -> Result<Ticket> {
-        let ticket = self.submit(0, true, |store| store.truncate_suffix(from))?;
+        let (bytes, needs_sync) = (0, true);
+        let ticket = self.submit(bytes, needs_sync, |store| store.truncate_suffix(from))?;
         self.shared.log_has_work.notify_one();
         Ok(ticket)
     }
@@ -269,9 +270,9 @@ impl Threads {
         }
     }
 
-    /// Saves a snapshot on the caller's thread while appends continue, and lets the cleaner
-    /// remove what it covers. See [`Store::save_snapshot`]. The snapshot is durable on return.
-    /// Sleeps while another snapshot or an install is being published.
+    /// Saves a snapshot on the caller's thread while appends continue; it is durable on return, and
+    /// the entries that it covers may be purged. Returns `false` if the current one is at least as
+    /// new. Blocks while another snapshot is being published. See [`Store::save_snapshot`].
     pub fn save_snapshot(
         &self,
         meta: SnapshotMeta,
@@ -281,9 +282,9 @@ impl Threads {
         sync::run(self.store.save_snapshot(meta, source))
     }
 
-    /// Finishes an install on the caller's thread. All its pieces must have been pushed, but
-    /// without `done`. First waits until everything that was submitted is durable, because the
-    /// content of the log decides whether it is kept. Nothing may be submitted meanwhile. Durable
+    /// Finishes installing a leader's snapshot, on the caller's thread. All pieces must have been
+    /// pushed, none marked `done`. First waits until all submitted batches are durable, because the
+    /// log's content decides whether the log is kept. Nothing may be submitted meanwhile. Durable
     /// on return. See [`Store::install`].
     pub fn install(&self, install: Install) -> Result<Installed> {
         self.sync()?;
@@ -294,8 +295,8 @@ impl Threads {
     /// Ends the threads once everything that was submitted is durable. If one of them panicked,
     /// the panic continues here.
     ///
-    /// Fails with the error that stopped them earlier. If the log waits, mostly for a full disk,
-    /// it fails with the reason for that: then the last batches are not durable.
+    /// Fails with the error that stopped them earlier. If writing is stalled, usually by a full
+    /// disk, fails with that error: the last batches are then not durable.
     pub fn close(mut self) -> Result<()> {
         for result in self.end() {
             if let Err(panic) = result {
@@ -337,8 +338,8 @@ impl Drop for Threads {
     }
 }
 
-/// Wakes the background thread when a save or an install has ended, even by a panic: the snapshot
-/// covers a part of the log, or has left a file behind.
+/// Wakes the background thread when a save or an install has ended, even by a panic. There may be
+/// files to delete: segments that the snapshot covers, or an unfinished snapshot.
 struct WakeBackground<'a>(&'a Shared);
 
 impl Drop for WakeBackground<'_> {

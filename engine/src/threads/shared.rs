@@ -1,5 +1,6 @@
-//! What the log thread, the background thread and the callers of [`Threads`](super::Threads) share:
-//! which tickets are durable, who waits for which, and the conditions on which they sleep.
+//! The state and condition variables shared by the log thread, the background thread and the
+//! callers of [`Threads`](super::Threads). A *ticket* is the sequence number of a submitted batch;
+//! a *group* is the batches that are written together.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
@@ -114,7 +115,7 @@ pub(super) fn sleep(mut state: MutexGuard<'_, State>, ticket: Ticket) -> MutexGu
     state
 }
 
-/// Tells the waiting callers when a thread panics. Otherwise they would wait forever.
+/// Fails all waiting callers if it is dropped without `disarm`, which means that a thread panicked.
 pub(super) struct PanicGuard<'a>(pub &'a Shared);
 
 impl PanicGuard<'_> {

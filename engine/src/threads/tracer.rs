@@ -1,4 +1,4 @@
-//! The engine's decisions as `tracing` spans and events.
+//! Reports a store's events to the `tracing` crate. Open the store on a [`Tracer::host`] to use it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,13 +11,13 @@ use crate::host::{Env, Host};
 
 /// Turns the events of a host into spans and events with the target `afterimage`.
 ///
-/// A span is open from the first file operation of a protocol to its last: `recovery` (info);
-/// `roll`, `truncate`, `snapshot_save`, `snapshot_install`, `clean`, `prepare` (debug); `append`,
-/// `hard_state` (trace). The operations of one protocol may come from several threads, so spans
-/// are not entered. If an error interrupts a protocol, its span closes when the next one of its
-/// kind begins, or when the store is poisoned.
+/// Each [`Phase`] of the store's work has a span, from its first file operation to its last:
+/// `recovery` (info); `roll`, `truncate`, `snapshot_save`, `snapshot_install`, `clean`, `prepare`
+/// (debug); `append`, `hard_state` (trace). A phase may move between threads, so spans are not
+/// entered. If an error interrupts a phase, its span closes when that phase next begins, or when a
+/// failed write or sync stops (*poisons*) the store.
 ///
-/// While no subscriber is interested, an event costs a load or two of an atomic.
+/// Without an interested subscriber, an event costs one or two atomic loads.
 pub struct Tracer {
     inner: Arc<dyn Env>,
     spans: Mutex<BTreeMap<Phase, Span>>,
@@ -51,6 +51,7 @@ impl Tracer {
         }
     }
 
+    /// Closes the span of `phase`, or all spans if it is `None`.
     fn end(&self, phase: Option<Phase>) {
         if self.open.load(Ordering::Relaxed) > 0 {
             let mut spans = self.spans();

@@ -1,5 +1,6 @@
-//! Writes one group of batches to the disk. Any thread may do this that has taken the store's
-//! writer from `State::idle_writer`: a waiting caller, or the log thread.
+//! Group commit: writes the submitted batches to the disk together, as one *group*. A thread may do
+//! this once it has taken the store's only writer from `State::idle_writer`: either a caller in
+//! `Threads::wait`, or the log thread. A *ticket* is a batch's sequence number.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,14 +12,14 @@ use crate::store::{Store, Ticket, Writer};
 use crate::sync::{Condvar, wait_at_most};
 
 /// The pause between two attempts on a full disk.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The log thread: writes the groups that no caller writes, until the threads must end.
 pub(super) fn log_thread(shared: &Shared, store: &Store) -> Result<()> {
     let mut state = shared.lock();
     loop {
         if state.failure.is_some() {
-            return Ok(()); // already known
+            return Ok(()); // the failure is already recorded
         }
         match &state.idle_writer {
             Some(writer) if writer.has_work() => {}
@@ -31,10 +32,10 @@ pub(super) fn log_thread(shared: &Shared, store: &Store) -> Result<()> {
         }
         if state.is_full {
             if state.is_closing {
-                // It is not known when there will be space.
+                // Fail instead of blocking the close: there may never be space.
                 return Err(store.stalled().unwrap_or(Error::Poisoned));
             }
-            state = wait_at_most(&shared.log_has_work, &shared.state, state, RETRY);
+            state = wait_at_most(&shared.log_has_work, &shared.state, state, RETRY_DELAY);
         }
         let Some(writer) = state.idle_writer.take() else {
             continue;
@@ -49,8 +50,8 @@ pub(super) fn log_thread(shared: &Shared, store: &Store) -> Result<()> {
 /// more to write, makes sure that a thread is awake for that. If the writer fails, all waiting
 /// callers fail.
 ///
-/// `own` is the ticket that the calling thread waits for: it calls this again until that is
-/// durable. The log thread (`None`) does so as long as there is work.
+/// `own` is the ticket that the calling thread waits for, or `None` on the log thread. A caller
+/// keeps writing until its ticket is durable, and the log thread as long as there is work.
 pub(super) fn write_group(shared: &Shared, store: &Store, mut writer: Writer, own: Option<Ticket>) {
     let guard = PanicGuard(shared);
     let group = run_writer(store, &mut writer);
@@ -60,10 +61,11 @@ pub(super) fn write_group(shared: &Shared, store: &Store, mut writer: Writer, ow
     guard.disarm(group.map(drop));
 }
 
-/// Lets any thread take the writer from now on.
+/// Makes the writer available. The background thread calls this once, at its start.
 pub(super) fn offer_writer(shared: &Shared, store: &Store, writer: Writer) {
     // Ticket 0 is always durable, so this thread does not come back to write.
-    release_writer(shared, store, writer, false, Some(0));
+    let (is_full, own) = (false, Some(0));
+    release_writer(shared, store, writer, is_full, own);
 }
 
 fn release_writer(
@@ -77,9 +79,9 @@ fn release_writer(
         let mut state = shared.lock();
         state.is_full = is_full;
         let mut woken = state.publish(store.persisted(), store.written());
-        // The background thread prepares the next segment while this one is still empty, and
-        // removes what a truncation cut off. It is not woken sooner, because the disk was busy
-        // with this group.
+        // A new generation means that a new segment was begun. Wake the background thread to
+        // prepare the next one and delete truncated ones. Waking it sooner would have made it
+        // compete with this group for the disk.
         let generation = store.generation();
         if state.generation != generation {
             state.generation = generation;
@@ -93,7 +95,7 @@ fn release_writer(
             shared.log_has_work.notify_one();
         } else if !comes_back {
             match state.waiting.pop() {
-                // The ticket that it waits for is not durable, so there is work.
+                // Wake a caller whose ticket is not durable yet, to write the next group.
                 Some((_, next)) => woken.push(next),
                 None if writer.has_work() || state.is_closing => shared.log_has_work.notify_one(),
                 None => {}
@@ -102,7 +104,7 @@ fn release_writer(
         state.idle_writer = Some(writer);
         woken
     };
-    // Not under the lock, because the woken threads take it first of all.
+    // Notify after unlocking, because the woken threads need the lock immediately.
     for waiting in woken {
         waiting.notify_one();
     }
@@ -123,7 +125,7 @@ fn run_writer(store: &Store, writer: &mut Writer) -> Result<bool> {
 }
 
 impl State {
-    /// Stores what is durable and what is written. Returns the callers to wake.
+    /// Records the latest durable ticket and the latest written one. Returns the callers to wake.
     pub(super) fn publish(&mut self, persisted: Ticket, written: Ticket) -> Vec<Arc<Condvar>> {
         assert!(persisted >= self.persisted, "tickets never go back");
         self.persisted = persisted;

@@ -1,4 +1,4 @@
-//! Builds what tests give to a store, from plain numbers.
+//! Short constructors for test data: entries, batches, votes and snapshots.
 
 use std::io::Cursor;
 
@@ -6,7 +6,7 @@ use afterimage_engine::format::SECTOR;
 use afterimage_engine::store::{Batch, SnapshotSource};
 use afterimage_engine::{Entry, HardState, Index, Membership, NodeId, SnapshotMeta, Term};
 
-/// A command with this many bytes of data. Each of them is the lowest byte of the index.
+/// A command entry whose data is `bytes` copies of the index's lowest byte.
 pub fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     Entry::command(Index(index), Term(term), vec![index as u8; bytes])
 }
@@ -38,7 +38,7 @@ pub fn source(data: Vec<u8>) -> Box<dyn SnapshotSource> {
     Box::new(Cursor::new(data))
 }
 
-/// Gives the first sector of `bytes` the right checksum, as the header of each file has it.
+/// Recomputes the CRC that ends a file's header sector, after a test has changed the header.
 pub fn seal(bytes: &mut [u8]) {
     let crc = crc32fast::hash(&bytes[..SECTOR - 4]);
     bytes[SECTOR - 4..SECTOR].copy_from_slice(&crc.to_le_bytes());

@@ -1,8 +1,7 @@
-//! Wraps a filesystem, so that a function of the test (the *hook*) is called before each operation.
-//! The hook may note the operation, block, or return an error: then the operation fails with that
-//! error and is not done.
+//! Wraps a filesystem so that a test's function (the *hook*) is called before each [`Op`]. The hook
+//! may record the operation, block, or return an error, which fails the operation before it starts.
 //!
-//! The wrapper does not tell the free space, so a store on it holds no reserve.
+//! The wrapper does not report free space, so a store on it sets no space aside for a full disk.
 
 use std::ffi::OsString;
 use std::ops::Range;
@@ -19,13 +18,13 @@ pub struct Call<'a> {
     pub op: Op,
     /// For a rename, the new path. For an open file, the path by which it was opened.
     pub path: &'a Path,
-    /// The open file that is operated on. Its own operations do not call the hook.
+    /// The open file, if the operation is on one. Using it from the hook does not call the hook.
     pub file: Option<&'a dyn File>,
-    /// The bytes of the file that are meant; for `SetLen`, all that it will have.
+    /// The byte range that the operation affects; for `SetLen`, `0..new_len`.
     pub range: Range<u64>,
 }
 
-/// The methods of [`Fs`] and [`File`]. `Advise` and `Close` can't fail.
+/// The hooked methods of [`Fs`] and [`File`]. `Advise` and `Close` ignore the hook's error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Op {
     Open,
@@ -59,7 +58,7 @@ impl Call<'_> {
     }
 }
 
-/// `inner` with a hook. Its files have no [`File::write_through`], so each sync is seen as one.
+/// `inner` with a hook. It has no [`File::write_through`], so the hook sees a write and a sync.
 pub fn hooked<H>(inner: Arc<dyn Fs>, hook: H) -> impl Fs + Clone
 where
     H: Fn(&Call<'_>) -> io::Result<()> + Send + Sync + 'static,

@@ -1,5 +1,6 @@
-//! What the tests of the engine share: its own, those of the simulator and of OpenRaft's stores,
-//! and the fuzz targets. A function that returns no `Result` panics on an error.
+//! Test helpers for the engine, the simulator, the OpenRaft adapter and the fuzzers: sample entries
+//! (`data`), fault injection (`hook`), disks (`memory`, `real`), and running a store's tasks to
+//! completion (`store`). A helper that returns no `Result` panics on an error.
 
 mod data;
 mod heap;

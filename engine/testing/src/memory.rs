@@ -1,4 +1,5 @@
-//! A filesystem in memory that does nothing but hold files: no crash, no fault.
+//! A minimal in-memory `Fs` for tests: a map from paths to bytes. It simulates no crashes or
+//! faults. Syncs and `create_dir` do nothing, and locks always succeed.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -1,4 +1,4 @@
-//! Opens stores as production does, and lists their files on the real disk.
+//! Test helpers that open stores as production does, and list their files on the real disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use afterimage_engine::store::{Options, Report, Store};
 use afterimage_engine::threads::SystemEnv;
 use afterimage_engine::{Host, Result};
 
-/// This filesystem, with the system's clock and entropy.
+/// A store's environment: the filesystem `fs`, and the system's clock and randomness.
 pub fn host(fs: impl Fs + 'static) -> Host {
     Host {
         fs: Arc::new(fs),
@@ -16,7 +16,7 @@ pub fn host(fs: impl Fs + 'static) -> Host {
     }
 }
 
-/// Opens a store with that [`host`].
+/// Opens a store on `fs`, and runs its recovery to the end.
 pub fn open_on(fs: impl Fs + 'static, dir: &Path, options: Options) -> Result<(Store, Report)> {
     Store::open(host(fs), dir, options).run()
 }
@@ -28,7 +28,7 @@ pub fn files_in(dir: &Path) -> Vec<PathBuf> {
     names.iter().map(|name| dir.join(name)).collect()
 }
 
-/// The log's files among them, in the order of their first indexes.
+/// The paths of the log's segment files in `dir`, in the order of their first indexes.
 pub fn segments(dir: &Path) -> Vec<PathBuf> {
     let mut paths = files_in(dir);
     paths.retain(|path| path.extension().is_some_and(|e| e == "seg"));

@@ -1,5 +1,5 @@
-//! Runs a store's tasks to their end on the caller's thread, for tests in which the single steps do
-//! not matter, and reads all that a store holds.
+//! Blocking shortcuts for tests. A store does its disk work in *tasks* (writer, cleaner, ...), one
+//! file operation per step. These helpers run a task to its end on the caller's thread.
 
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Install, Store};
@@ -7,20 +7,20 @@ use afterimage_engine::{Entry, Index, Result, SnapshotMeta, Step};
 
 use crate::data::source;
 
-/// A method that runs a task makes a new one, so no other of its kind may be in the middle of its
-/// work. It panics if the task stalls, as on a full disk.
+/// Each method creates the task that it runs, so the test must not have a half-finished task of the
+/// same kind. A method panics if its task fails or stalls, as on a full disk.
 pub trait StoreExt {
     /// Submits the batch, and makes it durable.
     fn write(&self, batch: impl Into<Batch>);
     /// Submits the entries, and writes them without a sync.
     fn write_unsynced(&self, entries: Vec<Entry>);
-    /// Runs the writer.
+    /// Runs the writer until all submitted batches are written.
     fn write_submitted(&self);
     /// Tells the store how far the log is committed, and writes the commit hint if it is due.
     fn write_hint(&self, committed: u64);
     /// Prepares the file of the next segment.
     fn prepare(&self);
-    /// Runs the cleaner.
+    /// Runs the cleaner until all unneeded files are removed.
     fn clean(&self);
     /// Saves a snapshot, which must be newer than the current one.
     fn save(&self, meta: SnapshotMeta, data: Vec<u8>);

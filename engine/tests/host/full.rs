@@ -14,9 +14,9 @@ use crate::limits::{CHILD, is_child};
 
 const MIB: u64 = 1 << 20;
 
-/// Runs the test of this name again where it may mount: in namespaces of its own, which
-/// take their mounts with them. `false` if the system does not let it.
-fn in_namespaces(test: &str) -> bool {
+/// Reruns this test as a child process in new user and mount namespaces, where it may mount a tmpfs
+/// that disappears with it. Returns `false` if the system forbids such namespaces.
+fn rerun_in_namespaces(test: &str) -> bool {
     let unshare = || {
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--mount"]);
@@ -64,7 +64,7 @@ fn fill(meter: &Meter, threads: &Threads) -> u64 {
 fn a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on() {
     const TEST: &str = "full::a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on";
     if !is_child() {
-        if !in_namespaces(TEST) {
+        if !rerun_in_namespaces(TEST) {
             eprintln!("not run: no small filesystem can be mounted here");
         }
         return;
@@ -76,11 +76,11 @@ fn a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on() {
     assert!(mounted.unwrap().success());
     let log = dir.path().join("log");
     let meter = Arc::new(Meter::default());
-    let mut covered = 0;
+    let mut snapshot_index = 0;
     for round in 0..3u8 {
         let threads = open(&meter, &log);
         let last = fill(&meter, &threads);
-        assert!(last > covered, "round {round}: nothing fits");
+        assert!(last > snapshot_index, "round {round}: nothing fits");
         // The close reports that the waiting batch is not durable.
         assert!(threads.close().unwrap_err().is_no_space());
         let threads = open(&meter, &log);
@@ -89,9 +89,9 @@ fn a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on() {
         let state = vec![round; MIB as usize];
         let saved = threads.save_snapshot(meta(1, last), source(state));
         assert!(saved.unwrap());
-        // The batch that waited is written, and more.
+        // The purge after the snapshot frees space, so the waiting batch can be written.
         threads.sync().unwrap();
         threads.close().unwrap();
-        covered = last;
+        snapshot_index = last;
     }
 }

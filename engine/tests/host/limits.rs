@@ -15,7 +15,7 @@ use crate::open;
 
 pub const CHILD: &str = "AFTERIMAGE_TEST_CHILD";
 
-/// Runs the test of this name again in a process of its own, where [`is_child`] says so.
+/// Runs the named test again in a child process, in which [`is_child`] returns true.
 pub fn in_child(test: &str, variables: &[(&str, &str)]) -> ExitStatus {
     let mut child = Command::new(std::env::current_exe().unwrap());
     child.args(["--exact", test, "--test-threads", "1"]);
@@ -33,7 +33,7 @@ fn limit(resource: Resource, to: u64) {
     setrlimit(resource, Rlimit { current, maximum }).unwrap();
 }
 
-/// The first thread must end, too: it would wait for the other one.
+/// If `Threads::start` can't spawn its second thread, it must end the first and release the store.
 #[test]
 fn threads_of_which_the_system_gives_only_one_do_not_start() {
     const STACK: u64 = 1 << 30;
@@ -50,7 +50,7 @@ fn threads_of_which_the_system_gives_only_one_do_not_start() {
     // Room for one stack, and for half of another.
     limit(Resource::As, 4096 * pages + STACK + STACK / 2);
     assert!(Threads::start(store).is_err());
-    // The lock is free: nothing has the store any more.
+    // This fails if a leftover thread still holds the store's lock.
     open(host(OsFs), dir.path());
 }
 
@@ -87,7 +87,7 @@ fn a_log_may_have_more_segments_than_a_process_has_descriptors() {
     assert_eq!(report.last_index, Index(LAST));
     let threads = Threads::start(store).unwrap();
     for n in 0..LAST {
-        let index = 1 + n * 619 % LAST;
+        let index = 1 + n * 619 % LAST; // each index once, in a scattered order
         assert_eq!(
             threads.store().entry(Index(index)).unwrap(),
             batch(index, 4000).entries[0]
@@ -103,7 +103,7 @@ fn a_log_may_have_more_segments_than_a_process_has_descriptors() {
     threads.close().unwrap();
 }
 
-/// After the purge its file can't be opened again, so it must stay open.
+/// A purged segment can't be reopened, so its file must stay open for a scan that is under way.
 #[test]
 fn a_segment_that_is_purged_while_it_is_read_stays_readable() {
     let dir = tempfile::tempdir().unwrap();
@@ -120,7 +120,7 @@ fn a_segment_that_is_purged_while_it_is_read_stays_readable() {
     }
     let mut scan = store.scan(Index(1));
     assert_eq!(scan.read_next().unwrap().unwrap().index, Index(1));
-    store.entry(Index(200)).unwrap(); // which closes the other file
+    store.entry(Index(200)).unwrap(); // evicts the scan's file from the pool
     store.save(meta(1, 300), vec![1]);
     store.clean();
     let first = store.first_index();
@@ -131,5 +131,5 @@ fn a_segment_that_is_purged_while_it_is_read_stays_readable() {
         last += 1;
         assert_eq!(entry.index, Index(last));
     }
-    assert!(last >= 100, "it ended behind {last}");
+    assert!(last >= 100, "it ended behind {last}"); // a segment holds about 100 entries
 }

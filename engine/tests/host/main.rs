@@ -1,6 +1,6 @@
-//! How the production host (`Threads`) handles errors and limits of the system. An error that
-//! affects what is acknowledged fails all waiting callers. After any other one the work is tried
-//! again.
+//! Tests how `Threads`, which runs a store in production, handles errors and limits of the
+//! operating system. An error that endangers durability fails all waiting callers (`poisoned`).
+//! After any other error the work is retried later (`put_off`). This file has the shared helpers.
 
 mod full;
 mod limits;

@@ -1,4 +1,5 @@
-//! A store stays in the directory that it was opened in.
+//! An open store keeps its directory and its lock, whatever happens to their paths. A hundred
+//! entries of 1000 bytes fill several segments, so the store has to create files after the change.
 
 use std::path::Path;
 use std::process::Command;
@@ -33,7 +34,7 @@ fn a_store_whose_directory_is_renamed_goes_on_in_it() {
     assert_eq!(last_index(&before), Index(5));
 }
 
-/// In a process of its own, for the working directory is that of all threads.
+/// Reruns itself in a child process, because changing the working directory affects all threads.
 #[test]
 fn a_store_with_a_relative_path_stays_where_it_is() {
     if !is_child() {
@@ -63,7 +64,8 @@ fn a_store_is_locked_also_when_the_lock_file_was_removed() {
     open(host(OsFs), dir.path());
 }
 
-/// A child has its parent's descriptors until it runs its program.
+/// Between `fork` and `exec` a child shares its parent's file descriptors, including that of the
+/// lock. Closing a store must release the lock all the same.
 #[test]
 fn a_process_that_starts_others_can_open_its_store_again() {
     let dir = tempfile::tempdir().unwrap();

@@ -12,7 +12,8 @@ use afterimage_testing::{Op, StoreExt, Switch, batch, failing, hooked, host, met
 
 use crate::{append, open, start};
 
-/// Makes one entry durable, calls `before_save`, and lets a snapshot fail.
+/// Returns a poisoned store: makes one entry durable, calls `before_save`, and then saves a
+/// snapshot whose directory sync fails with the error "injected".
 fn poisoned(dir: &Path, before_save: impl FnOnce(&Threads)) -> Threads {
     let fails = Switch::default();
     let threads = start(host(failing(Op::SyncDir, &fails)), dir);
@@ -42,16 +43,17 @@ fn a_failed_snapshot_fails_the_close() {
 fn a_failed_snapshot_fails_a_caller_that_waits_for_room() {
     let dir = tempfile::tempdir().unwrap();
     let threads = poisoned(dir.path(), |threads| {
+        // More than the 32 MiB that may be in flight, so the next append has to wait.
         threads.queue(batch(2, 33 << 20)).unwrap();
     });
     assert!(threads.append(batch(3, 100)).is_err());
 }
 
-/// The caller sleeps here, because another thread is writing.
+/// The hook blocks the log thread in a sync, so `wait` must sleep instead of writing.
 #[test]
 fn a_failed_snapshot_fails_a_caller_that_waits_for_a_ticket() {
     let dir = tempfile::tempdir().unwrap();
-    let (syncs, synced) = channel();
+    let (enter_sync, sync_entered) = channel();
     let (go, gate) = channel::<()>();
     let gate = Mutex::new(gate);
     let (slow, fails) = (Switch::default(), Switch::default());
@@ -59,7 +61,7 @@ fn a_failed_snapshot_fails_a_caller_that_waits_for_a_ticket() {
     let fs = hooked(Arc::new(failing(Op::SyncDir, &fails)), move |call| {
         let is_log_thread = std::thread::current().name() == Some("afterimage-log");
         if call.op == Op::Sync && is_log_thread && is_slow.set(false) {
-            syncs.send(()).unwrap();
+            enter_sync.send(()).unwrap();
             gate.lock().unwrap().recv().unwrap();
         }
         Ok(())
@@ -68,20 +70,20 @@ fn a_failed_snapshot_fails_a_caller_that_waits_for_a_ticket() {
     append(&threads, 1..=1, 100);
     slow.set(true);
     threads.append(batch(2, 100)).unwrap();
-    synced.recv().unwrap(); // the log thread is in its sync
+    sync_entered.recv().unwrap(); // the log thread is in its sync
     let ticket = threads.append(batch(3, 100)).unwrap();
     std::thread::scope(|scope| {
-        let waits = scope.spawn(|| threads.wait(ticket));
+        let waiter = scope.spawn(|| threads.wait(ticket));
         fails.set(true);
         let saved = threads.save_snapshot(meta(1, 1), source(vec![1]));
         assert!(saved.is_err());
         go.send(()).unwrap();
-        assert!(waits.join().unwrap().is_err());
+        assert!(waiter.join().unwrap().is_err());
     });
     assert!(threads.close().is_err());
 }
 
-/// A store that is poisoned already starts no threads that wait.
+/// If the store was poisoned before `Threads::start`, calls fail instead of blocking.
 #[test]
 fn threads_of_a_poisoned_store_fail_at_once() {
     let dir = tempfile::tempdir().unwrap();
@@ -94,5 +96,6 @@ fn threads_of_a_poisoned_store_fail_at_once() {
     let threads = Threads::start(store).unwrap();
     assert!(threads.append(batch(2, 100)).is_err());
     assert!(threads.close().is_err());
+    // The failed close has released the directory.
     open(host(OsFs), dir.path());
 }

@@ -1,5 +1,6 @@
-//! Errors of work that no acknowledgement depends on. They stop nothing: the work is *put off*, and
-//! tried again later.
+//! Tests of errors in work that no acknowledgement depends on. The store keeps running: the work is
+//! *put off*, and retried later. `hooked` calls a closure before each file operation, which may
+//! make it fail. `start` opens a store with its threads; `append` waits until entries are durable.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind};
@@ -16,8 +17,7 @@ use afterimage_testing::{Op, StoreExt, Switch, batch, hooked, host, meta, source
 
 use crate::{append, open, start};
 
-/// While appends go on, `op` fails once on the background thread, on a file whose name begins with
-/// `name`.
+/// Appends must go on when the background thread's `op` fails once on a file named `name*`.
 fn check(op: Op, name: &'static str) {
     let dir = tempfile::tempdir().unwrap();
     let fails = Switch::default();
@@ -25,6 +25,7 @@ fn check(op: Op, name: &'static str) {
     let fs = hooked(Arc::new(OsFs), move |call| {
         let is_background = std::thread::current().name() == Some("afterimage-background");
         let matches = is_background && call.op == op && call.name_starts_with(name);
+        // `set` returns the previous value, so this fails only once.
         if matches && will_fail.set(false) {
             Err(io::Error::other("injected"))
         } else {
@@ -46,7 +47,7 @@ fn check(op: Op, name: &'static str) {
         }
     }
     append(&threads, last + 1..=last + 100, 1000);
-    // In the end the work that failed is done.
+    // Wait until cleaning and preallocation have caught up. If they never do, the test hangs.
     let covered = threads.store().snapshot().map_or(0, |s| s.last_index.0);
     loop {
         let status = threads.store().status();
@@ -74,18 +75,18 @@ fn a_segment_that_can_not_be_prepared_ends_nothing() {
     check(Op::Create, "segment-");
 }
 
-/// The log does not fail even if it can't create a segment: nothing that it wrote is in doubt.
+/// Running out of file descriptors only delays appends, because no written data is at risk.
 #[test]
 fn a_want_of_descriptors_makes_the_log_wait() {
     const EMFILE: i32 = 24;
     let dir = tempfile::tempdir().unwrap();
-    let left = Arc::new(AtomicU64::new(0));
-    let fails = left.clone();
+    let failures_left = Arc::new(AtomicU64::new(0));
+    let fails = failures_left.clone();
     let fs = hooked(Arc::new(OsFs), move |call| {
         let take = |n: u64| n.checked_sub(1);
-        let is_short = call.op == Op::Create
+        let must_fail = call.op == Op::Create
             && (fails.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take)).is_ok();
-        if is_short {
+        if must_fail {
             Err(io::Error::from_raw_os_error(EMFILE))
         } else {
             Ok(())
@@ -93,9 +94,9 @@ fn a_want_of_descriptors_makes_the_log_wait() {
     });
     let threads = start(host(fs), dir.path());
     append(&threads, 1..=1, 1000);
-    left.store(4, Ordering::SeqCst);
+    failures_left.store(4, Ordering::SeqCst);
     append(&threads, 2..=200, 1000);
-    assert_eq!(left.load(Ordering::SeqCst), 0);
+    assert_eq!(failures_left.load(Ordering::SeqCst), 0);
     threads.close().unwrap();
 }
 
@@ -126,6 +127,7 @@ fn a_full_disk_is_not_written_to_in_vain() {
     let threads = start(meter.host(host(fs)), dir.path());
     // The entry goes into the first segment, and then a second one is to be prepared.
     append(&threads, 1..=1, 10);
+    // Of four attempts only the first may write. Retries must stop at the failed `Allocate`.
     while meter.stats(threads.store()).put_off < 4 {
         std::thread::yield_now();
     }
@@ -168,15 +170,15 @@ impl Wake for Counter {
     }
 }
 
-/// Otherwise the thread of the second save would keep a processor and the store's lock busy.
+/// The second save must not be woken until the first is done. Otherwise its thread would spin.
 #[test]
 fn a_save_that_waits_for_another_sleeps() {
     let dir = tempfile::tempdir().unwrap();
-    let is_at_its_end = Switch::default();
-    let ends = is_at_its_end.clone();
+    let has_synced = Switch::default();
+    let on_sync = has_synced.clone();
     let fs = hooked(Arc::new(OsFs), move |call| {
         if call.op == Op::Sync && call.name_starts_with("snapshot-") {
-            ends.set(true);
+            on_sync.set(true);
         }
         Ok(())
     });
@@ -184,7 +186,7 @@ fn a_save_that_waits_for_another_sleeps() {
     (1..=2).for_each(|index| store.write(batch(index, 100)));
     let save = |last| Box::pin(store.save_snapshot(meta(1, last), source(vec![1])));
     let (mut first, mut second) = (save(1), save(2));
-    while !is_at_its_end.is_on() {
+    while !has_synced.is_on() {
         assert!(first.step().is_none());
     }
     let wakes = Arc::new(Counter::default());

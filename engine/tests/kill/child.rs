@@ -1,5 +1,5 @@
-//! The process that is killed. It appends, replaces entries and saves snapshots, and tells the
-//! parent on its standard output what was acknowledged.
+//! The process that `main.rs` kills. It appends, replaces entries and saves snapshots. It prints
+//! what became durable, so that the parent can check the store after the kill.
 
 use std::io::Write;
 use std::path::Path;
@@ -24,33 +24,33 @@ pub fn open(dir: &Path) -> Result<(Store, Report)> {
     open_on(OsFs, dir, options)
 }
 
-/// The state of the machine that has applied everything up to `index`.
+/// The data of the snapshot that ends at `index`.
 pub fn state(index: u64) -> Vec<u8> {
     vec![index as u8; 9000 + (index % 5000) as usize]
 }
 
 /// Prints a line in one write, so that a kill leaves all of it or nothing.
-fn say(line: &str) {
+fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
     out.write_all(format!("{line}\n").as_bytes())
         .and_then(|()| out.flush())
         .expect("the parent reads to the end");
 }
 
-/// Works until it is killed. A replacement is announced before it is submitted, an acknowledgement
-/// after it is received.
+/// Works until it is killed. Prints `replace` before the new entries are submitted, and `ack` only
+/// after entries are durable.
 pub fn run(dir: &Path, seed: u64) {
     let (store, report) = open(dir).expect("it opens");
-    say(&format!("open {}", report.last_index));
+    print_line(&format!("open {}", report.last_index));
     let threads = Arc::new(Threads::start(store).expect("threads"));
-    // Several batches are on their way at a time: another thread waits.
+    // A second thread waits for each batch and prints its lines, so that several are in flight.
     let (waiting, queue) = mpsc::sync_channel::<(u64, Vec<String>)>(16);
     let waiter = threads.clone();
     let waits = std::thread::Builder::new().spawn(move || {
         for (ticket, lines) in queue {
             waiter.wait(ticket).expect("the disk is well");
             for line in &lines {
-                say(line);
+                print_line(line);
             }
         }
     });
@@ -59,26 +59,26 @@ pub fn run(dir: &Path, seed: u64) {
     // The lines for unsynced batches. They are printed after the next sync.
     let mut unsynced: Vec<String> = Vec::new();
     for step in 0.. {
-        let roll = draw((seed << 32) | step);
+        let dice = draw((seed << 32) | step);
         let snapshot = threads.store().snapshot().map_or(0, |s| s.last_index.0);
-        let from = next.saturating_sub((roll >> 40) % 5);
-        if roll.is_multiple_of(11) && from < next && from > snapshot + 1 {
+        let from = next.saturating_sub((dice >> 40) % 5);
+        if dice.is_multiple_of(11) && from < next && from > snapshot + 1 {
             // A new leader replaces the end of the log.
             term += 1;
             next = from;
-            say(&format!("replace {next} {term}"));
+            print_line(&format!("replace {next} {term}"));
         }
-        if roll.is_multiple_of(37) && next > snapshot + 60 {
+        if dice.is_multiple_of(37) && next > snapshot + 60 {
             save(&threads, next - 40);
         }
-        let count = 1 + (roll >> 8) % 8;
+        let count = 1 + (dice >> 8) % 8;
         let hard_state = vote(term, term % 3);
         let hard_state = (threads.store().hard_state() != hard_state).then_some(hard_state);
         let entries = (next..next + count).map(|i| entry(term, i)).collect();
         let line = format!("ack {next} {term} {count}");
         next += count;
-        // Every other child leaves some segments at a time unsynced.
-        if seed.is_multiple_of(2) && hard_state.is_none() && !(roll >> 48).is_multiple_of(200) {
+        // With an even seed only about one batch in 200 is synced, so whole segments stay unsynced.
+        if seed.is_multiple_of(2) && hard_state.is_none() && !(dice >> 48).is_multiple_of(200) {
             threads.append_unsynced(entries).expect("the disk is well");
             unsynced.push(line);
             continue;
@@ -109,6 +109,6 @@ fn save(threads: &Threads, upto: u64) {
     };
     let saved = threads.save_snapshot(meta, source(state(upto)));
     if saved.expect("the disk is well") {
-        say(&format!("snapshot {upto}"));
+        print_line(&format!("snapshot {upto}"));
     }
 }

@@ -1,5 +1,5 @@
-//! A filesystem on a file, which is shut down in the middle of its work: what it has not
-//! sent to its disk by then is lost, as in a power cut. Needs root, for the mount.
+//! A real ext4 on a loop device, which `parent.rs` shuts down while the child writes. Data that has
+//! not reached the device by then is lost, as in a power cut. Mounting needs root.
 
 #![allow(unsafe_code, reason = "an ioctl is")]
 
@@ -11,7 +11,7 @@ use rustix::ioctl::{Setter, ioctl, opcode};
 const IMAGE_BYTES: u64 = 256 << 20;
 /// `EXT4_IOC_SHUTDOWN`, which other filesystems know, too.
 const SHUTDOWN: rustix::ioctl::Opcode = opcode::read::<u32>(b'X', 125);
-/// The journal is not written out before.
+/// The flag to shut down without flushing the journal.
 const NO_LOG_FLUSH: u32 = 2;
 
 /// A mounted ext4.
@@ -26,7 +26,7 @@ fn run(program: &str, args: &[&Path]) {
 }
 
 impl Disk {
-    /// Its files are in `dir`.
+    /// Formats and mounts a new image. The image and the mount point are created in `dir`.
     pub fn create(dir: &Path) -> Self {
         let (image, at) = (dir.join("image"), dir.join("disk"));
         std::fs::create_dir(&at).expect("a directory");
@@ -71,7 +71,7 @@ impl Disk {
         done.expect("ext4 can be shut down");
     }
 
-    /// As after a start of the machine.
+    /// Remounts the filesystem after `shut_down`, as a reboot would.
     pub fn start_again(&self) {
         run("umount", &[&self.at]);
         self.mount();
@@ -80,7 +80,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // A panic may be on its way already.
+        // Ignore errors: the test may already be panicking.
         let _ = Command::new("umount").arg(&self.at).status();
     }
 }

@@ -1,10 +1,9 @@
-//! Real processes on a real disk. A child appends, reports what was acknowledged, and is killed at
-//! its work. The next open must find all of that. All rounds use one directory, so each child
-//! recovers from the kill of the one before.
+//! Kills real processes on a real disk. A child appends entries, prints which are acknowledged, and
+//! is killed while it works. The next open must find them all. All rounds use one directory, so
+//! each child recovers from the previous kill.
 //!
-//! A kill loses nothing of the cache, so this is not a test of syncs: power cuts
-//! are the simulator's. It is one of the real parts: processes, signals, locks,
-//! the log thread, OsFs.
+//! A kill keeps the page cache, so this does not test syncs; the simulator does. It tests the parts
+//! that are not simulated: processes, signals, locks, the log thread, `OsFs`.
 //!
 //! `just kill 1000` runs it for longer. `just shutdown 160` kills the filesystem instead,
 //! which loses what was not synced; it needs root. This is its own test harness, since the
@@ -36,11 +35,12 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         _ => {
-            // As libtest has it: options, and parts of the names to run.
+            // Called by `cargo test`, with libtest's arguments: options, and filters on the name.
             if args.contains(&"--list") {
                 println!("{NAME}: test");
             } else if args.iter().all(|a| a.starts_with('-') || NAME.contains(a)) {
-                parent::run(ROUNDS_DEFAULT, false);
+                let shuts_down = false;
+                parent::run(ROUNDS_DEFAULT, shuts_down);
                 println!("test {NAME} ... ok");
             }
             ExitCode::SUCCESS
@@ -58,7 +58,7 @@ fn entry(term: u64, index: u64) -> Entry {
     }
 }
 
-/// A number that follows from another (splitmix64).
+/// A pseudo-random function of `seed` (splitmix64).
 fn draw(seed: u64) -> u64 {
     let mut z = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -27,12 +27,12 @@ struct Promises {
     /// still be acknowledged afterwards, but is replaced all the same.
     replaced: Vec<(u64, u64)>,
     snapshot: u64,
-    /// The hard state of this term was written before entries of it.
+    /// The highest term of an acknowledged entry. The hard state must have at least this term.
     term: u64,
 }
 
 impl Promises {
-    /// What a child said. Returns how many entries it acknowledged.
+    /// Records one line of a child's output. Returns how many entries the line acknowledges.
     fn take(&mut self, line: &str) -> u64 {
         let words: Vec<&str> = line.split(' ').collect();
         let number = |at: usize| words[at].parse::<u64>().expect(line);
@@ -63,7 +63,7 @@ impl Promises {
     }
 }
 
-/// `shuts_down`: it is not the process that is killed, but the filesystem under it.
+/// `shuts_down`: shut down the filesystem under the child, instead of killing the child.
 pub fn run(rounds: u64, shuts_down: bool) {
     let root = tempfile::tempdir().expect("a directory");
     let disk = shuts_down.then(|| Disk::create(root.path()));
@@ -74,6 +74,7 @@ pub fn run(rounds: u64, shuts_down: bool) {
         acknowledged += run_child(&dir, round, disk.as_ref(), &mut promises);
         check_dir(&dir, round, &promises);
     }
+    // Guards against a test that passes because the children did almost nothing.
     assert!(
         acknowledged > rounds * 10,
         "{acknowledged} in {rounds} rounds"
@@ -84,27 +85,26 @@ pub fn run(rounds: u64, shuts_down: bool) {
 /// Starts a child, and kills it after a drawn amount of output. Returns how many entries it
 /// acknowledged.
 fn run_child(dir: &Path, round: u64, disk: Option<&Disk>, promises: &mut Promises) -> u64 {
-    // Between the open and some hundreds of acknowledgements; every fourth one
-    // dies young.
-    let most = if round.is_multiple_of(4) { 40 } else { 6000 };
-    let deadline = draw(round) % most;
+    // Up to some hundreds of acknowledgements, but very few in every fourth round.
+    let bytes_max = if round.is_multiple_of(4) { 40 } else { 6000 };
+    let kill_after_bytes = draw(round) % bytes_max;
     let exe = std::env::current_exe().expect("this program");
     let mut child = Command::new(exe)
         .args(["child".as_ref(), dir.as_os_str()])
         .arg(round.to_string())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
-        // On a dead disk it says how it ends.
+        // After a shutdown the child fails with an error, which is expected.
         .stderr(disk.map_or_else(Stdio::inherit, |_| Stdio::null()))
         .spawn()
         .expect("it starts");
     let pid = child.id();
-    let mut said = BufReader::new(child.stdout.take().expect("piped"));
-    let (mut heard, mut acknowledged, mut killed) = (0, 0, false);
+    let mut output = BufReader::new(child.stdout.take().expect("piped"));
+    let (mut bytes_read, mut acknowledged, mut killed) = (0, 0, false);
     let mut line = String::new();
     loop {
-        if !killed && heard >= deadline {
-            if heard > 0 {
+        if !killed && bytes_read >= kill_after_bytes {
+            if bytes_read > 0 {
                 check_is_locked(dir, pid);
             }
             match disk {
@@ -114,18 +114,18 @@ fn run_child(dir: &Path, round: u64, disk: Option<&Disk>, promises: &mut Promise
             killed = true;
         }
         line.clear();
-        // What it said before it died counts, whenever it is heard.
-        let n = said.read_line(&mut line).expect("text");
+        // Keep reading after the kill: lines that are still in the pipe are promises too.
+        let n = output.read_line(&mut line).expect("text");
         if n == 0 {
             break;
         }
         let whole = line.strip_suffix('\n').expect("a line is one write");
-        // A filesystem that is going down calls some syncs done that are not.
+        // During a shutdown a sync may falsely succeed, so ignore new promises.
         if killed && disk.is_some() && !whole.starts_with("replace") {
             continue;
         }
         acknowledged += promises.take(whole);
-        heard += n as u64;
+        bytes_read += n as u64;
     }
     let status = child.wait().expect("it was ours");
     assert!(killed, "round {round}: the child ended by itself: {status}");
@@ -162,8 +162,8 @@ fn check_dir(dir: &Path, round: u64, promises: &Promises) {
 
     let opened = open(dir);
     let (store, report) = opened.unwrap_or_else(|e| panic!("round {round}: {e}"));
-    let said = verified.opens.expect("as verified");
-    assert_eq!(said.last_index, report.last_index, "round {round}");
+    let predicted = verified.opens.expect("as verified");
+    assert_eq!(predicted.last_index, report.last_index, "round {round}");
     let snapshot = store.snapshot().map_or(0, |s| s.last_index.0);
     assert!(snapshot >= promises.snapshot, "round {round}: {snapshot}");
     assert!(report.hard_state.term.0 >= promises.term, "round {round}");

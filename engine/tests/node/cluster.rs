@@ -1,5 +1,5 @@
-//! A cluster of nodes in one thread, each on a real directory. Messages arrive in order, unless
-//! their sender or receiver is cut off.
+//! The fixture of the node tests: a cluster in one thread, each node on a real directory. Time
+//! passes only in `round`. Messages arrive in order, unless either end is in `cut_off`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
@@ -15,19 +15,19 @@ use afterimage_engine::store::{Options, SnapshotSource};
 use afterimage_engine::{Env, Event, Host, Index, Membership, NodeId, Step};
 use afterimage_testing::source;
 
-/// A state machine that appends each command to `links`. So its state shows the order of the
+/// A state machine that appends each command to `applied`. So its state shows the order of the
 /// commands, and whether one was applied twice.
 #[derive(Debug, Default, PartialEq, Eq, Clone)]
 pub struct Chain {
-    links: Vec<u8>,
+    applied: Vec<u8>,
 }
 
 impl Chain {
     fn hash(&self) -> Vec<u8> {
-        let hash = self.links.iter().fold(17u64, |hash, &link| {
-            hash.wrapping_mul(31).wrapping_add(u64::from(link))
+        let hash = self.applied.iter().fold(17u64, |hash, &byte| {
+            hash.wrapping_mul(31).wrapping_add(u64::from(byte))
         });
-        [hash, self.links.len() as u64]
+        [hash, self.applied.len() as u64]
             .map(u64::to_le_bytes)
             .concat()
     }
@@ -35,22 +35,21 @@ impl Chain {
 
 impl StateMachine for Chain {
     fn apply(&mut self, _: Index, command: &[u8]) -> Vec<u8> {
-        self.links.extend_from_slice(command);
+        self.applied.extend_from_slice(command);
         self.hash()
     }
     fn query(&self, _: &[u8]) -> Vec<u8> {
         self.hash()
     }
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        source(self.links.clone())
+        source(self.applied.clone())
     }
     fn reset(&mut self) {
-        self.links.clear();
+        self.applied.clear();
     }
     fn restore(&mut self, piece: &[u8]) {
-        self.links.extend_from_slice(piece);
+        self.applied.extend_from_slice(piece);
     }
-    /// How often the node has restored its state from a snapshot since it was opened.
     fn restored(&mut self) -> Result<(), String> {
         Ok(())
     }
@@ -88,6 +87,7 @@ pub struct Cluster {
     envs: BTreeMap<NodeId, Arc<TestEnv>>,
     network: VecDeque<Message>,
     pub cut_off: BTreeSet<NodeId>,
+    /// By (client, sequence).
     pub replies: BTreeMap<(u64, u64), Vec<Reply>>,
 }
 
@@ -213,6 +213,7 @@ impl Cluster {
         }
     }
 
+    /// Runs rounds until `done`. `what` names the condition if it is never met.
     pub fn run_until(&mut self, what: &str, mut done: impl FnMut(&Cluster) -> bool) {
         for _ in 0..1000 {
             if done(self) {
@@ -262,7 +263,7 @@ impl Cluster {
         panic!("never made: {change:?}");
     }
 
-    /// Gives a node the request of a client, and takes what it sends at once.
+    /// Hands a client's request to a node, and collects its immediate outputs. No time passes.
     pub fn request(
         &mut self,
         to: NodeId,
@@ -307,15 +308,16 @@ impl Cluster {
     }
 
     /// Runs until the state machine of every member has these commands.
-    pub fn check(&mut self, links: &[u8]) {
+    pub fn check(&mut self, applied: &[u8]) {
         self.run_until("all members agree", |cluster| {
             let states = cluster.nodes.values();
             states
-                .map(|node| &node.machine().links[..])
-                .all(|state| state == links)
+                .map(|node| &node.machine().applied[..])
+                .all(|state| state == applied)
         });
     }
 
+    /// How often the node has restored its state from a snapshot since it was opened.
     pub fn restored(&self, id: NodeId) -> usize {
         let events = self.envs[&id].events.lock().unwrap();
         let restored = |event: &&Event| matches!(event, Event::Restored { .. });
@@ -324,9 +326,9 @@ impl Cluster {
 }
 
 /// The answer of a state machine that has applied these commands.
-pub fn state(links: &[u8]) -> Vec<u8> {
+pub fn state(applied: &[u8]) -> Vec<u8> {
     Chain {
-        links: links.to_vec(),
+        applied: applied.to_vec(),
     }
     .hash()
 }

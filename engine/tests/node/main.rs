@@ -1,5 +1,9 @@
-//! What the clients and the operator of a small cluster of `Node`s see. Faults of the network and
+//! What the clients and the operator of a small cluster of `Node`s see. Random network faults and
 //! power cuts are tested in the simulator.
+//!
+//! The state machine concatenates its commands, and is snapshotted every 50 entries.
+//! `command(client, sequence, body)` returns its answer; `state(bytes)` is the answer after those
+//! bytes, and `check(bytes)` runs until all nodes have applied exactly those.
 
 mod cluster;
 
@@ -22,13 +26,13 @@ fn a_member_alone_serves() {
 fn all_members_apply_the_same_commands() {
     let mut cluster = Cluster::new(3);
     assert_eq!(cluster.query(), state(b""));
-    let mut links = Vec::new();
+    let mut applied = Vec::new();
     for n in 0..40 {
-        links.push(n);
-        assert_eq!(cluster.command(1, u64::from(n), &[n]), state(&links));
-        assert_eq!(cluster.query(), state(&links));
+        applied.push(n);
+        assert_eq!(cluster.command(1, u64::from(n), &[n]), state(&applied));
+        assert_eq!(cluster.query(), state(&applied));
     }
-    cluster.check(&links);
+    cluster.check(&applied);
 }
 
 #[test]
@@ -66,19 +70,19 @@ fn a_retried_command_applies_once() {
 fn a_restart_brings_back_snapshot_and_log() {
     let mut cluster = Cluster::new(3);
     let first = cluster.command(7, 1, &[0]);
-    let links: Vec<u8> = (0..120).collect();
-    for &n in &links[1..] {
+    let applied: Vec<u8> = (0..120).collect();
+    for &n in &applied[1..] {
         cluster.command(1, u64::from(n), &[n]);
     }
-    cluster.check(&links);
+    cluster.check(&applied);
     cluster.restart_all();
     for id in cluster.members.clone() {
         assert_eq!(cluster.restored(id), 1, "{id} had a snapshot");
     }
-    assert_eq!(cluster.query(), state(&links));
-    // Its entry is far below the snapshot's end: only the session knows.
+    assert_eq!(cluster.query(), state(&applied));
+    // A retry of a command that the snapshot covers: the answer comes from the restored session.
     assert_eq!(cluster.command(7, 1, &[0]), first);
-    cluster.check(&links);
+    cluster.check(&applied);
 }
 
 #[test]
@@ -90,10 +94,10 @@ fn a_member_that_fell_behind_the_log_gets_the_snapshot() {
     let members = cluster.members.clone();
     let behind = members.into_iter().find(|&id| id != leader).unwrap();
     cluster.cut_off.insert(behind);
-    let mut links = vec![0, 1];
+    let mut applied = vec![0, 1];
     let first = cluster.command(7, 1, &[1]);
     for n in 2..=200 {
-        links.push(n);
+        applied.push(n);
         cluster.command(1, u64::from(n), &[n]);
     }
     let leader = cluster.leader().unwrap();
@@ -101,21 +105,21 @@ fn a_member_that_fell_behind_the_log_gets_the_snapshot() {
     assert!(cluster.node(leader).store().first_index() > last.next());
     assert_eq!(cluster.restored(behind), 0);
     cluster.cut_off.clear();
-    cluster.check(&links);
+    cluster.check(&applied);
     assert!(cluster.restored(behind) > 0);
-    // It goes on like the others: it would apply this retry a second time had
-    // the sessions not come with the snapshot.
+    // The client sessions came with the snapshot: otherwise it would apply this retry again.
     assert_eq!(cluster.command(7, 1, &[1]), first);
-    links.push(201);
+    applied.push(201);
     cluster.command(2, 1, &[201]);
-    cluster.check(&links);
+    cluster.check(&applied);
     cluster.restart_all();
-    assert_eq!(cluster.query(), state(&links));
-    cluster.check(&links);
+    assert_eq!(cluster.query(), state(&applied));
+    cluster.check(&applied);
 }
 
-/// They learn it at once, also those whose index the new log does not reach: whether the new
-/// leader sends entries or a snapshot.
+/// The old leader takes `lost` commands while it is cut off, and the new one commits `won`. After
+/// the partition, all lost ones get `Reply::Unknown`, even those past the new log's end. The first
+/// case catches up by entries, the second by a snapshot.
 #[test]
 fn a_deposed_leaders_clients_learn_that_it_does_not_know() {
     for (lost, won) in [(8, 1), (300, 120)] {
@@ -132,40 +136,40 @@ fn a_deposed_leaders_clients_learn_that_it_does_not_know() {
         }
         assert!(!cluster.replies.contains_key(&(2, 1)), "nobody knows yet");
         cluster.cut_off.clear();
-        let mut links = [b"a".to_vec(), vec![b'b'; won as usize]].concat();
-        cluster.check(&links);
+        let mut applied = [b"a".to_vec(), vec![b'b'; won as usize]].concat();
+        cluster.check(&applied);
         assert_eq!(cluster.restored(deposed) > 0, won > 1);
         for client in clients {
             let replies = cluster.replies.get(&(client, 1));
             assert_eq!(replies, Some(&vec![Reply::Unknown]), "{client} of {lost}");
         }
-        links.extend(b"lost");
-        assert_eq!(cluster.command(2, 1, b"lost"), state(&links));
+        applied.extend(b"lost");
+        assert_eq!(cluster.command(2, 1, b"lost"), state(&applied));
     }
 }
 
 #[test]
 fn a_cluster_moves_to_other_nodes_one_by_one() {
     let mut cluster = Cluster::with_spares(1, 2);
-    let mut links = Vec::new();
+    let mut applied = Vec::new();
     // Past a snapshot, so that the new nodes get one.
     for n in 0..120 {
-        links.push(n);
+        applied.push(n);
         cluster.command(1, u64::from(n), &[n]);
     }
     for id in [2, 3].map(NodeId) {
         cluster.change(Change::AddLearner(id));
         cluster.change(Change::Promote(id));
     }
-    cluster.check(&links);
+    cluster.check(&applied);
     for id in [2, 3].map(NodeId) {
         assert!(cluster.restored(id) > 0, "{id} began with a snapshot");
     }
-    // Commands between the changes, and restarts that must find them.
+    // The changed membership must survive a restart.
     cluster.restart_all();
-    links.push(200);
+    applied.push(200);
     cluster.command(1, 200, &[200]);
-    cluster.check(&links);
+    cluster.check(&applied);
     for id in cluster.members.clone() {
         assert_eq!(cluster.node(id).membership().voters, [1, 2, 3].map(NodeId));
     }
@@ -180,8 +184,8 @@ fn a_cluster_moves_to_other_nodes_one_by_one() {
     cluster.change(Change::Remove(first));
     assert!(!cluster.node(first).is_leader());
     cluster.cut_off.insert(first);
-    links.push(201);
-    assert_eq!(cluster.command(1, 201, &[201]), state(&links));
+    applied.push(201);
+    assert_eq!(cluster.command(1, 201, &[201]), state(&applied));
     assert_ne!(cluster.leader(), Some(first));
 }
 
@@ -199,7 +203,7 @@ fn a_command_during_a_handover_is_sent_to_the_target() {
     cluster.request(leader, (1, 2), RequestKind::Command, b"b");
     let refused = [Reply::NotLeader { leader: Some(to) }];
     assert_eq!(cluster.replies[&(1, 2)], refused);
-    // The target is deaf: after an election timeout the leader goes on.
+    // The target is cut off: after an election timeout the leader abandons the handover.
     for _ in 0..10 {
         cluster.round();
     }

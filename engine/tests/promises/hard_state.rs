@@ -1,5 +1,6 @@
-//! The hard state (term and vote) is written in turn into two sectors of one file, its *slots*. The
-//! one with the higher sequence number counts.
+//! Tests of the hard state (term and vote). It is written alternately into two sectors of one file,
+//! its *slots*. The one with the higher sequence number is current. A `Rig` (`main.rs`) is a store
+//! in a temporary directory with the events `seen` so far; `vote(term, node)` makes a hard state.
 
 use afterimage_engine::Corruption;
 use afterimage_engine::format::Slot;
@@ -33,8 +34,7 @@ fn a_hard_state_never_overwrites_the_newest() {
     }
 }
 
-/// A sector may hold a part of what was written last, and the rest of what was
-/// there before, in units of eight bytes.
+/// Imitates a torn write: only the first `len` bytes of the slot for term 7 reach the disk.
 #[test]
 fn a_hard_state_write_that_stopped_anywhere_leaves_the_newest() {
     for len in [8, 24, 96, 504] {
@@ -55,8 +55,8 @@ fn a_hard_state_write_that_stopped_anywhere_leaves_the_newest() {
     }
 }
 
-/// The newest slot goes bad after it was acknowledged. Its vote is lost, and each open reports that
-/// until a newer hard state is written.
+/// The newest slot is damaged after it was acknowledged, so its vote is lost. The store opens only
+/// with `accept_bad_slot`. Each open then reports the loss until a newer hard state is written.
 #[test]
 fn a_hard_state_that_went_bad_stays_in_doubt() {
     let rig = Rig::new();

@@ -1,5 +1,6 @@
 //! Which batches and truncations a store refuses, and which batches it writes together, as a
-//! *group* with one sync.
+//! *group* with one sync. `Rig::with_ten_entries` is a store with durable entries 1 to 10 of term
+//! 2, 100 bytes each. `entry`, `entries` and `meta` (of a snapshot) take the term, then the index.
 
 use super::*;
 
@@ -44,7 +45,7 @@ fn a_truncation_goes_down_to_the_snapshot_and_no_further() {
     assert_eq!(rig.reopened().store.last_index(), Index(4));
 }
 
-/// The terms of those entries are no longer known then.
+/// Unlike above, the install discards the log, so the terms of the covered entries are unknown.
 #[test]
 fn a_truncation_below_an_installed_snapshot_is_refused() {
     let rig = Rig::with_ten_entries();
@@ -101,11 +102,11 @@ fn large_batches_are_not_all_one_group() {
         rig.store.submit(mebibytes(index, n)).unwrap();
     }
     rig.store.write_submitted();
-    // Up to 4 MiB where no segment has more room; a larger one has its own.
+    // Groups of at most 4 MiB here: 3, 3 + 1, 9 (a batch is never split), 1.
     assert_eq!(group_ends(&rig), [1, 3, 4, 5]);
 }
 
-/// What is durable of a log whose end is replaced while it is written.
+/// Entries 13 and 14 are replaced while they are written, so they must not be reported durable.
 #[test]
 fn what_is_being_replaced_is_not_called_durable() {
     let rig = Rig::with_ten_entries();

@@ -1,5 +1,6 @@
-//! Tests of a store's interface on a real disk, call by call: what it refuses, what waits for what,
-//! and when space is freed. This file has what they share.
+//! Tests of a store's interface on a real disk: which calls it refuses, which must wait, and when
+//! space is freed. This file has the shared helpers. There are no background threads: a test steps
+//! the store's tasks itself, or through `StoreExt` (`write`, `save`, `clean`).
 
 mod hard_state;
 mod log;
@@ -63,7 +64,7 @@ impl Rig {
         Rig { store, seen, dir }
     }
 
-    /// Runs the writer until this ticket is durable.
+    /// Runs the writer until this ticket's batch is durable. Asserts that no later batch is.
     fn write_up_to(&self, ticket: Ticket) {
         let mut writer = self.store.writer();
         while self.store.persisted() < ticket {

@@ -1,4 +1,5 @@
 //! A failed sync *poisons* a store: it refuses all changes until it is opened again.
+//! A `Rig` is a store in a temporary directory, with the events that it has reported (`seen`).
 
 use afterimage_testing::{Op, Switch, failing};
 
@@ -9,6 +10,7 @@ fn a_poisoned_store_refuses_everything() {
     let fails = Switch::default();
     let rig = Rig::on(Arc::new(failing(Op::Sync, &fails)), options());
     rig.store.write(entries(2, 1..=10));
+    // These tasks exist before the failure, and must stop too.
     let mut preallocator = rig.store.preallocator();
     let mut writer = rig.store.writer();
     let mut install = rig.store.receive(meta(9, 20), vec![1; 10]);
@@ -21,6 +23,7 @@ fn a_poisoned_store_refuses_everything() {
         }
     };
     assert!(matches!(error, Error::Io { .. }));
+    // The disk works again, but the store must stay poisoned.
     fails.set(false);
 
     let is_poisoned = |result: Result<(), Error>| matches!(result, Err(Error::Poisoned));

@@ -1,5 +1,6 @@
-//! What reads of the log return: how many entries, at the log's ends, and while it is truncated or
-//! replaced.
+//! Tests reading the log: size limits, the log's ends, and entries that are replaced meanwhile. A
+//! `Rig` is a store in a temporary directory; `reopened` empties its cache. Each entry from
+//! `entries(term, indexes)` has 100 bytes. The argument of `read` is a limit in bytes.
 
 use afterimage_engine::Corruption;
 
@@ -13,12 +14,12 @@ fn a_reader_keeps_to_one_history() {
     let read = reader.read(250).unwrap();
     assert_eq!(read.iter().map(|e| e.index.0).collect::<Vec<_>>(), [3, 4]);
     assert_eq!(reader.next_index(), Index(5));
-    // What it has not read is replaced: it goes on with what is there now.
+    // Unread entries are replaced: the reader continues with the new ones.
     rig.store.write(entries(3, 5..=6));
     let read = reader.read(1000).unwrap();
     assert_eq!(read.iter().map(|e| e.term.0).collect::<Vec<_>>(), [3, 3]);
     assert!(reader.read(1000).unwrap().is_empty(), "the end, for now");
-    // What it read last is replaced.
+    // The last entry that it read is replaced: the reader fails, and keeps failing.
     rig.store.write(entries(4, 6..=9));
     for _ in 0..2 {
         let replaced = reader.read(1000);
@@ -28,7 +29,7 @@ fn a_reader_keeps_to_one_history() {
         rig.store.reader(Index(11)),
         Err(Error::Unavailable { last: Index(9) })
     ));
-    // Cut, and nothing in its place yet.
+    // The same if that entry is only truncated.
     let mut reader = rig.store.reader(Index(8)).unwrap();
     assert_eq!(reader.read(1).unwrap().len(), 1);
     rig.write_up_to(rig.store.truncate_suffix(Index(8)).unwrap());
@@ -50,7 +51,7 @@ fn as_many_entries_are_read_as_fit() {
         assert!(rig.store.status().segments > 1);
         rig
     };
-    let limits = [(0, 1), (99, 1), (100, 1), (199, 1), (200, 2), (1000, 10)];
+    let limits_and_counts = [(0, 1), (99, 1), (100, 1), (199, 1), (200, 2), (1000, 10)];
     for (rig, from) in [
         (Rig::with_ten_entries(), 1),
         (Rig::with_ten_entries().reopened(), 1),
@@ -59,7 +60,7 @@ fn as_many_entries_are_read_as_fit() {
         (many().reopened(), 1),
         (many().reopened(), 20),
     ] {
-        for (limit, count) in limits {
+        for (limit, count) in limits_and_counts {
             let read = rig.store.entries(Index(from), limit).unwrap();
             assert_eq!(read.len(), count, "{limit} from {from}");
         }
@@ -104,7 +105,7 @@ fn there_is_nothing_to_read_beyond_the_ends() {
     assert_eq!(rig.store.entries(Index(10), 1000).unwrap().len(), 1);
 }
 
-/// The file is cut short while the store is open.
+/// The file is truncated to `left` bytes while the store is open. Each way to read reports it.
 #[test]
 fn a_segment_that_ends_too_early_is_named() {
     type Read = fn(&Store) -> Result<(), Error>;
@@ -147,7 +148,7 @@ fn the_readers_are_counted() {
     assert_eq!(rig.store.status().readers, 0);
 }
 
-/// Also if the new log has an entry in the place of what was read last.
+/// A snapshot install discards the log. The reader fails, although the new log has an entry 10 too.
 #[test]
 fn a_reader_does_not_go_on_in_the_log_behind_an_install() {
     let rig = Rig::with_ten_entries();

@@ -1,5 +1,6 @@
-//! The two ways to a new snapshot: a *save* of the local state, and an *install* of the leader's,
-//! which arrives in pieces.
+//! Tests of the two ways to a new snapshot: a *save* of the local state, and an *install* of the
+//! leader's, which arrives by `push(offset, data, is_last)`. `Rig::with_ten_entries` is a store
+//! with the durable entries 1 to 10 of term 2. `meta(term, index)` names a snapshot's last entry.
 
 use afterimage_engine::format::SegmentHeader;
 use afterimage_engine::{Membership, SnapshotMeta};
@@ -29,7 +30,7 @@ fn the_pieces_of_an_install_come_in_order() {
     assert!(!install.has_work());
     let (_, data) = rig.store.read_snapshot().unwrap().unwrap();
     assert_eq!(data, [vec![1; 600], vec![2; 5]].concat());
-    // The first entry behind it names the term before it.
+    // The first segment after the snapshot records the snapshot's term as the previous one.
     rig.store.write(entries(9, 21..=21));
     let headers = rig.files("seg").into_iter().map(|path| {
         let bytes = OsFs.read(&path).unwrap();
@@ -39,8 +40,7 @@ fn the_pieces_of_an_install_come_in_order() {
     assert_eq!(newest.unwrap().prev.term, Term(9));
 }
 
-/// The number of temporary files.
-fn unfinished(rig: &Rig) -> usize {
+fn tmp_files(rig: &Rig) -> usize {
     rig.files("tmp").len()
 }
 
@@ -51,9 +51,9 @@ fn an_install_that_is_dropped_gives_its_space_back() {
     install.push(0, vec![1; 6000], false);
     while install.step().unwrap() == Step::Ran {}
     drop(install);
-    assert_eq!((rig.store.status().garbage, unfinished(&rig)), (1, 1));
+    assert_eq!((rig.store.status().garbage, tmp_files(&rig)), (1, 1));
     rig.store.clean();
-    assert_eq!(unfinished(&rig), 0);
+    assert_eq!(tmp_files(&rig), 0);
     assert!(!rig.has_seen(|e| matches!(e, Event::Purged { .. })));
     assert_eq!(rig.store.last_index(), Index(10));
 }
@@ -68,9 +68,9 @@ fn only_a_newer_snapshot_is_taken() {
     for last in [9, 8] {
         let save = rig.store.save_snapshot(meta(2, last), source(vec![8; 10]));
         assert!(!save.run().unwrap());
-        assert_eq!((rig.store.status().garbage, unfinished(&rig)), (1, 1));
+        assert_eq!((rig.store.status().garbage, tmp_files(&rig)), (1, 1));
         rig.store.clean();
-        assert_eq!(unfinished(&rig), 0);
+        assert_eq!(tmp_files(&rig), 0);
     }
     rig.store.save(meta(2, 10), vec![7; 10]);
     assert_eq!(rig.store.status().snapshot_index, Index(10));
@@ -86,7 +86,7 @@ fn a_save_past_the_end_of_the_log_is_refused() {
     rig.store.save(meta(2, 11), vec![7; 10]);
 }
 
-/// What is accepted can be opened again.
+/// A membership may take 1 MiB, at 8 bytes per voter. Any accepted size must survive a reopen.
 #[test]
 fn a_membership_beyond_the_limit_is_refused() {
     let members = |voters: u64| SnapshotMeta {
@@ -132,8 +132,8 @@ fn a_save_that_is_dropped_before_it_is_known_poisons() {
     assert_eq!(store.status().snapshot_index, Index(9));
 }
 
-/// Whether the log is kept is decided when all earlier batches are in it. Until then the install
-/// has no work, so a host that asks `has_work` does not spin.
+/// An install decides whether to keep the log only after all earlier batches are durable. Until
+/// then it has no work, so a host that polls `has_work` does not spin.
 #[test]
 fn an_install_waits_for_what_was_submitted() {
     let rig = Rig::with_ten_entries();
@@ -174,7 +174,7 @@ fn what_an_install_discards_is_not_called_durable() {
     assert!(steps > 1, "the rename comes later");
     assert!(!install.outcome().unwrap().kept_suffix);
     assert_eq!(rig.store.last_index(), Index(8));
-    // Votes are granted by it.
+    // The last term must be the snapshot's, because Raft compares it before granting a vote.
     assert_eq!(rig.store.term(Index(8)).unwrap(), install.meta().last_term);
     let purged = reader.read(100);
     assert!(matches!(purged, Err(Error::Purged { first: Index(9) })));

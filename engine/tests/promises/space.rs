@@ -1,9 +1,9 @@
-//! The space that a store takes: the next segment's file is prepared ahead, and the cleaner frees
-//! files and memory.
+//! Tests of two background tasks: the preallocator, which prepares the next segment's file, and the
+//! cleaner, which frees files and memory. `Rig` is a store in a temporary directory.
 
 use super::*;
 
-/// It is written in pieces of 1 MiB.
+/// The preallocator writes 1 MiB at a time, so the sizes take one, two and three writes.
 #[test]
 fn a_segment_is_prepared_to_its_end() {
     for bytes in [4096, (1 << 20) + 4096, 3 << 20] {
@@ -26,7 +26,7 @@ fn a_segment_is_prepared_to_its_end() {
     }
 }
 
-/// The space of purged segments and of replaced snapshots.
+/// After a snapshot of the whole log, one segment is left, and only its entries are cached.
 #[test]
 fn the_cleaner_gives_space_back() {
     let rig = Rig::with_ten_entries();
@@ -48,7 +48,7 @@ fn the_cleaner_gives_space_back() {
     assert_eq!(rig.terms(after.first_index.0..=60).len() as u64, cached);
 }
 
-/// So an append does not have to wait for that.
+/// Evicted entries are deallocated by the cleaner, so that appends don't spend time on it.
 #[test]
 fn the_cleaner_frees_what_left_the_cache() {
     let rig = Rig::with_ten_entries();
@@ -69,8 +69,8 @@ fn the_cleaner_frees_what_left_the_cache() {
     assert_eq!(rig.store.entry(Index(11)).unwrap().data, data, "read back");
 }
 
-/// Each open writes the tail again, and dies before its cleaner's first turn: the
-/// segments that it hides don't pile up.
+/// Each open copies the log's tail to a new segment. The replaced segments must not pile up, even
+/// if the store is always closed before its cleaner runs.
 #[test]
 fn opens_that_never_come_to_clean_do_not_fill_the_disk() {
     let mut rig = Rig::with_ten_entries();

@@ -1,5 +1,5 @@
-//! What a member stores, in memory: a log, a hard state and a snapshot. Each member has two such
-//! *images*: one of all that was submitted, and one of what is durable.
+//! The in-memory storage of a test's Raft member (`member.rs`): log, hard state and snapshot. Each
+//! member has two such *images*: one with all submitted writes, and one with the durable ones.
 
 use afterimage_engine::format::decode_membership;
 use afterimage_engine::raft::LogView;
@@ -29,7 +29,7 @@ impl Image {
         self.snapshot.as_ref().map(|(meta, _)| meta)
     }
 
-    /// Appends; what was there from the first entry's index on goes first.
+    /// Appends `entries`, replacing any existing ones from the first one's index on.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else {
             return;
@@ -48,19 +48,19 @@ impl Image {
         }
     }
 
-    /// The snapshot takes the place of the whole log.
+    /// Empties the log, because a snapshot up to `last` replaces it.
     pub fn discard(&mut self, last: Index) {
         self.entries.clear();
         self.first = last.next();
     }
 
-    /// The newest change of the membership up to `index`, of those behind the
-    /// snapshot; where there is none, what the snapshot says.
+    /// The membership in effect at `index`, with the index that set it: the latest change in the
+    /// log after the snapshot, or else the snapshot's own.
     pub fn membership_at(&self, index: Index) -> Option<(Index, Membership)> {
-        let behind = self.meta().map_or(Index(0), |meta| meta.last_index);
+        let covered = self.meta().map_or(Index(0), |meta| meta.last_index);
         let mut entries = self.entries.iter().rev();
         let change = entries.find(|entry| {
-            behind < entry.index && entry.index <= index && entry.kind == EntryKind::Membership
+            covered < entry.index && entry.index <= index && entry.kind == EntryKind::Membership
         });
         match (change, self.meta()) {
             (Some(entry), _) => Some((entry.index, decode_membership(&entry.data).unwrap())),

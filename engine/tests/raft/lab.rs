@@ -1,5 +1,6 @@
-//! A cluster that a test controls: time passes and messages arrive only when it says so. Members
-//! are named by numbers from 1 on. Below it are short ways to write messages.
+//! The cluster for the Raft tests: time passes and messages arrive only when the test says so.
+//! Writes are durable at once, unless the member is `slow`. The [`Oracle`] panics if an invariant
+//! is broken. Members are numbered from 1. Helpers that build messages are at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +14,9 @@ use crate::member::{Member, Out};
 use crate::oracle::Oracle;
 
 pub const ELECTION_TICKS: u32 = 10;
-/// The entropy that gives the longest timeout, so that a member campaigns only when a test wants
-/// it.
-const PATIENT: u64 = ELECTION_TICKS as u64 - 1;
+/// Passed to Raft in place of a random number. It selects the longest election timeout, so that a
+/// member campaigns only when a test wants it.
+const MAX_JITTER: u64 = ELECTION_TICKS as u64 - 1;
 
 pub struct Lab {
     members: BTreeMap<u64, Member>,
@@ -23,9 +24,9 @@ pub struct Lab {
     pub wire: Vec<Message>,
     /// Members whose messages are lost, in both directions.
     cut: BTreeSet<u64>,
-    /// Members whose disk does nothing until told.
+    /// Members whose writes become durable only when the test calls `persist` or `persist_one`.
     slow: BTreeSet<u64>,
-    /// Whether an install waits for `finish_install` with the last piece.
+    /// Whether a fully received snapshot is installed only when the test calls `finish_install`.
     pub holds_installs: bool,
     pub oracle: Oracle,
     /// The reads that were confirmed.
@@ -52,7 +53,7 @@ impl Lab {
                 append_bytes_max: 10,
                 inflight_max: 4,
             });
-            member.start(PATIENT);
+            member.start(MAX_JITTER);
             (id, member)
         };
         Lab {
@@ -84,6 +85,7 @@ impl Lab {
             .collect()
     }
 
+    /// Runs `call` on the member's Raft and its log, then handles the resulting output.
     pub fn call<T>(
         &mut self,
         id: u64,
@@ -120,14 +122,14 @@ impl Lab {
         }
     }
 
-    /// Everything on its way to this disk arrives.
+    /// Makes all pending writes of the member durable.
     pub fn persist(&mut self, id: u64) {
         while self.members[&id].has_unwritten() {
             self.persist_one(id);
         }
     }
 
-    /// The next batch on its way to this disk arrives.
+    /// Makes the member's oldest pending batch durable.
     pub fn persist_one(&mut self, id: u64) {
         let member = self.members.get_mut(&id).unwrap();
         let out = member.persist(1, &mut self.oracle);
@@ -142,17 +144,17 @@ impl Lab {
 
     pub fn tick(&mut self, id: u64, times: u32) {
         for _ in 0..times {
-            self.call(id, |raft, log| raft.tick(log, PATIENT));
+            self.call(id, |raft, log| raft.tick(log, MAX_JITTER));
         }
     }
 
     pub fn step(&mut self, message: Message) {
         let id = message.to.0;
-        self.call(id, |raft, log| raft.step(message, log, PATIENT));
+        self.call(id, |raft, log| raft.step(message, log, MAX_JITTER));
     }
 
-    /// Delivers what is on the wire now and chosen, in order; what is cut off
-    /// is lost, the rest stays.
+    /// Delivers the `chosen` messages in order, and leaves the others on the wire. Returns how many
+    /// were chosen, including those lost because a member is cut off or down.
     pub fn deliver(&mut self, chosen: impl Fn(&Message) -> bool) -> usize {
         let (now, later): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.wire).into_iter().partition(chosen);
@@ -167,12 +169,12 @@ impl Lab {
         count
     }
 
-    /// Delivers until nothing is on the wire.
     pub fn settle(&mut self) {
         while self.deliver(|_| true) > 0 {}
     }
 
-    /// Makes `id` campaign, with the others' leases run out; delivers nothing.
+    /// Ticks `id` until it asks for pre-votes; delivers nothing. First ticks the other followers
+    /// until their leases expire: they refuse votes soon after hearing from a leader.
     pub fn campaign(&mut self, id: u64) {
         let leased = |member: &&Member| {
             let core = member.raft.as_ref();
@@ -197,7 +199,7 @@ impl Lab {
         assert!(self.members[&id].is_leader(), "{:?}", self.core(id));
     }
 
-    /// A leader's heartbeats, and all that follows.
+    /// Lets the leader `id` send heartbeats, and delivers all resulting messages.
     pub fn beat(&mut self, id: u64) {
         self.tick(id, 2);
         self.settle();
@@ -210,7 +212,7 @@ impl Lab {
         placed.expect("it leads");
     }
 
-    /// Whether `id` takes a proposal.
+    /// Proposes an entry to `id`. Returns whether it was accepted.
     pub fn proposes(&mut self, id: u64) -> bool {
         let propose =
             |raft: &mut Raft, log: &Image| raft.propose(EntryKind::Command, [7].into(), 0, log);
@@ -261,7 +263,7 @@ impl Lab {
     }
 
     pub fn start(&mut self, id: u64) {
-        self.members.get_mut(&id).unwrap().start(PATIENT);
+        self.members.get_mut(&id).unwrap().start(MAX_JITTER);
     }
 
     pub fn save_snapshot(&mut self, id: u64) {
@@ -303,7 +305,7 @@ pub fn append(prev: (u64, u64), commit: u64, entries: Vec<Entry>) -> Body {
     }
 }
 
-/// The answers on the wire from `id`.
+/// The bodies of the undelivered messages from `id`.
 pub fn bodies(lab: &Lab, id: u64) -> Vec<Body> {
     let sent = lab.wire.iter().filter(|message| message.from == NodeId(id));
     sent.map(|message| message.body.clone()).collect()

@@ -1,5 +1,6 @@
-//! The Raft core, without a store, in situations that each test sets up by hand (`scenarios`) in a
-//! cluster that it controls (`lab`). Clusters under random faults are tested in the simulator.
+//! Tests the Raft core without a store. Each test in `scenarios` drives a cluster (`lab`) by hand.
+//! A `member` is one core with in-memory storage (`image`), and `oracle` checks Raft's invariants.
+//! Clusters under random faults are tested in the simulator.
 
 mod image;
 mod lab;

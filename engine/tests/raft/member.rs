@@ -1,5 +1,6 @@
-//! One member: the Raft core, and a host for it with a log in memory. A batch becomes durable only
-//! when the test says so. All that the core decides is shown to the [`Oracle`].
+//! One member of a test cluster: the Raft core, and a host for it with a log in memory. A batch
+//! becomes durable only when the test calls `persist`. The core's decisions are reported to the
+//! [`Oracle`], which checks Raft's invariants across members.
 
 use std::collections::VecDeque;
 
@@ -30,11 +31,11 @@ pub struct Member {
     config: Config,
     /// `None` while it is down.
     pub raft: Option<Raft>,
-    /// What readers see: everything submitted.
+    /// The storage as the core reads it, including batches that are not durable yet.
     pub view: Image,
-    /// What a crash leaves.
+    /// The durable storage, which survives a crash.
     pub disk: Image,
-    /// On its way to the disk, in order.
+    /// The batches that are in `view` but not yet on `disk`, oldest first.
     queue: VecDeque<Batch>,
     pub applied: Index,
     state: u64,
@@ -45,7 +46,8 @@ pub struct Member {
 #[derive(Default)]
 pub struct Out {
     pub messages: Vec<Message>,
-    /// Call `stored`, or `finish_install` after the last piece.
+    /// A received piece of a snapshot. Pass it to `take_piece`. Then call `stored`, or
+    /// `finish_install` if it is the last one.
     pub piece: Option<SnapshotPiece>,
     pub reads: Vec<ReadState>,
     pub failed_reads: Vec<u64>,
@@ -111,28 +113,28 @@ impl Member {
         self.disk.append(&batch.entries);
     }
 
-    /// One call of the core, and all that follows from it.
+    /// Calls the core, then handles and checks its `Ready`.
     pub fn call<T>(
         &mut self,
         oracle: &mut Oracle,
         call: impl FnOnce(&mut Raft, &Image) -> EngineResult<T>,
     ) -> (T, Out) {
         let raft = self.raft.as_mut().expect("it is up");
-        let before = raft.commit_index();
+        let old_commit = raft.commit_index();
         let answer = call(raft, &self.view).unwrap();
         let ready = raft.ready(&self.view).unwrap();
         let events = raft.take_events();
         let commit = raft.commit_index();
-        assert!(before <= commit && ready.commit == (before < commit).then_some(commit));
+        assert!(old_commit <= commit && ready.commit == (old_commit < commit).then_some(commit));
         for event in &events {
             oracle.event(self.id, event, &self.view);
         }
-        let out = self.handle(ready, before, oracle);
+        let out = self.handle(ready, old_commit, oracle);
         oracle.leads(self.id, self.core());
         (answer, out)
     }
 
-    fn handle(&mut self, ready: Ready, before: Index, oracle: &mut Oracle) -> Out {
+    fn handle(&mut self, ready: Ready, old_commit: Index, oracle: &mut Oracle) -> Out {
         let mut out = Out {
             messages: ready.messages,
             piece: ready.snapshot_piece,
@@ -162,7 +164,7 @@ impl Member {
         }
         self.check_durable();
         if let Some(commit) = ready.commit {
-            oracle.commits(self.id, (before, commit), &self.view);
+            oracle.commits(self.id, (old_commit, commit), &self.view);
         }
         self.apply(oracle);
         out
@@ -184,7 +186,7 @@ impl Member {
         }
     }
 
-    /// The membership with the log up to `index`, and since when it counts.
+    /// The membership in effect at `index`, preceded by the index at which it took effect.
     fn membership_at(&self, index: Index) -> (Index, Membership) {
         let initial = || (Index(0), self.config.membership.clone());
         self.view.membership_at(index).unwrap_or_else(initial)
@@ -202,7 +204,8 @@ impl Member {
         }
     }
 
-    /// A leader is about to append this to its log.
+    /// Checks that a leader changes the membership only after the previous change, and an entry of
+    /// its own term, are committed.
     fn check_change(&self, entry: &Entry) {
         if entry.kind != EntryKind::Membership {
             return;
@@ -228,7 +231,7 @@ impl Member {
         matches!(&self.install, Some((_, data)) if snapshot_state(data).is_some())
     }
 
-    /// Whatever the core claims as durable is on the disk, as readers see it.
+    /// The entry at the core's durable index must be on `disk`, with the same term as in `view`.
     fn check_durable(&self) {
         let durable = self.core().durable_index();
         let (disk, view) = (self.disk.term(durable).ok(), self.view.term(durable).ok());
@@ -249,7 +252,7 @@ impl Member {
         }
     }
 
-    /// The first batches reach the disk, `count` at the most.
+    /// Makes up to `count` of the oldest batches durable, and notifies the core.
     pub fn persist(&mut self, count: usize, oracle: &mut Oracle) -> Out {
         let mut out = Out::default();
         let mut done = None;
@@ -318,7 +321,7 @@ impl Member {
         }
     }
 
-    /// The install takes a piece.
+    /// Adds a piece to the snapshot that is being received.
     pub fn take_piece(&mut self, piece: &SnapshotPiece) {
         if piece.offset == 0 {
             self.install = Some((piece.meta.clone(), Vec::new()));
@@ -340,9 +343,9 @@ impl Member {
         self.call(oracle, call).1
     }
 
-    /// The whole snapshot is here: it takes the log's place, unless it is old.
+    /// Installs the completely received snapshot, unless the member has one at least as new.
     pub fn finish_install(&mut self, oracle: &mut Oracle) -> Out {
-        // The store drains what is on its way first.
+        // Like the real store, write the queued batches first.
         let mut out = self.persist(usize::MAX, oracle);
         let (meta, data) = self.install.take().expect("a piece came");
         let newest = self.view.meta().map_or(Index(0), |meta| meta.last_index);
@@ -375,8 +378,8 @@ impl Member {
     }
 }
 
-/// The state, then filler that differs from member to member, so that pieces
-/// of two members' snapshots don't make one.
+/// A length byte, the state, and filler. The filler differs between members, so that a mixture of
+/// two members' snapshots is detected.
 fn snapshot_data(id: NodeId, state: u64) -> Vec<u8> {
     let length = 20 + 13 * id.0 as usize;
     let mut data = vec![length as u8];

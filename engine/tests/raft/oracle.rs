@@ -1,5 +1,6 @@
-//! Checks Raft's invariants. The [`Oracle`] is told every decision of every member. If one breaks
-//! an invariant, it panics with a message that begins with that invariant's name.
+//! Checks Raft's invariants in these tests. The test members report their decisions to one shared
+//! [`Oracle`]. On a violation it panics with a message that begins with the invariant's name. An
+//! `Image` is a member's storage: `view` has everything submitted, `disk` only the durable part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -21,13 +22,13 @@ pub struct Oracle {
     committed: Vec<EntryId>,
     /// The state machine after each of these.
     states: Vec<u64>,
-    /// How far the log was committed when each open read was asked for.
+    /// For each unanswered read, by its id (`context`): the commit index when it was requested.
     reads: BTreeMap<u64, Index>,
-    /// The terms that a candidate began because the leader wanted it.
+    /// The terms whose election was started by a leadership transfer.
     handed_over: BTreeSet<Term>,
     /// Snapshots that were installed.
     pub installs: u64,
-    /// Leaders by handover.
+    /// How many leaders were elected in such terms.
     pub handovers: u64,
 }
 
@@ -88,7 +89,7 @@ impl Oracle {
         }
     }
 
-    /// `id` puts entries into its log.
+    /// Member `id` appends `entries` after an entry of the term `prev`.
     pub fn appended(&mut self, id: NodeId, mut prev: Term, entries: &[Entry]) {
         for entry in entries {
             let here = (entry.id(), prev);
@@ -117,14 +118,14 @@ impl Oracle {
         }
     }
 
-    /// The state machine of `id` after `index`.
+    /// Checks the state machine of `id` after it has applied the entries up to `index`.
     pub fn state(&self, id: NodeId, index: Index, state: u64) {
         if index > Index(0) && self.states.get(index.0 as usize - 1) != Some(&state) {
             panic!("state-machine-safety: {id} has another state after {index}");
         }
     }
 
-    /// A message leaves its sender, whose disk holds `disk`.
+    /// Checks that everything a message promises is durable on its sender's `disk`.
     pub fn sends(&mut self, message: &Message, disk: &Image) {
         if let Body::Vote { handover: true, .. } = message.body {
             self.handed_over.insert(message.term);
@@ -134,18 +135,18 @@ impl Oracle {
             message.term < durable.term
                 || (message.term == durable.term && durable.vote == Some(candidate))
         };
-        let kept = match message.body {
+        let is_durable = match message.body {
             Body::PreVote { .. } | Body::PreVoteReply { granted: true } => true,
             Body::Vote { .. } => voted(message.from),
             Body::VoteReply { granted: true } => voted(message.to),
-            // What was replaced since was there when the promise was made.
+            // In a later term, the acknowledged entries may legitimately have been replaced.
             Body::AppendAccepted { match_index } => {
                 message.term < durable.term
                     || (message.term == durable.term && match_index <= disk.last_index())
             }
             _ => message.term <= durable.term,
         };
-        if !kept {
+        if !is_durable {
             panic!(
                 "persist-before-send: {message:?} with {durable:?}, log to {}",
                 disk.last_index()

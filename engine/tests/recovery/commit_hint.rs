@@ -1,5 +1,5 @@
-//! Opens with a *commit hint*: the file `commit`, which says how far the log was committed and
-//! durable.
+//! Tests opening a store with a *commit hint*: the file `commit`, which says how far the log was
+//! committed and durable. The helpers are in `main.rs`; `log()` has entries 1..=9.
 
 use afterimage_engine::format::CommitHint;
 
@@ -17,12 +17,13 @@ fn a_log_that_ends_before_its_commit_hint_is_refused() {
         from: last.next(),
         to: Index(9),
     };
-    refuses(dir.path(), &file, 24, lost);
-    // Without the hint nothing proves it.
+    refuses(dir.path(), &file, 24, lost); // 24: the offset of the hint's index field
+    // Without the hint, the loss can't be detected.
     fs::remove_file(file).unwrap();
     assert_eq!(open(dir.path()).unwrap().1.last_index, last);
 }
 
+/// A hint file that belongs to another log, is zeroed, or is empty counts as no hint.
 #[test]
 fn a_commit_hint_that_is_none_is_written_over() {
     let dir = log();
@@ -35,7 +36,7 @@ fn a_commit_hint_that_is_none_is_written_over() {
         fs::write(&file, bytes).unwrap();
         let (store, report) = decides(dir.path(), "commit hint: torn, none");
         assert_eq!(report.commit_hint, Index(0));
-        // Nothing is known to be committed, and nothing durable is needed.
+        // The next hint replaces the invalid one.
         store.write_hint(3);
         drop(store);
         assert_eq!(open(dir.path()).unwrap().1.commit_hint, Index(3));
@@ -46,7 +47,7 @@ fn a_commit_hint_that_is_none_is_written_over() {
 fn a_commit_hint_is_never_ahead_of_what_is_durable() {
     let dir = log();
     let (store, _) = open(dir.path()).unwrap();
-    store.submit(batch(10, DATA)).unwrap();
+    store.submit(batch(10, DATA)).unwrap(); // submitted, but never written
     store.write_hint(10);
     drop(store);
     assert_eq!(open(dir.path()).unwrap().1.commit_hint, Index(9));

@@ -1,6 +1,6 @@
-//! What an open decides about the files that it finds. Each test damages a real directory by hand.
-//! An open that refuses must name the file and the offset, and change nothing. (What crashes leave
-//! behind is tested in the simulator.)
+//! Tests how `Store::open` treats missing and damaged files, in real directories prepared by hand.
+//! An open that refuses must name the file and the offset, and change nothing. (The simulator tests
+//! the states that crashes leave.) `docs/format.md` has the file layouts.
 
 #![allow(clippy::disallowed_methods, reason = "tests")]
 
@@ -42,14 +42,14 @@ fn append(store: &Store, indexes: std::ops::RangeInclusive<u64>) {
     }
 }
 
-/// A log 1..=9 in several segments.
+/// The directory of a closed store with entries 1..=9 in several segments (log files).
 fn log() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     append(&open(dir.path()).unwrap().0, 1..=9);
     dir
 }
 
-/// The same with a snapshot up to here, and nothing purged.
+/// Like `log`, with a snapshot up to entry `last`. No segment is purged.
 fn log_with_snapshot(last: u64) -> tempfile::TempDir {
     let dir = log();
     open(dir.path())
@@ -119,7 +119,7 @@ fn a_log_without_its_hard_state_is_refused() {
     let file = dir.path().join("hardstate");
     fs::remove_file(&file).unwrap();
     refuses(dir.path(), &file, 0, Corruption::NoHardState);
-    // A snapshot without one as well.
+    // A snapshot without a hard state is refused too.
     for segment in segments(dir.path()) {
         fs::remove_file(segment).unwrap();
     }
@@ -141,13 +141,13 @@ fn a_file_of_another_log_is_refused() {
     let (dir, other) = (log_with_snapshot(4), log_with_snapshot(4));
     let names = |dir: &Path| [dir.join("snapshot"), segments(dir).pop().unwrap()];
     for (ours, theirs) in names(dir.path()).iter().zip(names(other.path())) {
-        let kept = fs::read(ours).unwrap();
-        // Under a name that fits: its own.
-        let put = dir.path().join(theirs.file_name().unwrap());
-        fs::copy(&theirs, &put).unwrap();
-        refuses(dir.path(), &put, 16, Corruption::Foreign);
-        fs::remove_file(&put).unwrap();
-        fs::write(ours, kept).unwrap();
+        let original = fs::read(ours).unwrap();
+        // Keep the foreign file's name, so that only the log ID is wrong.
+        let foreign = dir.path().join(theirs.file_name().unwrap());
+        fs::copy(&theirs, &foreign).unwrap();
+        refuses(dir.path(), &foreign, 16, Corruption::Foreign); // 16: the log ID field
+        fs::remove_file(&foreign).unwrap();
+        fs::write(ours, original).unwrap();
     }
     open(dir.path()).unwrap();
 }
@@ -183,7 +183,7 @@ fn two_segments_of_one_generation_are_refused() {
     };
     let path = dir.path().join(twin.file_name());
     fs::write(&path, twin.encode()).unwrap();
-    refuses(dir.path(), &path, 32, Corruption::SegmentHeader);
+    refuses(dir.path(), &path, 32, Corruption::SegmentHeader); // 32: the generation field
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn a_segment_that_is_not_the_one_continued_is_refused() {
     let dir = log();
     let segments = segments(dir.path());
     let end = header(&segments[1]).prev.end;
-    // The last byte of the CRC that the next segment knows.
+    // Damage the last record's CRC, which the next segment's header repeats.
     flip(&segments[0], end as usize - 1);
     refuses(dir.path(), &segments[0], end, Corruption::BrokenChain);
 }
@@ -249,7 +249,8 @@ fn a_log_that_ends_where_the_snapshot_does_is_kept() {
     assert!(!report.ambiguous_tail);
 }
 
-/// A tail that was cut is in doubt until something was appended behind it.
+/// A bad last record may be a torn write, or a durable record that rotted. Each open reports this
+/// as `ambiguous_tail`, until a new entry is appended.
 #[test]
 fn the_doubt_about_a_tail_ends_with_the_next_append() {
     let dir = tempfile::tempdir().unwrap();
@@ -264,7 +265,7 @@ fn the_doubt_about_a_tail_ends_with_the_next_append() {
         assert_eq!(report.last_index, Index(1));
         assert!(report.ambiguous_tail);
     }
-    // One record was copied, and the next one proves it.
+    // The open copied entry 1 to a new segment. The new entry proves that copy durable.
     append(&open(dir.path()).unwrap().0, 2..=2);
     assert!(!open(dir.path()).unwrap().1.ambiguous_tail);
 }
@@ -273,6 +274,7 @@ fn the_doubt_about_a_tail_ends_with_the_next_append() {
 fn a_discarded_segment_counts_for_nothing_even_if_its_header_is_bad() {
     let dir = log();
     let (store, _) = open(dir.path()).unwrap();
+    // Installing a snapshot up to term 2, index 20 discards the log: its segments are "dead".
     finish(&mut store.receive(meta(2, 20), vec![1; 600]));
     drop(store);
     let left = segments(dir.path());
@@ -283,7 +285,7 @@ fn a_discarded_segment_counts_for_nothing_even_if_its_header_is_bad() {
         (report.first_index, report.last_index),
         (Index(21), Index(20))
     );
-    // The cleaner takes all of them.
+    // The cleaner deletes all dead segments, including the damaged one.
     store.clean();
     assert!(segments(dir.path()).is_empty(), "of {left:?}");
 }
@@ -312,15 +314,15 @@ fn a_bad_snapshot_is_refused_where_it_is_bad() {
     fs::write(&file, &whole[..whole.len() - 1]).unwrap();
     let len = whole.len() as u64 - 1;
     refuses(dir.path(), &file, len, Corruption::SnapshotData);
-    // A chunk is checked when it is read.
+    // A bad data chunk is found only when it is read. Each has 256 bytes and a 4-byte CRC.
     fs::write(&file, &whole).unwrap();
-    let second = 2 * SECTOR + 256 + 4;
-    flip(&file, second + 9);
+    let second_chunk = 2 * SECTOR + 256 + 4;
+    flip(&file, second_chunk + 9);
     let (store, _) = open(dir.path()).unwrap();
     let reader = store.open_snapshot().unwrap().unwrap();
     assert_eq!(reader.read(0).unwrap(), [7; 256]);
     let error = reader.read(256).unwrap_err();
-    assert_corrupt(error, &file, second as u64, Corruption::SnapshotData);
+    assert_corrupt(error, &file, second_chunk as u64, Corruption::SnapshotData);
 }
 
 #[test]

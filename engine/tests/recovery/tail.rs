@@ -1,6 +1,7 @@
-//! Where the log ends. A bad record in the last segment is a *torn tail* and is cut off, unless a
-//! record after it states that it was durable: then the open refuses, and changes nothing. The
-//! records have all sizes, so that they cross the pieces in which a segment is read.
+//! Tests how recovery finds the end of the log. A bad record in the last segment is a *torn tail*
+//! and is cut off, unless a later record proves that it was durable (by its `sync_floor`, the
+//! durable index when it was written). Then the open must refuse, and change nothing. Record sizes
+//! vary widely, so that records cross the boundaries of reads.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ fn open(dir: &Path) -> Result<(Store, Report), Error> {
     open_on(OsFs, dir, options)
 }
 
-/// One batch, one sync; each entry of so many bytes.
+/// Appends and syncs one batch, with entries of these sizes.
 fn append(store: &Store, sizes: &[usize]) {
     let first = store.last_index().0 + 1;
     let entries = (first..).zip(sizes).map(|(i, &size)| entry(1, i, size));
@@ -64,6 +65,7 @@ proptest! {
     #[test]
     fn what_was_durable_is_refused_and_what_was_not_is_cut(
         batches in sizes(),
+        // The bits to flip, as (record, byte, bit); then perhaps a place to truncate the file.
         bad in vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), 0..8u8), 1..3),
         cut in proptest::option::weighted(0.3, any::<prop::sample::Index>()),
     ) {
@@ -95,8 +97,8 @@ proptest! {
         };
         let last = written.iter().position(|record| !is_good(record));
         let last = last.unwrap_or(written.len());
-        let behind = written.iter().skip(last).filter(|record| is_good(record));
-        let floor = behind.map(|(_, header)| header.sync_floor).max();
+        let later = written.iter().skip(last).filter(|record| is_good(record));
+        let floor = later.map(|(_, header)| header.sync_floor).max();
         let index = Index(last as u64 + 1);
         let was_durable = floor.is_some_and(|floor| floor >= index);
         let end = written.get(last).map(|(from, _)| *from as u64);
@@ -110,7 +112,7 @@ proptest! {
             Ok((store, report)) => {
                 prop_assert!(!was_durable, "{} was cut", index);
                 prop_assert_eq!(store.last_index(), index.prev());
-                // Bytes of a record, or an end as clean as any.
+                // Only non-zero bytes after the last good record count as a torn tail.
                 let rest = end.map_or(&[][..], |end| bytes.get(end as usize..).unwrap_or(&[]));
                 let is_torn = rest.iter().any(|byte| *byte != 0);
                 let torn = is_torn.then(|| (path.clone(), end.unwrap()));
@@ -126,13 +128,13 @@ proptest! {
     }
 }
 
-/// What is behind a bad record is looked through in pieces of 1 MiB. One record
-/// there says that the bad one was durable: it begins at the end of a piece, in
-/// the next one, or goes beyond its own.
+/// Recovery scans the bytes after a bad record in pieces of 1 MiB. It must find the one record that
+/// proves the bad one durable, whether that starts near a piece's end, lies in a later piece, or
+/// spans pieces. Each case is the data size of the bad record, and that of the proof.
 #[test]
 fn one_record_is_proof_enough_wherever_it_stands() {
     const PIECE: usize = 1 << 20;
-    const FRAME: usize = 44;
+    const FRAME: usize = 44; // a record's header and CRC
     let at_the_border = (0..=64).step_by(8).map(|back| (PIECE - back - FRAME, 10));
     let beyond = [
         (10, PIECE + 1000),
@@ -149,7 +151,7 @@ fn one_record_is_proof_enough_wherever_it_stands() {
         let path = segment(dir.path());
         let mut bytes = fs::read(&path).unwrap();
         let (at, _) = records(&bytes)[1];
-        bytes[at + 41] ^= 1;
+        bytes[at + 41] ^= 1; // in the data, which follows a header of 40 bytes
         fs::write(&path, &bytes).unwrap();
         match open(dir.path()) {
             Err(Error::Corrupt { offset, .. }) => assert_eq!(offset, at as u64),

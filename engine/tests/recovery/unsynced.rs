@@ -1,5 +1,7 @@
-//! Opens of a log whose end was appended without a sync. A power cut may take any part of that end,
-//! so a bad record in it is corruption only if something proves that it was durable.
+//! Tests of opening a log whose tail was appended without a sync. A power cut may lose any part of
+//! that tail, so a bad record in it is corruption only if something proves that it was durable.
+//!
+//! A segment holds two entries (see `main.rs`). Writing an empty `Batch` syncs the log.
 
 use afterimage_engine::store::Batch;
 use afterimage_testing::entry;
@@ -12,8 +14,8 @@ fn append_unsynced(store: &Store, indexes: std::ops::RangeInclusive<u64>) {
     }
 }
 
-/// Flips a bit in the middle of the data of entry `index`, wherever it stands first.
-fn spoil(dir: &Path, index: u64) {
+/// Flips a bit in the data of entry `index`, in the first segment that has it.
+fn corrupt_entry(dir: &Path, index: u64) {
     let data = [index as u8; DATA];
     for segment in segments(dir) {
         let mut bytes = fs::read(&segment).unwrap();
@@ -36,7 +38,7 @@ fn an_unsynced_tail_ends_at_the_first_bad_record() {
         append(&store, 1..=2);
         append_unsynced(&store, 3..=9);
         drop(store);
-        spoil(dir.path(), 6);
+        corrupt_entry(dir.path(), 6);
         for nth in 1..=opens {
             let (store, report) = open(dir.path()).unwrap();
             assert_eq!(report.last_index, Index(5), "{:?}", report.decisions);
@@ -52,8 +54,8 @@ fn an_unsynced_tail_ends_at_the_first_bad_record() {
     }
 }
 
-/// If a later record states that the bad one was durable, the open refuses. If a later segment's
-/// header does, the open does not read it, and a read of it fails.
+/// If a later record proves that the bad record was durable, the open fails. If only a later
+/// segment's header proves it, the open skips the bad record, and reading that entry fails.
 #[test]
 fn a_bad_record_that_was_durable_ends_no_unsynced_tail() {
     for known_by_record in [false, true] {
@@ -64,11 +66,11 @@ fn a_bad_record_that_was_durable_ends_no_unsynced_tail() {
         if known_by_record {
             append(&store, 6..=6);
         } else {
-            // The sixth ends its segment.
+            // Entry 6 fills its segment, so entry 7 gets a new segment header.
             append_unsynced(&store, 6..=7);
         }
         drop(store);
-        spoil(dir.path(), 3);
+        corrupt_entry(dir.path(), 3);
         let refused = match open(dir.path()) {
             Ok((store, report)) => {
                 assert!(!known_by_record && report.last_index == Index(7));
@@ -81,7 +83,7 @@ fn a_bad_record_that_was_durable_ends_no_unsynced_tail() {
             matches!(&refused, Error::Corrupt { what: found, .. } if *found == what),
             "{refused}"
         );
-        // And so it is where it is gone with its file.
+        // It is corruption, too, if the record's whole segment is missing.
         fs::remove_file(&segments(dir.path())[1]).unwrap();
         let refused = open(dir.path()).unwrap_err();
         assert!(matches!(refused, Error::Corrupt { .. }), "{refused}");
@@ -100,7 +102,7 @@ fn a_log_whose_durable_beginning_is_gone_is_refused() {
         append_unsynced(&store, 6..=9);
         drop(store);
         if !has_record {
-            spoil(dir.path(), 9);
+            corrupt_entry(dir.path(), 9);
         }
         let mut all = segments(dir.path());
         all.pop();
@@ -116,8 +118,8 @@ fn a_log_whose_durable_beginning_is_gone_is_refused() {
     }
 }
 
-/// A purged segment may have hidden others, and then only the segments after it hide them. So it
-/// stays until their names are durable.
+/// A segment may hide the replaced entries of older ones. Once it is purged, only its successors
+/// hide them. So it is not purged until the names of its successors are durable.
 #[test]
 fn nothing_is_purged_in_front_of_what_is_not_durable() {
     let dir = tempfile::tempdir().unwrap();
@@ -134,7 +136,7 @@ fn nothing_is_purged_in_front_of_what_is_not_durable() {
     assert_eq!(clean(), 3);
 }
 
-/// The snapshot proves what it covers, so that what stands behind it stays.
+/// The snapshot proves that entries up to 5 were durable, so the log is not cut at bad record 3.
 #[test]
 fn a_bad_record_that_the_snapshot_covers_ends_no_unsynced_tail() {
     let dir = tempfile::tempdir().unwrap();
@@ -143,7 +145,7 @@ fn a_bad_record_that_the_snapshot_covers_ends_no_unsynced_tail() {
     store.write(Batch::default());
     store.save(meta(1, 5), vec![7; 1000]);
     drop(store);
-    spoil(dir.path(), 3);
+    corrupt_entry(dir.path(), 3);
     let (store, report) = open(dir.path()).unwrap();
     assert_eq!(report.last_index, Index(7), "{:?}", report.decisions);
     assert_eq!(report.proven_index, Index(5));

@@ -66,10 +66,10 @@ impl File for OsFile {
     fn advise(&self, advice: Advice, offset: u64, len: u64) {
         let advice = match advice {
             Advice::WillRead => rustix::fs::Advice::WillNeed,
-            // Dirty pages are not dropped: their write-back is begun, as
+            // `DontNeed` does not drop dirty pages. It starts their write-back, as
             // sync_file_range(SYNC_FILE_RANGE_WRITE) would.
             Advice::WillSync => rustix::fs::Advice::DontNeed,
-            // Data that is written through the page cache should stay there.
+            // This hint prepares for direct writes, which this type never does.
             Advice::WillWriteThrough => return,
         };
         self.fadvise(advice, offset, len);
@@ -115,8 +115,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs `test` in an empty directory.
-    fn check(test: impl FnOnce(&Path)) {
+    fn in_temp_dir(test: impl FnOnce(&Path)) {
         let dir = tempfile::tempdir().unwrap();
         test(dir.path());
     }
@@ -140,7 +139,7 @@ mod tests {
 
     #[test]
     fn writes_are_positional_and_extend_the_file() {
-        check(|dir| {
+        in_temp_dir(|dir| {
             let file = OsBuffered.create_new(&dir.join("a")).unwrap();
             assert!(file.is_empty().unwrap());
             assert_eq!(file.write_at(b"world", 6).unwrap(), 5);
@@ -161,7 +160,7 @@ mod tests {
 
     #[test]
     fn allocated_space_reads_as_zeros_and_keeps_what_is_there() {
-        check(|dir| {
+        in_temp_dir(|dir| {
             let file = OsBuffered.create_new(&dir.join("a")).unwrap();
             file.write_at(b"abc", 0).unwrap();
             file.allocate(0, 5).unwrap();
@@ -174,7 +173,7 @@ mod tests {
 
     #[test]
     fn the_substitute_for_fallocate_extends_too() {
-        check(|dir| {
+        in_temp_dir(|dir| {
             let path = dir.join("a");
             OsBuffered
                 .create_new(&path)
@@ -194,7 +193,7 @@ mod tests {
 
     #[test]
     fn names_follow_the_traits_rules() {
-        check(|dir| {
+        in_temp_dir(|dir| {
             let path = |name| dir.join(name);
             assert_eq!(kind(OsBuffered.open(&path("a"))), ErrorKind::NotFound);
             let a = OsBuffered.create_new(&path("a")).unwrap();

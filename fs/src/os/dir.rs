@@ -1,6 +1,5 @@
-//! The operations on names of the real disk: open, rename, list and so on. They use the system
-//! calls that take a directory to begin at (`openat`, `renameat`). `OsFs` and `OsBuffered` both
-//! pass their calls on to this, and differ only in their files.
+//! Implements `Fs` on the real disk, with system calls that are relative to a directory (`openat`,
+//! `renameat`). `OsFs` and `OsBuffered` both forward to it, and differ only in their type of file.
 
 use std::ffi::OsString;
 use std::fs;
@@ -31,10 +30,10 @@ pub(super) struct OsDir {
     wrap: Wrap,
 }
 
-/// The type that Linux gives for a filesystem in memory.
+/// The `f_type` that `statfs` returns for a tmpfs.
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
-/// More free bytes of memory than a store fills by accident.
+/// A tmpfs with this many free bytes is unlikely to fill up: see `free_space`.
 const MUCH_MEMORY: u64 = 1 << 30;
 
 impl OsDir {
@@ -134,10 +133,10 @@ impl Fs for OsDir {
         let free = stat
             .f_bavail
             .checked_mul(u64::try_from(stat.f_bsize).ok()?)?;
-        // A store may reserve a part of the free space that it knows of. On a filesystem in memory,
-        // that takes memory and time, so it learns only of scarce space.
-        let is_memory = stat.f_type == TMPFS_MAGIC && free >= MUCH_MEMORY;
-        (!is_memory).then_some(free)
+        // A store may preallocate a part of the reported space. On a tmpfs that costs memory and
+        // time, so free space is reported there only when it is scarce.
+        let is_roomy_tmpfs = stat.f_type == TMPFS_MAGIC && free >= MUCH_MEMORY;
+        (!is_roomy_tmpfs).then_some(free)
     }
 
     fn in_dir(&self, dir: &Path) -> io::Result<Option<Arc<dyn Fs>>> {

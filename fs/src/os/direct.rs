@@ -22,7 +22,7 @@ const BLOCK: usize = 4 << 10;
 
 /// The operating system's filesystem. Relative paths begin in the process's working directory.
 ///
-/// An append into prepared space ([`File::write_through`]) is one direct and synchronous write
+/// An append into zero-filled space ([`File::write_through`]) is one direct and synchronous write
 /// (`O_DIRECT`, `O_DSYNC`) instead of a write and a sync. That is faster (`docs/performance.md`
 /// has figures). Everything else goes through the page cache, and so do such appends if the
 /// filesystem does not support direct writes. Data that was written directly is not in the page
@@ -50,7 +50,7 @@ enum Direct {
     Unavailable,
 }
 
-/// A second handle of the file, and the block in which the next write begins.
+/// A second handle of the file, opened for direct writes, and their buffer.
 #[derive(Debug)]
 struct Writer {
     file: fs::File,
@@ -59,8 +59,9 @@ struct Writer {
     len: u64,
     buf: Vec<u8>,
     /// The position in `buf` at which the aligned part begins.
-    front: usize,
-    /// The bytes before `end`, back to the start of its block, are in the buffer.
+    aligned_at: usize,
+    /// The file offset at which the last direct write ended. The buffer still has the start of that
+    /// block, so an append there need not read it. 0 if the buffer is not valid.
     end: u64,
 }
 
@@ -89,13 +90,13 @@ impl Writer {
             file: direct,
             len: file.metadata()?.len(),
             buf: Vec::new(),
-            front: 0,
+            aligned_at: 0,
             end: 0,
         })
     }
 
     /// Writes and makes durable. `None`: this can't be written directly, and nothing happened.
-    /// `cached`: the file as the page cache shows it.
+    /// `cached`: the ordinary handle of the file, used to read the start of the first block.
     fn write(&mut self, cached: &fs::File, buf: &[u8], offset: u64) -> Option<io::Result<()>> {
         // A direct write has whole blocks: the bytes before `buf` in its first block, `buf`, and
         // zeros.
@@ -108,10 +109,10 @@ impl Writer {
         }
         if self.buf.len() < whole + BLOCK {
             self.buf = vec![0; whole + BLOCK];
-            self.front = self.buf.as_ptr().align_offset(BLOCK);
+            self.aligned_at = self.buf.as_ptr().align_offset(BLOCK);
             self.end = 0;
         }
-        let bytes = &mut self.buf[self.front..][..whole];
+        let bytes = &mut self.buf[self.aligned_at..][..whole];
         if self.end != offset
             && let Err(e) = cached.read_exact_at(&mut bytes[..before], start)
         {
@@ -134,7 +135,7 @@ impl Writer {
                 Err(e) => return Some(Err(e)),
             }
         }
-        // The next write mostly begins here, in the last block.
+        // Keep the last, partial block: the next write usually continues it.
         bytes.copy_within(used / BLOCK * BLOCK..used, 0);
         self.end = offset + buf.len() as u64;
         Some(Ok(()))
@@ -198,8 +199,8 @@ mod tests {
     use super::*;
     use crate::{FileExt as _, FsExt};
 
-    /// Uses the disk of the build, because a tmpfs may not support direct writes.
-    fn check(test: impl FnOnce(&Path, Box<dyn File>)) {
+    /// Runs `test` on a new file in the source tree: a tmpfs may not support direct writes.
+    fn with_file(test: impl FnOnce(&Path, Box<dyn File>)) {
         let dir = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).unwrap();
         let path = dir.path().join("a");
         let file = OsFs.create_new(&path).unwrap();
@@ -208,7 +209,7 @@ mod tests {
 
     #[test]
     fn writes_of_any_length_and_place_are_there_and_nothing_else_is() {
-        check(|path, file| {
+        with_file(|path, file| {
             let mut expected = vec![0; 40 * BLOCK];
             file.write_all_at(&expected, 0).unwrap();
             let mut at = 512;
@@ -248,7 +249,7 @@ mod tests {
 
     #[test]
     fn a_file_is_never_extended() {
-        check(|path, file| {
+        with_file(|path, file| {
             file.write_all_at(&[0; BLOCK + 1], 0).unwrap();
             assert!(file.write_through(&[1; 8], BLOCK as u64 - 7).is_none());
             assert!(file.write_through(&[1; 8], 1 << 20).is_none());
@@ -256,7 +257,7 @@ mod tests {
         });
     }
 
-    /// Writes directly, if the disk of the build can do it.
+    /// Writes directly, or through the page cache if that is not supported.
     fn write_through(file: &dyn File, bytes: &[u8], offset: usize) {
         match file.write_through(bytes, offset as u64) {
             Some(result) => result.unwrap(),
@@ -266,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_direct_write_keeps_what_was_overwritten_before_it() {
-        check(|path, file| {
+        with_file(|path, file| {
             file.write_all_at(&[0; BLOCK], 0).unwrap();
             write_through(&*file, &[1; 100], 0);
             file.write_all_at(&[2; 10], 50).unwrap();
@@ -278,7 +279,7 @@ mod tests {
 
     #[test]
     fn a_file_that_was_cut_is_not_extended() {
-        check(|path, file| {
+        with_file(|path, file| {
             file.write_all_at(&[0; 3 * BLOCK], 0).unwrap();
             write_through(&*file, &[1; 100], 0);
             file.set_len(50).unwrap();

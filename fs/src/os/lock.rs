@@ -1,8 +1,8 @@
-//! Locks files and directories with `flock`, and finds out which process holds a lock.
+//! Implements `Fs::lock` for the real disk with `flock`. A refusal names the holder's process.
 //!
-//! That process is listed in the kernel's table of locks, unless it runs on another machine or in
-//! another namespace of processes. Then the process ID in the file is a hint. It is used only if
-//! that process is alive, because a killed process leaves its ID in the file.
+//! The holder is listed in `/proc/locks`, unless it runs on another machine or in another PID
+//! namespace. The fallback is the process ID in the lock file. It is used only if that process is
+//! alive, because a killed process leaves its ID in the file.
 
 use std::fs;
 use std::io;
@@ -26,7 +26,7 @@ impl Drop for OsLock {
     /// Closing the file is not enough: if another thread starts a child process, the child has
     /// the descriptor too, until it executes another program.
     fn drop(&mut self) {
-        // If this fails, the close mostly releases the lock.
+        // If this fails, closing the file usually releases the lock.
         let _ = flock(&self.file, FlockOperation::Unlock);
     }
 }
@@ -42,7 +42,7 @@ impl OsLock {
         Ok(lock)
     }
 
-    /// The same lock for a directory. No process ID is written.
+    /// An exclusive lock on a directory. No process ID is written.
     pub fn of_dir(dir: fs::File) -> io::Result<Self> {
         take(&dir, FlockOperation::NonBlockingLockExclusive)?;
         Ok(OsLock { file: dir })
@@ -67,7 +67,7 @@ fn take(file: &fs::File, how: FlockOperation) -> io::Result<()> {
 }
 
 fn holder(file: &fs::File) -> Option<String> {
-    let pid = holder_in_kernel_table(file).or_else(|| id_in(file))?;
+    let pid = holder_in_kernel_table(file).or_else(|| pid_in_file(file))?;
     if pid == std::process::id() {
         return Some(format!("this process ({pid})"));
     }
@@ -99,7 +99,7 @@ fn flock_of(line: &str, id: &str) -> Option<u32> {
     }
 }
 
-fn id_in(file: &fs::File) -> Option<u32> {
+fn pid_in_file(file: &fs::File) -> Option<u32> {
     let mut buf = [0; 16];
     let n = file.read_at(&mut buf, 0).ok()?;
     std::str::from_utf8(&buf[..n]).ok()?.parse().ok()

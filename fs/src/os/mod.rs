@@ -1,4 +1,5 @@
-//! The real disk on Linux, behind the traits of this crate.
+//! The implementations of `Fs` for the real disk on Linux: [`OsFs`] uses direct I/O for durable
+//! appends, [`OsBuffered`] always uses the page cache, and [`OsReadOnly`] only reads.
 
 mod buffered;
 mod dir;

@@ -1,4 +1,4 @@
-//! Starts three nodes, writes to them, kills them, and compares.
+//! Starts three nodes, writes to them, kills them, and checks that no acknowledged write is lost.
 
 #![allow(clippy::disallowed_methods, reason = "it measures real time")]
 
@@ -19,8 +19,8 @@ use crate::wire::{Line, Reply, Request};
 const NODES: u64 = 3;
 const WRITERS: u64 = 4;
 /// The time limit of a call. After that it is unknown whether the call took effect.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Nothing in this demonstration may take longer.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// A call is retried for this long.
 const DEADLINE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -46,9 +46,9 @@ impl Options {
     }
 }
 
-type Done<T = ()> = Result<T, Box<dyn Error>>;
+type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
-pub fn run(options: &Options) -> Done {
+pub fn run(options: &Options) -> Fallible {
     let temporary = std::env::temp_dir().join(format!("afterimage-kv-{}", std::process::id()));
     let dir = options.dir.as_ref().unwrap_or(&temporary);
     std::fs::create_dir_all(dir)?;
@@ -65,7 +65,7 @@ pub fn run(options: &Options) -> Done {
     result
 }
 
-fn demonstrate(cluster: &mut Cluster, writes: u64) -> Done {
+fn demonstrate(cluster: &mut Cluster, writes: u64) -> Fallible {
     cluster.call(1, &Request::Initialize)?;
     let leader = cluster.leader()?;
     println!("node {leader} leads; {WRITERS} writers begin");
@@ -107,7 +107,7 @@ fn demonstrate(cluster: &mut Cluster, writes: u64) -> Done {
 }
 
 /// Each writer writes each key once, so its value is known.
-fn compare(who: &str, acknowledged: &Map, found: &Map) -> Done {
+fn compare(who: &str, acknowledged: &Map, found: &Map) -> Fallible {
     let lost: Vec<_> = (acknowledged.iter())
         .filter(|(key, value)| found.get(*key) != Some(value))
         .collect();
@@ -119,12 +119,11 @@ fn compare(who: &str, acknowledged: &Map, found: &Map) -> Done {
         )
         .into());
     }
-    // What was not acknowledged may be there: its client never heard.
-    let unheard = found.len() - acknowledged.len();
-    println!(
-        "{who}: all {} are there, and {unheard} whose answer was lost",
-        acknowledged.len()
-    );
+    // Each write was repeated until it was acknowledged, so no other key can exist.
+    if found.len() > acknowledged.len() {
+        return Err(format!("{who}: it has keys that were never written").into());
+    }
+    println!("{who}: all {} are there", acknowledged.len());
     Ok(())
 }
 
@@ -136,7 +135,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(dir: &Path) -> Done<Self> {
+    fn start(dir: &Path) -> Fallible<Self> {
         // The ports are bound and released. Another process is unlikely to take them meanwhile.
         let listeners = (1..=NODES).map(|_| TcpListener::bind("127.0.0.1:0"));
         let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
@@ -152,7 +151,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn spawn(&mut self, id: u64) -> Done {
+    fn spawn(&mut self, id: u64) -> Fallible {
         let child = Command::new(std::env::current_exe()?)
             .args(["node", &id.to_string()])
             .arg(self.dir.join(format!("n{id}")))
@@ -165,7 +164,7 @@ impl Cluster {
     /// With SIGKILL: it gets to do nothing more.
     fn kill(&mut self, id: u64) {
         if let Some(mut child) = self.children.remove(&id) {
-            // One that has ended by itself can't be killed; its data is judged.
+            // The node may have ended by itself. Its data is checked all the same.
             child.kill().and_then(|()| child.wait().map(drop)).ok();
         }
     }
@@ -174,12 +173,12 @@ impl Cluster {
         (1..=NODES).for_each(|id| self.kill(id));
     }
 
-    /// Until the node answers.
-    fn call(&self, id: u64, request: &Request) -> Done<Reply> {
+    /// Sends the request again and again, until the node accepts it.
+    fn call(&self, id: u64, request: &Request) -> Fallible<Reply> {
         let mut line = Line::to(&self.addresses[id as usize - 1]);
         let began = Instant::now();
         loop {
-            match self.runtime.block_on(line.call(request, PATIENCE)) {
+            match self.runtime.block_on(line.call(request, CALL_TIMEOUT)) {
                 Ok(Reply::Failed(why)) if began.elapsed() > DEADLINE => return Err(why.into()),
                 Err(error) if began.elapsed() > DEADLINE => return Err(error.into()),
                 Ok(Reply::Failed(_)) | Err(_) => std::thread::sleep(PAUSE),
@@ -189,7 +188,7 @@ impl Cluster {
     }
 
     /// Who leads, in the eyes of a node that runs.
-    fn leader(&self) -> Done<u64> {
+    fn leader(&self) -> Fallible<u64> {
         let began = Instant::now();
         while began.elapsed() < DEADLINE {
             for id in self.children.keys() {
@@ -206,13 +205,16 @@ impl Cluster {
         Err("nobody leads".into())
     }
 
-    /// Whoever is said to lead may have led before a restart only: then somebody else
-    /// is asked who does.
-    fn read(&self) -> Done<(Map, u64)> {
+    /// Reads the map and its applied index from the leader. After a restart the nodes may still name
+    /// an old leader, so this is retried.
+    fn read(&self) -> Fallible<(Map, u64)> {
         let began = Instant::now();
         loop {
             let mut line = Line::to(&self.addresses[self.leader()? as usize - 1]);
-            match self.runtime.block_on(line.call(&Request::Read, PATIENCE)) {
+            match self
+                .runtime
+                .block_on(line.call(&Request::Read, CALL_TIMEOUT))
+            {
                 Ok(Reply::Map { map, applied }) => return Ok((map, applied)),
                 Ok(Reply::Failed(why)) if began.elapsed() > DEADLINE => return Err(why.into()),
                 Err(error) if began.elapsed() > DEADLINE => return Err(error.into()),
@@ -222,8 +224,8 @@ impl Cluster {
         }
     }
 
-    /// What a node has once it applied as much.
-    fn caught_up(&self, id: u64, wanted: u64) -> Done<Map> {
+    /// A node's own map, once it has applied the log up to the index `wanted`.
+    fn caught_up(&self, id: u64, wanted: u64) -> Fallible<Map> {
         let began = Instant::now();
         while began.elapsed() < DEADLINE {
             match self.call(id, &Request::Peek)? {
@@ -249,7 +251,7 @@ struct Load {
 }
 
 impl Load {
-    fn start(addresses: Vec<String>, writes: u64) -> Done<Self> {
+    fn start(addresses: Vec<String>, writes: u64) -> Fallible<Self> {
         let mut load = Load {
             acknowledged: Arc::default(),
             writes: Arc::default(),
@@ -273,7 +275,7 @@ impl Load {
                         // Written again until somebody says that it is done: a key
                         // has one value, so twice is as good as once.
                         while !matches!(
-                            runtime.block_on(lines[at].call(&request, PATIENCE)),
+                            runtime.block_on(lines[at].call(&request, CALL_TIMEOUT)),
                             Ok(Reply::Done)
                         ) {
                             if began.elapsed() > DEADLINE {
@@ -296,7 +298,7 @@ impl Load {
         self.acknowledged.load(Ordering::SeqCst)
     }
 
-    fn wait_for(&self, writes: u64) -> Done {
+    fn wait_for(&self, writes: u64) -> Fallible {
         let began = Instant::now();
         while self.acknowledged() < writes {
             if began.elapsed() > DEADLINE || self.writers.iter().all(|w| w.is_finished()) {
@@ -307,7 +309,7 @@ impl Load {
         Ok(())
     }
 
-    fn finish(self) -> Done<Map> {
+    fn finish(self) -> Fallible<Map> {
         for writer in self.writers {
             writer.join().map_err(|_| "a writer panicked")??;
         }

@@ -1,4 +1,5 @@
-//! The state machine: a map, shared with those who read it.
+//! The example's state machine: a key-value map. OpenRaft applies commands to one `Kv`, and the
+//! application reads from a clone, which shares the map.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,7 +29,7 @@ impl fmt::Display for Put {
 #[derive(Clone, Default)]
 pub struct Kv {
     map: Arc<Mutex<Map>>,
-    /// A snapshot on its way in.
+    /// The pieces of a snapshot that `restore` has collected. `restored` decodes them.
     arriving: Vec<u8>,
 }
 

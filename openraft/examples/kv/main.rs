@@ -1,5 +1,5 @@
 //! A replicated key-value service in three processes, and a demonstration that
-//! `kill -9` takes nothing that it acknowledged. See README.md beside this file.
+//! `kill -9` loses no acknowledged write. See README.md beside this file.
 
 mod demo;
 mod machine;

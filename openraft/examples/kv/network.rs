@@ -1,4 +1,4 @@
-//! OpenRaft's side of the network: each call is a request to another node.
+//! Implements OpenRaft's network traits for the example: each RPC becomes a request of `wire.rs`.
 
 use std::future::Future;
 use std::io;
@@ -28,10 +28,10 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// Another node.
+/// The client for another node. A `Line` is a connection.
 pub struct Peer(Line);
 
-fn unreachable(error: io::Error) -> Unreachable<Types> {
+fn to_unreachable(error: io::Error) -> Unreachable<Types> {
     Unreachable::new(&error)
 }
 
@@ -43,35 +43,40 @@ impl Peer {
     async fn call(
         &mut self,
         request: Request,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Reply, Unreachable<Types>> {
-        let reply = self.0.call(&request, within).await.map_err(unreachable)?;
+        let reply = self
+            .0
+            .call(&request, timeout)
+            .await
+            .map_err(to_unreachable)?;
         match reply {
-            Reply::Failed(why) => Err(unreachable(io::Error::other(why))),
+            Reply::Failed(why) => Err(to_unreachable(io::Error::other(why))),
             reply => Ok(reply),
         }
     }
 
+    /// Sends the metadata, the data in pieces, and then `Install`. `timeout` is per request.
     async fn send_snapshot(
         &mut self,
         vote: VoteOf<Types>,
         snapshot: SnapshotOf<Types, SnapshotData>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<SnapshotResponse<Types>, Unreachable<Types>> {
-        self.call(Request::Snapshot(snapshot.meta), within).await?;
+        self.call(Request::Snapshot(snapshot.meta), timeout).await?;
         let mut offset = 0;
         loop {
             let piece = snapshot.snapshot.read::<Types>(offset).await;
-            let piece = piece.map_err(unreachable)?;
+            let piece = piece.map_err(to_unreachable)?;
             if piece.is_empty() {
                 break;
             }
             offset += piece.len() as u64;
-            self.call(Request::Piece(piece), within).await?;
+            self.call(Request::Piece(piece), timeout).await?;
         }
-        match self.call(Request::Install(vote), within).await? {
+        match self.call(Request::Install(vote), timeout).await? {
             Reply::Install(response) => Ok(response),
-            other => Err(unreachable(unexpected(&other))),
+            other => Err(to_unreachable(unexpected(&other))),
         }
     }
 }
@@ -86,7 +91,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         match self.call(Request::Append(rpc), option.hard_ttl()).await? {
             Reply::Append(response) => Ok(response),
-            other => Err(unreachable(unexpected(&other)).into()),
+            other => Err(to_unreachable(unexpected(&other)).into()),
         }
     }
 
@@ -97,7 +102,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         match self.call(Request::Vote(rpc), option.hard_ttl()).await? {
             Reply::Vote(response) => Ok(response),
-            other => Err(unreachable(unexpected(&other)).into()),
+            other => Err(to_unreachable(unexpected(&other)).into()),
         }
     }
 
@@ -108,7 +113,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         match self.call(Request::PreVote(rpc), option.hard_ttl()).await? {
             Reply::Vote(response) => Ok(response),
-            other => Err(unreachable(unexpected(&other)).into()),
+            other => Err(to_unreachable(unexpected(&other)).into()),
         }
     }
 

@@ -1,4 +1,5 @@
-//! One node: OpenRaft on Afterimage's log and snapshots, and a TCP server.
+//! One process of the example (`kv node ..`): OpenRaft on Afterimage's log and snapshots, and a TCP
+//! server that answers both the other nodes and clients.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -23,7 +24,7 @@ use crate::machine::Kv;
 use crate::network::Network;
 use crate::wire::{Reply, Request, receive, send};
 
-/// How long a read waits for the state that its node had before it was killed.
+/// How long a read waits for a restarted node to recover its earlier state.
 const RECOVERY_MAX: Duration = Duration::from_secs(5);
 
 type Machine = StateMachine<Types, Kv>;
@@ -62,7 +63,7 @@ async fn serve(
             env: Arc::new(SystemEnv::unobserved()?),
         })
     };
-    // Small ones, so that a short demonstration rolls, saves and purges.
+    // Small limits, so that even a short demonstration fills and purges segments.
     let options = Options {
         segment_bytes: 256 << 10,
         commit_hint_every: 50,
@@ -93,19 +94,19 @@ async fn serve(
         let (stream, _) = listener.accept().await?;
         let node = node.clone();
         tokio::spawn(async move {
-            // Whoever was connected has gone, or will connect again.
-            if let Err(error) = node.talk(BufReader::new(stream)).await {
+            // Not fatal: the peer has ended, or will reconnect.
+            if let Err(error) = node.serve_connection(BufReader::new(stream)).await {
                 eprintln!("node {id}: a connection failed: {error}");
             }
         });
     }
 }
 
-/// A snapshot that comes in on a connection.
+/// The snapshot being received on a connection: `Snapshot`, then `Piece`s, then `Install`.
 type Arriving = Option<(SnapshotMetaOf<Types>, SnapshotData)>;
 
 impl Node {
-    async fn talk(&self, mut stream: BufReader<TcpStream>) -> io::Result<()> {
+    async fn serve_connection(&self, mut stream: BufReader<TcpStream>) -> io::Result<()> {
         stream.get_mut().set_nodelay(true)?;
         let mut arriving = None;
         while let Some(request) = receive(&mut stream).await? {
@@ -144,14 +145,14 @@ impl Node {
                 self.raft.initialize(self.members.clone()).await?;
                 Reply::Done
             }
-            // Committed and applied when it returns: durable on two of three.
+            // Returns once the write is applied, and durable on a majority of the nodes.
             Request::Put(put) => {
                 self.raft.client_write(put).await?;
                 Reply::Done
             }
             Request::Read => {
-                // After a restart the leader may be one again without a new term: it
-                // knows at first only of what the commit hint says is committed.
+                // After a restart, the node knows only the commit index that it last saved (the
+                // commit hint), which may be out of date.
                 self.raft.wait_for_recovery(Some(RECOVERY_MAX)).await?;
                 self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
                 self.peek()
@@ -163,6 +164,7 @@ impl Node {
         })
     }
 
+    /// This node's local state, which may be stale.
     fn peek(&self) -> Reply {
         let metrics = self.raft.metrics();
         let applied = metrics

@@ -1,4 +1,4 @@
-//! What goes over a connection: one line of JSON there, one back.
+//! The example's protocol over TCP: each request and each reply is one line of JSON.
 
 use std::io;
 use std::time::Duration;
@@ -22,17 +22,17 @@ pub enum Request {
     Append(AppendEntriesRequest<Types>),
     Vote(VoteRequest<Types>),
     PreVote(VoteRequest<Types>),
-    /// A snapshot begins; its pieces follow, then its end, on this connection.
+    /// Begins a snapshot transfer. `Piece`s follow on the same connection, then `Install`.
     Snapshot(SnapshotMetaOf<Types>),
     Piece(Vec<u8>),
     Install(VoteOf<Types>),
     // --- from clients
-    /// Make these addresses a cluster.
+    /// Forms a cluster of the members that the node was started with.
     Initialize,
     Put(Put),
-    /// All there is, as new as any write that was acknowledged before.
+    /// A linearizable read of the whole map.
     Read,
-    /// All that this node has applied, however old, and up to where.
+    /// This node's own map, which may be stale, and its applied index.
     Peek,
     Status,
 }
@@ -51,7 +51,7 @@ pub enum Reply {
     Status {
         leader: Option<u64>,
     },
-    /// It was not done, or that is unknown.
+    /// The request failed, but may still have taken effect.
     Failed(String),
 }
 
@@ -69,7 +69,7 @@ impl Line {
         }
     }
 
-    /// One request and its reply. After an error it may have been done or not.
+    /// Sends a request and waits for its reply. After an error, it may still have taken effect.
     pub async fn call(&mut self, request: &Request, within: Duration) -> io::Result<Reply> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
@@ -87,7 +87,7 @@ impl Line {
         let reply = called
             .await
             .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        // Only now: a reply that comes late must not answer another request.
+        // Reuse the stream only after success, or a late reply could answer the next request.
         self.stream = Some(stream);
         Ok(reply)
     }

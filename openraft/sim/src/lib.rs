@@ -1,4 +1,5 @@
-//! OpenRaft, on the stores of `afterimage-openraft`, as a member of the simulated cluster.
+//! Runs OpenRaft, with the storage of `afterimage-openraft`, in the simulated cluster. Start
+//! reading at `member.rs`. This tests it with 500 random schedules of faults:
 //!
 //! ```no_run
 //! use afterimage_openraft_sim::OpenRaft;

@@ -1,5 +1,6 @@
-//! The log store that OpenRaft gets. It tells the observer first what OpenRaft asks of it. The bugs
-//! of an adapter are planted here, too.
+//! The log store that OpenRaft uses in the simulation: a wrapper around the real `LogStore`. It
+//! reports votes, roles and commits to the observer, for the checkers, before it passes a call on.
+//! It can also plant one of three bugs, which the constants below name.
 
 use std::io;
 use std::sync::Arc;
@@ -32,18 +33,21 @@ pub struct Log {
 }
 
 impl Log {
-    /// OpenRaft is about to start with this vote. `restores`: a node that led goes on leading.
-    pub fn begin(&mut self, hard_state: HardState, restores: bool) {
+    /// Reports the initial role, from the stored vote, before OpenRaft starts. `restores_leader`:
+    /// OpenRaft lets a leader go on leading after a restart.
+    pub fn begin(&mut self, hard_state: HardState, restores_leader: bool) {
         if let Some(NodeId(number)) = hard_state.vote {
+            // The stored number is the node's id times two, plus one if the vote is committed.
             let (node, committed) = (NodeId(number >> 1), number & 1 == 1);
-            // Without that, a node that led starts without a leader.
-            let node = Some(node).filter(|node| *node != self.id || restores);
-            self.plays(hard_state.term, node, committed);
+            // A former leader that is not restored starts as a follower with no known leader.
+            let node = Some(node).filter(|node| *node != self.id || restores_leader);
+            self.report_role(hard_state.term, node, committed);
         }
     }
 
-    /// Reports the role of the node, which follows from its vote.
-    fn plays(&mut self, term: Term, node: Option<NodeId>, committed: bool) {
+    /// Reports the role that follows from a vote for `node`. OpenRaft calls a vote `committed` once
+    /// a quorum has granted it.
+    fn report_role(&mut self, term: Term, node: Option<NodeId>, committed: bool) {
         let role = match (node == Some(self.id), committed) {
             (true, true) => Role::Leader,
             (true, false) => Role::Candidate,
@@ -77,7 +81,7 @@ impl RaftLogStorage<Types> for Log {
         if !vote.committed {
             self.observer.votes(term, node);
         }
-        self.plays(term, Some(node), vote.committed);
+        self.report_role(term, Some(node), vote.committed);
         match self.bug {
             Some(VOTE_NOT_SAVED) => Ok(()),
             _ => self.inner.save_vote(vote).await,

@@ -1,4 +1,5 @@
-//! The state machine: the simulator's service, used through OpenRaft's interface.
+//! The state machine of a simulated OpenRaft node: adapts the simulator's key-value `Service` to
+//! the trait `Machine`, and reports each apply and restore to the checkers through `observer`.
 
 use std::mem;
 use std::sync::Arc;
@@ -12,13 +13,13 @@ use crate::Types;
 use crate::observer::Observer;
 use crate::shared::Shared;
 
-/// The size of the header before a snapshot's data: the position where it ends, as two u64.
+/// The size of the header before a snapshot's data: its last index and term, as two u64.
 const HEAD_BYTES: usize = 16;
 
 pub struct Replica {
     pub shared: Shared,
     pub observer: Arc<Observer>,
-    /// The data that has arrived of a snapshot that is being installed.
+    /// The bytes that `restore` has collected so far. `restored` decodes them.
     pub arrived: Vec<u8>,
 }
 
@@ -30,6 +31,7 @@ impl Machine<Types> for Replica {
         let state = &mut *self.shared.lock();
         state.applied = (index, term);
         if let Some(command) = command {
+            // Only the leader answers the client.
             let out = state.leads.then_some(&mut state.out);
             state.service.apply(index, &command, out);
         }

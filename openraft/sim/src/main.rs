@@ -1,4 +1,4 @@
-//! The command line of Afterimage for OpenRaft: campaigns, replays, pages, seed files.
+//! The `afterimage` command line, with OpenRaft as the protocol of the simulated clusters.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,6 @@
-//! One process: OpenRaft with its stores. It runs only during the simulation's calls.
+//! Adapts OpenRaft, on the engine's stores, to the simulator's `Member` trait. `open` opens the
+//! stores, and the first `handle` starts OpenRaft. Each input spawns an async task if it needs one.
+//! Tasks run only in `run_tasks`, so nothing happens between the simulator's calls.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -27,6 +29,7 @@ use crate::observer::{Observer, Unobserved};
 use crate::runtime::Tasks;
 use crate::shared::Shared;
 
+// Names of planted bugs, described in `MUTANTS` below.
 const LEADER_RESTORE: &str = "leader-restore";
 const LEADER_RESTORE_OUTSIDE: &str = "leader-restore-outside";
 const READS_AT_ONCE: &str = "reads-at-once";
@@ -52,11 +55,11 @@ pub struct OpenRaft {
     /// Carries out the log's file operations.
     disk: Stepper<Types>,
     snapshots: SnapshotStore<Types>,
-    /// Set until the first call: nothing is written before the simulation has seen the contents.
+    /// Taken by the first `handle`, so that the simulator reads `contents` before OpenRaft writes.
     stores: Option<(LogStore<Types>, Machine)>,
     /// OpenRaft, once it runs, or the reason why it does not.
     raft: Rc<OnceCell<Result<Raft, String>>>,
-    /// The log's error, which OpenRaft has been told.
+    /// A log error that OpenRaft has already received. The next `handle` returns it.
     failure: Option<Error>,
 }
 
@@ -122,7 +125,7 @@ impl Member for OpenRaft {
             ..Options::default()
         };
         let shared = Shared::default();
-        // Answers to questions from before a restart must not match questions after it.
+        // Request ids start at random, so that responses from before a restart match none.
         shared.lock().number = env.random() >> 32;
         let replica = Replica {
             shared: shared.clone(),
@@ -131,10 +134,10 @@ impl Member for OpenRaft {
         };
         let log =
             LogStore::open_stepped(host(observer.clone()), Path::new("/log"), options.clone());
-        let (log, disk) = log.map_err(cause)?;
-        let beside = host(Arc::new(Unobserved(env)));
-        let machine = StateMachine::open(beside, Path::new("/snapshots"), options, replica);
-        let machine = machine.map_err(cause)?;
+        let (log, disk) = log.map_err(unwrap_engine_error)?;
+        let unobserved = host(Arc::new(Unobserved(env)));
+        let machine = StateMachine::open(unobserved, Path::new("/snapshots"), options, replica);
+        let machine = machine.map_err(unwrap_engine_error)?;
         Ok(OpenRaft {
             tasks: Tasks::new(),
             shared,
@@ -176,7 +179,7 @@ impl Member for OpenRaft {
                 Input::Request(request) => self.serve(raft, request, out),
             },
         }
-        self.go_on(out);
+        self.run_tasks(out);
         Ok(())
     }
 
@@ -186,11 +189,11 @@ impl Member for OpenRaft {
 
     fn step(&mut self, _: usize, out: &mut Out<Message>) -> Result<Step, Error> {
         let step = self.disk.step().unwrap_or_else(|error| {
-            // First see what OpenRaft does when it hears of the error.
-            self.failure = Some(cause(error));
+            // Reported later, so that OpenRaft's reaction to the error is tested too.
+            self.failure = Some(unwrap_engine_error(error));
             Step::Idle
         });
-        self.go_on(out);
+        self.run_tasks(out);
         Ok(step)
     }
 
@@ -231,7 +234,7 @@ impl Member for OpenRaft {
             }
             Operate::Change(change) => self.change(raft, change).map(Some),
         };
-        self.go_on(out);
+        self.run_tasks(out);
         Ok(Some(agreed))
     }
 }
@@ -297,16 +300,16 @@ impl OpenRaft {
     fn raft(&self) -> Result<Option<Raft>, Error> {
         match self.raft.get() {
             None => Ok(None),
-            Some(Err(why)) => Err(blamed(why)),
+            Some(Err(why)) => Err(error_from_text(why)),
             Some(Ok(raft)) => match &raft.metrics().borrow_watched().running_state {
                 Ok(()) => Ok(Some(raft.clone())),
-                Err(fatal) => Err(blamed(&fatal.to_string())),
+                Err(fatal) => Err(error_from_text(&fatal.to_string())),
             },
         }
     }
 
-    /// Lets all tasks go on, and passes on their outputs.
-    fn go_on(&mut self, out: &mut Out<Message>) {
+    /// Runs the async tasks, and passes on their outputs.
+    fn run_tasks(&mut self, out: &mut Out<Message>) {
         self.tasks.run();
         out.append(&mut self.shared.lock().out);
         if let Some(Ok(raft)) = self.raft.get() {
@@ -322,7 +325,8 @@ impl OpenRaft {
         let metrics = raft.metrics().borrow_watched().clone();
         let members = &metrics.membership_config;
         let committed = metrics.local_committed.as_ref().map(position);
-        // OpenRaft would be safe without this. The checkers expect one-step changes, which are not.
+        // OpenRaft's joint consensus does not need a commit in the leader's term first. But the
+        // checkers assume single-server changes, which do.
         if committed.unwrap_or_default().1 != Term(metrics.current_term) {
             return Err(Refused::CommitUnknown);
         }
@@ -332,17 +336,17 @@ impl OpenRaft {
             return Err(Refused::ChangePending { index });
         }
         let votes = |id: NodeId| members.voter_ids().any(|voter| voter == id.0);
-        let takes_part = |id: NodeId| members.get_node(&id.0).is_some();
+        let is_member = |id: NodeId| members.get_node(&id.0).is_some();
         let asked = match change {
-            Change::AddLearner(id) if takes_part(id) => return Err(Refused::IsMember(id)),
+            Change::AddLearner(id) if is_member(id) => return Err(Refused::IsMember(id)),
             Change::AddLearner(id) => {
                 ChangeMembers::AddNodes([(id.0, BasicNode::default())].into())
             }
-            Change::Promote(id) if !takes_part(id) || votes(id) => {
+            Change::Promote(id) if !is_member(id) || votes(id) => {
                 return Err(Refused::NotLearner(id));
             }
             Change::Promote(id) => ChangeMembers::AddVoterIds([id.0].into()),
-            Change::Remove(id) if !takes_part(id) => return Err(Refused::NotMember(id)),
+            Change::Remove(id) if !is_member(id) => return Err(Refused::NotMember(id)),
             Change::Remove(id) if !votes(id) => ChangeMembers::RemoveNodes([id.0].into()),
             Change::Remove(id) if members.voter_ids().count() == 1 => {
                 return Err(Refused::LastVoter(id));
@@ -351,8 +355,10 @@ impl OpenRaft {
         };
         self.tasks.spawn(async move {
             // The operator asks again until the change is made.
-            raft.change_membership(asked, false).await.ok();
+            let retain_as_learner = false;
+            raft.change_membership(asked, retain_as_learner).await.ok();
         });
+        // OpenRaft's indexes start at 0, the engine's at 1.
         let last = metrics.last_log_index.map_or(0, |last| last + 1);
         Ok((Index(last + 1), Term(metrics.current_term)))
     }
@@ -431,16 +437,17 @@ fn leader(raft: &Raft) -> Option<NodeId> {
     leader.filter(|id| id != raft.node_id()).map(NodeId)
 }
 
-/// The engine's own error, if there is one: it shows what is to blame.
-fn cause(error: io::Error) -> Error {
+/// Extracts the engine's own error, if any: by it the simulator tells injected faults from bugs.
+fn unwrap_engine_error(error: io::Error) -> Error {
     match error.downcast::<afterimage_engine::Error>() {
         Ok(engine) => engine.into(),
         Err(other) => other.into(),
     }
 }
 
-/// OpenRaft keeps only the text of an error. The faults of a run can be found in it.
-fn blamed(why: &str) -> Error {
+/// OpenRaft keeps only the text of an error. If that names an injected fault, this returns
+/// `Poisoned`, which the simulator does not count as a bug.
+fn error_from_text(why: &str) -> Error {
     const FAULTS: [&str; 5] = [
         "injected",
         "the power is off",

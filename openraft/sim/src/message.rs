@@ -1,4 +1,4 @@
-//! The messages that members send each other: OpenRaft's calls and their answers.
+//! OpenRaft's RPC requests and responses, as messages for the simulated network (`Wire`).
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use openraft::raft::{
 
 use crate::Types;
 
-/// Each message has the number of its question.
+/// The `u64` is a request id, which the `Answer` repeats.
 #[derive(Debug, Clone)]
 pub enum Message {
     Append(u64, AppendEntriesRequest<Types>),
@@ -25,7 +25,7 @@ pub enum Message {
 
 #[derive(Debug, Clone)]
 pub enum Response {
-    /// With the term of the question, and the index where its entries ended.
+    /// With the term and the last index of the request, which `claim` needs.
     Append(AppendEntriesResponse<Types>, Term, Index),
     Vote(VoteResponse<Types>),
     Snapshot(SnapshotResponse<Types>),
@@ -51,7 +51,7 @@ fn end(last: Option<&LogId>) -> Index {
     last.map_or(Index(0), |id| position(id).0)
 }
 
-/// The term of an append, and how far the log that it shows reaches.
+/// The term of an append, and the index of its last entry (of `prev_log_id` if it has none).
 pub fn shown(rpc: &AppendEntriesRequest<Types>) -> (Term, Index) {
     let last = rpc.entries.last().map(|entry| entry.log_id);
     (term(&rpc.vote), end(last.or(rpc.prev_log_id).as_ref()))
@@ -95,8 +95,8 @@ impl Wire for Message {
         }
     }
 
-    /// An answer with a higher vote claims nothing. A leader that gets one may go on in its term
-    /// for a moment, which does no harm.
+    /// What the message asserts about its sender, for the simulator's checkers. A `HigherVote`
+    /// asserts nothing: a leader that gets one may briefly go on in its term, which does no harm.
     fn claim(&self, from: NodeId, to: NodeId) -> Claim {
         match self {
             Message::Append(_, rpc) => {
@@ -105,8 +105,8 @@ impl Wire for Message {
             }
             Message::Vote(_, rpc) => Claim::Votes(term(&rpc.vote), from),
             Message::Snapshot(_, vote, ..) => Claim::Leads(term(vote), None),
-            Message::Answer(_, Response::Append(answer, term, end_of_question)) => match answer {
-                AppendEntriesResponse::Success => Claim::Accepts(*term, *end_of_question),
+            Message::Answer(_, Response::Append(answer, term, request_end)) => match answer {
+                AppendEntriesResponse::Success => Claim::Accepts(*term, *request_end),
                 AppendEntriesResponse::PartialSuccess(upto) => {
                     Claim::Accepts(*term, end(upto.as_ref()))
                 }

@@ -1,4 +1,5 @@
-//! OpenRaft's network: a call is a message, and its answer is another message.
+//! OpenRaft's RPCs over the simulated network. A request and its response are separate messages,
+//! matched by a request number.
 
 use std::future::Future;
 
@@ -43,7 +44,7 @@ fn unreachable(why: impl ToString) -> Unreachable<Types> {
 }
 
 impl Link {
-    /// A lost message is not reported: without an answer, the call waits until it times out.
+    /// Sends `message(number)` and awaits the response. A lost message shows only as a timeout.
     async fn ask(
         &self,
         option: RPCOption,
@@ -67,7 +68,7 @@ impl Link {
     }
 }
 
-/// Takes the answer to a question, which must be of the same kind: each number is used only once.
+/// Unwraps a response of the expected variant. Any other variant is an error.
 macro_rules! of_kind {
     ($answer:expr, $kind:pat => $inner:expr) => {
         match $answer {

@@ -1,6 +1,6 @@
-//! Reports what a member's stores do, in the form that the Raft checkers expect.
+//! Translates the events of an OpenRaft member into those that the simulator's checkers expect.
 //!
-//! The checkers expect some things that are different in OpenRaft:
+//! Each item names an expectation of the checkers, and how OpenRaft differs from it:
 //!
 //! - A vote names a node. OpenRaft's vote is (term, node, committed), and a node that voted for a
 //!   loser later saves the winner's committed vote over its own. The checkers are shown the node
@@ -30,13 +30,14 @@ use crate::Types;
 thread_local! {
     // Each run has a thread of its own. These values outlast restarts of members, as the trace
     // does.
+    /// The candidate that each node voted for in each term.
     static VOTES: RefCell<BTreeMap<(NodeId, Term), NodeId>> = const { RefCell::new(BTreeMap::new()) };
     static COMMITTED: Cell<Index> = const { Cell::new(Index(0)) };
     /// The memberships, by the index from which each counts.
     static MEMBERS: RefCell<BTreeMap<Index, Membership>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// The observer of a member, from one start to the next.
+/// Sits between a member's log store and the simulator's `Env`. Each restart creates a new one.
 pub struct Observer {
     env: Arc<dyn Env>,
     id: NodeId,
@@ -81,7 +82,7 @@ impl Observer {
         VOTES.with_borrow_mut(|votes| votes.insert((self.id, term), node));
     }
 
-    /// Reports that the node, in this term, knows that everything up to `index` is committed.
+    /// Reports a commit up to `index`, except in the two cases described at the top of this file.
     pub fn commits(&self, index: Index, term: Term, leads: bool) {
         let members = *self.members.lock().unwrap_or_else(PoisonError::into_inner);
         if leads && members.is_some_and(|(_, votes)| !votes) {
@@ -110,7 +111,7 @@ impl Observer {
         let all = stored.nodes().map(|(id, _)| NodeId(*id));
         let learners = all.filter(|id| !voters.contains(id)).collect();
         let (index, _) = position(&at);
-        // The first entry holds the founders, whom every member knows already.
+        // Entry 1 holds the initial membership, so it is not a change.
         if index > Index(1) {
             let membership = Membership { voters, learners };
             MEMBERS.with_borrow_mut(|members| members.insert(index, membership.clone()));
@@ -176,8 +177,8 @@ fn with_members(meta: SnapshotMeta) -> SnapshotMeta {
     }
 }
 
-/// For the directory of the snapshots, whose events are not reported. Its contents are judged by
-/// the state that is restored from them.
+/// An `Env` that drops all events, for the snapshot directory. Snapshots are checked through the
+/// state that is restored from them.
 pub struct Unobserved(pub Arc<dyn Env>);
 
 impl Env for Unobserved {

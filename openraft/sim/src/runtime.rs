@@ -1,5 +1,5 @@
-//! A runtime for OpenRaft inside one member. Its tasks run when the simulation calls the member, on
-//! the thread of that call. The time is the run's own, which std's clocks show.
+//! A deterministic, single-threaded async runtime for OpenRaft. Each simulated member has its own
+//! `Tasks`, which run only inside `Tasks::run`, when the simulator calls that member.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,6 +27,7 @@ pub struct Tasks {
     running: Running,
 }
 
+/// What `Runtime`'s static methods need of the current member. They find it in `RUNNING`.
 #[derive(Debug, Clone)]
 struct Running {
     spawner: LocalSpawner,
@@ -46,7 +47,7 @@ thread_local! {
     static RUNNING: RefCell<Option<Running>> = const { RefCell::new(None) };
 }
 
-/// The run's own time: std's clocks show it to a member.
+/// Simulated time: the simulator intercepts the system clock on this thread.
 #[allow(clippy::disallowed_methods)]
 fn now() -> Instant {
     Instant::now()
@@ -98,7 +99,7 @@ impl Timers {
 #[derive(Debug)]
 pub struct Sleep {
     until: Instant,
-    /// Its place among the timers.
+    /// With `until`, its key in `Timers::wakers`. `None` until it first has to wait.
     number: Option<u64>,
 }
 
@@ -147,7 +148,6 @@ pub struct Timeout<T> {
     sleep: Sleep,
 }
 
-/// The time is up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Elapsed;
 
@@ -205,8 +205,8 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep(duration: Duration) -> Sleep {
-        const EVER: Duration = Duration::from_secs(1 << 30);
-        Self::sleep_until(now() + duration.min(EVER))
+        const SLEEP_MAX: Duration = Duration::from_secs(1 << 30);
+        Self::sleep_until(now() + duration.min(SLEEP_MAX))
     }
 
     fn sleep_until(until: Instant) -> Sleep {
@@ -236,7 +236,7 @@ impl AsyncRuntime for Runtime {
         }
     }
 
-    /// A panic ends the member's call, and with it the run.
+    /// Panics of tasks are not caught: they end the whole simulated run.
     fn is_panic(_: &Self::JoinError) -> bool {
         false
     }

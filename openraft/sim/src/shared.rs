@@ -1,4 +1,5 @@
-//! The data that OpenRaft's tasks and the simulation's calls exchange.
+//! The state of one simulated cluster member that both sides use: OpenRaft's async tasks, and the
+//! synchronous calls that the simulator makes into the member (`member.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,15 +17,16 @@ pub struct Shared(Arc<Mutex<State>>);
 pub struct State {
     /// The outputs, which the simulation takes at the end of its call.
     pub out: Out<Message>,
-    /// The number of the last question.
+    /// The number of the last RPC that this member sent. The response carries the same number.
     pub number: u64,
-    /// The tasks that wait for answers, by the number of the question.
+    /// The tasks that wait for a response, by the number of their RPC.
     pub asked: BTreeMap<u64, oneshot::Sender<Response>>,
+    /// The replicated state machine.
     pub service: Service,
     pub applied: (Index, Term),
-    /// Whether it leads, according to what its log was told.
+    /// Whether this member is the leader, judging by the last vote given to its log store.
     pub leads: bool,
-    /// Whether it has applied again all that it had applied before the restart.
+    /// Whether this member has reapplied all entries that it had applied before its restart.
     pub recovered: bool,
 }
 

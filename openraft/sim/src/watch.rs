@@ -1,5 +1,5 @@
-//! A value that tasks can watch. They are woken in the order in which they began to wait. tokio's
-//! watchers are woken in an order that depends on a counter, which all runs of a process share.
+//! A deterministic `watch` channel for `runtime.rs`: tasks wake in the order in which they began to
+//! wait. tokio's order depends on a counter that all runs of a process share, which breaks replay.
 
 use std::future::poll_fn;
 use std::mem;

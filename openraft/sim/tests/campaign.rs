@@ -1,5 +1,5 @@
-//! OpenRaft in the simulated cluster. What one seed comes to changes with the code, so each
-//! test asks several.
+//! Runs OpenRaft in the simulated cluster. The outcome of a single seed changes whenever the code
+//! does, so each campaign runs many seeds.
 
 use std::process::Command;
 
@@ -12,7 +12,8 @@ fn it_survives() {
     Campaign::new().seeds(60).run::<OpenRaft>().assert();
 }
 
-/// OpenRaft's own default among them: see the README.
+/// Each planted bug (mutant) must make some seed fail. One of them is OpenRaft's default setting,
+/// in which a restarted leader goes on leading in its old term.
 #[test]
 fn what_is_planted_is_found() {
     for mutant in OpenRaft::MUTANTS {
@@ -24,12 +25,13 @@ fn what_is_planted_is_found() {
     }
 }
 
+/// Replays the saved plans in `seeds/`. Each must give the verdict that its file expects.
 #[test]
 fn what_was_found_once_is_as_it_was_left() {
     let regress = Command::new(env!("CARGO_BIN_EXE_afterimage-openraft-sim"))
         .args(["regress", "seeds"])
         .output()
         .expect("the program can be run");
-    let said = String::from_utf8_lossy(&regress.stdout);
-    assert!(regress.status.success(), "{said}");
+    let stdout = String::from_utf8_lossy(&regress.stdout);
+    assert!(regress.status.success(), "{stdout}");
 }

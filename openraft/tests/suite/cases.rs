@@ -1,4 +1,6 @@
-//! The cases of OpenRaft's suite that take one store, one by one.
+//! Runs the single-store cases of OpenRaft's storage test suite by name, so that other tests can
+//! crash the disk during or after each. `Witness` is our log store, wrapped to track what it should
+//! contain; `Rig` is the simulated disk with the stores on it.
 
 use std::io;
 
@@ -16,7 +18,7 @@ macro_rules! cases {
         /// The names, in the suite's order.
         pub const NAMES: &[&str] = &[$(stringify!($name)),*];
 
-        /// Runs one of them.
+        /// Runs the case with this name from `NAMES`.
         pub async fn run(name: &str, log: Witness, machine: Machine) -> io::Result<()> {
             match name {
                 $(stringify!($name) => All::$name(log, machine).await,)*

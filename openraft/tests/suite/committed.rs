@@ -1,5 +1,5 @@
-//! With `commit_hint_every`, the log store saves the committed log id as a hint. A power cut may
-//! lose it.
+//! With `commit_hint_every`, the log store saves the committed log id, without a sync. So it
+//! survives a kill, but a power cut may lose it. `log_id` takes (term, index).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,9 +28,10 @@ fn what_was_committed_is_known_after_a_restart_or_it_is_not() {
         assert_eq!(log.read_committed().await.unwrap(), None);
         append(&mut log, entries(1, 0..10, 1)).await.unwrap();
         log.save_committed(Some(log_id(1, 4))).await.unwrap();
-        // These are committed in the cluster, but are not in this log.
+        // Ignored: this log has another term at index 8, and no index 99.
         log.save_committed(Some(log_id(2, 8))).await.unwrap();
         log.save_committed(Some(log_id(1, 99))).await.unwrap();
+        // The hint is written in the background.
         while !disk.cached_files().contains_key("log/commit") {
             std::thread::yield_now();
         }
@@ -39,7 +40,7 @@ fn what_was_committed_is_known_after_a_restart_or_it_is_not() {
         let mut log = open(&disk.boot());
         assert_eq!(log.read_committed().await.unwrap(), Some(log_id(1, 4)));
         drop(log);
-        // It was never synced.
+        // The hint was never synced, but the entries were.
         disk.power_cut(&Fates::Lose);
         let mut log = open(&disk.boot());
         assert_eq!(log.read_committed().await.unwrap(), None);

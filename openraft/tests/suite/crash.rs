@@ -1,21 +1,23 @@
-//! A power cut at each file operation of each case of OpenRaft's suite. What was acknowledged must
-//! survive. Of the call that was in progress, a prefix may.
+//! Runs each case of OpenRaft's storage test suite with a power cut at each of its changes to the
+//! disk. Acknowledged data must survive. A call in progress may survive up to any of its steps. A
+//! `Rig` is a simulated disk with the stores on it; it tracks the allowed outcomes in `expected`.
 
 use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, Pattern};
 
 use crate::reopen::Rig;
 use crate::{cases, run};
 
-/// What the cuts of one case came to.
+/// The outcomes of the power cuts, over all cases.
 #[derive(Default)]
 struct Tally {
     cuts: u64,
-    /// Something was on its way, and is there.
+    /// Cuts after which an unacknowledged change was found.
     survived: u64,
-    /// Something was on its way, and is gone.
+    /// Cuts that lost the whole change in progress.
     lost: u64,
 }
 
+/// Which unsynced changes survive the `n`th cut: none, all or a random subset, in turn.
 fn fates(n: u64) -> Fates {
     match n % 3 {
         0 => Fates::Lose,
@@ -24,7 +26,8 @@ fn fates(n: u64) -> Fates {
     }
 }
 
-/// Cuts the power at the `nth` operation; `false` if the case ended before.
+/// Runs `case` with a power cut at its `nth` operation, then reopens and checks the log. Returns
+/// `false` if the case has fewer operations.
 fn cut(case: &'static str, nth: u64, point: CrashPoint, tally: &mut Tally) -> bool {
     let rig = Rig::new();
     rig.disk.arm_crash(CrashTrigger {
@@ -33,17 +36,16 @@ fn cut(case: &'static str, nth: u64, point: CrashPoint, tally: &mut Tally) -> bo
         point,
     });
     let opened = rig.open();
-    let ended = match opened {
+    let passed = match opened {
         Ok((log, machine)) => {
-            // Cases assert what only a healthy store can give: once the power
-            // is gone they may panic, or find the error that they look for.
+            // The cases assume a healthy store, so they may panic once the power is cut.
             let case = std::panic::AssertUnwindSafe(|| run(cases::run(case, log, machine)));
             std::panic::catch_unwind(case).is_ok_and(|result| result.is_ok())
         }
         Err(_) => false,
     };
     if !rig.disk.crash_fired() {
-        assert!(ended, "{case} fails without a power cut");
+        assert!(passed, "{case} fails without a power cut");
         return false;
     }
     rig.disk.power_cut(&fates(nth));
@@ -81,5 +83,6 @@ fn a_power_cut_in_a_case_takes_nothing_that_was_acknowledged() {
         "{} cuts; what was on its way survived {} and was lost {}",
         tally.cuts, tally.survived, tally.lost
     );
+    // Guards against a vacuous test: both outcomes must be common.
     assert!(tally.cuts > 1000 && tally.survived > 50 && tally.lost > 50);
 }

@@ -1,5 +1,5 @@
-//! After a failed sync, the waiting call and all later ones fail. What was acknowledged before is
-//! there after a restart.
+//! After a failed sync in the OpenRaft `LogStore`, the waiting call and all later writes fail. Data
+//! that was acknowledged before is still there after a restart.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +17,8 @@ type Log = LogStore<Types>;
 
 fn vote(term: u64) -> Vote<openraft::impls::leader_id_std::LeaderId<u64, u64>> {
     let leader = openraft::impls::leader_id_std::LeaderId { term, voted_for: 1 };
-    Vote::from_leader_id(leader, false)
+    let is_committed = false;
+    Vote::from_leader_id(leader, is_committed)
 }
 
 async fn append(log: &mut Log, index: u64) -> io::Result<()> {
@@ -28,7 +29,7 @@ fn open(disk: &SimFs) -> Log {
     open_log(&disk.boot(), Path::new("/")).expect("it opens")
 }
 
-/// The next sync of this file fails, then the disk is well again.
+/// Makes only the next sync of a file that matches this pattern fail.
 fn fail(disk: &SimFs, file: &str, fault: FaultKind) {
     disk.arm_fail(FailTrigger {
         pattern: format!("sync:{file}").parse().expect("a pattern"),
@@ -58,7 +59,7 @@ fn a_failed_sync_of_the_log_fails_everything_after_it() {
                 log.save_vote(&vote(1)).await.unwrap();
                 append(&mut log, 0).await.unwrap();
                 append(&mut log, 1).await.unwrap();
-                // The segment has its name since its first sync.
+                // The segment file got its final name with the first append, so this matches it.
                 fail(&disk, "log-*", fault);
                 append(&mut log, 2).await.unwrap_err();
                 assert_eq!(disk.disarm_fails(), 0, "the fault was met");
@@ -67,7 +68,7 @@ fn a_failed_sync_of_the_log_fails_everything_after_it() {
                 log.truncate_after(None).await.unwrap_err();
                 drop(log);
 
-                // Without a reboot: the cache reads well, unless it is evicted.
+                // After a kill, the page cache may still show entry 2, unless it is evicted.
                 disk.kill();
                 if evicts {
                     disk.evict();
@@ -76,7 +77,7 @@ fn a_failed_sync_of_the_log_fails_everything_after_it() {
                 let (indexes, term) = found(&mut log).await;
                 assert!(indexes == [0, 1] || indexes == [0, 1, 2], "{indexes:?}");
                 assert_eq!(term, Some(1));
-                // What it shows now is durable.
+                // All that the reopened log shows must survive a power cut.
                 let next = indexes.len() as u64;
                 append(&mut log, next).await.unwrap();
                 drop(log);

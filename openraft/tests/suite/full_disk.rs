@@ -32,7 +32,8 @@ fn a_log_on_a_full_disk_can_be_dropped() {
     });
 }
 
-/// Small entries take memory, too.
+/// Even empty entries take memory, so appends must wait at some point. They must do so by returning
+/// `Pending`, not by blocking the thread.
 #[test]
 fn an_append_that_has_to_wait_for_space_blocks_nobody() {
     run(async {
@@ -52,7 +53,7 @@ fn an_append_that_has_to_wait_for_space_blocks_nobody() {
     });
 }
 
-/// Though entries wait for space: it is the purge that makes some.
+/// A purge must not queue up behind appends that wait for space: it frees that space.
 #[test]
 fn a_log_that_has_filled_its_disk_can_be_purged() {
     run(async {

@@ -1,6 +1,6 @@
-//! OpenRaft's own suite for stores, on a real directory and on a simulated
-//! disk; and what it lacks: reopening after each case, and a power cut at each
-//! file operation of each.
+//! Runs OpenRaft's own storage test suite on our stores, on a real and on a simulated disk. The
+//! modules add tests that the suite lacks, such as reopening after each case and a power cut at
+//! each file operation. They share the helpers in this file.
 
 mod cases;
 mod committed;
@@ -43,7 +43,7 @@ openraft::declare_raft_types!(
 
 type Machine = StateMachine<Types, Tally>;
 
-/// Small segments and no cache to speak of: entries are read from files.
+/// Small segments and a tiny cache, so that entries are read from files.
 fn options() -> Options {
     Options {
         segment_bytes: 2048,
@@ -90,7 +90,8 @@ async fn append(log: &mut LogStore<Types>, entries: Vec<EntryOf<Types>>) -> io::
     flushed.await.map_err(io::Error::other)?
 }
 
-/// Sleeps take no time: the suite sleeps only for stores that purge later.
+/// Runs `work` with tokio's clock paused, so sleeps take no time. The suite sleeps only to wait for
+/// stores that purge in the background.
 fn run<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -138,7 +139,7 @@ fn the_suite_passes_on_a_simulated_disk() {
     run(Suite::test_all(Simulated)).unwrap();
 }
 
-/// As an application runs it: several workers, and sleeps that last.
+/// With a runtime like an application's: several worker threads, and real sleeps.
 #[test]
 fn the_suite_passes_on_a_runtime_of_several_threads() {
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -1,5 +1,5 @@
-//! What a reader returns at once is one log, also if another leader's entries take the
-//! place of some of it in the middle of the read.
+//! One call of a log reader must never return a mixture of two logs. The test pauses a read
+//! halfway, replaces most entries with those of a new leader, and lets the read finish.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
@@ -21,7 +21,7 @@ fn entries_that_are_read_at_once_are_of_one_log() {
         .build();
     let (reached, is_reached) = channel();
     let (go, may_go) = channel();
-    // The read that uses up `reads_left` reports that, and waits until it may go on.
+    // The file read that takes `reads_left` to 0 signals `reached`, then waits for `go`.
     let reads_left = Arc::new(AtomicUsize::new(usize::MAX));
     let (left, may_go) = (reads_left.clone(), Mutex::new(may_go));
     let fs: Arc<dyn Fs> = Arc::new(hooked(Arc::new(OsFs), move |call| {
@@ -36,7 +36,7 @@ fn entries_that_are_read_at_once_are_of_one_log() {
         let mut log = open_log(&fs, dir.path()).unwrap();
         append(&mut log, entries(1, 0..LAST, 1000)).await.unwrap();
         let mut reader = log.get_log_reader().await;
-        // More than one piece was read by then, and not all.
+        // Pause at the eighth file read: some of the entries are read by then, but not all.
         reads_left.store(8, Ordering::SeqCst);
         let read = tokio::spawn(async move { reader.try_get_log_entries(0..LAST).await });
         tokio::task::spawn_blocking(move || is_reached.recv().unwrap())
@@ -48,9 +48,9 @@ fn entries_that_are_read_at_once_are_of_one_log() {
         go.send(()).unwrap();
         let read = read.await.unwrap().unwrap();
         let terms: Vec<_> = read.iter().map(|e| e.log_id().leader_id.term).collect();
-        let is_one = |at: u64| terms[100..].iter().all(|&term| term == at);
+        let all_of_term = |at: u64| terms[100..].iter().all(|&term| term == at);
         assert!(
-            is_one(1) || is_one(2),
+            all_of_term(1) || all_of_term(2),
             "entry 100 is of term {}, the last of {}",
             terms[100],
             terms[terms.len() - 1]

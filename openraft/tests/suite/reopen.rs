@@ -1,4 +1,5 @@
-//! After each case the stores are opened again, and hold what they held.
+//! Runs each case of OpenRaft's storage suite, kills the process or cuts the power, and reopens the
+//! stores. The log must hold exactly what was acknowledged, as tracked by its wrapper `Witness`.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -15,7 +16,7 @@ use crate::{Machine, Types, cases, open_log, open_machine, run, to_storage};
 
 const DIR: &str = "/";
 
-/// One simulated disk with the two stores on it.
+/// One simulated disk for the log store and the state machine (`Machine`).
 pub struct Rig {
     pub disk: SimFs,
     pub fs: Arc<dyn Fs>,
@@ -38,7 +39,7 @@ impl Rig {
         Ok((Witness::new(log, self.expected.clone()), machine))
     }
 
-    /// What is in the log and which snapshot is there, after another start.
+    /// Reopens both stores in a new process. Returns the log's contents and the current snapshot.
     pub async fn found(&self) -> (Model, Option<SnapshotMetaOf<Types>>) {
         let fs = self.disk.boot();
         let mut log = open_log(&fs, Path::new(DIR)).expect("the log opens again");
@@ -59,7 +60,7 @@ impl StoreBuilder<Types, Witness, Machine> for Rig {
     }
 }
 
-/// Runs each case to its end, then `stop`s the machine.
+/// Runs each case to its end, crashes with `stop`, and checks the reopened log.
 fn after_each_case(stop: impl Fn(&SimFs)) {
     let mut entries = 0;
     for case in cases::NAMES {

@@ -1,4 +1,6 @@
-//! Snapshots: built, sent in pieces, and cut off at each file operation.
+//! Tests OpenRaft's snapshots on the engine: a transfer in pieces, and a power cut at each file
+//! operation of a build. A `Rig` is one simulated disk with a log and a state machine on it.
+//! `Rig::found` reopens both, and returns the log and the snapshot's metadata.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +20,7 @@ async fn apply(machine: &mut Machine, entries: impl IntoIterator<Item = EntryOf<
     machine.apply(stream::iter(entries)).await.unwrap();
 }
 
-/// A joint membership, then commands up to this index.
+/// Applies a joint membership, then commands up to the index `last`.
 async fn apply_up_to(machine: &mut Machine, last: u64) {
     let next = machine.applied_state().await.unwrap().0;
     let next = next.map_or(0, |id| id.index + 1);
@@ -78,7 +80,7 @@ fn a_snapshot_is_sent_in_pieces_and_restored() {
     });
 }
 
-/// Builds three snapshots; the ones that were acknowledged.
+/// Builds snapshots at 100, 200 and 300, until one fails. Returns those that were acknowledged.
 async fn build_three(rig: &Rig) -> std::io::Result<Vec<SnapshotMetaOf<Types>>> {
     let (_log, mut machine) = rig.open()?;
     let mut built = Vec::new();
@@ -95,6 +97,7 @@ async fn build_three(rig: &Rig) -> std::io::Result<Vec<SnapshotMetaOf<Types>>> {
 #[test]
 fn a_power_cut_leaves_the_snapshot_acknowledged_last_or_the_next() {
     let mut cuts = 0;
+    // Counts the cuts after which a snapshot survived that was not acknowledged yet.
     let mut early = 0;
     for nth in 1.. {
         let rig = Rig::new();

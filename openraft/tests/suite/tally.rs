@@ -1,11 +1,11 @@
-//! A state machine that counts.
+//! The state machine of this test suite. It only remembers which log indexes were applied.
 
 use afterimage_engine::store::SnapshotSource;
 use afterimage_openraft::{LogId, Machine};
 
 use crate::Types;
 
-/// How many entries were applied; a snapshot of it is of about that size.
+/// The applied indexes, as 8 little-endian bytes each. A snapshot is a copy of these bytes.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Tally {
     pub applied: Vec<u8>,

@@ -1,5 +1,5 @@
-//! Wraps the log store, and notes in a model what it was told and what it has acknowledged.
-//! `reopen.rs` and `crash.rs` compare that with what the next open finds.
+//! A test wrapper around the log store that mirrors each call in a model, and tracks which calls
+//! were acknowledged. `reopen.rs` and `crash.rs` compare the model with the reopened log.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -31,7 +31,7 @@ impl Model {
         }
     }
 
-    /// What is in a log.
+    /// Reads the actual contents of a log.
     pub async fn read(log: &mut LogStore<Types>) -> io::Result<Model> {
         let state = log.get_log_state().await?;
         let mut reader = log.get_log_reader().await;
@@ -45,6 +45,7 @@ impl Model {
         Ok(model)
     }
 
+    /// If an empty log starts above index 0, the indexes before its first entry count as purged.
     fn begin_before(&mut self, entry: &EntryOf<Types>) {
         if self.last().is_none()
             && let Some(before) = entry.index().checked_sub(1)
@@ -63,17 +64,17 @@ impl Model {
             return;
         }
         let agrees = (self.entries.get(&id.index)).is_some_and(|e| e.log_id() == id);
-        let behind = self.entries.split_off(&(id.index + 1));
-        self.entries = if agrees { behind } else { BTreeMap::new() };
+        let suffix = self.entries.split_off(&(id.index + 1));
+        self.entries = if agrees { suffix } else { BTreeMap::new() };
         self.purged = Some(id);
     }
 }
 
-/// What survives a crash must be one of these.
+/// After a crash, the log must equal `acknowledged` or one of `attempted`.
 #[derive(Debug, Default)]
 pub struct Expected {
     pub acknowledged: Model,
-    /// The steps of the operation on its way, each on top of the one before.
+    /// The state after each step of the call that is in progress.
     pub attempted: Vec<Model>,
 }
 
@@ -136,7 +137,7 @@ impl RaftLogStorage<Types> for Witness {
     {
         let entries: Vec<_> = entries.into_iter().collect();
         if let Some(first) = entries.first() {
-            // That a log begins in the middle is durable before its entries.
+            // The purge point of a log that starts above 0 becomes durable before its entries.
             self.attempt(|model| model.begin_before(first));
         }
         for entry in &entries {

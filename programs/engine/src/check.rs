@@ -1,4 +1,6 @@
-//! Whether a crash left what had been promised.
+//! The check that `afterimage test --server` runs on each crash state of the workload in `run.rs`.
+//! The store must hold every step that the workload printed as durable, and may hold part of the
+//! next. `model.rs` computes the allowed states.
 
 use std::io::BufRead;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,14 +14,16 @@ use crate::model::{Model, entry, machine};
 use crate::run::append;
 use crate::{Result, open};
 
-pub fn serve(mode: &str, goes_on: bool) -> Result<()> {
+/// Answers each line `DIR<TAB>ACKS` with `ok` or an error. `ACKS` is a file with the step numbers
+/// printed before the crash. `mode` is `direct` or `buffered`.
+pub fn serve(mode: &str, also_write: bool) -> Result<()> {
     for line in std::io::stdin().lock().lines() {
         let line = line?;
         let (dir, acks) = line.split_once('\t').ok_or("expected DIR<TAB>ACKS")?;
         let printed = std::fs::read_to_string(acks)?;
         let promised = printed.lines().last().map_or(Ok(0), str::parse)?;
         let checked = catch_unwind(AssertUnwindSafe(|| {
-            check(mode, Path::new(dir), promised, goes_on)
+            check(mode, Path::new(dir), promised, also_write)
         }));
         match checked {
             Ok(Ok(())) => println!("ok"),
@@ -30,7 +34,7 @@ pub fn serve(mode: &str, goes_on: bool) -> Result<()> {
     Ok(())
 }
 
-fn check(mode: &str, dir: &Path, promised: u64, goes_on: bool) -> Result<()> {
+fn check(mode: &str, dir: &Path, promised: u64, also_write: bool) -> Result<()> {
     let mut model = Model::default();
     for number in 1..=promised {
         model = model.after(model.next(number));
@@ -52,11 +56,11 @@ fn check(mode: &str, dir: &Path, promised: u64, goes_on: bool) -> Result<()> {
         .into());
     };
 
-    if !goes_on {
+    if !also_write {
         return Ok(());
     }
 
-    // It goes on from there, and all of it is there at the next start.
+    // The recovered store must accept new entries, and still have them after a reopen.
     let threads = Threads::start(store)?;
     state.term += 1;
     state.log.extend([state.term; 2]);
@@ -69,7 +73,7 @@ fn check(mode: &str, dir: &Path, promised: u64, goes_on: bool) -> Result<()> {
     }
 }
 
-/// What the store holds; the terms of purged entries are 0.
+/// Reads the store into a model, and verifies its data. The terms of purged entries are 0.
 fn read(store: &Store, report: &Report) -> Result<Model> {
     let mut log = vec![0; report.first_index.0 as usize - 1];
     for index in report.first_index.0..=report.last_index.0 {

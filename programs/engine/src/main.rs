@@ -1,8 +1,12 @@
-//! Afterimage's own engine as a process: its threads, on the real filesystem.
+//! The engine with its real threads and files, as a program for `afterimage test` to crash-test.
 //!
-//! `case-engine run MODE COUNT` carries out steps 1 to COUNT in ./log and prints each number
-//! when all of the step is durable. `case-engine check MODE` answers lines `DIR<TAB>ACKS`, and
-//! writes to the store to see that it goes on; `case-engine open MODE` only opens it.
+//! - `case-engine run MODE COUNT` carries out steps 1 to COUNT of `model.rs` in ./log, and prints
+//!   each step's number once it is durable.
+//! - `case-engine check MODE` reads lines `DIR<TAB>ACKS`: the files after a crash, and a file with
+//!   the output of `run` until then. It checks the store's contents, and that it still takes
+//!   writes.
+//! - `case-engine open MODE` does the same without the writes.
+//!
 //! MODE is `direct` (`OsFs`) or `buffered` (`OsBuffered`).
 
 mod check;

@@ -1,4 +1,5 @@
-//! What each step does, and what a store may hold when it is cut short.
+//! The steps of the workload that tests the engine as a real process, and the states that a crash
+//! during each step may leave. `run.rs` carries out the steps; `check.rs` checks the states.
 
 use afterimage_engine::{
     Entry, EntryKind, HardState, Index, Membership, NodeId, SnapshotMeta, Term,
@@ -14,20 +15,21 @@ pub struct Model {
     pub snapshot: u64,
 }
 
+/// One step of the workload. All numbers are counts of entries.
 #[derive(Debug, Clone, Copy)]
 pub enum Step {
     Append(u64),
-    /// So many callers append an entry each, and wait at the same time.
+    /// Several callers append one entry each, and wait at the same time.
     Together(u64),
-    /// So many entries without a sync each, and one for all of them.
+    /// Appends entries without a sync, then syncs once.
     Unsynced(u64),
-    /// A new leader's entries replace so many of the last ones.
+    /// Begins a new term, and replaces the `last` entries with `by` new ones.
     Replace {
         last: u64,
         by: u64,
     },
     Truncate(u64),
-    /// A snapshot of all but the last entry, while so many others are appended.
+    /// Saves a snapshot of all but the last entry, while more entries are appended.
     SnapshotBeside(u64),
     Reopen,
 }
@@ -94,7 +96,7 @@ impl Model {
         states.pop().unwrap_or_default()
     }
 
-    /// With one entry more, with two, and so on.
+    /// The states after appending 1, 2, ... `count` entries.
     fn grown(&self, count: u64) -> impl Iterator<Item = Model> {
         let mut model = self.clone();
         (0..count).map(move |_| {
@@ -103,7 +105,6 @@ impl Model {
         })
     }
 
-    /// The last entries of the log.
     pub fn tail(&self, count: u64) -> Vec<Entry> {
         let entry = |index: u64| entry(index, self.log[index as usize - 1]);
         (self.last() - count + 1..=self.last()).map(entry).collect()
@@ -141,12 +142,12 @@ pub fn entry(index: u64, term: u64) -> Entry {
     }
 }
 
-/// The state machine at this index.
+/// The data of the snapshot that ends at `index`.
 pub fn machine(index: u64) -> Vec<u8> {
     bytes(index, 3_000 + index as usize % 5 * 3_000)
 }
 
-/// Never zero, so that what is missing shows.
+/// Deterministic data without zero bytes, so that a lost write, which reads as zeros, is noticed.
 fn bytes(seed: u64, len: usize) -> Vec<u8> {
     (0..len as u64)
         .map(|at| (at * 7 + at / 256 + seed) as u8 | 1)

@@ -1,4 +1,5 @@
-//! The program that is recorded.
+//! `case-engine run`: the workload that is recorded. It runs the steps of `model.rs` on a store,
+//! and prints each step's number once it is durable. After a crash, `check.rs` checks these steps.
 
 use std::path::Path;
 
@@ -27,6 +28,7 @@ pub fn run(mode: &str, count: u64) -> Result<()> {
     Ok(threads.close()?)
 }
 
+/// Runs one step. `after` is the model after the step, and so has the entries to append.
 fn carry_out(threads: &Threads, step: Step, after: &Model) -> Result<()> {
     match step {
         Step::Append(count) => append(threads, None, after.tail(count))?,
@@ -72,7 +74,7 @@ fn carry_out(threads: &Threads, step: Step, after: &Model) -> Result<()> {
     Ok(())
 }
 
-/// Durable when it returns.
+/// Appends a batch, and waits until it is durable.
 pub fn append(threads: &Threads, hard_state: Option<HardState>, entries: Vec<Entry>) -> Result<()> {
     let ticket = threads.append(Batch {
         hard_state,

@@ -1,4 +1,5 @@
-//! fjall, whose journal is synced with each batch.
+//! The database fjall as a program for `afterimage test`, with its journal synced for each batch.
+//! `store::main` (in `programs/store`) provides the workload and the check after a crash.
 
 use std::path::Path;
 use std::process::ExitCode;

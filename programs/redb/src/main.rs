@@ -1,4 +1,5 @@
-//! redb with its default durability.
+//! Crash-tests the database redb with its default durability. This is only an adapter: the
+//! workload, the check and the command line are in `programs/store`.
 
 use std::path::Path;
 use std::process::ExitCode;

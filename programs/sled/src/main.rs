@@ -1,4 +1,5 @@
-//! sled, flushed after each batch.
+//! The database sled as a program for `afterimage test`, flushed after each batch. `store::main`
+//! (in `programs/store`) provides the workload and the check after a crash.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -13,7 +14,7 @@ impl Store for Sled {
         let config = sled::Config::new()
             .path(dir.join("db"))
             .flush_every_ms(None);
-        // Its threads may hold the lock a little longer than the last handle lives.
+        // On a reopen, sled's background threads may still hold the previous handle's file lock.
         for _ in 0..1000 {
             match config.open() {
                 Err(error) if error.to_string().contains("could not acquire lock") => {

@@ -1,10 +1,10 @@
-//! A key-value store under test, written and checked in transactions that follow from their
-//! numbers. `store.py` is the same for Python.
+//! The shared workload and check for crash-testing key-value stores: implement [`Store`], and call
+//! `main`. A transaction's content is derived from its number. `store.py` is the same for Python.
 //!
-//! `BINARY run COUNT` commits transactions 1 to COUNT in the current directory and prints each
-//! number when the store has promised that the transaction is durable. `BINARY check` answers
-//! lines `DIR<TAB>ACKS`: what a crash left must be the state after the last printed transaction,
-//! or after the one that was under way, and the store must go on working.
+//! `BINARY run COUNT` commits transactions 1 to COUNT in the current directory, and prints each
+//! number once it is durable. `BINARY check` reads lines `DIR<TAB>ACKS`: the files after a crash,
+//! and a file with the output until then. The store must hold the state after the last printed
+//! transaction or the next one, and must still accept writes.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -18,14 +18,14 @@ pub type State = BTreeMap<u64, Vec<u8>>;
 /// Puts and deletes (`None`).
 pub type Changes = BTreeMap<u64, Option<Vec<u8>>>;
 
-/// What the program of a case implements.
+/// An adapter for the store under test.
 pub trait Store: Sized {
     /// Opens the store, or creates it.
     fn open(dir: &Path) -> Result<Self>;
-    /// All of it in one transaction, durable when this returns.
+    /// Applies the changes in one transaction, which must be durable on return.
     fn commit(&mut self, changes: &Changes) -> Result<()>;
     fn all(&mut self) -> Result<State>;
-    /// Whatever the store does now and then: a checkpoint, a compaction.
+    /// Periodic maintenance, such as a checkpoint or a compaction.
     fn compact(&mut self) -> Result<()> {
         Ok(())
     }
@@ -84,12 +84,12 @@ fn run<S: Store>(count: u64) -> Result<()> {
     store.close()
 }
 
-/// The error says what is wrong with the files in `dir`.
+/// Checks the files in `dir`. `promised` is the last transaction that was reported as durable.
 fn judge<S: Store>(dir: &Path, promised: u64) -> Result<()> {
     let mut store = S::open(dir).map_err(|error| format!("opening: {error}"))?;
     let mut state = store.all().map_err(|error| format!("reading: {error}"))?;
     if state != state_after(promised) && state != state_after(promised + 1) {
-        return Err(misses(&state, promised).into());
+        return Err(describe_mismatch(&state, promised).into());
     }
     let changes = Changes::from([
         (0, Some(b"after the crash".to_vec())),
@@ -107,7 +107,7 @@ fn judge<S: Store>(dir: &Path, promised: u64) -> Result<()> {
     store.close()
 }
 
-fn misses(found: &State, promised: u64) -> String {
+fn describe_mismatch(found: &State, promised: u64) -> String {
     match (0..promised)
         .rev()
         .find(|earlier| state_after(*earlier) == *found)

@@ -1,4 +1,5 @@
-//! tantivy: an index of one document a key, committed after each batch.
+//! The search index tantivy as a program for `afterimage test`: one document per key, committed
+//! after each batch. `store::main` (in `programs/store`) provides the workload and the check.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -25,7 +26,8 @@ impl Store for Tantivy {
         let key = schema.add_u64_field("key", INDEXED | STORED);
         let value = schema.add_bytes_field("value", STORED);
         let index = Index::open_or_create(MmapDirectory::open(dir)?, schema.build())?;
-        let writer = index.writer_with_num_threads(1, 15_000_000)?;
+        let (threads, memory_bytes) = (1, 15_000_000);
+        let writer = index.writer_with_num_threads(threads, memory_bytes)?;
         Ok(Tantivy {
             index,
             writer,

@@ -3,6 +3,9 @@
 //!
 //! A *state* is what one crash left on the disk. Each line that the program printed is a promise:
 //! `promised` is the number of lines before the crash, and the check gets them in the file `acks`.
+//!
+//! `explore.rs` makes the checker and calls `begin`. The search then uses it as a [`CrashChecker`].
+//! A [`Trouble`] means that checking itself does not work, not that a state is bad.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -31,15 +34,13 @@ pub(crate) struct Checker<'a> {
     rights: Rights<'a>,
     /// The check's message about the files from before the program started, if it rejects them.
     before: Option<String>,
-    /// How many failures did not count because of that.
+    /// How many failures were ignored because their message was like `before`.
     as_before: AtomicU64,
-    /// How many failures did not count because they are known.
+    /// How many failures were ignored because they match a `--known` text.
     set_aside: AtomicU64,
     root: TempDir,
     idle: Mutex<Vec<Slot<'a>>>,
-    /// The number of slots so far.
     slots: AtomicU64,
-    /// The number of states so far.
     states: AtomicU64,
     verdicts: Mutex<Verdicts>,
     trouble: Mutex<Option<Trouble>>,
@@ -50,8 +51,9 @@ pub(crate) struct Checker<'a> {
 /// Called with the progress. Returns whether to go on.
 pub(crate) type OnProgress<'a> = dyn Fn(&Progress) -> bool + Sync + 'a;
 
-/// What it takes to check one state at a time. Each thread that checks uses one.
+/// The resources for checking one state at a time. A thread takes one from `idle` for each check.
 struct Slot<'a> {
+    /// Sees which files the check opens or changes, so that verdicts and files can be reused.
     watch: Option<Watch>,
     unchanged: UnchangedFiles,
     acks: PathBuf,
@@ -87,8 +89,8 @@ impl<'a> Checker<'a> {
         })
     }
 
-    /// The check must accept the files as the program left them. If it rejects the files from
-    /// before the program started, that is no failure as long as nothing was promised.
+    /// Tries the check without a crash. It must accept `after`, the program's final files, twice.
+    /// If it rejects `before`, the initial files, that failure is ignored until the first promise.
     pub fn begin(&mut self, before: &SimFs, after: &SimFs) -> Result<(), Trouble> {
         let promised = self.printed.len();
         let first = self.check_again(after, promised);
@@ -123,12 +125,12 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// How many failures did not count because the check says the same about the files from before.
+    /// How many failures were ignored because the initial files fail in the same way.
     pub fn as_before(&self) -> u64 {
         self.as_before.load(Ordering::Relaxed)
     }
 
-    /// How many failures did not count because they are known.
+    /// How many failures were ignored because they match a `--known` text.
     pub fn set_aside(&self) -> u64 {
         self.set_aside.load(Ordering::Relaxed)
     }
@@ -157,7 +159,7 @@ impl<'a> Checker<'a> {
         })
     }
 
-    /// Runs the check on a state. `again`: even if its verdict is known.
+    /// Runs the check on a state, or returns a cached verdict. `again`: don't use the cache.
     fn ask(
         &self,
         slot: &mut Slot<'_>,
@@ -170,8 +172,8 @@ impl<'a> Checker<'a> {
             return Ok(verdict);
         }
         let (printed, acks) = self.acks(promised);
-        // The name is never used again: a server may close its files only when it has the next
-        // state, and then delete some of them by name.
+        // Never reuse a directory name: a long-running check (`--server`) may close its files only
+        // when it gets the next state, and then delete some of them by name.
         let state = self.states.fetch_add(1, Ordering::Relaxed);
         let dir = self.root.path().join(format!("state-{state}"));
         let mut put = |entry: &Entry, to: &Path| {
@@ -197,7 +199,7 @@ impl<'a> Checker<'a> {
         Ok(verdict)
     }
 
-    /// The verdict as it counts for the search. Trouble is no failure: it ends the search.
+    /// Like `ask`, but ignored failures pass. So does a `Trouble`, which is kept to end the search.
     fn verdict(&self, disk: &SimFs, promised: usize, again: bool) -> Verdict {
         let mut slot = self.slot();
         let mut ask = |promised| {
@@ -208,6 +210,7 @@ impl<'a> Checker<'a> {
                 })
         };
         let failure = ask(promised).err().filter(|message| {
+            // `--integrity` accepts a state that is right for fewer promises.
             let is_earlier_state =
                 self.explore.integrity && (0..promised).any(|earlier| ask(earlier).is_ok());
             !is_earlier_state && !self.is_excused(message, promised)
@@ -249,7 +252,7 @@ impl CrashChecker for Checker<'_> {
     }
 }
 
-/// A check on a copy of the files needs no change of its command.
+/// The hook with which `CheckRunner` adjusts the check's command. Nothing is needed here.
 fn unprepared(_: &mut Command) {}
 
 /// A temporary directory. It is in memory, if possible: thousands of states are written there.

@@ -1,5 +1,5 @@
-//! The process of a check: it has a limited time, says what is wrong in its last line, and leaves
-//! nothing running.
+//! Runs the user's check command with a timeout, and kills its process group afterwards. If it
+//! fails, the last line of its output is the failure message.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -26,7 +26,7 @@ pub(super) struct ProcessGroup {
     status: Option<ExitStatus>,
 }
 
-/// Runs a command to its end. An error means that it could not be run.
+/// The outer error means that the command could not be run; the `Verdict` is the check's result.
 pub(super) fn run(command: &mut Command, limit: Duration) -> io::Result<Verdict> {
     // The output goes to a file, not to a pipe: a check that prints much must not wait for a
     // reader.
@@ -41,7 +41,8 @@ pub(super) fn run(command: &mut Command, limit: Duration) -> io::Result<Verdict>
 }
 
 impl ProcessGroup {
-    /// Ctrl-C does not reach the new group. A check that died of it would look like a failed one.
+    /// Starts a new process group, which Ctrl-C does not reach: an interrupted check would look
+    /// like a failed one.
     pub fn start(command: &mut Command) -> io::Result<Self> {
         Ok(ProcessGroup {
             leader: command.process_group(0).spawn()?,
@@ -72,7 +73,7 @@ impl ProcessGroup {
     }
 
     fn kill(&mut self) -> io::Result<ExitStatus> {
-        // Once the leader was waited for, its number may belong to another group.
+        // Once the leader is reaped, its pid may be reused by another group.
         if let Some(status) = self.status {
             return Ok(status);
         }

@@ -1,4 +1,5 @@
-//! Runs the user's check on a directory, in whichever form the user gave it.
+//! Runs the user's check on a directory that holds the files of one crash state. The check is a
+//! command, a long-running server, a restart of the program itself, or a Rust function.
 
 use std::ffi::OsString;
 use std::io;
@@ -17,7 +18,7 @@ pub(crate) struct CheckRunner<'a> {
     limit: Duration,
     /// Changes each command before it is started.
     prepare: &'a (dyn Fn(&mut Command) + Sync),
-    /// The running check, if it is one that checks many states.
+    /// The process of a `Check::Server`, which is kept running between states.
     server: Option<Server>,
 }
 
@@ -36,9 +37,10 @@ impl<'a> CheckRunner<'a> {
         }
     }
 
-    /// `acks`: a file with the lines in `printed`.
+    /// `printed`: the program's output up to the crash. `acks`: a file with the same lines.
+    /// `Ok(Err(..))` means that the check failed; `Err`, that it could not be run properly.
     pub fn run(&mut self, dir: &Path, acks: &Path, printed: &[String]) -> Result<Verdict, Trouble> {
-        let start = |command: &str| {
+        let trouble = |command: &str| {
             let command = command.to_owned();
             move |source| Trouble::Start { command, source }
         };
@@ -47,7 +49,7 @@ impl<'a> CheckRunner<'a> {
                 let mut command = shell(check);
                 command.arg(dir).arg(acks).stdin(Stdio::null());
                 (self.prepare)(&mut command);
-                run(&mut command, self.limit).map_err(start(check))?
+                run(&mut command, self.limit).map_err(trouble(check))?
             }
             Check::Server(check) => {
                 let mut server = if let Some(server) = self.server.take() {
@@ -55,9 +57,9 @@ impl<'a> CheckRunner<'a> {
                 } else {
                     let mut command = shell(check);
                     (self.prepare)(&mut command);
-                    Server::start(command).map_err(start(check))?
+                    Server::start(command).map_err(trouble(check))?
                 };
-                match server.ask(dir, acks, self.limit).map_err(start(check))? {
+                match server.ask(dir, acks, self.limit).map_err(trouble(check))? {
                     Answer::Verdict(verdict) => {
                         self.server = Some(server);
                         verdict
@@ -70,23 +72,23 @@ impl<'a> CheckRunner<'a> {
                 let name = program
                     .first()
                     .map_or("".into(), |name| name.to_string_lossy());
-                let mut command = restart_command(program, dir).map_err(start(&name))?;
+                let mut command = restart_command(program, dir).map_err(trouble(&name))?;
                 (self.prepare)(&mut command);
-                run(&mut command, self.limit).map_err(start(&name))?
+                run(&mut command, self.limit).map_err(trouble(&name))?
             }
             Check::Function(check) => panics::caught(|| check(dir, printed)).flatten(),
         };
-        // The path of the directory is not part of what is wrong with the files.
+        // Mask the temporary path, so that equal failures have equal messages.
         Ok(verdict.map_err(|message| message.replace(&*dir.to_string_lossy(), "DIR")))
     }
 }
 
-/// The program as it was started, but on other files.
+/// The program's original command line, with `dir` as its directory.
 fn restart_command(program: &[OsString], dir: &Path) -> io::Result<Command> {
     let command = crate::run::command(program, &std::env::current_dir()?, dir);
     let mut command = command.ok_or(io::ErrorKind::InvalidInput)?;
-    // If the input is a file, it is read from its start again. A terminal or a pipe has nothing
-    // more.
+    // If our stdin is a file, the program reads it again from the start. Input from a terminal or a
+    // pipe can't be repeated.
     command.stdin(match std::fs::metadata("/proc/self/fd/0") {
         Ok(stdin) if stdin.is_file() => open("/proc/self/fd/0")?.into(),
         _ => Stdio::null(),

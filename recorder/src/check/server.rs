@@ -1,5 +1,6 @@
-//! A check that keeps running. For each state, it reads the path of the files, and answers with one
-//! line.
+//! Runs the user's check as one long-lived process (`--server`). For each crash state it is sent a
+//! line `DIR<TAB>ACKS`: the directory with the files, and the file of the lines printed before the
+//! crash. It answers with one line: `ok`, or what is wrong.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -17,17 +18,17 @@ pub(super) struct Server {
     processes: ProcessGroup,
     questions: ChildStdin,
     answers: ChildStdout,
-    /// What it has printed after the last line that was taken.
+    /// Output of the server that was read, but not yet returned as a line.
     unread: Vec<u8>,
-    /// What it has written to standard error since its last answer.
+    /// The server's standard error since its last answer.
     errors: File,
 }
 
 pub(super) enum Answer {
     Verdict(Verdict),
-    /// The server died or hangs, which counts against the files. It can't be asked again.
+    /// The server died or timed out, which counts as a failed check. It can't be asked again.
     Broken(String),
-    /// A second line in one answer. It would be taken for the next answer.
+    /// The server printed an extra line, which would be mistaken for the next answer.
     Surplus(String),
 }
 
@@ -47,14 +48,14 @@ impl Server {
     }
 
     pub fn ask(&mut self, dir: &Path, acks: &Path, limit: Duration) -> io::Result<Answer> {
-        if let Some(surplus) = self.line(now())? {
+        if let Some(surplus) = self.next_line(now())? {
             return Ok(Answer::Surplus(surplus));
         }
         let deadline = now() + limit;
         let question = format!("{}\t{}\n", dir.display(), acks.display());
         // If the server has died, no answer comes, and that is reported.
         let _ = self.questions.write_all(question.as_bytes());
-        let Some(answer) = self.line(deadline)? else {
+        let Some(answer) = self.next_line(deadline)? else {
             let status = self.processes.finish(deadline)?;
             return Ok(Answer::Broken(
                 match (status, last_line(&mut self.errors)?) {
@@ -64,7 +65,7 @@ impl Server {
                 },
             ));
         };
-        if let Some(surplus) = self.line(now())? {
+        if let Some(surplus) = self.next_line(now())? {
             return Ok(Answer::Surplus(surplus));
         }
         if self.errors.metadata()?.len() > 0 {
@@ -75,7 +76,7 @@ impl Server {
     }
 
     /// The next line that the server prints. `None`: it has ended, or the time is up.
-    fn line(&mut self, deadline: Instant) -> io::Result<Option<String>> {
+    fn next_line(&mut self, deadline: Instant) -> io::Result<Option<String>> {
         let mut bytes = [0; 4096];
         let mut is_late = false;
         loop {

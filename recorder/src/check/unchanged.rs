@@ -1,7 +1,7 @@
-//! Keeps the files that a check has not changed. Most of them are also part of the next state. They
-//! are moved there, which is faster than writing them again.
+//! Reuses real files from one crash state in the next, since moving them is faster than rewriting
+//! them. `checker.rs` calls `keep` after each check, and `move_to` when it lays out the next state.
 
-#![allow(clippy::disallowed_methods)] // Real files are what is kept.
+#![allow(clippy::disallowed_methods)] // This module works on real files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,8 +16,8 @@ pub(super) struct UnchangedFiles {
     dir: PathBuf,
     /// The kept files, by length and hash.
     files: BTreeMap<(u64, u64), PathBuf>,
-    /// The number of the last file. Each one gets a new name.
-    last: u64,
+    /// A counter from which each kept file gets a unique name in `dir`.
+    last_name: u64,
 }
 
 impl UnchangedFiles {
@@ -25,18 +25,18 @@ impl UnchangedFiles {
         UnchangedFiles {
             dir,
             files: BTreeMap::new(),
-            last: 0,
+            last_name: 0,
         }
     }
 
-    /// Moves a kept file with the same bytes to `to`, if there is one.
+    /// Moves a kept file with the contents of `entry` to `to`. `false`: the caller must write it.
     pub fn move_to(&mut self, entry: &Entry, to: &Path) -> bool {
-        let file = content(entry).and_then(|content| self.files.remove(&content));
+        let file = content_key(entry).and_then(|content_key| self.files.remove(&content_key));
         file.is_some_and(|file| fs::rename(file, to).is_ok())
     }
 
-    /// Keeps the files of a state that was checked, except those in `changed`. Files that were kept
-    /// before and are not part of this state are dropped, because they are not needed soon.
+    /// Moves the files of a checked state out of `dir`, except hard links and those that the check
+    /// has `changed` (sorted ids). Files that were kept earlier and not reused are deleted.
     pub fn keep(&mut self, dir: &Path, entries: &[Entry], changed: &[u64]) {
         let old = std::mem::take(&mut self.files);
         if !old.is_empty() {
@@ -48,25 +48,25 @@ impl UnchangedFiles {
             *links.entry(entry.id).or_default() += 1;
         }
         for entry in entries {
-            let Some(content) = content(entry) else {
+            let Some(content_key) = content_key(entry) else {
                 continue;
             };
             if links[&entry.id] > 1 || changed.binary_search(&entry.id).is_ok() {
                 continue;
             }
-            self.last += 1;
-            let file = self.dir.join(self.last.to_string());
+            self.last_name += 1;
+            let file = self.dir.join(self.last_name.to_string());
             let moved = fs::create_dir_all(&self.dir)
                 .and_then(|()| fs::rename(dir.join(&entry.path), &file));
             if moved.is_ok() {
-                self.files.insert(content, file);
+                self.files.insert(content_key, file);
             }
         }
     }
 }
 
 /// The length and hash of a file, if it is long enough to be kept.
-fn content(entry: &Entry) -> Option<(u64, u64)> {
+fn content_key(entry: &Entry) -> Option<(u64, u64)> {
     match entry.kind {
         Kind::File { len, hash } if len >= LEN_MIN => Some((len, hash)),
         _ => None,

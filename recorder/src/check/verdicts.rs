@@ -1,5 +1,5 @@
-//! Remembers the verdicts of a check. If two states differ only in files that the check did not
-//! open, it can't tell them apart, so one run is enough for both.
+//! Caches the verdicts of the user's check. If two states differ only in the contents of files that
+//! the check did not open, it can't tell them apart, so one run is enough for both.
 //!
 //! A *state* is what a crash left: the `entries` of the disk, and how many lines the program had
 //! printed by then (`promised`).
@@ -13,7 +13,7 @@ use super::Verdict;
 
 #[derive(Default)]
 pub(super) struct Verdicts {
-    /// By a hash of all that a process sees without opening a file, and of what was promised.
+    /// Keyed by `hash_of_listing`.
     states: BTreeMap<u64, Vec<Opened>>,
 }
 
@@ -33,7 +33,7 @@ impl Verdicts {
         })
     }
 
-    /// `files`: the numbers of the files that the check has opened, in order.
+    /// Stores the verdict of a run. `files`: the sorted `Entry::id`s of the files that it opened.
     pub fn add(&mut self, entries: &[Entry], promised: usize, files: Vec<u64>, verdict: Verdict) {
         let contents = hash_of_contents(entries, &files);
         let state = self
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn files_that_were_not_opened_do_not_change_the_verdict() {
         let mut verdicts = Verdicts::default();
-        let state = |one, other| [file(1, 10, one), file(2, 10, other)];
+        let state = |opened_hash, other_hash| [file(1, 10, opened_hash), file(2, 10, other_hash)];
         let wrong = Err("wrong".to_owned());
         verdicts.add(&state(7, 7), 1, vec![1], wrong.clone());
         assert_eq!(verdicts.get(&state(7, 8), 1), Some(wrong));

@@ -1,4 +1,6 @@
-//! Finds out which files a check opens or changes, through the kernel's `inotify`.
+//! Finds out with `inotify` which files of a crash state the user's check opens or changes. States
+//! that differ only in unopened files then need one check, and unchanged files can be reused.
+//! `checker.rs` calls `begin` before the check, and `touched` after it.
 
 use std::collections::BTreeMap;
 use std::mem::MaybeUninit;
@@ -11,7 +13,7 @@ use rustix::fs::inotify::{CreateFlags, ReadFlags, Reader, WatchFlags, add_watch,
 /// With more files than this, watching them would cost more than it saves.
 const FILES_MAX: usize = 1_000;
 
-/// What was done to the files of a state. The lists have the numbers of the files, in order.
+/// The files that a check used, as sorted ids of the simulated disk (`Entry::id`).
 #[derive(Default)]
 pub(super) struct Touched {
     pub opened: Vec<u64>,
@@ -22,7 +24,7 @@ pub(super) struct Touched {
 /// Watches the files themselves, not their names, because a check may move them.
 pub(super) struct Watch {
     events: OwnedFd,
-    /// For each watch, the number of its file on the simulated disk.
+    /// The file id for each watch descriptor.
     files: BTreeMap<i32, u64>,
 }
 
@@ -58,8 +60,8 @@ impl Watch {
         })
     }
 
-    /// What was done since `begin`; `None` if some of it is not known. `has_ended`: all files that the
-    /// check has opened are closed.
+    /// The files used since `begin`; `None` if inotify lost events. `has_ended`: the check has
+    /// closed all its files.
     pub fn touched(&mut self, has_ended: bool) -> Option<Touched> {
         let mut touched = Touched::default();
         let files = std::mem::take(&mut self.files);

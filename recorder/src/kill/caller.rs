@@ -1,6 +1,6 @@
-//! Reads what the arguments of a system call mean. They are numbers and addresses of the thread
-//! that makes the call: the [`Caller`]. It is stopped before the call, so `/proc` shows its open
-//! files, its memory and its directory.
+//! Resolves the raw arguments of a system call (descriptors and pointers) to files and paths.
+//! `tracer.rs` has stopped the calling thread, the [`Caller`], before the call, so `/proc` shows
+//! its open files, its memory and its working directory.
 
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -16,18 +16,18 @@ use rustix::process::Pid;
 pub struct Watched {
     /// The path without symbolic links.
     dir: PathBuf,
-    /// The file that gets the program's error output. It may be in the directory.
-    errors: Option<(u64, u64)>,
+    /// Device and inode of the program's stderr, which may be a file in `dir`.
+    stderr: Option<(u64, u64)>,
     /// The device that the program prints to.
     terminal: u64,
 }
 
 impl Watched {
     pub fn new(dir: &Path, terminal: &OwnedFd) -> io::Result<Watched> {
-        let errors = fs::metadata("/proc/self/fd/2").ok();
+        let stderr = fs::metadata("/proc/self/fd/2").ok();
         Ok(Watched {
             dir: dir.canonicalize()?,
-            errors: errors.map(|file| (file.dev(), file.ino())),
+            stderr: stderr.map(|file| (file.dev(), file.ino())),
             terminal: rustix::fs::fstat(terminal)?.st_rdev,
         })
     }
@@ -43,7 +43,7 @@ pub struct Caller<'a> {
 pub struct Open {
     /// Whether it is below the watched directory.
     pub is_below: bool,
-    /// Its path in messages.
+    /// Its path relative to the watched directory, for messages; empty if it is outside.
     pub shown: String,
     pub metadata: Metadata,
     /// Whether each write is synced.
@@ -51,7 +51,7 @@ pub struct Open {
     pub position: u64,
 }
 
-/// A path that was passed to a call.
+/// A path that was passed to a call. `shown` and `is_below` are as in `Open`.
 pub struct Name {
     /// The path under which this process finds the file.
     pub path: PathBuf,
@@ -64,13 +64,14 @@ impl Caller<'_> {
         Caller { thread, watched }
     }
 
-    /// An open file or directory below the watched directory, but not the error output.
+    /// Looks up the descriptor `file`; opens nothing. `None` unless it is a file or directory below
+    /// the watched directory, other than stderr.
     pub fn open(&self, file: u64) -> Option<Open> {
         let open = self.descriptor(file).ok()?;
         let kind = open.metadata.file_type();
         let is_file = kind.is_file() || kind.is_dir();
-        let is_errors = self.watched.errors == Some((open.metadata.dev(), open.metadata.ino()));
-        (open.is_below && is_file && !is_errors).then_some(open)
+        let is_stderr = self.watched.stderr == Some((open.metadata.dev(), open.metadata.ino()));
+        (open.is_below && is_file && !is_stderr).then_some(open)
     }
 
     /// Whether this is the file that the program prints to.
@@ -98,8 +99,8 @@ impl Caller<'_> {
         })
     }
 
-    /// A path that was passed to a call: its address, and the directory where it starts if it is
-    /// relative.
+    /// Resolves the arguments of a call like `openat`: `dir` is a descriptor or `AT_FDCWD`, and
+    /// `name` is the address of the path in the caller's memory.
     pub fn name(&self, dir: u64, name: u64) -> Option<Name> {
         self.find_name(dir, &self.string(name)?)
     }
@@ -127,7 +128,7 @@ impl Caller<'_> {
     pub fn below(&self, path: &Path) -> Option<String> {
         let path = path.strip_prefix(&self.watched.dir).ok()?.to_string_lossy();
         let shown = match path.strip_suffix(" (deleted)") {
-            // This is how the kernel shows a file without a name.
+            // The kernel shows an `O_TMPFILE` file as `#INODE (deleted)`.
             Some(path) if path.contains('#') => "a file without a name",
             Some(path) => path,
             None if path.is_empty() => ".",

@@ -1,5 +1,8 @@
-//! Predicts what a system call will do to the files below the watched directory. The call is known
-//! by its number and its arguments.
+//! Predicts what a system call will do to the files below the watched directory. `tracer.rs` calls
+//! `plan` before the call runs, so that it can kill the program right before an operation.
+//!
+//! The `u64` arguments are raw registers: a `file` or `dir` is a descriptor, a `name` the address
+//! of a path. `self.open` and `self.name` (`caller.rs`) only look them up in the traced process.
 
 use std::fs;
 use std::io;
@@ -56,11 +59,11 @@ const TCGETS2: u64 = 0x802c_542a;
 
 impl Caller<'_> {
     pub fn plan(&self, call: Call) -> Plan {
-        self.expect(in_new_form(call)).unwrap_or(Plan::Other)
+        self.predict(in_new_form(call)).unwrap_or(Plan::Other)
     }
 
-    /// `None`: the call fails because its arguments are invalid, or it changes nothing.
-    fn expect(&self, Call { number, args }: Call) -> Option<Plan> {
+    /// `None`: the call is going to fail, or changes nothing below the directory.
+    fn predict(&self, Call { number, args }: Call) -> Option<Plan> {
         let [a, b, c, d, e, f] = args;
         Some(match number {
             libc::SYS_write | libc::SYS_pwrite64 if c == 0 => Plan::Other,
@@ -111,12 +114,13 @@ impl Caller<'_> {
             libc::SYS_ioctl if (b == TCGETS || b == TCGETS2) && self.is_output(a) => {
                 Plan::Refuse(Errno::NOTTY)
             }
-            // The operations of these calls could not be seen.
+            // Asynchronous I/O would bypass the tracer.
             libc::SYS_io_uring_setup | libc::SYS_io_setup => Plan::Refuse(Errno::NOSYS),
             _ => Plan::Other,
         })
     }
 
+    /// `syncs`: the call itself asks for a sync after the write.
     fn write(&self, file: u64, syncs: bool) -> Option<Plan> {
         let file = self.open(file).filter(|file| file.metadata.is_file())?;
         let mut steps = vec![format!("write {}", file.shown)];
@@ -130,8 +134,7 @@ impl Caller<'_> {
         }))
     }
 
-    /// `from`: a file, and the address in memory of the position in it. If the address is 0, the
-    /// file's own position counts.
+    /// `from`: (source descriptor, pointer to the offset). Null means the file's position.
     fn copy(&self, from: (u64, u64), to: u64, len: u64) -> Option<Plan> {
         let source = self.descriptor(from.0).ok()?;
         let position = match from.1 {
@@ -178,6 +181,7 @@ impl Caller<'_> {
         creates.then(|| format!("{how} {}", name.shown).into())
     }
 
+    /// `from` and `to` are (dir, name), as in `link`.
     fn rename(&self, from: (u64, u64), to: (u64, u64), flags: u32) -> Option<Plan> {
         let (from, to) = (self.name(from.0, from.1)?, self.name(to.0, to.1)?);
         if from.is_below != to.is_below {
@@ -229,7 +233,7 @@ impl Caller<'_> {
         Some(format!("{how} {}", name.shown).into())
     }
 
-    /// The address has the name of a socket after two bytes that say which kind of address it is.
+    /// Binding a Unix socket creates a file. `address`: two bytes of family, then the path.
     fn bind(&self, address: u64, len: u64) -> Option<Plan> {
         const LEN_MAX: usize = size_of::<libc::sockaddr_un>();
         let len = usize::try_from(len).ok()?.min(LEN_MAX);

@@ -1,5 +1,5 @@
-//! Safe functions for the parts of `ptrace` that the tracer needs: it stops a thread at each system
-//! call, and can change the call.
+//! Safe wrappers of `ptrace`, with which `kill` stops a program at each system call. The order is
+//! `stop_at_start`, `follow_children`, and then `resume`, wait and `stop` in a loop.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -25,19 +25,18 @@ pub(super) enum Stop {
     Other,
 }
 
-/// The kernel's number for the processor that this was built for.
+/// The kernel's `AUDIT_ARCH_*` value for the target architecture.
 #[cfg(target_arch = "x86_64")]
-const PROCESSOR: u32 = 0xc000_003e;
+const AUDIT_ARCH: u32 = 0xc000_003e;
 #[cfg(target_arch = "aarch64")]
-const PROCESSOR: u32 = 0xc000_00b7;
+const AUDIT_ARCH: u32 = 0xc000_00b7;
 
 const GET_SYSCALL_INFO: c_int = 0x420e;
-const GET_REGISTERS: c_int = 0x4204;
-const SET_REGISTERS: c_int = 0x4205;
-const GENERAL_REGISTERS: usize = 1;
+const PTRACE_GETREGSET: c_int = 0x4204;
+const PTRACE_SETREGSET: c_int = 0x4205;
+const NT_PRSTATUS: usize = 1;
 
-/// Makes the command's process stop when its program begins. The thread that starts it can then
-/// follow it.
+/// Makes the child stop at its `exec`. The thread that spawns it becomes its tracer.
 pub(super) fn stop_at_start(command: &mut Command) {
     // SAFETY: a single system call, and no memory is allocated, which would not be
     // permitted between fork and exec.
@@ -55,7 +54,7 @@ pub(super) fn follow_children(process: Pid) -> io::Result<()> {
         | libc::PTRACE_O_TRACEEXEC
         | libc::PTRACE_O_EXITKILL;
     let process = process.as_raw_nonzero().get();
-    // SAFETY: it takes a number, and no memory.
+    // SAFETY: this request takes no pointers.
     unsafe {
         request(
             libc::PTRACE_SETOPTIONS as c_int,
@@ -70,11 +69,11 @@ pub(super) fn follow_children(process: Pid) -> io::Result<()> {
 /// thread gets the signal, unless that is 0.
 pub(super) fn resume(thread: Pid, signal: c_int) -> io::Result<()> {
     let thread = thread.as_raw_nonzero().get();
-    // SAFETY: it takes a number, and no memory.
+    // SAFETY: this request takes no pointers.
     unsafe { request(libc::PTRACE_SYSCALL as c_int, thread, 0, signal as usize) }
 }
 
-/// The number that a thread had before it started another program.
+/// At an `exec` event: the id that the thread had before the `exec`.
 pub(super) fn former_number(thread: Pid) -> io::Result<Option<Pid>> {
     let mut number: libc::c_ulong = 0;
     let thread = thread.as_raw_nonzero().get();
@@ -86,7 +85,7 @@ pub(super) fn former_number(thread: Pid) -> io::Result<Option<Pid>> {
     Ok(Pid::from_raw(number as i32))
 }
 
-/// `None` for a call of a program for another processor: there, the numbers mean other calls.
+/// Reads why a thread is stopped. `None` for another architecture, whose syscall numbers differ.
 pub(super) fn stop(thread: Pid) -> io::Result<Option<Stop>> {
     // `struct ptrace_syscall_info`: kind and processor, two addresses, and then number
     // and arguments or the result.
@@ -97,7 +96,7 @@ pub(super) fn stop(thread: Pid) -> io::Result<Option<Stop>> {
         let to = info.as_mut_ptr() as usize;
         request(GET_SYSCALL_INFO, thread, size_of_val(&info), to)?;
     }
-    if (info[0] >> 32) as u32 != PROCESSOR {
+    if (info[0] >> 32) as u32 != AUDIT_ARCH {
         return Ok(None);
     }
     let [_, _, _, first, rest @ ..] = info;
@@ -119,15 +118,15 @@ impl Registers {
     pub fn of(thread: Pid) -> io::Result<Registers> {
         // SAFETY: integers only, for which zeros are valid.
         let mut registers = unsafe { mem::zeroed() };
-        registers_request(GET_REGISTERS, thread, &mut registers)?;
+        registers_request(PTRACE_GETREGSET, thread, &mut registers)?;
         Ok(Registers(registers))
     }
 
     pub fn set(mut self, thread: Pid) -> io::Result<()> {
-        registers_request(SET_REGISTERS, thread, &mut self.0)
+        registers_request(PTRACE_SETREGSET, thread, &mut self.0)
     }
 
-    /// The same registers with arguments that no call accepts.
+    /// Sets the first four arguments to -1, so that a file operation fails without any effect.
     pub fn without_arguments(mut self) -> Registers {
         #[cfg(target_arch = "x86_64")]
         let args = [
@@ -166,7 +165,7 @@ fn registers_request(
     let thread = thread.as_raw_nonzero().get();
     // SAFETY: the range is that of the registers, which live as long as the call, and any
     // bytes are valid for them.
-    unsafe { request(which, thread, GENERAL_REGISTERS, &raw mut range as usize) }
+    unsafe { request(which, thread, NT_PRSTATUS, &raw mut range as usize) }
 }
 
 /// # Safety
@@ -174,7 +173,7 @@ fn registers_request(
 /// `address` and `data` must be what the request takes.
 unsafe fn request(which: c_int, thread: i32, address: usize, data: usize) -> io::Result<()> {
     // The system call itself is used, because its wrappers have different types in different libcs.
-    // SAFETY: as the caller says.
+    // SAFETY: guaranteed by the caller.
     match unsafe { libc::syscall(libc::SYS_ptrace, which, thread, address, data) } {
         -1 => Err(io::Error::last_os_error()),
         _ => Ok(()),

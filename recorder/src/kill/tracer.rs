@@ -1,5 +1,5 @@
-//! Follows all threads of a program through their system calls, counts the file operations, and
-//! kills the program at the chosen one.
+//! The ptrace loop of `afterimage kill`: follows all threads of a program through their system
+//! calls, counts the file operations in the watched directory, and kills it before the chosen one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -26,8 +26,8 @@ pub(super) fn run(
         program: command.get_program().to_string_lossy().into_owned(),
         source,
     })?;
-    // Only the program has its end of the terminal open now: when that closes, everything is
-    // printed.
+    // Close our copy of the program's end of the terminal, so that the reader of its output sees
+    // the end when the program exits.
     drop(command);
     let program = Pid::from_child(&child);
     let mut tracer = Tracer {
@@ -46,22 +46,22 @@ pub(super) fn run(
     followed
 }
 
-/// Waits for everything that this thread started or follows, and for nothing else of this process.
+/// Options to wait for all children and tracees of this thread, but not for those of other threads.
 fn own_threads() -> WaitOptions {
     WaitOptions::from_bits_retain((libc::__WALL | libc::__WNOTHREAD).cast_unsigned())
 }
 
 struct Tracer<'a> {
     watched: &'a Watched,
-    /// The number of the operation at which the program is killed.
+    /// The operation before which the program is killed, counted from 1. 0 means never.
     kill_at: u32,
     program: Pid,
     /// All threads, and what is to be done when their system call returns.
     threads: BTreeMap<NonZero<i32>, Inside>,
     /// The number of operations so far.
     done: u32,
-    /// The thread that is in an operation. There is only one at a time, because it is not known
-    /// before the end of an operation whether it counts.
+    /// The thread that is in a file operation. They run one at a time, because only the result
+    /// shows whether one counts. Calls that may wait for another thread are exempt.
     acting: Option<Pid>,
     /// Threads that wait for `acting`, stopped before their own operation.
     held: VecDeque<(Pid, Call)>,
@@ -73,8 +73,8 @@ enum Inside {
     /// The thread is in no system call, or in one that does not matter here.
     Other,
     Operation(Operation),
-    /// The call was made invalid. When it returns, the thread gets its registers back, with this
-    /// error.
+    /// The call must fail, so its arguments were made invalid. When it returns, the thread gets its
+    /// registers back, with this error as the result.
     Refused {
         registers: Registers,
         errno: Errno,
@@ -120,7 +120,7 @@ impl Tracer<'_> {
             ptrace::follow_children(thread)?;
         }
         if event == libc::PTRACE_EVENT_EXEC {
-            // The other threads are gone, and this one now has the number of the first one.
+            // `exec` has ended the other threads, and this one has taken over the main thread's id.
             if let Some(former) = ptrace::former_number(thread)?
                 && former != thread
             {
@@ -130,9 +130,9 @@ impl Tracer<'_> {
             self.held.retain(|(held, _)| *held != thread);
             self.release(thread)?;
         }
-        // The signal with which a new thread stops is not meant for the program.
-        let is_own = !is_new && event == 0;
-        Ok(ptrace::resume(thread, if is_own { signal } else { 0 })?)
+        // Forward real signals, but not the initial stop of a new thread or a ptrace event.
+        let is_real = !is_new && event == 0;
+        Ok(ptrace::resume(thread, if is_real { signal } else { 0 })?)
     }
 
     fn ended(&mut self, thread: Pid, status: WaitStatus) -> Result<(), KillError> {
@@ -187,8 +187,8 @@ impl Tracer<'_> {
     fn leave(&mut self, thread: Pid, result: i64) -> Result<(), KillError> {
         match self.set(thread, Inside::Other) {
             Some(Inside::Operation(operation)) if operation.took_effect(result) => {
-                // The chosen operation may be a later step of this call, such as the sync after a
-                // write. On disk, such steps can't be told apart.
+                // One call may count as several operations, such as a write and its sync. If a
+                // later one is the chosen one, killing now leaves the same files.
                 let next = self.kill_at.wrapping_sub(self.done + 1) as usize;
                 if let Some(step) = operation.steps.get(next) {
                     self.outcome = Some(Killed::Before(step.clone()));
@@ -216,8 +216,7 @@ impl Tracer<'_> {
             && self.outcome.is_none()
             && let Some((held, call)) = self.held.pop_front()
         {
-            // The call is planned again, because other threads may have changed the files
-            // meanwhile.
+            // `enter` classifies the call anew: other threads may have changed the files meanwhile.
             match self.enter(held, call) {
                 Err(KillError::Trace(error)) if is_gone(&error) => {}
                 result => result?,
@@ -248,7 +247,7 @@ fn kill(thread: Pid) {
     let _ = kill_process(thread, Signal::KILL);
 }
 
-/// Whether the thread was killed while it was stopped. Its end will be reported.
+/// Whether ptrace failed because the thread was killed meanwhile. `wait` will report its end.
 fn is_gone(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::SRCH)
 }

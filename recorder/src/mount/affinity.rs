@@ -1,4 +1,5 @@
-//! Keeps the thread that makes requests and the thread that answers them on one processor.
+//! Speeds up recording: pins the program's thread that makes FUSE requests (the *caller*) and our
+//! thread that answers them to one processor.
 //!
 //! Each request wakes one of the threads, and each answer wakes the other. Between two processors,
 //! this costs several times what a request takes otherwise, most of all in virtual machines. So
@@ -15,7 +16,7 @@ use crate::lock;
 /// After this many requests in a row, the two threads are put on one processor.
 const PIN_AFTER: u32 = 32;
 
-/// With fewer requests than this between two ticks, they are separated again.
+/// With fewer requests than this between two calls of `tick`, they are unpinned again.
 const UNPIN_BELOW: u32 = 32;
 
 #[derive(Default)]
@@ -25,17 +26,17 @@ pub struct Affinity {
 
 #[derive(Default)]
 struct State {
-    /// The thread that asked last, and how often in a row.
+    /// The id of the thread that made the last request, and how many it has made in a row.
     caller: u32,
     in_a_row: u32,
     since_tick: u32,
-    joined: Option<Joined>,
+    pinned: Option<Pinned>,
 }
 
 /// Two threads on one processor.
-struct Joined {
+struct Pinned {
     processor: usize,
-    /// The two threads, and where they ran before.
+    /// The two threads, each with its original affinity mask.
     caller: (Pid, CpuSet),
     answering: (Pid, CpuSet),
 }
@@ -47,16 +48,16 @@ impl Affinity {
         if caller != state.caller {
             state.caller = caller;
             state.in_a_row = 0;
-            if let Some(joined) = state.joined.take() {
-                joined.separate();
+            if let Some(pinned) = state.pinned.take() {
+                pinned.unpin();
                 // The new caller may be a child of the old one.
-                joined.free(caller as i32);
+                pinned.unpin_child(caller as i32);
             }
         }
         state.in_a_row += 1;
         state.since_tick += 1;
         if state.in_a_row == PIN_AFTER {
-            state.joined = Joined::new(caller);
+            state.pinned = Pinned::new(caller);
         }
     }
 
@@ -65,17 +66,17 @@ impl Affinity {
         let mut state = lock(&self.state);
         if state.since_tick < UNPIN_BELOW {
             state.in_a_row = 0;
-            if let Some(joined) = state.joined.take() {
-                joined.separate();
+            if let Some(pinned) = state.pinned.take() {
+                pinned.unpin();
             }
         }
         state.since_tick = 0;
     }
 }
 
-impl Joined {
+impl Pinned {
     /// `None` if the caller may not run on this processor, or if that can't be set.
-    fn new(caller: u32) -> Option<Joined> {
+    fn new(caller: u32) -> Option<Pinned> {
         let caller = Pid::from_raw(caller as i32)?;
         let processor = sched_getcpu();
         let allowed = sched_getaffinity(Some(caller)).ok()?;
@@ -83,7 +84,7 @@ impl Joined {
         if !allowed.is_set(processor) {
             return None;
         }
-        let joined = Joined {
+        let pinned = Pinned {
             processor,
             caller: (caller, allowed),
             answering,
@@ -93,11 +94,11 @@ impl Joined {
         sched_setaffinity(Some(caller), &here).ok()?;
         // If this fails, the caller is still on a processor that it could be on anyway.
         let _ = sched_setaffinity(None, &here);
-        Some(joined)
+        Some(pinned)
     }
 
-    /// Lets both threads run where they ran before.
-    fn separate(&self) {
+    /// Restores the affinity of both threads, and of threads that the caller has started since.
+    fn unpin(&self) {
         // Either thread may have ended.
         let _ = sched_setaffinity(Some(self.answering.0), &self.answering.1);
         let _ = sched_setaffinity(Some(self.caller.0), &self.caller.1);
@@ -107,14 +108,13 @@ impl Joined {
         };
         for thread in threads.flatten() {
             if let Ok(thread) = thread.file_name().to_string_lossy().parse() {
-                self.free(thread);
+                self.unpin_child(thread);
             }
         }
     }
 
-    /// Frees a thread that the caller has started in the meantime: it was limited to the same
-    /// processor.
-    fn free(&self, thread: i32) {
+    /// Unpins `thread` if it is limited to our processor, as it is if the pinned caller started it.
+    fn unpin_child(&self, thread: i32) {
         if let Some(thread) = Pid::from_raw(thread)
             && sched_getaffinity(Some(thread)).is_ok_and(|set| self.is_here_only(&set))
         {

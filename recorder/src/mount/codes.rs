@@ -1,12 +1,12 @@
-//! How the preloaded library reports to the recorder: with `ioctl` calls on files of the mount.
-//! These are the numbers of the calls. This file is part of both programs.
+//! The `ioctl` request codes by which the `LD_PRELOAD` library reports calls that FUSE does not
+//! see. It issues them on files of the mount. Library and recorder both compile this file.
 
-/// The upper bits say how much data is passed.
+/// Linux's `_IOW(0xaf, number, [u64; words])`, or `_IO` if there is no argument.
 const fn code(number: u32, words: u32) -> u32 {
     (if words > 0 { 1 << 30 } else { 0 }) | (words * 8) << 16 | 0xaf << 8 | number
 }
 
-/// Is this file the recorded output? The answer is 0, or an error.
+/// Asks whether this file is the program's recorded output: 0 means yes, an error no.
 pub const IS_OUTPUT: u32 = code(0xe0, 0);
 /// The file is about to be mapped, shared and writable.
 pub const MAPPED: u32 = code(0xe1, 0);
@@ -20,7 +20,7 @@ pub const ALLOCATE: u32 = code(0xe4, 3);
 /// recorded.
 pub const BARRIER: u32 = code(0xe5, 0);
 
-/// The size of the place in the library for the path of the mount, and the text that is there when
-/// the library is built.
+/// The size of the library's buffer for the path of the mount.
 pub const PATH_LEN: usize = 256;
+/// The placeholder in that buffer. The recorder finds it in the binary, and patches the path in.
 pub const NO_PATH: &[u8] = b"afterimage: the directory of the mount";

@@ -1,13 +1,13 @@
-//! Stores the bytes of files. The content of a file is a list of extents, which say where its bytes
-//! are. A range without an extent is a hole and reads as zeros, so a file of a terabyte with one
-//! byte in it needs one extent.
+//! Stores the files of the recorder's FUSE mount in memory. `Bytes` is an append-only buffer. The
+//! `Content` of a file is a list of extents that point into it. A range without an extent is a
+//! hole: it reads as zeros, and takes no memory.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The bytes of all files of a directory. They are never overwritten: a file refers to what was
-/// written last.
+/// The bytes of all files of a recorded directory. An overwrite appends here, too, and points the
+/// file's extents to the new bytes.
 #[derive(Debug, Default)]
 pub struct Bytes {
     /// The bytes that existed at the beginning, perhaps shared with other directories.
@@ -83,7 +83,7 @@ impl Content {
         self.allocated
     }
 
-    /// `at`: the position of the new bytes in [`Bytes`].
+    /// Points `len` bytes of the file at the position `at`, which [`Bytes::push`] has returned.
     pub fn write(&mut self, offset: u64, len: u64, at: usize) {
         if len == 0 {
             return;
@@ -153,7 +153,7 @@ impl Content {
         self.len -= len;
     }
 
-    /// Moves the bytes from `from` on towards the end of the file.
+    /// Inserts a hole of `len` bytes at `from`. The bytes after it move towards the end.
     pub fn insert(&mut self, from: u64, len: u64) {
         // Splits the extent that `from` is in.
         self.clear(from, from);
@@ -174,7 +174,7 @@ impl Content {
         read
     }
 
-    /// The extents, cut to a range of the file.
+    /// The data in `from..to`, as pairs of an offset in the file and a range in [`Bytes`].
     pub fn parts(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, Range<usize>)> {
         let first = self.extents.range(..from).next_back();
         let first = first.filter(move |(start, extent)| *start + extent.len > from);
@@ -234,7 +234,7 @@ mod tests {
         prop::collection::vec(step, 1..30)
     }
 
-    /// The same on a plain vector.
+    /// The reference model: applies `step` to a plain vector. A write fills with the byte `next`.
     fn plain(file: &mut Vec<u8>, step: &Step, next: u8) {
         match *step {
             Step::Write(_, 0) => (),

@@ -1,7 +1,8 @@
-//! Why the filesystem can't be mounted, and what the user can do about it.
+//! Why the recorder's FUSE filesystem can't be mounted, and what the user can do about it.
 
 use std::io;
 
+/// The `docker run` options that allow a FUSE mount.
 const CONTAINER: &str = "--device /dev/fuse --cap-add SYS_ADMIN --security-opt apparmor:unconfined";
 
 #[derive(Debug, thiserror::Error)]
@@ -32,25 +33,25 @@ pub enum MountError {
 }
 
 impl MountError {
-    /// Finds the reason for an error of the mount.
+    /// Diagnoses a failed mount by probing `/dev/fuse` and the user's privileges.
     pub(super) fn explain(error: io::Error) -> MountError {
         let device = std::fs::OpenOptions::new()
             .read(true)
             .write(true)
             .open("/dev/fuse");
-        let root = rustix::process::geteuid().is_root();
+        let is_root = rustix::process::geteuid().is_root();
         match device {
             Err(error) if error.kind() == io::ErrorKind::NotFound => MountError::NoDevice,
             Err(error) => MountError::Device(error),
-            Ok(_) if root && refused(&error) => MountError::NotPermitted,
+            Ok(_) if is_root && refused(&error) => MountError::NotPermitted,
             Ok(_) if error.kind() == io::ErrorKind::NotFound => MountError::NoHelper,
             Ok(_) => MountError::Failed(error.to_string().trim().to_owned()),
         }
     }
 }
 
-/// Whether mounting was refused to root. The kernel refuses first. Then the helper program is
-/// tried, which may also refuse, or be missing.
+/// Whether `error` means that root may not mount. When the kernel refuses, `fusermount3` is tried
+/// next, so the error comes from that helper: it is either refused too, or not installed.
 fn refused(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound || error.to_string().contains("not permitted")
 }

@@ -1,5 +1,5 @@
-//! Passes an open file from one thread to another that has its own table of descriptors. The file
-//! goes through a socket.
+//! Passes an open file between threads over a Unix socket (`SCM_RIGHTS`), from `keeper.rs` to
+//! `order.rs`. This is needed because the keeper's thread has its own table of file descriptors.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -12,7 +12,7 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 
-/// `number`: identifies the file for the receiver.
+/// Sends the file along with its inode `number`.
 pub fn send(socket: impl AsFd, number: u64, file: impl AsFd) -> io::Result<()> {
     let files = [file.as_fd()];
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
@@ -28,7 +28,7 @@ pub fn send(socket: impl AsFd, number: u64, file: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// What was sent and not received yet; `None` if there is nothing.
+/// The next inode number and file. Does not block: `None` if none is waiting, or on an error.
 pub fn receive(socket: impl AsFd) -> Option<(u64, OwnedFd)> {
     let mut number = [0; 8];
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];

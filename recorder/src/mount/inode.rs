@@ -1,5 +1,5 @@
-//! What the number of a file means in a request of the kernel. One mount has many recorded
-//! directories, and each numbers its own nodes: its files, links and directories.
+//! Encodes and decodes the inode numbers in FUSE requests. One mount holds many recorded
+//! directories, and each numbers its own *nodes*: its files, links and subdirectories.
 
 use std::ffi::OsStr;
 
@@ -11,7 +11,7 @@ use super::tree::{self, Result};
 /// bits, and the number of the node in that directory is in the lower ones.
 const NODE_BITS: u32 = 40;
 
-/// The program's output has the highest number of a directory's nodes, which is also their mask.
+/// The node number reserved for a program's standard output. Also the mask of the node bits.
 const OUTPUT: u64 = (1 << NODE_BITS) - 1;
 
 /// What a file of the mount is. The kernel knows it by one number, its `ino`.
@@ -21,7 +21,7 @@ pub enum Inode {
     Root,
     /// The standard output of the programs that run in the directory with this number.
     Output(u64),
-    /// A directory's number, and a node's in it.
+    /// The number of a recorded directory, and the number of a node in it.
     Node(u64, u64),
 }
 
@@ -29,7 +29,8 @@ const OUTPUT_NAME: &str = ".output-";
 const NODE_NAME: &str = ".node-";
 
 impl Inode {
-    /// What a name in the root of the mount stands for. Only the directories are listed.
+    /// Looks up a name in the root of the mount: `N` is the recorded directory N, `.output-N` is
+    /// its output, and `.node-INO` is any file. A listing of the root shows only the directories.
     pub fn named(name: &OsStr) -> Result<Inode> {
         let name = name.to_str().ok_or(Errno::ENOENT)?;
         let number = |text: &str| text.parse().map_err(|_| Errno::ENOENT);
@@ -46,7 +47,7 @@ impl Inode {
         format!("{OUTPUT_NAME}{dir}")
     }
 
-    /// A second name for any file, even if it was deleted.
+    /// The name under which the recorder can open a file in the root, even after it was deleted.
     pub fn name_of_node(ino: u64) -> String {
         format!("{NODE_NAME}{ino}")
     }

@@ -1,9 +1,9 @@
-//! The keeper: a thread of the recorder that uses the files of the mount like any program. The
-//! thread that answers requests must not do so, because it would wait for its own answer.
+//! The *keeper* is a helper thread that accesses the FUSE mount as a client, for the jobs in `Job`.
+//! The thread that answers FUSE requests can't do that: it would wait for its own answer.
 //!
-//! This thread has a table of descriptors of its own. If the recorder is killed while this thread
-//! waits for an answer, the other threads end. The kernel then closes their table, and with it the
-//! connection, which ends the wait. With a common table, neither would end.
+//! The keeper has a private descriptor table. If the recorder is killed while the keeper waits for
+//! an answer, the other threads end and their table is closed. That closes the FUSE connection,
+//! which ends the wait. With a shared table, the keeper would hold the connection open and hang.
 
 use std::fs::File;
 use std::io;
@@ -26,30 +26,31 @@ use super::shared::Shared;
 use crate::sys;
 
 /// After this time without a job, the keeper looks for requests that are stuck.
-const PATIENCE: Duration = Duration::from_millis(20);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// How other threads reach the keeper.
 #[derive(Default)]
 pub struct Keeper {
     jobs: OnceLock<Sender<Job>>,
-    /// The number of its thread.
+    /// The keeper's thread id.
     thread: AtomicU32,
 }
 
 pub enum Job {
-    /// A file may be mapped from now on. `then` answers the request that reported this.
+    /// Opens a file that may now be memory-mapped, and sends the descriptor to `order.rs`.
+    /// Afterwards, `then` answers the FUSE request that caused the job.
     Map {
         ino: u64,
         then: Answer,
     },
-    /// A file has changed, and the kernel does not know it.
+    /// Makes the kernel reload a file that was changed without its knowledge. `then`: as above.
     Reload {
         ino: u64,
         then: Answer,
     },
     /// Answers when all earlier requests are carried out.
     Barrier(Sender<()>),
-    /// The kernel may free what it has cached of a directory.
+    /// Lets the kernel drop its cache of the recorded directory with this number.
     Remove(u64),
     Stop,
 }
@@ -87,7 +88,7 @@ impl Keeper {
                     Err(error) => drop(ready.send(Err(error))),
                 }
             })?;
-        // Until then, the thread needs `theirs`.
+        // `theirs` must stay open until the keeper has its own copy of the descriptor.
         started.recv().map_err(io::Error::other)??;
         Ok(keeper)
     }
@@ -99,7 +100,7 @@ impl Keeper {
         }
     }
 
-    /// Whether a request comes from this thread.
+    /// Whether `caller` is the keeper's thread id.
     pub fn is(&self, caller: u32) -> bool {
         self.thread.load(Ordering::Acquire) == caller
     }
@@ -117,8 +118,8 @@ impl Mounted {
         })
     }
 
-    /// Answers a request. The thread that answers requests has to do it: the keeper's own table of
-    /// descriptors does not have the connection.
+    /// Queues `then` for the thread that answers requests, and wakes that thread with an empty
+    /// request. The keeper can't answer: its descriptor table lacks the FUSE connection.
     fn answer(&self, shared: &Shared, then: Answer) {
         shared.order.defer(then);
         sys::tell(&self.root, BARRIER);
@@ -133,7 +134,7 @@ impl Mounted {
 fn run(shared: &Shared, mount: &Mounted, jobs: &Receiver<Job>) {
     let mut blocking_call = 0;
     loop {
-        match jobs.recv_timeout(PATIENCE) {
+        match jobs.recv_timeout(IDLE_TIMEOUT) {
             Ok(Job::Map { ino, then }) => {
                 if let Err(error) = map(shared, mount, ino) {
                     let note = "a memory map is seen only when the kernel writes it back";

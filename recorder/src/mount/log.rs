@@ -1,4 +1,5 @@
-//! Collects the events of one recorded directory, in order, with the bytes that were written.
+//! The recording in progress. The FUSE mount adds each file operation and each printed line of the
+//! program here, in order, with the bytes that were written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,6 +15,7 @@ const WHOLE_WRITE: usize = 1 << 20;
 pub struct Log {
     pub bytes: Bytes,
     pub events: Vec<Event>,
+    /// Warnings for the user, each with the number of times it occurred.
     pub notes: BTreeMap<String, u64>,
     /// See [`Recording::owners`](crate::recording::Recording::owners).
     pub owners: BTreeMap<String, Owner>,
@@ -29,7 +31,7 @@ pub struct Log {
 /// The thread that makes a request.
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
-    /// The number of its stack, which says where in its source code it is.
+    /// An index into the recording's table of stack traces.
     pub stack: Option<u32>,
     /// The name of its program.
     pub process: Option<Arc<str>>,
@@ -40,7 +42,7 @@ pub struct Caller {
 struct Printed {
     /// The beginning of a line that has not ended yet.
     line: Vec<u8>,
-    /// One call printed several lines, as a program does if it collects its output.
+    /// One call printed several lines: a sign of buffered output.
     several_at_once: bool,
     /// One of those calls ended in the middle of a line, because the program's buffer was full.
     by_the_block: bool,
@@ -55,7 +57,7 @@ pub struct WriteInfo {
 }
 
 impl Log {
-    /// `next_file`: the first number that no file has.
+    /// `shared`: the contents of the initial files. `next_file`: the first unused file id.
     pub fn new(shared: Arc<Vec<u8>>, next_file: u64) -> Log {
         let bytes = Bytes::new(shared);
         Log {
@@ -93,7 +95,7 @@ impl Log {
         *self.notes.entry(what.into()).or_default() += 1;
     }
 
-    /// Records a write. Returns the position of the bytes.
+    /// Records a write. Returns the position of the data in `self.bytes`.
     pub fn write(&mut self, file: FileId, offset: u64, bytes: &[u8], info: WriteInfo) -> usize {
         let at = self.bytes.push(bytes);
         let data = self.bytes.written_range(at..at + bytes.len());
@@ -115,9 +117,8 @@ impl Log {
         at
     }
 
-    /// The kernel splits even short writes into pieces. They are joined to one event again, up to
-    /// the length of a whole write, unless something came between them. Returns how much of the new
-    /// piece was added to the last event.
+    /// The kernel may split one `write` into several requests. This merges a piece into the last
+    /// event if they are contiguous, up to `WHOLE_WRITE`. Returns how many bytes were merged.
     fn join(&mut self, to: FileId, at: u64, more: &Range<usize>) -> usize {
         let last = self.events.last_mut().map(|event| &mut event.op);
         let Some(Op::Write {
@@ -149,7 +150,7 @@ impl Log {
         self.printed.by_the_block |= lines > 1 && !text.ends_with(b"\n");
     }
 
-    /// The program has ended, so its last line has ended, too.
+    /// Called when the program has exited. Flushes its last line, and adds warnings.
     pub fn end(&mut self) {
         if !self.printed.line.is_empty() {
             self.end_line();

@@ -1,4 +1,5 @@
-//! A node: a file, a directory, or anything else that a name in a directory can lead to.
+//! An inode of the recorder's in-memory FUSE filesystem: a file, directory, symlink, FIFO or
+//! socket. `tree.rs` holds the nodes, and they refer to each other by number.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -14,12 +15,12 @@ pub struct Node {
     /// Permission bits.
     pub mode: u32,
     pub owner: Owner,
-    /// The directory and the name in it, for each link. The recorded directory itself has no name.
-    /// Neither has a file that was deleted while it was open.
+    /// The parent directory and the name, for each hard link. Empty for the root of the mount, and
+    /// for a file that was deleted while it was open.
     pub names: Vec<(u64, String)>,
-    /// How many times the kernel has looked it up, minus those that it has forgotten.
+    /// The kernel's reference count: FUSE lookups minus forgets.
     pub lookups: u64,
-    /// How often it is open.
+    /// The number of open handles.
     pub opens: u64,
     pub accessed: SystemTime,
     pub modified: SystemTime,
@@ -49,7 +50,7 @@ impl Kind {
 pub struct File {
     pub id: FileId,
     pub content: Content,
-    /// The permission bits that the recording has.
+    /// The permission bits as last recorded. `Node::mode` has the current ones.
     pub recorded_mode: u32,
 }
 
@@ -165,7 +166,7 @@ impl Node {
 }
 
 /// The time of a change, as `stat` shows it.
-#[allow(clippy::disallowed_methods)] // Programs read it; no event has it.
+#[allow(clippy::disallowed_methods)] // Only the program sees this time: it is not recorded.
 pub fn now() -> SystemTime {
     SystemTime::now()
 }

@@ -1,11 +1,13 @@
-//! Puts stores to memory maps into the right order with the requests.
+//! Makes sure that a write to a memory map (a *store*) is recorded before later FUSE requests.
 //!
-//! The kernel reports a store to a shared memory map only when it writes the page back, up to half
-//! a minute later. On a real disk, the page may be written at once. So before a request leaves an
-//! event, the write-back of all mapped files is started. When that call returns, the write-back
-//! requests are in the kernel's queue, and one thread takes requests from the queue in order. The
-//! current request therefore waits until the queue was empty. (Waiting for the write-back itself
-//! would be a deadlock: the thread that would answer it is the one that waits.)
+//! The kernel reports a store only when it writes the page back, up to half a minute later. On a
+//! real disk, the page may be written at once. So before `shared.rs` records a request:
+//!
+//! 1. `must_wait` starts the write-back of all mapped files, which queues write requests.
+//! 2. If the kernel's queue is not empty, `defer` sets the current request aside.
+//! 3. `settle` carries it out once the queue is empty.
+//!
+//! Blocking until the write-back ends would deadlock: the same thread has to answer it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::OwnedFd;
@@ -25,8 +27,7 @@ pub type Action = Box<dyn FnOnce() + Send>;
 pub struct Order {
     /// The device from which the kernel's requests are read.
     device: OnceLock<OwnedFd>,
-    /// The socket from which open mapped files are received, so that their write-back can be
-    /// started.
+    /// Receives the descriptors of mapped files from `keeper.rs`.
     arriving: OnceLock<UnixDatagram>,
     state: Mutex<State>,
     /// Whether requests may have to wait for stores to memory maps.
@@ -35,11 +36,11 @@ pub struct Order {
 
 #[derive(Default)]
 struct State {
-    /// The mapped files, by their numbers.
+    /// The mapped files, by inode number.
     mapped: BTreeMap<u64, OwnedFd>,
-    /// How many more mapped files are on their way.
+    /// The number of descriptors that were sent to `arriving`, and not yet received.
     expected: usize,
-    /// Requests that wait.
+    /// The deferred requests, oldest first.
     waiting: VecDeque<Action>,
 }
 
@@ -67,7 +68,7 @@ impl Order {
         lock(&self.state).mapped.contains_key(&ino)
     }
 
-    /// Whether a request that leaves an event must wait for stores that came before it.
+    /// Starts the write-back, and returns whether the current request must be deferred.
     pub fn must_wait(&self) -> bool {
         if self.is_idle() {
             return false;
@@ -93,8 +94,7 @@ impl Order {
         lock(&self.state).waiting.push_back(action);
     }
 
-    /// To be called after each request. Carries out what waits, if no earlier request can come any
-    /// more.
+    /// Call after each request. Runs the deferred requests while the kernel's queue is empty.
     pub fn settle(&self) {
         if self.is_idle() {
             return;
@@ -104,7 +104,7 @@ impl Order {
         }
     }
 
-    /// Carries out all that waits, because a later request has arrived.
+    /// Runs all deferred requests, because a later request has arrived.
     pub fn run_all_deferred(&self) {
         while self.run_next_deferred() {}
     }
@@ -129,7 +129,7 @@ impl Order {
         poll(&mut device, Some(&now)).is_ok_and(|ready| ready > 0)
     }
 
-    /// To be called when a mapped file was sent.
+    /// Call after sending a descriptor to `arriving`.
     pub fn expect_mapped(&self) {
         lock(&self.state).expected += 1;
         self.is_busy.store(true, Ordering::Release);

@@ -1,4 +1,5 @@
-//! Finds out which write requests belong to one system call, so that they become one event.
+//! Finds out which FUSE write requests are pieces of one system call, so that they become one
+//! event. `shared.rs` calls `continued` for a request, and `called_at` if it begins a new write.
 //!
 //! The kernel splits a write at its limit for a request, at the end of a page that is only partly
 //! in its cache, and where the program's memory must be fetched first. The next request does not
@@ -14,15 +15,15 @@ use crate::lock;
 
 const PAGE: u64 = 4096;
 
-/// The kernel's limits for a request begin at this length.
+/// A request of this length or more may have hit the kernel's size limit.
 const LONG: u64 = 64 << 10;
 
-/// Data that a program has just put together is in its memory. So a short write is hardly ever
-/// split unless it crosses the end of a page, and checking each one would cost too much. A request
-/// that begins where a short one ended is checked only from [`LONG`] on.
+/// A shorter request is hardly ever split except at the end of a page, so the thread's count is not
+/// read for it: that would cost too much. The request after it is taken for a new write, unless it
+/// has at least [`LONG`] bytes and `is_in_write_from` says otherwise.
 const SHORT: u64 = 256;
 
-/// For how many threads the file with the count is kept open.
+/// The most `/proc/.../io` files that are kept open, one for each thread.
 const OPEN_MAX: usize = 64;
 
 #[derive(Default)]
@@ -32,9 +33,9 @@ pub struct Pieces {
 
 #[derive(Default)]
 struct Threads {
-    /// The last write of each thread, if there may be more of it.
+    /// The last write request of each thread, by thread id.
     last: BTreeMap<u32, Piece>,
-    counts: BTreeMap<u32, File>,
+    io_files: BTreeMap<u32, File>,
 }
 
 struct Piece {
@@ -42,7 +43,7 @@ struct Piece {
     offset: u64,
     end: u64,
     finished: FinishedWrites,
-    /// The stack with which the write was called.
+    /// The id of the write's call stack, if it was recorded.
     stack: Option<u32>,
 }
 
@@ -56,7 +57,7 @@ enum FinishedWrites {
 }
 
 impl Pieces {
-    /// The stack of the write that the request continues. `None`: the request begins a write.
+    /// `Some(stack)` if the request continues a write with that stack; `None` if it begins one.
     pub fn continued(&self, thread: u32, ino: u64, offset: u64, len: u64) -> Option<Option<u32>> {
         let mut threads = lock(&self.threads);
         let before = threads.last.remove(&thread);
@@ -86,7 +87,7 @@ impl Pieces {
         continued
     }
 
-    /// Sets the stack of the write whose first request came last.
+    /// Sets the call stack of the write that this thread has just begun.
     pub fn called_at(&self, thread: u32, stack: Option<u32>) {
         if let Some(piece) = lock(&self.threads).last.get_mut(&thread) {
             piece.stack = stack;
@@ -133,26 +134,26 @@ fn may_be_split(offset: u64, len: u64) -> bool {
 }
 
 impl Threads {
-    /// How many system calls that write the thread has finished.
+    /// The number of write system calls that the thread has completed.
     fn finished_writes(&mut self, thread: u32) -> Option<u64> {
-        // The number may belong to a new thread now.
+        // Retry with a newly opened file: the id may belong to a new thread now.
         self.read_count(thread).or_else(|| {
-            self.counts.remove(&thread);
+            self.io_files.remove(&thread);
             self.read_count(thread)
         })
     }
 
     #[allow(clippy::disallowed_methods)] // About a process, not a file of its own.
     fn read_count(&mut self, thread: u32) -> Option<u64> {
-        if !self.counts.contains_key(&thread) {
-            if self.counts.len() == OPEN_MAX {
-                self.counts.clear();
+        if !self.io_files.contains_key(&thread) {
+            if self.io_files.len() == OPEN_MAX {
+                self.io_files.clear();
             }
-            let counts = File::open(format!("/proc/{thread}/task/{thread}/io")).ok()?;
-            self.counts.insert(thread, counts);
+            let file = File::open(format!("/proc/{thread}/task/{thread}/io")).ok()?;
+            self.io_files.insert(thread, file);
         }
         let mut text = [0; 256];
-        let len = self.counts.get(&thread)?.read_at(&mut text, 0).ok()?;
+        let len = self.io_files.get(&thread)?.read_at(&mut text, 0).ok()?;
         let text = std::str::from_utf8(&text[..len]).ok()?;
         let count = text.lines().find_map(|line| line.strip_prefix("syscw: "))?;
         count.parse().ok()

@@ -1,4 +1,4 @@
-//! Makes the temporary directory on which the files are mounted, and removes it at the end.
+//! Creates the temporary directory for the recorder's FUSE mount, and removes it at the end.
 
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -13,14 +13,15 @@ use super::codes::{NO_PATH, PATH_LEN};
 /// What `build.rs` compiled from `preload/preload.rs`; empty if it could not.
 const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/preload.so"));
 
-/// A temporary directory. It has the directory on which the files are mounted, and the library that
-/// programs preload. A shell removes everything if this process is killed.
+/// A temporary directory with the mount point, `files/`, and the `LD_PRELOAD` library for recorded
+/// programs. If this process is killed, the shell process `watcher` cleans up.
 pub struct MountPoint {
     base: PathBuf,
     watcher: Child,
 }
 
-/// The script gets a line if all is well. If its input ends without one, it cleans up.
+/// The watcher's script. `drop` sends it a line after cleaning up. If its input ends without a
+/// line, it cleans up itself.
 const WATCH: &str = r#"
 read -r _ && exit
 umount -l "$1" || fusermount3 -u -z "$1" || fusermount -u -z "$1"
@@ -58,8 +59,8 @@ impl MountPoint {
         files(&self.base)
     }
 
-    /// Writes the library that programs preload into the directory. `None` if it could not be built
-    /// for this target, or if the path of the mount is too long for it.
+    /// Writes the preload library, with the mount's path patched in over the placeholder `NO_PATH`.
+    /// `None` if it could not be built for this target, or if that path is too long.
     #[allow(clippy::disallowed_methods)] // A temporary file of the recorder.
     pub fn library(&self) -> io::Result<Option<PathBuf>> {
         let mut library = LIBRARY.to_vec();
@@ -105,8 +106,8 @@ fn library_path(base: &Path) -> PathBuf {
     base.join("preload.so")
 }
 
-/// A directory from which the library can be loaded. Its path has no space and no colon, because
-/// the linker takes them for the end of a path. Its filesystem lets programs run.
+/// Chooses a temporary directory from which the library can be loaded: not mounted `noexec`, and
+/// without a space or a colon, which separate the paths in `LD_PRELOAD`.
 fn parent() -> PathBuf {
     let usual = std::env::temp_dir();
     let others = ["/tmp", "/var/tmp", "/dev/shm"].map(PathBuf::from);

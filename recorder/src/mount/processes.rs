@@ -1,6 +1,6 @@
-//! Finds out which program a thread runs, and whether it has the preloaded library. Without it,
-//! some operations are not seen. This happens in programs that are linked statically, that make
-//! system calls without libc, or that run with more rights than their caller.
+//! For a thread that makes a FUSE request, looks up in `/proc` which program it runs, and whether
+//! that has loaded our `LD_PRELOAD` library, which reports operations that FUSE does not see.
+//! Statically linked and setuid programs lack it. A lookup can block: see `turns.rs`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::lock;
 pub struct Processes {
     /// The path of the library, if there is one.
     library: Option<PathBuf>,
-    /// What is known about the process of each thread.
+    /// A cache, by thread id.
     known: Mutex<BTreeMap<u32, Known>>,
 }
 
@@ -21,7 +21,7 @@ struct Known {
     program: Option<PathBuf>,
     name: Option<Arc<str>>,
     has_library: bool,
-    /// The process may have started another program since.
+    /// The process may have called `exec` since the lookup.
     is_stale: bool,
 }
 
@@ -44,8 +44,7 @@ impl Processes {
         let name = lock(&self.known)
             .get(&thread)
             .and_then(|known| known.name.clone());
-        // A shell may now create a file, and then become the program that writes to it. So the name
-        // is looked up again next time.
+        // A shell may now create a file, and then `exec` the program that writes to it.
         self.mark_stale(thread);
         name
     }
@@ -98,8 +97,8 @@ impl Processes {
         maps.split(|byte| *byte == b'\n').any(has)
     }
 
-    /// To be called when the thread has opened a file: a shell does this for a program that then
-    /// replaces it.
+    /// To be called when the thread has opened a file: a shell does so for a redirection, just
+    /// before an `exec`.
     pub fn mark_stale(&self, thread: u32) {
         if let Some(known) = lock(&self.known).get_mut(&thread) {
             known.is_stale = true;
@@ -126,7 +125,7 @@ fn file_name(program: &Path) -> String {
         .into_owned()
 }
 
-/// The name of a thread whose program may not be known.
+/// The kernel's name for the thread: a fallback if its executable is unknown.
 #[allow(clippy::disallowed_methods)] // As above.
 fn comm(thread: u32) -> String {
     let name = std::fs::read_to_string(format!("/proc/{thread}/comm"));

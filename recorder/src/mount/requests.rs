@@ -1,6 +1,8 @@
-//! Answers the kernel's requests. Those that leave an event are carried out through
-//! [`Shared::change`], which keeps them in order. All others are answered at once, and end with
-//! [`Shared::done`]. The methods and their parameters are those of `fuser::Filesystem`.
+//! The FUSE request handlers (`fuser::Filesystem`), called when a program uses the mount.
+//!
+//! A request that records an event normally goes through [`Shared::change`], which keeps events in
+//! order. Every other path must end with [`Shared::done`]. `trees.at(ino)` resolves an inode to its
+//! recorded directory (`tree`) and its number there (`node`).
 
 use std::ffi::OsStr;
 use std::io;
@@ -40,6 +42,7 @@ impl Requests {
         });
     }
 
+    /// Adds `note` about an unsupported request to the recording. `answer` then sends the error.
     fn refuse(
         &self,
         request: &Request,
@@ -153,7 +156,7 @@ impl Filesystem for Requests {
             modified,
             len,
         };
-        // Owners and times leave no event.
+        // Changes of owner or timestamps are not recorded.
         let caller = self.0.caller_if(mode.is_some() || len.is_some(), request);
         self.0.change_with(request, caller, &[], move |trees, _| {
             reply_attributes(reply, trees.change(ino, change));
@@ -241,7 +244,7 @@ impl Filesystem for Requests {
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         if self.0.keeper.is(request.pid()) {
-            // The keeper removes a directory that is gone, so that the kernel forgets it.
+            // Our own helper thread removes a discarded directory, to clear the kernel's cache.
             reply.ok();
             return self.0.done(request);
         }
@@ -397,7 +400,7 @@ impl Filesystem for Requests {
             return self.0.done(request);
         }
         if let Inode::Output(dir) = Inode::of(ino) {
-            // Only the end of a line leaves an event.
+            // The program's printed output. An event is recorded only when a line is complete.
             let caller = self.0.caller_if(bytes.contains(&b'\n'), request);
             return self
                 .0
@@ -525,7 +528,7 @@ impl Filesystem for Requests {
         _: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
-        // The answer has only 32 bits. The caller continues from there.
+        // The reply's byte count has only 32 bits. After a short copy, the caller asks again.
         let len = len.min(1 << 30);
         self.0.change(request, move |trees| {
             let nodes = trees.both(from, to);
@@ -564,6 +567,7 @@ impl Filesystem for Requests {
         self.0.done(request);
     }
 
+    /// The preloaded library and the recorder itself send the `codes` that are handled here.
     fn ioctl(
         &self,
         request: &Request,
@@ -609,14 +613,14 @@ impl Filesystem for Requests {
                     .0
                     .allocate(request, ino, (mode as u32, offset, len), answer);
             }
-            // For example the question that `isatty` asks.
+            // Any other `ioctl`, such as the one from `isatty`.
             _ => answer(Err(Errno::ENOTTY)),
         }
         self.0.done(request);
     }
 }
 
-/// The answer for a name that does not exist.
+/// The reply for a name that does not exist. Inode 0 lets the kernel cache that fact.
 const NO_FILE: FileAttr = FileAttr {
     ino: INodeNo(0),
     size: 0,

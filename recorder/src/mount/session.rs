@@ -1,4 +1,4 @@
-//! Starts the threads that answer requests, and ends them with the mount.
+//! The FUSE session of a `Mount`: answers the kernel's requests in the background until `end`.
 
 use std::io;
 use std::sync::mpsc::{Receiver, channel};
@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use fuser::{Filesystem, SessionUnmounter};
 
-/// How long to wait for the end if files are in use after the mount was removed. A process that the
-/// recorder did not start may have them open.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long to wait for the session to end after the unmount. It lasts while files are open, and a
+/// process that the recorder did not start may hold some.
+const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Session {
     unmounter: SessionUnmounter,
-    /// In a lock only because a channel has one receiver.
+    /// Receives the session's result. The mutex only makes this type `Sync`.
     ended: Mutex<Receiver<io::Result<()>>>,
 }
 
@@ -34,14 +34,14 @@ impl Session {
         })
     }
 
-    /// Removes the mount, and waits until all requests are answered.
+    /// Unmounts, and waits up to `END_TIMEOUT` for the remaining requests to be answered.
     pub fn end(mut self) -> io::Result<()> {
         self.unmounter.unmount()?;
         let ended = self
             .ended
             .into_inner()
             .unwrap_or_else(PoisonError::into_inner);
-        match ended.recv_timeout(PATIENCE) {
+        match ended.recv_timeout(END_TIMEOUT) {
             Ok(result) => result,
             // The filesystem is no longer mounted, and ends with this process at the latest.
             Err(_) => Ok(()),

@@ -1,5 +1,5 @@
-//! Carries out the requests of the kernel, in an order in which the events can be recorded.
-//! [`Shared`] is what the threads of a mount share.
+//! The state that the threads of a FUSE mount share. The handlers in `requests.rs` call it to carry
+//! out the kernel's requests in the order in which their events must be recorded.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -21,20 +21,20 @@ use super::tree::Result;
 use super::trees::Trees;
 use super::turns::Turns;
 
-/// Takes the stack of a thread that waits for the answer to its request. Returns its number.
+/// Samples the call stack of the blocked thread with this ID. Returns the stack's number.
 pub type TakeStack = Box<dyn Fn(u32) -> Option<u32> + Send + Sync>;
 
 pub struct Shared {
     pub trees: Mutex<Trees>,
     /// Holds requests back until earlier stores to memory maps are recorded.
     pub order: Order,
-    /// Which thread answers.
+    /// Lets one thread answer requests, while others stand by in case it blocks.
     pub turns: Turns,
     pub affinity: Affinity,
-    /// Which requests belong to one write.
+    /// Recognizes the requests into which the kernel has split one `write` call.
     pub pieces: Pieces,
     pub processes: Processes,
-    /// The thread that may use the mount itself, which an answering thread must not.
+    /// A helper thread that accesses the mount's files. An answering thread would deadlock on that.
     pub keeper: Keeper,
     pub take_stack: OnceLock<TakeStack>,
 }
@@ -57,7 +57,7 @@ impl Shared {
         crate::lock(&self.trees)
     }
 
-    /// Carries out a request that leaves an event.
+    /// Runs `action` for a request that records an event, now or deferred. Then calls `done`.
     pub fn change(
         self: &Arc<Self>,
         request: &Request,
@@ -67,7 +67,7 @@ impl Shared {
         self.change_with(request, caller, &[], |trees, _| action(trees));
     }
 
-    /// The same for a request with data, which is copied only if the request must wait.
+    /// Like `change`, for a request with data. The data is copied only if the request is deferred.
     pub fn change_with(
         self: &Arc<Self>,
         request: &Request,
@@ -90,13 +90,13 @@ impl Shared {
         self.done(request);
     }
 
-    /// Who makes the request, as its events will say.
+    /// The process and stack to record with the request's events.
     pub fn caller(&self, request: &Request, stack: Option<u32>) -> Caller {
         let process = self.processes.name(request.pid(), &self.turns);
         Caller { stack, process }
     }
 
-    /// The same for a request that may leave no event. To find its caller would be wasted time.
+    /// Like `caller`, but skips the costly lookup if the request records no event.
     pub fn caller_if(&self, leaves_event: bool, request: &Request) -> Caller {
         if leaves_event {
             self.caller(request, self.stack_of(request))
@@ -113,7 +113,7 @@ impl Shared {
 
     /// To be called after each request. Returns when it is this thread's turn to take the next.
     pub fn done(&self, request: &Request) {
-        // The kernel's own requests come from no thread.
+        // PID 0 marks a request from the kernel itself.
         if request.pid() != 0 && !self.keeper.is(request.pid()) {
             self.affinity.count_request(request.pid());
         }
@@ -130,10 +130,10 @@ impl Shared {
         reply: ReplyOpen,
     ) {
         if self.keeper.is(request.pid()) {
-            return reply.opened(OWN, open_flags(ino));
+            return reply.opened(KEEPER, open_flags(ino));
         }
         self.trees().opened(Inode::of(ino));
-        let answer = move || reply.opened(OTHER, open_flags(ino));
+        let answer = move || reply.opened(PROGRAM, open_flags(ino));
         if matches!(Inode::of(ino), Inode::Node(..)) && self.may_map(request, flags) {
             self.map(ino, answer);
         } else {
@@ -141,7 +141,7 @@ impl Shared {
         }
     }
 
-    /// Answers the request to create and open a file, once it is created.
+    /// Returns the callback that answers a create-and-open request once the file is created.
     pub fn answer_created(
         self: &Arc<Self>,
         request: &Request,
@@ -154,7 +154,8 @@ impl Shared {
             Ok(attributes) => {
                 let ino = attributes.ino;
                 let flags = open_flags(ino);
-                let answer = move || reply.created(&TTL, &attributes, Generation(0), OTHER, flags);
+                let answer =
+                    move || reply.created(&TTL, &attributes, Generation(0), PROGRAM, flags);
                 if may_map {
                     shared.map(ino, answer);
                 } else {
@@ -165,7 +166,8 @@ impl Shared {
         }
     }
 
-    /// Whether the caller may map the file that it opens without reporting it.
+    /// Whether the caller could store to the file through `mmap` unnoticed: it opens the file
+    /// read-write, and lacks the preloaded library, which reports such maps.
     fn may_map(&self, request: &Request, flags: OpenFlags) -> bool {
         let may_map = flags.acc_mode() == OpenAccMode::O_RDWR
             && !self.processes.has_library(request.pid(), &self.turns);
@@ -186,7 +188,8 @@ impl Shared {
         });
     }
 
-    /// Carries out a `fallocate` in a mode that the kernel does not support here.
+    /// Carries out a `fallocate` in a mode that FUSE does not pass on. The preloaded library sends
+    /// it as an `ioctl`, so the kernel's cache of the file must be refreshed afterwards.
     pub fn allocate(
         self: &Arc<Self>,
         request: &Request,
@@ -204,7 +207,7 @@ impl Shared {
         });
     }
 
-    /// The stack of a write, and whether the request belongs to the same call as the previous one.
+    /// Returns a write's stack number, and whether it continues the previous request's system call.
     pub fn write_call(
         &self,
         request: &Request,
@@ -229,7 +232,7 @@ impl Shared {
     }
 
     pub fn release(&self, ino: INodeNo, handle: FileHandle) {
-        if handle != OWN
+        if handle != KEEPER
             && self.trees().closed(Inode::of(ino))
             && let Some(file) = self.order.remove_mapped(ino.0)
         {
@@ -240,14 +243,14 @@ impl Shared {
     }
 }
 
-/// The handle of a file that the recorder itself has open.
-const OWN: FileHandle = FileHandle(1);
-const OTHER: FileHandle = FileHandle(0);
+/// File handles only distinguish who opened the file: the keeper thread, or a program.
+const KEEPER: FileHandle = FileHandle(1);
+const PROGRAM: FileHandle = FileHandle(0);
 
-/// How long the kernel may rely on what it was told: all changes go through the kernel.
+/// How long the kernel may cache names and attributes: a year, since all changes go through it.
 pub const TTL: Duration = Duration::from_hours(8760);
 
-/// The kernel's cache stays valid, and closing needs no request.
+/// Program output bypasses the page cache. Other files keep their cache, and need no flush request.
 fn open_flags(ino: INodeNo) -> FopenFlags {
     match Inode::of(ino) {
         Inode::Output(_) => FopenFlags::FOPEN_DIRECT_IO,

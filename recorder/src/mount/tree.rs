@@ -1,6 +1,6 @@
-//! A recorded directory: its files, in memory, and what happened to them. Before the kernel makes a
-//! request, it has checked the permissions and resolved the path. So the methods get the numbers of
-//! nodes (`ino`), not paths.
+//! One directory of the FUSE mount: its files in memory, and the `log` of operations on them. The
+//! methods carry out FUSE requests. The kernel has already checked the permissions and resolved the
+//! path, so they take inode numbers (`ino`).
 
 mod data;
 mod existing;
@@ -110,7 +110,7 @@ impl Tree {
         self.dir(parent)?.get(name).ok_or(Errno::ENOENT)
     }
 
-    /// Counts one more answer after which the kernel remembers the node.
+    /// Counts a FUSE reply that gives the kernel a reference to the node. `forget` releases it.
     pub fn count_lookup(&mut self, ino: u64) -> Result<&Node> {
         let node = self.node_mut(ino)?;
         node.lookups += 1;
@@ -145,7 +145,7 @@ impl Tree {
         }
     }
 
-    /// Lists a directory from a position on, until `add` returns that there is no more room.
+    /// Calls `add(position, ino, type, name)` for each entry past `after`, until it returns true.
     pub fn list(
         &self,
         ino: u64,

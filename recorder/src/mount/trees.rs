@@ -1,6 +1,7 @@
-//! Finds the recorded directory that a request is about. The directories are side by side in the
-//! root of the mount. Next to each one is a file that takes the output of the programs that run
-//! there.
+//! Routes FUSE requests (`requests.rs`) to the recorded directory, or `Tree`, that they concern.
+//!
+//! The mount's root holds the numbered trees, each next to a file that receives its programs'
+//! output. `Inode::of` decodes an inode number: the root, an output file, or `Node(tree, node)`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -17,7 +18,7 @@ use crate::run::Show;
 pub struct Trees {
     /// The directories by number.
     trees: BTreeMap<u64, Tree>,
-    last: u64,
+    last_number: u64,
     /// The thread that made the current request.
     pub caller: Caller,
     pub show: Option<Show>,
@@ -27,7 +28,7 @@ impl Trees {
     pub fn new() -> Trees {
         Trees {
             trees: BTreeMap::new(),
-            last: 0,
+            last_number: 0,
             caller: Caller::default(),
             show: None,
         }
@@ -35,28 +36,28 @@ impl Trees {
 
     /// Adds a directory. Returns its number, which is also its name.
     pub fn add(&mut self, tree: Tree) -> u64 {
-        self.last += 1;
-        self.trees.insert(self.last, tree);
-        self.last
+        self.last_number += 1;
+        self.trees.insert(self.last_number, tree);
+        self.last_number
     }
 
     pub fn remove(&mut self, dir: u64) -> Option<Tree> {
         self.trees.remove(&dir)
     }
 
+    /// The tree with this number, set up to attribute its next events to the current caller.
     pub fn get(&mut self, dir: u64) -> Result<&mut Tree> {
         let tree = self.trees.get_mut(&dir).ok_or(Errno::ENOENT)?;
         tree.log.caller = self.caller.clone();
         Ok(tree)
     }
 
-    /// The directory that a node is in, and its number there.
+    /// The tree that contains `ino`, and the node's number within that tree.
     pub fn at(&mut self, ino: INodeNo) -> Result<(&mut Tree, u64)> {
         match Inode::of(ino) {
             Inode::Node(dir, node) => Ok((self.get(dir)?, node)),
             Inode::Root => {
-                // If there are several directories, it is not known which one the request came
-                // from.
+                // With several trees, it is unknown which recording should get the note.
                 if let (1, Some(tree)) = (self.trees.len(), self.trees.values_mut().next()) {
                     tree.log
                         .note("refused: a change outside of the recorded directory");
@@ -67,7 +68,7 @@ impl Trees {
         }
     }
 
-    /// Two nodes of one directory.
+    /// Like `at`, for two nodes. Fails with `EXDEV` unless they are in the same tree.
     pub fn both(&mut self, a: INodeNo, b: INodeNo) -> Result<(&mut Tree, u64, u64)> {
         match (Inode::of(a), Inode::of(b)) {
             (Inode::Node(dir, a), Inode::Node(other, b)) if dir == other => {
@@ -85,8 +86,8 @@ impl Trees {
         Ok(tree.node(node)?.attributes(inode.ino()))
     }
 
-    /// Returns the attributes for an answer after which the kernel remembers the node, until it
-    /// calls [`Trees::forget`].
+    /// Returns the attributes for a reply that gives the kernel a reference to the node. Counts
+    /// that reference, which [`Trees::forget`] releases.
     pub fn announce(&mut self, inode: Inode) -> Result<FileAttr> {
         if let Inode::Node(dir, node) = inode {
             self.get(dir)?.count_lookup(node)?;
@@ -94,21 +95,21 @@ impl Trees {
         self.attributes(inode)
     }
 
-    /// Counts something that was refused below a node.
+    /// Adds a note about a refused request to the recording of the tree that contains `ino`.
     pub fn note(&mut self, ino: INodeNo, note: String) {
         if let Ok((tree, _)) = self.at(ino) {
             tree.log.note(note);
         }
     }
 
-    /// See [`Log::without_library`](super::log::Log::without_library).
+    /// Notes that `program` wrote without the preloaded library, so some of its syncs go unseen.
     pub fn note_without_library(&mut self, ino: INodeNo, program: String) {
         if let Ok((tree, _)) = self.at(ino) {
             tree.log.without_library.insert(program);
         }
     }
 
-    /// `None`: the name does not exist, and can't appear without the kernel's knowledge.
+    /// `None`: the name does not exist, and the kernel may cache that.
     pub fn lookup(&mut self, parent: INodeNo, name: &OsStr) -> Result<Option<FileAttr>> {
         let inode = match Inode::of(parent) {
             Inode::Root => Inode::named(name)?,
@@ -140,7 +141,7 @@ impl Trees {
         }
     }
 
-    /// Returns whether the file is no longer open.
+    /// Counts a close. Returns whether it was the file's last open handle.
     pub fn closed(&mut self, inode: Inode) -> bool {
         match inode {
             Inode::Node(dir, node) => self.get(dir).is_ok_and(|tree| tree.closed(node)),
@@ -185,7 +186,7 @@ impl Trees {
         }
     }
 
-    /// Takes what a program writes to the output of a directory.
+    /// Records text that a program wrote to the output file of tree `dir`.
     pub fn print(&mut self, dir: u64, text: &[u8]) -> Result<()> {
         self.get(dir)?.log.print(text);
         if let Some(show) = &self.show {
@@ -203,7 +204,7 @@ impl Trees {
         }
     }
 
-    /// `syncfs` of a file in a directory, or `sync`, which is for all of them.
+    /// Records `syncfs` in the tree that contains `ino`, or `sync` in all trees if it is the root.
     pub fn sync_all(&mut self, ino: INodeNo) {
         let inode = Inode::of(ino);
         for (dir, tree) in &mut self.trees {
@@ -214,7 +215,7 @@ impl Trees {
         }
     }
 
-    /// Lists a directory from a position on, until `add` returns that there is no more room.
+    /// Calls `add(position, ino, kind, name)` for the entries past `after`, until it returns true.
     pub fn list(
         &mut self,
         ino: INodeNo,

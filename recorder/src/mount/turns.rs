@@ -1,10 +1,9 @@
-//! Makes one thread answer all requests, while others stand by.
+//! Lets one thread at a time serve FUSE requests, with standby threads to avoid a deadlock.
 //!
-//! Requests are recorded in the order in which they arrive, because one thread takes them. But this
-//! thread also looks at the thread that makes a request: at its stack, and at the memory maps of
-//! its process. For this it may need a lock that another thread of the process holds until a
-//! request of its own is answered. So if the answering thread is stuck there, one that stands by
-//! takes over.
+//! With one serving thread, requests are recorded in their order of arrival. But that thread also
+//! reads the requester's stack and memory maps. This can block on a lock that another thread of the
+//! recorded program holds until its own request is answered. Such reads are wrapped in `may_block`,
+//! and `replace_if_stuck` lets a standby thread take over if one hangs.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,24 +34,23 @@ struct State {
     closing: bool,
 }
 
-/// A thread that takes part. If it ends, by a panic or because the connection has ended,
-/// another one answers.
-struct Member {
+/// A serving or standby thread. If it ends, by a panic or with the connection, its turn passes on.
+struct Worker {
     number: u64,
     turn: Arc<Turn>,
 }
 
 thread_local! {
-    static MEMBER: RefCell<Option<Member>> = const { RefCell::new(None) };
+    static WORKER: RefCell<Option<Worker>> = const { RefCell::new(None) };
 }
 
 impl Turns {
     /// To be called when a request was answered. Returns when it is this thread's turn to take
     /// another one.
     pub fn wait(&self) {
-        MEMBER.with_borrow_mut(|member| {
-            let member = member.get_or_insert_with(|| Member::new(&self.turn));
-            member.wait();
+        WORKER.with_borrow_mut(|worker| {
+            let worker = worker.get_or_insert_with(|| Worker::new(&self.turn));
+            worker.wait();
         });
     }
 
@@ -77,7 +75,7 @@ impl Turns {
         current
     }
 
-    /// Ends the waiting: all threads see that the connection ends.
+    /// Releases all standby threads, so that they can see the connection end.
     pub fn close(&self) {
         self.turn.state().closing = true;
         self.turn.changed.notify_all();
@@ -95,11 +93,11 @@ impl Turn {
     }
 }
 
-impl Member {
-    fn new(turn: &Arc<Turn>) -> Member {
+impl Worker {
+    fn new(turn: &Arc<Turn>) -> Worker {
         let mut state = turn.state();
         state.last_thread += 1;
-        Member {
+        Worker {
             number: state.last_thread,
             turn: turn.clone(),
         }
@@ -114,10 +112,10 @@ impl Member {
     }
 }
 
-impl Drop for Member {
+impl Drop for Worker {
     fn drop(&mut self) {
-        let answered = self.turn.state().answering == Some(self.number);
-        if answered {
+        let has_turn = self.turn.state().answering == Some(self.number);
+        if has_turn {
             self.turn.pass_on();
         }
     }
@@ -130,9 +128,9 @@ mod tests {
 
     use super::*;
 
-    /// Starts a thread that takes part, and says when it is its turn.
+    /// Starts a thread that waits for its turn, and runs `then`.
     #[allow(clippy::disallowed_methods)] // Threads are what is tested.
-    fn member(turns: &Arc<Turns>, then: impl FnOnce(&Turns) + Send + 'static) {
+    fn spawn_worker(turns: &Arc<Turns>, then: impl FnOnce(&Turns) + Send + 'static) {
         let turns = turns.clone();
         spawn(move || {
             turns.wait();
@@ -145,7 +143,7 @@ mod tests {
         let turns = Arc::new(Turns::default());
         let (first, said) = channel();
         let (release, stuck) = channel();
-        member(&turns, move |turns| {
+        spawn_worker(&turns, move |turns| {
             first.send(1).unwrap();
             turns.may_block(|| stuck.recv().unwrap());
         });
@@ -153,9 +151,9 @@ mod tests {
         let (others, said) = channel();
         for _ in 0..2 {
             let others = others.clone();
-            member(&turns, move |_| others.send(2).unwrap());
+            spawn_worker(&turns, move |_| others.send(2).unwrap());
         }
-        // The call must be seen twice. It begins some time after the message above.
+        // Poll until `may_block` has begun. Only seeing the same call twice passes the turn on.
         let mut call = 0;
         while call == 0 {
             call = turns.replace_if_stuck(0);

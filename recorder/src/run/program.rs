@@ -1,4 +1,5 @@
-//! Describes a program to be recorded, and makes the command that starts it.
+//! Describes a program to be recorded, and makes the command that starts it. The *recorded
+//! directory* is the FUSE mount in which its file operations are recorded.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -62,13 +63,13 @@ impl Program {
     }
 }
 
-/// Makes interpreters print each line at once, even if the output is not a terminal: a promise
-/// counts from the moment at which it is printed.
+/// Turns off output buffering in Python and Perl. A printed line is the program's promise that its
+/// work so far is durable, so it must be recorded in order with the file operations.
 pub fn print_at_once(command: &mut Command) {
     if variable(command, "PYTHONUNBUFFERED").is_none() {
         command.env("PYTHONUNBUFFERED", "1");
     }
-    // Perl runs the text after the name of a module, and any module will do.
+    // `$|=1` turns buffering off. `-M` lets us pass code after the name of any module.
     let mut options = variable(command, "PERL5OPT").unwrap_or_default();
     if !options.is_empty() {
         options.push(" ");
@@ -92,6 +93,7 @@ pub fn name_of(program: &[OsString]) -> String {
 const PLACEHOLDER: &[u8] = b"{}";
 
 /// The command that runs a program on `dir`: in that directory, or with its path in the arguments.
+/// `from`: where relative paths start. `None` if `program` is empty.
 pub fn command(program: &[OsString], from: &Path, dir: &Path) -> Option<Command> {
     let (name, arguments) = program.split_first()?;
     let mut command = Command::new(find(name, from));
@@ -110,12 +112,12 @@ pub fn command(program: &[OsString], from: &Path, dir: &Path) -> Option<Command>
         }
         command.arg(filled);
     }
-    // A program that trusts the variable would otherwise write to the user's own directory.
+    // With the inherited `$PWD`, a program that uses it would write to the user's own directory.
     command.current_dir(runs_in).env("PWD", runs_in);
     Some(command)
 }
 
-/// Programs whose first argument that is not an option is the program itself.
+/// Programs that take a script as their first argument after the options.
 const INTERPRETERS: [&str; 13] = [
     "bash", "dash", "java", "lua", "node", "perl", "php", "python", "Rscript", "ruby", "sh",
     "tclsh", "zsh",
@@ -152,7 +154,7 @@ fn fill(argument: &OsStr, dir: &Path) -> OsString {
     OsString::from_vec(filled)
 }
 
-/// The path of a program, which is valid in any directory. `from`: where a relative path starts.
+/// Looks a program up as a shell in `from` would, so that it can be started in another directory.
 fn find(name: &OsStr, from: &Path) -> PathBuf {
     if name.as_bytes().contains(&b'/') {
         return from.join(name);

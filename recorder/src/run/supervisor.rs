@@ -1,10 +1,9 @@
 //! The supervisor: a process between the recorder and the program. It makes sure that no process of
 //! the program outlives the recording.
 //!
-//! Everything that the program starts becomes the supervisor's child sooner or later, even
-//! processes that detach themselves. When the program or the recorder has ended, the supervisor
-//! kills them all. It is a copy of the recorder's process that must not allocate: see
-//! [`sys::run_below`].
+//! The supervisor is a *subreaper*: orphaned descendants of the program, even daemons, become its
+//! children. When the program or the recorder has ended, it kills them all. It is forked from the
+//! recorder without an exec, so its code must not allocate: see [`sys::run_below`].
 
 use std::io::{self, Read};
 use std::mem::MaybeUninit;
@@ -29,18 +28,18 @@ const STOP_INTERVAL: Timespec = Timespec {
 /// A started program.
 pub struct Supervised {
     supervisor: Child,
-    /// A socket that closes when the supervisor ends. It also tells the supervisor when the
-    /// recorder has ended.
-    line: UnixStream,
+    /// Connected to the supervisor, which sends the program's wait status on it. Closing this end
+    /// tells the supervisor to kill the program.
+    socket: UnixStream,
 }
 
 impl Supervised {
     pub fn start(mut command: Command) -> io::Result<Supervised> {
-        let (line, theirs) = UnixStream::pair()?;
+        let (socket, theirs) = UnixStream::pair()?;
         let theirs = OwnedFd::from(theirs);
         sys::run_below(&mut command, move |program| supervise(program, &theirs));
         let supervisor = command.spawn()?;
-        Ok(Supervised { supervisor, line })
+        Ok(Supervised { supervisor, socket })
     }
 
     /// Waits until the program has ended, and everything that it started is killed. This happens at
@@ -48,11 +47,11 @@ impl Supervised {
     pub fn wait(mut self, stop: &AtomicBool) -> io::Result<End> {
         loop {
             let ready = poll(
-                &mut [PollFd::new(&self.line, PollFlags::IN)],
+                &mut [PollFd::new(&self.socket, PollFlags::IN)],
                 Some(&STOP_INTERVAL),
             );
             if stop.load(Ordering::Relaxed) {
-                self.line.shutdown(std::net::Shutdown::Write)?;
+                self.socket.shutdown(std::net::Shutdown::Write)?;
                 self.supervisor.wait()?;
                 return Ok(End::Stopped);
             }
@@ -64,7 +63,7 @@ impl Supervised {
         }
         let mut status = [0; 4];
         let killed = |_| io::Error::other("the process above the program was killed");
-        self.line.read_exact(&mut status).map_err(killed)?;
+        self.socket.read_exact(&mut status).map_err(killed)?;
         self.supervisor.wait()?;
         let status = i32::from_ne_bytes(status);
         Ok(if libc::WIFSIGNALED(status) {
@@ -76,26 +75,26 @@ impl Supervised {
 }
 
 /// Runs in the supervisor, which can't report errors: an error ends it.
-fn supervise(program: Pid, line: &OwnedFd) {
+fn supervise(program: Pid, socket: &OwnedFd) {
     // Signals from the terminal are for the program only.
     let _ = rustix::process::setpgid(None, None);
     let _ = rustix::process::set_child_subreaper(Some(getpid()));
-    sys::close_others(0, line);
+    sys::close_others(0, socket);
     let Ok(signals) = sys::child_signals() else {
         return;
     };
-    let status = wait_for(program, &signals, line);
+    let status = wait_for(program, &signals, socket);
     kill_all();
     if let Some(status) = status {
-        let _ = rustix::io::write(line, &status.to_ne_bytes());
+        let _ = rustix::io::write(socket, &status.to_ne_bytes());
     }
 }
 
-/// The program's status; `None` if the recorder has ended, or wants it to.
-fn wait_for(program: Pid, signals: &OwnedFd, line: &OwnedFd) -> Option<i32> {
+/// The program's wait status; `None` if the recorder has ended, or asks to stop the program.
+fn wait_for(program: Pid, signals: &OwnedFd, socket: &OwnedFd) -> Option<i32> {
     loop {
-        // Other children are waited for at once, too: a program that looks up the number of a
-        // daemon must not find a dead one.
+        // Reap other children at once, too: a program that checks whether a daemon's pid is still
+        // alive must not find a zombie.
         while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG) {
             if child == program {
                 return Some(status.as_raw());
@@ -103,7 +102,7 @@ fn wait_for(program: Pid, signals: &OwnedFd, line: &OwnedFd) -> Option<i32> {
         }
         let mut ready = [
             PollFd::new(signals, PollFlags::IN),
-            PollFd::new(line, PollFlags::IN),
+            PollFd::new(socket, PollFlags::IN),
         ];
         // If the wait is interrupted, the loop starts again.
         let _ = poll(&mut ready, None);
@@ -123,6 +122,7 @@ fn kill_all() {
     }
 }
 
+/// Sends `SIGKILL` to each direct child. `None`: `/proc` can't be opened.
 fn kill_children() -> Option<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY;
     let proc = openat(CWD, c"/proc", flags, Mode::empty()).ok()?;

@@ -1,14 +1,14 @@
-//! Finds out from a function's instructions how much of the stack it uses.
+//! Computes the size of a function's stack frame from its x86-64 instructions, for unwinding.
 //!
-//! This is needed for functions with a frame pointer. For them, a binary's tables give the position
-//! of the return address relative to that register. But the kernel does not tell the frame pointer
-//! of a blocked thread. It tells the stack pointer, and compilers move that by constants.
+//! `module.rs` needs this for functions with a frame pointer: their unwind tables locate the return
+//! address relative to that register. But the kernel reports only the stack pointer of a blocked
+//! thread. Compilers mostly move that by constants, which are added up here.
 
 use std::collections::BTreeMap;
 
 use iced_x86::{Decoder, DecoderOptions, Instruction, Mnemonic, OpKind, Register};
 
-/// How far the stack pointer is below the CFA, the address above the return address.
+/// How far the stack pointer is below the canonical frame address, just above the return address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Depth {
     pub bytes: u64,
@@ -25,7 +25,7 @@ pub(super) fn of(code: &[u8], start: u64) -> Depth {
     let mut jumps = BTreeMap::new();
     let mut state = State::at_entry();
     let mut falls_through = true;
-    // The depth where only a table of jumps leads: the same as at the function's last call.
+    // Code that only a jump table reaches is assumed to have the depth of the latest call.
     let mut at_call = state;
     while decoder.can_decode() {
         let instruction = decoder.decode();

@@ -1,15 +1,16 @@
-//! Recognizes stacks that were unwound before. A program makes most of its operations in a few
-//! places, again and again, and recognizing a stack takes only a fraction of the time.
+//! A cache of unwound call stacks. The recorder unwinds the program's stack to find the source line
+//! of a file operation. The same few stacks recur, and recognizing one is much faster than
+//! unwinding it. So the caller tries `find` first; after a miss it unwinds, and calls `add`.
 
 use std::collections::BTreeMap;
 
 use super::memory::{Process, Registers};
 use crate::sys;
 
-/// A stack with a return address further up than this is not kept.
+/// A stack is not cached if a return address lies this many bytes or more above the stack pointer.
 const SPAN_MAX: u64 = 64 << 10;
 
-/// At most this many stacks are kept: more would cost more than they save.
+/// The cache is cleared when it holds this many stacks: more would cost more than they save.
 const STACKS_MAX: usize = 4096;
 
 /// The known stacks of one process.
@@ -36,22 +37,23 @@ pub(super) struct Return {
 }
 
 impl KnownStacks {
-    /// The number of the thread's stack, if it is known. The innermost return address tells which
-    /// function is the caller, the size of its frame tells where the next return address is, and so
-    /// on. So if all return addresses are the same, the functions are the same, too.
-    pub fn find(&mut self, process: &Process, at: Registers) -> Option<u32> {
-        let stacks = self.stacks.get(&(at.sp, at.pc))?;
+    /// The `number` that was passed to `add` for the thread's current stack, if it is cached.
+    ///
+    /// Comparing the saved return addresses is enough: each one determines the calling function,
+    /// whose frame size determines where the next one is stored.
+    pub fn find(&mut self, process: &Process, regs: Registers) -> Option<u32> {
+        let stacks = self.stacks.get(&(regs.sp, regs.pc))?;
         let ends = stacks.iter().filter_map(|stack| stack.returns.last());
-        let end = ends.map(|last| last.at + 8).max().unwrap_or(at.sp);
-        self.memory.resize(usize::try_from(end - at.sp).ok()?, 0);
+        let end = ends.map(|last| last.at + 8).max().unwrap_or(regs.sp);
+        self.memory.resize(usize::try_from(end - regs.sp).ok()?, 0);
         // The direct call takes half the time of a read in `/proc`, but containers may forbid it.
-        let memory = if sys::read_memory(process.pid, at.sp, &mut self.memory) {
+        let memory = if sys::read_memory(process.pid, regs.sp, &mut self.memory) {
             &self.memory
         } else {
-            process.read(&process.maps(), at.sp, &mut self.memory)
+            process.read(&process.maps(), regs.sp, &mut self.memory)
         };
-        let word = |at_word: u64| {
-            let from = usize::try_from(at_word - at.sp).ok()?;
+        let word = |address: u64| {
+            let from = usize::try_from(address - regs.sp).ok()?;
             let word = memory.get(from..from + 8)?;
             word.try_into().ok().map(u64::from_le_bytes)
         };
@@ -62,8 +64,8 @@ impl KnownStacks {
         stacks.iter().find(is_same).map(|stack| stack.number)
     }
 
-    pub fn add(&mut self, at: Registers, returns: Vec<Return>, number: u32) {
-        let is_near = |address: &Return| (at.sp..at.sp + SPAN_MAX).contains(&address.at);
+    pub fn add(&mut self, regs: Registers, returns: Vec<Return>, number: u32) {
+        let is_near = |address: &Return| (regs.sp..regs.sp + SPAN_MAX).contains(&address.at);
         if returns.is_empty() || !returns.iter().all(is_near) {
             return;
         }
@@ -72,7 +74,7 @@ impl KnownStacks {
             self.count = 0;
         }
         self.count += 1;
-        let stacks = self.stacks.entry((at.sp, at.pc)).or_default();
+        let stacks = self.stacks.entry((regs.sp, regs.pc)).or_default();
         stacks.push(Stack { returns, number });
     }
 }

@@ -1,4 +1,5 @@
-//! Reads from `/proc` where the threads of another process are blocked, and what is in its memory.
+//! Reads a recorded program's registers and memory from `/proc`. The recorder needs them to unwind
+//! the stack of a thread that is blocked in a file operation on the FUSE mount.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -13,7 +14,7 @@ use super::known::KnownStacks;
 use super::lock;
 use super::module::{Module, Modules};
 
-/// How often it is checked whether a thread is blocked. It sends its request before it goes to
+/// How many times to poll until a thread is blocked. It sends its FUSE request before it goes to
 /// sleep, so it may still be running for a moment.
 const TRIES: u32 = 1000;
 
@@ -32,15 +33,14 @@ pub(super) struct Registers {
 
 pub(super) enum Blocked {
     At(Registers),
-    /// This thread has ended. Another one may have its number.
+    /// This thread has ended. Its id may have been reused.
     Gone,
 }
 
 #[derive(Debug)]
 pub(super) struct Process {
     pub pid: u32,
-    /// The memory of the program that ran when this file was opened. It reads as empty after the
-    /// process has started another program.
+    /// `/proc/PID/mem`. It reads as empty once the process has called `exec`.
     mem: File,
     maps: Mutex<Arc<Maps>>,
     pub known_stacks: Mutex<KnownStacks>,
@@ -50,7 +50,7 @@ pub(super) struct Process {
 pub(super) struct Maps {
     /// Sorted by address.
     all: Vec<Map>,
-    /// Addresses in binaries, and whether each of them follows a call.
+    /// A cache: whether a code address follows a call instruction, as a return address does.
     pub follows_call: Mutex<BTreeMap<u64, bool>>,
 }
 
@@ -69,7 +69,7 @@ pub(super) enum Holds {
     /// Instructions that were generated while the program ran.
     Generated,
     Data,
-    /// A file of the recorded mount. To read it, the recorder would have to answer itself.
+    /// A file of the mount. Reading it could send a FUSE request to the recorder itself.
     Mounted,
 }
 
@@ -91,7 +91,7 @@ impl Thread {
         Ok(Thread { syscall, process })
     }
 
-    /// Where the thread is blocked. Waits until it is, for a moment.
+    /// Where the thread is blocked. If it is still running, polls up to `TRIES` times.
     pub fn blocked(&self) -> Result<Blocked, String> {
         let mut text = [0; 256];
         for _ in 0..TRIES {
@@ -112,8 +112,8 @@ impl Thread {
     }
 }
 
-/// `NUMBER ARGUMENT.. SP PC`. The number is -1 outside of a system call, for example in a page
-/// fault. A page fault holds a lock that reading the memory needs.
+/// Parses `/proc/TID/syscall`: `NUMBER ARGUMENT.. SP PC`. `None` outside a system call (number -1):
+/// the thread may be in a page fault, which holds a lock that reading its memory needs.
 fn parse(text: &[u8]) -> Option<Registers> {
     let text = str::from_utf8(text).ok()?.trim_end();
     let mut words = text.rsplit(' ').map(|word| word.strip_prefix("0x"));
@@ -133,7 +133,7 @@ impl Process {
         })
     }
 
-    /// The memory maps as they were when last looked at.
+    /// The memory maps as `read_maps` last read them.
     pub fn maps(&self) -> Arc<Maps> {
         lock(&self.maps).clone()
     }
@@ -177,18 +177,18 @@ impl Map {
         let mut words = line.splitn(6, ' ');
         let (from, to) = words.next()?.split_once('-')?;
         let (from, to) = (hex(from)?, hex(to)?);
-        let runs = words.next()?.contains('x');
+        let is_executable = words.next()?.contains('x');
         let offset = hex(words.next()?)?;
         let path = words.nth(2).map_or("", str::trim_start);
         let holds = if path.starts_with('/') && modules.is_mounted(Path::new(path)) {
             Holds::Mounted
-        } else if runs && path.starts_with('/') {
+        } else if is_executable && path.starts_with('/') {
             let module = modules.open(path);
             let found = module.and_then(|m| Some((m.address(offset)?, m)));
             found.map_or(Holds::Data, |(address, module)| {
                 Holds::Code(module, from.wrapping_sub(address))
             })
-        } else if runs && path.is_empty() {
+        } else if is_executable && path.is_empty() {
             Holds::Generated
         } else {
             Holds::Data

@@ -1,8 +1,9 @@
-//! Reads from a binary how to get from a place in a function to its caller.
+//! Reads the DWARF unwind tables of x86-64 binaries. The recorder needs them to walk the stack of a
+//! program, and so to find the source line of a file operation.
 //!
 //! A *module* is a binary that the program has loaded: the program itself, or a library. Its tables
-//! have a rule for each place, which says how far the stack pointer is from the return address.
-//! They call the address above the return address the CFA.
+//! have a [`Rule`] for each instruction, which says how to compute the CFA (canonical frame
+//! address): the stack address just above the function's return address.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -66,7 +67,7 @@ struct Function {
     in_eh_frame: bool,
 }
 
-/// How to get from a place in a function to its caller.
+/// How to find the caller's frame from one instruction of a function.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rule {
     /// The function's first instruction.
@@ -78,6 +79,7 @@ pub(super) struct Rule {
     pub is_outermost: bool,
 }
 
+/// How to compute the CFA. `Depth` is the function's stack use, as read from its code.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Cfa {
     /// The stack pointer plus this number.
@@ -178,7 +180,7 @@ impl Module {
         )
     }
 
-    /// `code` takes an address and a length, and reads these bytes of the loaded module.
+    /// The rule for the instruction at `address`. `code(address, len)` reads the loaded module.
     pub fn rule(&self, address: u64, code: impl FnOnce(u64, usize) -> Vec<u8>) -> Option<Rule> {
         if let Some(rule) = lock(&self.rules).get(&address) {
             return *rule;
@@ -305,7 +307,7 @@ fn saved_bp(row: &UnwindTableRow<usize>) -> Option<i64> {
     }
 }
 
-/// GCC saves the CFA below the frame pointer in functions that align their stack.
+/// The offset, if the expression is `*(rbp + offset)`. GCC emits that for realigned stacks.
 fn at_bp<'a, S: UnwindSection<Bytes<'a>>>(
     section: &S,
     entry: &FrameDescriptionEntry<Bytes<'a>>,

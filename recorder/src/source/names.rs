@@ -1,5 +1,5 @@
-//! Turns the addresses of recorded stacks into names and lines. This happens when the program has
-//! ended, because it takes time.
+//! Symbolizes recorded stacks: turns addresses into function names and source lines. This is slow,
+//! so it is done after the program has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -14,7 +14,8 @@ use super::unwind::Site;
 use crate::recording::Frame;
 use afterimage_disk::recording::place;
 
-/// The frames of each stack. `modules` has the path of each module.
+/// The frames of each stack. `modules` has the paths of the executables and shared libraries, by
+/// the number in `Site::Module`.
 pub(super) fn of(stacks: Vec<Vec<Site>>, modules: &[PathBuf]) -> Vec<Vec<Frame>> {
     let mut in_modules = vec![BTreeSet::new(); modules.len()];
     let mut generated = BTreeMap::<u32, BTreeSet<u64>>::new();
@@ -36,7 +37,7 @@ pub(super) fn of(stacks: Vec<Vec<Site>>, modules: &[PathBuf]) -> Vec<Vec<Frame>>
         }
     }
     let named = stacks.iter().map(|sites| {
-        let frames: Vec<&Found> = sites.iter().flat_map(|site| &frames[site]).collect();
+        let frames: Vec<&NamedFrame> = sites.iter().flat_map(|site| &frames[site]).collect();
         let own = frames.iter().filter(|found| !found.frame.library);
         let best = own.map(|found| found.named_by).max();
         // If the program's own lines are known, a function without a line belongs to a library,
@@ -51,7 +52,7 @@ pub(super) fn of(stacks: Vec<Vec<Site>>, modules: &[PathBuf]) -> Vec<Vec<Frame>>
     named.collect()
 }
 
-struct Found {
+struct NamedFrame {
     frame: Frame,
     named_by: NamedBy,
 }
@@ -64,15 +65,15 @@ enum NamedBy {
     Interpreter,
 }
 
-fn in_module(path: &Path, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<Found>> {
+fn in_module(path: &Path, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<NamedFrame>> {
     if addresses.is_empty() {
         return BTreeMap::new();
     }
     let module = path.file_name().unwrap_or_default().to_string_lossy();
-    // Reports fold the frames of a runtime, and its lines can take longer to read than the program
-    // takes to run.
-    let has_lines = !place::is_runtime(&module);
-    let names = Names::read(path, addresses, has_lines).unwrap_or_default();
+    // Skip the debug information of a language runtime: reports hide its frames, and reading it can
+    // take longer than the recorded program ran.
+    let wants_lines = !place::is_runtime(&module);
+    let names = Names::read(path, addresses, wants_lines).unwrap_or_default();
     let dwarf = names
         .lines
         .borrow_with_sup(names.shared.as_ref(), |section| {
@@ -88,7 +89,7 @@ fn in_module(path: &Path, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<Found>
             .and_then(|lines| with_lines(lines, address, symbol, &module))
             .unwrap_or_default();
         if frames.is_empty() {
-            frames.push(Found {
+            frames.push(NamedFrame {
                 frame: place::without_line(symbol, &module, address),
                 named_by: NamedBy::Symbol,
             });
@@ -105,7 +106,7 @@ fn with_lines(
     address: u64,
     symbol: Option<&str>,
     module: &str,
-) -> Option<Vec<Found>> {
+) -> Option<Vec<NamedFrame>> {
     let unit = lines.find_dwarf_and_unit(address).skip_all_loads();
     let dir = unit.and_then(|unit| unit.comp_dir);
     let dir = dir.map(|dir| dir.to_string_lossy());
@@ -123,7 +124,7 @@ fn with_lines(
     let frames = (0..).zip(frames).map(|(n, (file, line, function))| {
         // All functions but the outermost were inlined: the symbol is not theirs.
         let names = [function.as_deref(), symbol.filter(|_| n == outermost)];
-        Found {
+        NamedFrame {
             frame: place::with_line(file, line, names, dir.as_deref(), module),
             named_by: NamedBy::Line,
         }
@@ -146,12 +147,12 @@ struct Symbol {
 }
 
 impl Names {
-    fn read(path: &Path, addresses: &BTreeSet<u64>, has_lines: bool) -> Option<Names> {
+    fn read(path: &Path, addresses: &BTreeSet<u64>, wants_lines: bool) -> Option<Names> {
         let cache = ReadCache::new(File::open(path).ok()?);
         let own = object::File::parse(&cache).ok()?;
         let mut names = Names::default();
         names.add_symbols(&own, addresses);
-        if !has_lines {
+        if !wants_lines {
             return Some(names);
         }
         let Some(debug) = debug_file(&own) else {
@@ -232,8 +233,8 @@ fn sections<'a>(file: &impl Object<'a>) -> DwarfSections<Vec<u8>> {
     sections
 }
 
-/// Interpreters list the functions that they generate in a file: `ADDRESS SIZE NAME`.
-fn in_generated_code(pid: u32, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<Found>> {
+/// Names run-time generated code from the interpreter's perf map, with lines `ADDRESS SIZE NAME`.
+fn in_generated_code(pid: u32, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<NamedFrame>> {
     let text = fs::read(format!("/tmp/perf-{pid}.map")).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let mut names = BTreeMap::new();
@@ -252,7 +253,7 @@ fn in_generated_code(pid: u32, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<F
     }
     let frames = addresses.iter().map(|address| {
         let frame = names.get(address).and_then(|name| place::interpreted(name));
-        let found = frame.map(|frame| Found {
+        let found = frame.map(|frame| NamedFrame {
             frame,
             named_by: NamedBy::Interpreter,
         });

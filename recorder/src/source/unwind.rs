@@ -1,11 +1,11 @@
-//! Unwinds the stack of a blocked thread: finds the caller of the place where it is blocked, then
-//! the caller's caller, and so on.
+//! Unwinds the x86-64 stack of a recorded thread that is blocked in a file operation, so that a
+//! report can name the source line. The entry point is `stack`.
 //!
-//! The tables of a binary say where a function's return address is (see `module.rs`). Where they
-//! don't, it is looked for among the words on the stack.
+//! The unwind tables of a *module* (executable or shared library) say where a function's return
+//! address is. Without them, or if they need an unknown frame pointer, the stack is scanned.
 //!
-//! `pc` is the program counter, `sp` the stack pointer, and `bp` the frame pointer. The CFA of a
-//! function is the address above its return address.
+//! `pc` is the program counter, `sp` the stack pointer, and `bp` the frame pointer. A function's
+//! CFA (canonical frame address) is the address just above its return address.
 
 use std::sync::Arc;
 
@@ -85,7 +85,7 @@ struct Walk<'a> {
     modules: &'a Modules,
     maps: Arc<Maps>,
     maps_are_new: bool,
-    /// A part of the stack.
+    /// A cached copy of `window_len` bytes of the stack, from the address `window_at`.
     window: [u8; WINDOW],
     window_at: u64,
     window_len: usize,
@@ -161,7 +161,7 @@ impl Walk<'_> {
         Some(Frame { pc, sp: cfa, bp })
     }
 
-    /// Finds the CFA of the function that begins at `start`, given the depth of its stack.
+    /// Scans for the CFA of the function at `start`, beginning at its computed frame size `depth`.
     fn find_cfa(&mut self, sp: u64, depth: Depth, start: u64) -> Option<u64> {
         // Below the CFA there is the return address.
         let first = sp.checked_add(depth.bytes.checked_sub(8)?)?;
@@ -178,7 +178,8 @@ impl Walk<'_> {
             if depth.is_exact && n == 0 {
                 return Some(cfa);
             }
-            // Return addresses of calls that have ended may be there, too.
+            // The word may be left over from an earlier call. Prefer a call of this very function,
+            // else take the first call whose target is unknown.
             match self.call_before(word).map(|call| self.target(&call)) {
                 Some(Some(target)) if target == start => return Some(cfa),
                 Some(None) => likely = likely.or(Some(cfa)),
@@ -205,16 +206,15 @@ impl Walk<'_> {
         None
     }
 
-    /// For functions that keep the frame pointer: it is the address of the caller's one, and the
-    /// return address follows.
+    /// Here `bp` points to the caller's saved `bp`, followed by the return address.
     fn by_frame_pointer(&mut self, frame: Frame) -> Option<Frame> {
         let bp = frame.bp.filter(|bp| *bp >= frame.sp)?;
         let outer = self.word(bp);
         self.caller_above(bp.checked_add(16)?, outer)
     }
 
-    /// For a place with little more than a return after it: Python generates such a function for
-    /// each of its own functions.
+    /// Emulates the code at `pc` if it is only `pop`, `add rsp` and `ret`. Python generates such a
+    /// trampoline for each of its functions.
     fn by_epilogue(&mut self, frame: Frame) -> Option<Frame> {
         let mut code = [0; 32];
         let code = self.process.read(&self.maps, frame.pc, &mut code);
@@ -319,8 +319,7 @@ impl Walk<'_> {
         if let Some(word) = self.word_in_window(at) {
             return Some(word);
         }
-        // Callers are at higher addresses. What they saved is a little below the place where they
-        // are found.
+        // The walk goes upwards, but saved registers lie a little below each return address.
         let below = at.saturating_sub(256);
         self.window_at = self.maps.at(at)?.from.max(below);
         let read = self

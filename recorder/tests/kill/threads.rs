@@ -1,4 +1,5 @@
-//! Two processes with four threads, each of which creates twenty files.
+//! The program that the test `threads_and_processes_stop_at_the_same_operation` compiles and kills.
+//! Two processes run four threads each, and each thread creates twenty files: 160 in all.
 
 use std::fs::File;
 

@@ -1,5 +1,5 @@
-//! Programs, and the tests themselves, at work in a recorded directory.
-#![allow(clippy::disallowed_methods)] // They use files as any program does.
+//! Tests of the recorder. They do file operations on a real FUSE mount, and check the recording.
+#![allow(clippy::disallowed_methods)] // These tests use real files.
 
 mod operations;
 mod programs;

@@ -1,4 +1,6 @@
-//! Each kind of file operation, as the recording shows it.
+//! Tests how each kind of file operation is recorded. `recorded` runs a closure in an empty
+//! directory of the FUSE mount, and returns text: a line for each event, then the recorder's notes,
+//! such as `1 x refused: ...`. `changes` returns the same as data.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -218,7 +220,7 @@ fn each_write_is_one_event_however_the_kernel_cuts_it() {
             .create(true)
             .open(dir.join("a"))
             .unwrap();
-        // Each ends in a page of which the cache has the beginning only.
+        // These cross pages that are only partly cached, where the kernel splits a write.
         for byte in b"abc" {
             file.write_all(&[*byte; 3000]).unwrap();
         }
@@ -226,7 +228,7 @@ fn each_write_is_one_event_however_the_kernel_cuts_it() {
         file.write_all(&[b'd'; 1 << 20]).unwrap();
         file.seek(SeekFrom::Start(100)).unwrap();
         file.write_all(&[b'e'; 3 << 20]).unwrap();
-        // Two calls, although the one begins at the end of a page, where the other ended.
+        // Two calls stay two events, although they look like one write split at a page boundary.
         file.write_all_at(b"f", 4095).unwrap();
         file.write_all_at(b"g", 4096).unwrap();
     });
@@ -262,6 +264,7 @@ fn stores_to_a_memory_map_come_before_the_next_operation() {
     ");
 }
 
+/// The child process of the test above: `in_process("stores", ..)` runs it.
 pub fn store(dir: &Path) {
     let file = open(&dir.join("a"));
     file.set_len(3 * 4096).unwrap();
@@ -530,7 +533,7 @@ fn files_are_put_there_side_by_side() {
     write "!" file=7 offset=20
     "#);
     drop(first);
-    // The kernel forgets it in the background.
+    // The kernel drops the directory from its cache in the background.
     while path.exists() {
         std::thread::yield_now();
     }

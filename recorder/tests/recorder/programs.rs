@@ -1,4 +1,6 @@
-//! Programs, recorded from their start to their end.
+//! Tests of `record`, which runs a whole program on the FUSE mount. Most programs here are shell
+//! scripts. The others are the `pub fn`s of this file, which `support/process.rs` runs in a child
+//! process by a name such as "prints".
 
 use std::io::{BufRead, Write};
 use std::path::Path;
@@ -22,8 +24,8 @@ fn shell(script: &str) -> Program {
     Program::new(["sh", "-c", script])
 }
 
-/// Events and notes.
-fn all(recording: &Recording) -> String {
+/// The recording as text: a line for each event, then the recorder's notes.
+fn as_text(recording: &Recording) -> String {
     let notes = recording
         .notes
         .iter()
@@ -38,7 +40,7 @@ fn lines_are_in_order_with_the_operations() {
     let program = shell("echo 1 > a; echo one; mv a b; echo two; printf three")
         .show(move |text| show.lock().unwrap().extend_from_slice(text));
     let recording = run(&program);
-    assert_snapshot!(all(&recording), @r#"
+    assert_snapshot!(as_text(&recording), @r#"
     create file=0 mode=644 path=a
     write "1\n" file=0 offset=0
     print line=one
@@ -64,7 +66,7 @@ fn each_event_has_the_name_of_its_program() {
 
 #[test]
 fn libc_prints_by_the_line_though_it_prints_to_a_file() {
-    assert_snapshot!(all(&run(&program("prints"))), @r"
+    assert_snapshot!(as_text(&run(&program("prints"))), @r"
     print line=one
     create file=0 mode=644 path=a
     print line=two
@@ -86,7 +88,7 @@ pub fn print(dir: &Path) {
 #[test]
 fn output_that_comes_late_is_noted() {
     let late = run(&shell("echo 1 > a; printf '1\\n2\\n3\\n'"));
-    assert_snapshot!(all(&late), @r#"
+    assert_snapshot!(as_text(&late), @r#"
     create file=0 mode=644 path=a
     write "1\n" file=0 offset=0
     print line=1
@@ -100,7 +102,7 @@ fn output_that_comes_late_is_noted() {
 
 #[test]
 fn syncs_that_fuse_does_not_see_are_recorded() {
-    assert_snapshot!(all(&run(&program("syncs"))), @r"
+    assert_snapshot!(as_text(&run(&program("syncs"))), @r"
     create file=0 mode=644 path=a
     sync-range file=0 len=8192 offset=4096
     sync-all
@@ -168,7 +170,7 @@ fn what_the_setup_leaves_is_there_before() {
     Existing { path: "s", mode: 511, node: Symlink { target: "d" } }
     Existing { path: "d/a", mode: 420, node: File { file: FileId(0), len: 4, extents: [] } }
     "#);
-    assert_snapshot!(all(&recording), @r#"
+    assert_snapshot!(as_text(&recording), @r#"
     print line=old
     write "new\n" file=0 offset=4
     "#);
@@ -195,7 +197,7 @@ fn a_relative_program_is_found_from_where_it_was_named() {
         .setup("./mine.sh 2; mv made 2");
     let recording = run(&program);
     assert_eq!(recording.before[0].path, "2");
-    assert_snapshot!(all(&recording), @r#"
+    assert_snapshot!(as_text(&recording), @r#"
     create file=1 mode=644 path=made
     write "1\n" file=1 offset=0
     "#);
@@ -246,7 +248,7 @@ fn a_program_can_be_stopped() {
 #[test]
 fn changes_elsewhere_are_refused_next_to_the_directory() {
     let recording = run(&shell("echo 1 > ../a; exec 3>&-; true"));
-    assert_snapshot!(all(&recording), @r"
+    assert_snapshot!(as_text(&recording), @r"
     1 x refused: a change outside of the recorded directory
     ");
 }
@@ -282,7 +284,7 @@ fn nothing_stays_when_the_recorder_is_killed() {
     }
 }
 
-/// A dead process may stay until its parent asks for its status.
+/// A zombie (state `Z`) is still in `/proc`, but does not count as running.
 fn is_running(process: &str) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat"));
     stat.is_ok_and(|stat| !stat.contains(") Z "))
@@ -290,10 +292,10 @@ fn is_running(process: &str) -> bool {
 
 #[test]
 fn without_a_check_only_the_restart_is_called_sound() {
-    let (sound, told) = Test::new(["sh", "-c", "echo 1 > a"]).run().unwrap();
+    let (sound, output) = Test::new(["sh", "-c", "echo 1 > a"]).run().unwrap();
     let headline = "NOTHING FOUND: whatever a power cut leaves on ext4-ordered, the program starts \
                     again.\n";
-    assert!(sound && told.starts_with(headline), "{told}");
+    assert!(sound && output.starts_with(headline), "{output}");
 }
 
 #[test]
@@ -310,10 +312,13 @@ fn files_with_known_failures_are_not_called_sound() {
     };
     let found = afterimage_recorder::explore(&recording, &explore, &|_| true).unwrap();
     let report = ProgramReport::new(&recording, &explore, &found);
-    let told = report.to_string();
+    let output = report.to_string();
     let headline = "ONLY KNOWN FAILURES FOUND, whatever a power cut leaves on ext4-ordered.\n";
-    assert!(report.is_sound() && told.starts_with(headline), "{told}");
-    assert!(told.contains("\nSet aside as known: "), "{told}");
+    assert!(
+        report.is_sound() && output.starts_with(headline),
+        "{output}"
+    );
+    assert!(output.contains("\nSet aside as known: "), "{output}");
 }
 
 pub fn record_for_ever() {

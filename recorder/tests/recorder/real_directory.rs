@@ -1,5 +1,5 @@
-//! Random operations have the same results on the mount as in an ordinary directory, and
-//! what was recorded makes the same files again.
+//! A property test: random file operations must have the same results on the recorder's FUSE mount
+//! as in an ordinary directory, and a replay of the recording must produce the same files.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -15,15 +15,16 @@ use proptest::prelude::*;
 use rustix::fs::{Advice, AtFlags, CWD, FallocateFlags, OFlags, RenameFlags, fadvise};
 use serde::{Deserialize, Serialize};
 
-/// Few names, so that they meet.
+/// Few paths, so that steps often hit the same one.
 const PATHS: [&str; 8] = ["a", "b", "c", "d", "d/a", "d/b", "d/d", "d/d/a"];
 
-/// One of [`PATHS`].
+/// An index into [`PATHS`].
 type Name = usize;
 
+/// A leading `usize` is one of three slots for open files. `Store` writes through a memory map.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Step {
-    /// Into one of the places for open files; flags: truncate, new, append.
+    /// The flags are: truncate, create_new, append.
     Open(usize, Name, [bool; 3]),
     OpenUnnamed(usize),
     Close(usize),
@@ -36,7 +37,7 @@ pub enum Step {
     Store(usize, usize, u8),
     LinkOpen(usize, Name),
     Sync(usize),
-    /// The kernel forgets what is in its cache.
+    /// Drops the file from the kernel's page cache.
     Forget(usize),
     CreateDir(Name),
     RemoveDir(Name),
@@ -86,7 +87,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..60)
 }
 
-/// What is done to an open file.
+/// The part of `act` for steps on an open file.
 fn act_on_file(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Result<String> {
     let path = |name: &Name| dir.join(PATHS[*name]);
     let closed = || io::Error::other("not open");
@@ -170,7 +171,7 @@ fn act_on_file(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Re
     })
 }
 
-/// Carries out a step, and says what came of it.
+/// Carries out a step, and returns its result as text, to be compared.
 fn act(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Result<String> {
     let path = |name: &Name| dir.join(PATHS[*name]);
     Ok(match step {
@@ -222,7 +223,7 @@ fn act(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Result<Str
     })
 }
 
-/// Some directories, and three open files: otherwise most steps would find nothing.
+/// Creates two directories and three open files, so that most steps have something to act on.
 fn begin(dir: &Path) -> [Option<File>; 3] {
     fs::create_dir_all(dir.join("d/d")).unwrap();
     ["a", "b", "d/a"].map(|name| {
@@ -235,7 +236,7 @@ fn begin(dir: &Path) -> [Option<File>; 3] {
     })
 }
 
-/// What came of each step, as text. Steps that this filesystem can't do are left out.
+/// Runs the steps, and returns each with its result. Omits those that the filesystem can't do.
 fn act_all(dir: &Path, steps: Vec<Step>) -> Vec<(Step, Result<String, String>)> {
     let mut files = begin(dir);
     let mut outcomes = Vec::new();
@@ -251,14 +252,14 @@ fn act_all(dir: &Path, steps: Vec<Step>) -> Vec<(Step, Result<String, String>)> 
     outcomes
 }
 
-/// In a process of its own.
+/// The child process for `in_process("steps", ..)`: `act_all` with JSON as input and output.
 pub fn act_in(dir: &Path, steps: &str) -> String {
     let steps = serde_json::from_str(steps).unwrap();
     serde_json::to_string(&act_all(dir, steps)).unwrap()
 }
 
 fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
-    let (real, again) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (real, replayed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let expected = act_all(real.path(), steps);
     let steps: Vec<_> = expected.iter().map(|(step, _)| step).collect();
     let steps = serde_json::to_string(&steps).unwrap();
@@ -278,14 +279,14 @@ fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
     }
     prop_assert_eq!(got.len(), expected.len());
     prop_assert_eq!(&found, &tree(real.path()));
-    replay(&[], &changes.events, &changes.data, again.path());
-    prop_assert_eq!(&found, &tree(again.path()));
+    replay(&[], &changes.events, &changes.data, replayed.path());
+    prop_assert_eq!(&found, &tree(replayed.path()));
     Ok(())
 }
 
 #[test]
 fn a_mount_behaves_like_a_real_directory() {
-    mount(); // Or one clear line, instead of a search for the smallest steps that fail.
+    mount(); // Without FUSE, fail here with a clear message, before proptest starts to shrink.
     let config = ProptestConfig {
         cases: 300,
         ..ProptestConfig::default()

@@ -1,4 +1,4 @@
-//! Recorded directories for tests, and events as text.
+//! Test helpers: run file operations in a recorded directory, and format the events for comparison.
 
 pub mod process;
 pub mod replay;
@@ -12,23 +12,23 @@ use afterimage_recorder::recording::{Event, Op};
 use afterimage_recorder::{Changes, Mount, MountError};
 use rustix::mm::{MapFlags, MsyncFlags, ProtFlags, mmap, msync, munmap};
 
-/// One mount for all tests: they run side by side, each in a directory.
+/// The FUSE mount that all tests share. They run in parallel, each in its own directory.
 pub fn mount() -> &'static Mount {
     static MOUNT: LazyLock<Result<Mount, MountError>> = LazyLock::new(Mount::new);
     MOUNT.as_ref().unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// What `act` does in an empty directory.
+/// Runs `act` in a new, empty directory of the mount, and returns the recorded changes.
 pub fn changes(act: impl FnOnce(&Path)) -> Changes {
     let dir = mount().put(&[], Arc::default()).unwrap();
     act(dir.path());
     dir.take()
 }
 
-/// The same as text: an event a line, then the notes.
+/// Like `changes`, as text: one line per event, then the recorder's notes with their counts.
 pub fn recorded(act: impl FnOnce(&Path)) -> String {
     let changes = changes(act);
-    // Tests don't preload the library.
+    // Drop the note about unseen syncs: it only says that the preload library is missing here.
     let notes = changes
         .notes
         .iter()
@@ -37,7 +37,7 @@ pub fn recorded(act: impl FnOnce(&Path)) -> String {
     text(&changes.events, &changes.data) + &notes.collect::<String>()
 }
 
-/// `write file=0 offset=5 "hello"`, and a mark before what continues a write.
+/// One line per event: its name and fields. `..` marks a later piece of the same write call.
 pub fn text(events: &[Event], data: &[u8]) -> String {
     events
         .iter()
@@ -64,7 +64,7 @@ fn line(event: &Event, data: &[u8]) -> String {
     words.join(" ")
 }
 
-/// Short text as it is; else the length, and the byte that it is full of.
+/// Formats written data: `"hello"` if it is short text, else `600 x 'a'` or `600 bytes`.
 fn bytes(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) if text.len() <= 20 && !text.contains('\0') => format!("{text:?}"),
@@ -75,8 +75,8 @@ fn bytes(bytes: &[u8]) -> String {
     }
 }
 
-/// A shared, writable map of a file. Not for files of a mount that this process has: to
-/// unmap one waits for the mount, with a lock that the mount's threads may need.
+/// A shared, writable memory map. Do not use it in the process that serves the mount: `munmap`
+/// waits for the mount while holding a lock that the mount's threads may need.
 pub struct Map {
     at: *mut u8,
     len: usize,
@@ -86,7 +86,7 @@ pub struct Map {
 impl Map {
     pub fn new(file: &File, len: usize) -> Map {
         let (protection, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED);
-        // SAFETY: the kernel chooses an address at which nothing is.
+        // SAFETY: the kernel chooses an unused address.
         let at = unsafe { mmap(std::ptr::null_mut(), len, protection, flags, file, 0) };
         Map {
             at: at.unwrap().cast(),

@@ -1,6 +1,8 @@
-//! Blocks in a file operation until it is killed. `rustc blocked.rs`, then
-//! `blocked CASE FIFO`: it prints the number of the thread that blocks.
-//! The marks at the ends of lines are what the test looks for.
+//! A program that `tests/source.rs` compiles and runs as `blocked CASE FIFO`, to sample its stack.
+//! It prints a thread ID, and that thread then blocks on the FIFO until it is killed.
+//!
+//! The test parses the trailing comments: `CASE N` marks the line of frame N, 0 being innermost. A
+//! final `black_box` prevents a tail call, which would remove the frame.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! The digest of a campaign: one hash of all its runs, to compare two campaigns.
+//! One hash over all simulated runs of a campaign. Equal digests show that two campaigns ran alike.
 
 use xxhash_rust::xxh3::Xxh3;
 

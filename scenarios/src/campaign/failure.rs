@@ -1,5 +1,5 @@
-//! Keeps and shrinks the plans of runs that broke an invariant, and explains the first failure of
-//! each kind.
+//! Handles a failed run of `afterimage run`: saves its plan as a seed file, and shrinks it. The
+//! first failure of each *kind* (scenario and invariant) is also explained, in text and in HTML.
 
 use afterimage_disk::numbers::plural;
 use afterimage_sim::run::WATCHDOG;
@@ -24,7 +24,7 @@ use crate::shrink::search::{Goal, smallest};
 /// breaks an invariant, and for each later one. This is a count and not a time, so that a
 /// campaign's report is the same every time.
 const CANDIDATES_FIRST: u64 = 200;
-const CANDIDATES_MORE: u64 = 40;
+const CANDIDATES_LATER: u64 = 40;
 
 /// A run that broke an invariant, as the JSON report has it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub struct Failure {
     pub file: String,
     /// The page that explains it; `null` if an earlier failure of the same kind is explained.
     page: Option<String>,
-    /// What was seen in the run that the file replays.
+    /// The checker's message for the run that `file` replays.
     pub detail: String,
     /// `null` with `--no-shrink`, or if the run was too slow to be repeated.
     shrunk: Option<ShrunkFrom>,
@@ -46,7 +46,7 @@ pub struct Failure {
     story: Vec<String>,
 }
 
-/// What a failure was before it was shrunk.
+/// The result of shrinking: the plan's number of steps before and after.
 #[derive(Debug, Serialize, Deserialize)]
 struct ShrunkFrom {
     steps_before: usize,
@@ -84,7 +84,7 @@ impl Failure {
             let budget = if first {
                 CANDIDATES_FIRST
             } else {
-                CANDIDATES_MORE
+                CANDIDATES_LATER
             };
             let smallest = smallest(&goal, report, campaign.jobs, budget, |steps| {
                 let left = plural(steps as u64, "step");
@@ -133,7 +133,7 @@ impl Failure {
         )];
         lines.extend(self.story.iter().cloned());
         if let Some(shrunk) = &self.shrunk {
-            let not_all = if shrunk.minimal {
+            let caveat = if shrunk.minimal {
                 ""
             } else {
                 ", which may not be the end of it"
@@ -141,7 +141,7 @@ impl Failure {
             let from_to = shrink::from_to(shrunk.steps_before, shrunk.steps);
             let original = &shrunk.original;
             lines.push(format!(
-                "  shrunk    {from_to}{not_all}; as it was: {original}"
+                "  shrunk    {from_to}{caveat}; as it was: {original}"
             ));
         }
         if let Some(page) = &self.page {

@@ -1,4 +1,4 @@
-//! On GitHub's runners: an annotation for each failure, and a section in the job's summary.
+//! Reports a campaign's failures to GitHub Actions, as annotations and in the job summary.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -12,13 +12,13 @@ use crate::out::Out;
 /// GitHub shows at most this many annotations of a step.
 const ANNOTATIONS_MAX: usize = 10;
 
-/// The part of a failure that can be seen without opening the log.
+/// One failure, as plain text without colours.
 struct Notice {
     title: String,
     text: String,
 }
 
-/// `shown` is what the terminal shows of each failure. Does nothing outside of GitHub's runners.
+/// `shown` is the terminal output of each failure. Does nothing outside of GitHub Actions.
 pub fn notify<'a>(out: &mut Out, shown: impl Iterator<Item = &'a str>) -> Result<(), Error> {
     if std::env::var_os("GITHUB_ACTIONS").is_none() {
         return Ok(());
@@ -43,7 +43,7 @@ pub fn notify<'a>(out: &mut Out, shown: impl Iterator<Item = &'a str>) -> Result
 impl Notice {
     fn of(shown: &str) -> Self {
         let text = strip_str(shown).to_string();
-        // After the colon come the checker's own words.
+        // The title is the first line up to the colon, where the checker's message begins.
         let title = text
             .split([':', '\n'])
             .next()
@@ -53,7 +53,8 @@ impl Notice {
     }
 }
 
-/// A workflow command is on one line. The other escapes are needed only in the title.
+/// Formats an `::error` workflow command, which must be one line. In the title, `:` and `,` are
+/// escaped too, because they separate the command's parameters.
 fn annotation(Notice { title, text }: &Notice) -> String {
     let escaped = |text: &str| (text.replace('%', "%25").replace('\r', "%0D")).replace('\n', "%0A");
     let title = escaped(title).replace(':', "%3A").replace(',', "%2C");

@@ -1,4 +1,5 @@
-//! The report of a campaign in JUnit's XML: one suite per scenario, one case per seed.
+//! Writes the results of a campaign (many simulated runs) as JUnit XML, for CI systems: one test
+//! suite per scenario, one test case per seed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use super::SeedRun;
 use crate::error::Error;
 use crate::out::Sink;
 
-/// The runs to report, kept only when a report is asked for.
+/// Collects the runs: call `add` after each one, and `write` at the end.
 pub struct Junit {
     sink: Sink,
     suites: BTreeMap<&'static str, TestSuite>,

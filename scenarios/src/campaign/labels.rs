@@ -1,6 +1,6 @@
-//! Checks that a campaign was hard enough. Runs count the rare situations that they reach, such as
-//! a torn record, each under a label. A scenario requires some labels: if enough of its seeds never
-//! reach one, the campaign has proven too little.
+//! Checks the coverage of a finished campaign. Runs count the rare situations that they reach, such
+//! as a torn record, each under a label. If a scenario ran at least `ENOUGH_SEEDS` seeds and none
+//! reached a label that it requires, the campaign has proven too little.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,7 +31,7 @@ impl fmt::Display for Unreached {
     }
 }
 
-/// What a campaign missed in this many runs. Empty for a shard: `merge` judges them together.
+/// `unreached`, if this campaign must reach the labels. Shards are judged together, by `merge`.
 pub fn missed(campaign: &Campaign, reached: &Reached, runs: u64) -> Vec<Unreached> {
     if campaign.must_reach_labels() && campaign.shard == Shard::ALL {
         unreached(reached, runs)
@@ -40,12 +40,12 @@ pub fn missed(campaign: &Campaign, reached: &Reached, runs: u64) -> Vec<Unreache
     }
 }
 
-/// The required labels that were not reached, although the scenario had enough of these `runs`.
+/// The required labels that scenarios with enough seeds missed. `runs` counts all scenarios.
 pub fn unreached(reached: &Reached, runs: u64) -> Vec<Unreached> {
     let scenarios = SCENARIOS.iter().filter(|s| reached.contains_key(s.name));
     let mut missed = Vec::new();
     for (turn, scenario) in (0..).zip(scenarios) {
-        // The scenarios take turns, in this order.
+        // The runs are dealt to the scenarios round-robin, in this order.
         let seeds = runs.saturating_sub(turn).div_ceil(reached.len() as u64);
         for &label in &scenario.required {
             if seeds >= ENOUGH_SEEDS && !reached[scenario.name].contains(label) {
@@ -80,6 +80,7 @@ mod tests {
         }
     }
 
+    /// Checks which labels count as missed if `seeds` runs reached all required ones but `without`.
     #[track_caller]
     fn check(seeds: u64, without: Option<&'static str>, campaign: &Campaign, expected: &[&str]) {
         let required = SCENARIOS.iter().find(|s| s.name == "raft-3");

@@ -1,5 +1,5 @@
-//! A campaign: many seeds of some scenarios, run on several threads until all are done or the time
-//! is up.
+//! A *campaign* simulates many seeds of some scenarios, on several threads, until all are done or
+//! the time is up. This file schedules the runs; `run.rs` is the command that reports on them.
 
 pub mod digest;
 mod failure;
@@ -41,7 +41,7 @@ pub struct Campaign {
     pub mutant: Option<&'static MutantInfo>,
     /// Run each seed again in another process, and compare.
     pub twice: bool,
-    /// Any number of disks may go bad: this tests safety alone.
+    /// Faults may destroy any number of disks, so only safety is checked, not progress.
     pub unbounded: bool,
     /// The part of the campaign that this machine runs.
     pub shard: Shard,
@@ -80,8 +80,8 @@ impl Campaign {
         all.map(|all| all.saturating_sub(number).div_ceil(of))
     }
 
-    /// Whether the campaign must reach the rare situations that its scenarios require. This is so
-    /// for the engine itself, on disks with the worst behaviour that POSIX permits.
+    /// Whether the campaign must reach the *labels*, the rare situations that its scenarios are
+    /// meant to cover. They are required only without a planted bug, and with the default faults.
     pub fn must_reach_labels(&self) -> bool {
         self.mutant.is_none() && self.profile == Profile::POSIX_WORST && !self.unbounded
     }
@@ -108,7 +108,7 @@ impl Campaign {
         stopped.unwrap_or(Ok(()))
     }
 
-    /// Runs the seed with this number in the shard.
+    /// Does this shard's run with this number, counted from 0.
     fn run_one(&self, number: u64) -> Result<SeedRun, Error> {
         let number = self.shard.number + number * self.shard.of;
         let (&scenario, seed) = scenario_and_seed(&self.scenarios, self.first_seed, number);
@@ -131,7 +131,7 @@ impl Campaign {
     }
 }
 
-/// What the run with this number in a campaign is. The scenarios take turns.
+/// The scenario and the seed of the campaign's run with this number. The scenarios take turns.
 pub fn scenario_and_seed<S>(scenarios: &[S], first_seed: u64, number: u64) -> (&S, u64) {
     let turns = scenarios.len() as u64;
     let seed = first_seed.wrapping_add(number / turns);

@@ -1,5 +1,5 @@
-//! The report of a campaign, as `run --json` writes it and `merge` reads it. The same sums add a
-//! run to a campaign, and a shard (the part that one machine ran) to other shards.
+//! The report of a campaign (a run of many seeds), as `run --json` writes it and `merge` reads it.
+//! [`Totals::add`] sums both single runs and *shards*, the parts that different machines ran.
 
 use std::collections::BTreeMap;
 
@@ -29,14 +29,14 @@ pub struct CampaignReport {
     pub shard: Option<ShardRuns>,
 }
 
-/// What `merge` needs of a shard besides its totals.
+/// The data that `merge` needs from a shard, besides its totals.
 #[derive(Serialize, Deserialize)]
 pub struct ShardRuns {
     #[serde(flatten)]
     pub shard: Shard,
     /// The digest of each run, by the run's number in the campaign.
     pub runs: Vec<(u64, String)>,
-    /// `null` if no label is required of this campaign.
+    /// The rare situations (*labels*) that each scenario reached; `null` if none is required.
     pub reached: Option<Reached>,
 }
 
@@ -56,13 +56,13 @@ pub struct Totals {
     pub activity: Activity,
     /// Faults that had an effect, by kind.
     pub faults: Counts,
-    /// Rare situations, by label; 0 for one that was never reached.
+    /// How often each rare situation was reached, by label; 0 if never.
     pub sometimes: Counts,
     /// Labels that a campaign with this many seeds should have reached. Set at its end.
     pub missed: Vec<Unreached>,
-    /// By kind of fault.
+    /// For each kind of fault, how many seeds planned it, and in how many it had an effect.
     pub kinds: BTreeMap<Name, Planned>,
-    /// The highest values that any run reached, by label.
+    /// The maximum of each measured quantity, such as entries per append, over all runs.
     pub watermarks: Counts,
 }
 
@@ -133,7 +133,7 @@ impl Totals {
         (self.simulated_s * 1e6).round() as u64
     }
 
-    /// Whether each seed has one verdict.
+    /// Whether the counts of the verdicts add up to `seeds`.
     pub fn is_consistent(&self) -> bool {
         let unproven = self.vacuous + self.nondeterministic;
         self.passed + unproven + self.failures.len() as u64 == self.seeds

@@ -1,4 +1,5 @@
-//! `afterimage run`: runs a campaign, and reports as it goes.
+//! `afterimage run`: runs a campaign (many simulated runs, one for each scenario and seed), shows
+//! its progress, and then writes the summary, the failures and the JSON and JUnit reports.
 
 use std::io::Write;
 use std::ops::ControlFlow;
@@ -55,10 +56,11 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
 
     let mut junit = junit.map(Junit::new);
     let mut totals = Totals::default();
-    // Runs that did not pass, with what is shown of them.
+    // The scenario, verdict and text of each run that did not pass.
     let mut bad = Vec::new();
     let mut digests = Vec::new();
     let mut digest = CampaignDigest::default();
+    // The labels of the rare situations that each scenario has reached.
     let mut reached = Reached::new();
     let clock = Stopwatch::start();
     let mut progress = Progress::new("seeds", campaign.total());
@@ -120,8 +122,8 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
     Ok(report.totals.status())
 }
 
-/// Prints the first failure of each kind in full, at the end. `listed`: each of them was already
-/// printed in one line.
+/// Prints the first failure of each kind (scenario and verdict) in full. `listed`: each failure was
+/// already printed in one line.
 fn print_failures(
     out: &mut Out,
     bad: &[(&str, Verdict, String)],
@@ -178,9 +180,9 @@ fn count_and_keep(
     let mut shown = match verdict {
         Verdict::Pass => return Ok(String::new()),
         Verdict::Fail(invariant) => {
-            let like =
+            let same_kind =
                 |other: &Failure| other.scenario == scenario && other.invariant == invariant.name();
-            let first = !totals.failures.iter().any(like);
+            let first = !totals.failures.iter().any(same_kind);
             let failure = Failure::keep(campaign, args, run, invariant, first, progress)?;
             let shown = format!(
                 "{}\n  anywhere  {}",

@@ -1,4 +1,5 @@
-//! The results of a campaign, for human readers.
+//! Prints the summary at the end of a campaign (`afterimage run`: one simulated run for each seed).
+//! `docs/campaigns.md` explains the rows.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -90,8 +91,8 @@ pub fn print(
     out.flush()
 }
 
-/// What it means that everything passed: the bugs that such a campaign would have found. That is
-/// known only for the disks on which the catalogue's seeds were counted.
+/// The row that says how much a pass proves: how many of the known, plantable bugs a campaign of
+/// this size finds. `None` unless all runs passed on posix-worst, where that was measured.
 fn worth(campaign: &Campaign, totals: &Totals) -> Option<String> {
     if campaign.mutant.is_some() || campaign.profile != Profile::POSIX_WORST {
         return None;
@@ -164,7 +165,7 @@ fn counts(counts: &Counts, shown: impl Fn(u64) -> bool) -> String {
     wrap(&items)
 }
 
-/// For each kind of fault, in how many of the seeds that planned it it had an effect.
+/// For each kind of fault: "runs in which it had an effect / runs that planned it".
 fn kinds(kinds: &BTreeMap<Name, Planned>) -> String {
     let item = |(name, planned): (&Name, &Planned)| {
         format!("{name} {}/{}", grouped(planned.effect), grouped(planned.on))
@@ -173,7 +174,7 @@ fn kinds(kinds: &BTreeMap<Name, Planned>) -> String {
     wrap(&items)
 }
 
-/// The items with commas, in lines that fit, after the first column.
+/// Joins the items with commas, and wraps the lines with an indent of `INDENT`.
 fn wrap(items: &[String]) -> String {
     if items.is_empty() {
         return "none".to_owned();

@@ -1,4 +1,5 @@
-//! `--twice`: runs a seed again in another process, and checks that both runs are the same.
+//! `afterimage run --twice`, the determinism check: after each run, the campaign calls [`compare`],
+//! which repeats the seed in a child process. The child runs [`again`].
 
 use std::fmt;
 use std::io::{self, Write};
@@ -21,8 +22,8 @@ use crate::out::Out;
 use crate::seed::load::draw;
 use crate::status::Status;
 
-/// The running program itself: its path may have a newer build by now.
-const SELF: &str = "/proc/self/exe";
+/// The running executable. Its usual path is not used, because a rebuild may have replaced it.
+const CURRENT_EXE: &str = "/proc/self/exe";
 
 /// The values in which two runs of a seed must agree. The text form is the first line that the
 /// second process prints.
@@ -76,7 +77,7 @@ pub struct Difference {
     pub event: String,
 }
 
-/// Runs the seed again in a fresh process and compares it with `report`.
+/// Runs the seed again in a fresh process. Returns `None` if that run matches `report`.
 ///
 /// State that leaks from one run to the next (a counter, a hasher's keys) makes a run depend on
 /// those before it. In a fresh process there are none before it, so the leak shows up as a
@@ -97,7 +98,7 @@ pub fn compare(
     if first == second {
         return Ok(None);
     }
-    // The traces are made only now, because they cost more than the runs.
+    // Tracing is expensive, so both runs are repeated with a trace only now that they differ.
     let traced = run_fresh(plan, options(mutant, Some(Detail::Everything)));
     let (_, trace) = run_again(&["--trace"])?;
     let event = first_difference(traced.trace.as_deref().unwrap_or(""), &trace).unwrap_or_else(
@@ -110,15 +111,14 @@ pub fn compare(
     }))
 }
 
-/// Starts this program as `afterimage again`, which runs one seed (see [`again`]). The arguments
-/// are those from which it draws the same plan. Returns the fingerprint, and the trace if `options`
-/// ask for it.
+/// Runs `afterimage again` (see [`again`]) with arguments that make it generate the same plan.
+/// Returns the child's fingerprint and its trace, which is empty unless `options` has `--trace`.
 fn second_process(
     plan: &Plan,
     mutant: Option<&'static MutantInfo>,
     options: &[&str],
 ) -> Result<(Fingerprint, String), String> {
-    let mut command = Command::new(SELF);
+    let mut command = Command::new(CURRENT_EXE);
     command
         .args(["again", "--scenario", &plan.scenario, "--seed"])
         .arg(plan.seed.to_string())
@@ -137,8 +137,8 @@ fn second_process(
     let io = |error: io::Error| format!("it cannot be started: {error}");
     let output = command.output().map_err(io)?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(format!("it ended with {}: {said}", output.status));
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        return Err(format!("it ended with {}: {stderr}", output.status));
     }
     let text = String::from_utf8(output.stdout).map_err(|error| error.to_string())?;
     let (line, trace) = text.split_once('\n').unwrap_or((&text, ""));

@@ -1,4 +1,4 @@
-//! Files that come with an installed command: completions for shells, and pages for `man`.
+//! The commands `completions` and `man`, which generate shell completions and manual pages.
 
 use std::fs;
 use std::io::Write;

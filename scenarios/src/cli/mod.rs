@@ -82,8 +82,8 @@ pub enum Command {
     Again(AgainArgs),
 }
 
-/// The scenarios to run, each once, in the order of [`SCENARIOS`], whatever the
-/// order they were named in: the digest of a campaign follows it.
+/// The scenarios that were named, or the default ones if none was. They come in the order of
+/// [`SCENARIOS`], so that a campaign's digest does not depend on the order of the arguments.
 pub fn scenarios(named: &[String]) -> Vec<&'static str> {
     SCENARIOS
         .iter()
@@ -100,7 +100,7 @@ pub fn jobs(asked: Option<usize>) -> usize {
     asked.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, NonZeroUsize::get))
 }
 
-/// There is nothing to do: help was asked for, or the arguments are wrong.
+/// Parsing gave no command to run: the user asked for help or the version, or made a mistake.
 pub struct Stop(clap::Error);
 
 impl Stop {
@@ -114,7 +114,7 @@ impl Stop {
                 _ => Status::Ok.into(),
             },
             _ => {
-                error::complain(&usage(&self.0.render().to_string()));
+                error::complain(&one_line(&self.0.render().to_string()));
                 Status::Usage.into()
             }
         }
@@ -122,7 +122,7 @@ impl Stop {
 }
 
 /// Turns clap's text of an error into one line: what is wrong, and its tips.
-fn usage(rendered: &str) -> String {
+fn one_line(rendered: &str) -> String {
     let message = rendered
         .lines()
         .map(str::trim)
@@ -157,7 +157,7 @@ mod tests {
 
     fn parsed(line: &str) -> Result<Command, String> {
         parse(line.split_whitespace().map(OsString::from))
-            .map_err(|stop| usage(&stop.0.render().to_string()))
+            .map_err(|stop| one_line(&stop.0.render().to_string()))
     }
 
     #[test]

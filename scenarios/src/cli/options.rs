@@ -1,4 +1,5 @@
-//! The options that several commands have, and the parsers of values.
+//! Options that several subcommands share, and clap parsers for their values. The doc comments of
+//! the fields are the `--help` text.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -45,13 +46,13 @@ pub fn scenario_names() -> PossibleValuesParser {
     PossibleValuesParser::new(SCENARIOS.iter().map(|scenario| scenario.name))
 }
 
-/// Includes a scenario that has no plans. It can be run, but not shrunk or explored.
+/// The scenarios and `openraft-3`, which is handed over to a separate program.
 pub fn runnable_names() -> PossibleValuesParser {
     let planned = SCENARIOS.iter().map(|scenario| scenario.name);
     PossibleValuesParser::new(planned.chain(openraft::name()))
 }
 
-/// A workload, or the path of a recording: that has a `/` or a `.` in it.
+/// Accepts the name of a workload, or the path of a recording (any text with a `/` or a `.`).
 pub fn workload_or_file(text: &str) -> Result<String, String> {
     let names: Vec<&str> = explore::SCENARIOS.iter().map(|s| s.name).collect();
     if text.contains(['/', '.']) || names.contains(&text) {
@@ -74,7 +75,7 @@ pub fn mutant_names() -> impl TypedValueParser<Value = &'static MutantInfo> {
     names.map(|name| mutants::find(&name).expect("it is in the catalogue"))
 }
 
-/// Includes the bugs that cannot be planted.
+/// The names of the mutants (bugs that can be planted), and of the known bugs that cannot be.
 pub fn known_bugs() -> PossibleValuesParser {
     let planted = mutants::catalogue().map(|mutant| mutant.name);
     PossibleValuesParser::new(planted.chain(mutants::impossible().iter().map(|bug| bug.name)))

@@ -1,5 +1,6 @@
-//! The arguments of the commands that record a program and search its crashes. `explore` also takes
-//! the workloads of the engine. The doc comments of fields are the texts of `--help`.
+//! The arguments of `afterimage test`, `record`, `kill` and `explore`, which crash-test a user's
+//! program. `explore` also takes the built-in workloads for the engine's store. The doc comments of
+//! fields are the texts of `--help`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -15,7 +15,7 @@ pub fn called() -> String {
     }
 }
 
-/// The same without a path: for the help, and for commands that another machine carries out.
+/// `called` without its directory: for the help, and for commands to run on another machine.
 pub fn name() -> String {
     let called = called();
     match Path::new(&called).file_name() {
@@ -24,7 +24,7 @@ pub fn name() -> String {
     }
 }
 
-/// This command as a shell reads it.
+/// The command line of this process, quoted for a shell.
 pub fn again() -> String {
     let words = std::env::args_os().skip(1);
     let words = words.map(|word| shell_word(&word.to_string_lossy()));
@@ -34,7 +34,8 @@ pub fn again() -> String {
         .join(" ")
 }
 
-/// The command with which cargo starts this program: in this repository there is an alias.
+/// How cargo starts this program. A build with the built-in scenario `raft-3` is taken to be this
+/// repository's, which has the alias `cargo sim`.
 fn alias() -> &'static str {
     if is_known("raft-3") {
         "cargo sim"
@@ -54,7 +55,7 @@ pub fn option(name: &str, value: Option<impl Display>) -> String {
     value.map_or(String::new(), |value| format!(" --{name} {value}"))
 }
 
-/// A path as one word of a shell.
+/// Quotes a path as one shell argument.
 pub fn quoted(path: &str) -> String {
     // A path that looks like an option needs a directory in front.
     if path.starts_with('-') {
@@ -64,7 +65,7 @@ pub fn quoted(path: &str) -> String {
     }
 }
 
-/// A text as one word of a shell.
+/// Quotes a text as one shell argument, if necessary.
 pub fn shell_word(text: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "-_./=+:,@%".contains(c);
     if !text.is_empty() && text.chars().all(plain) {

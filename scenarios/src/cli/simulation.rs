@@ -1,5 +1,6 @@
-//! The arguments of the commands that make simulated runs. The doc comments of fields are the texts
-//! of `--help`.
+//! The arguments of the simulation commands: `RunArgs` for `afterimage run`, and so on. clap prints
+//! the fields' doc comments in `--help`. A *scenario* generates a *plan* (settings and faults) from
+//! each seed. A *mutant* is a planted bug. A *candidate* is a smaller plan that shrinking tries.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -186,6 +187,7 @@ pub struct MutantsArgs {
     pub json: JsonOption,
 }
 
+// Internal: `run --twice` starts `afterimage again` to repeat one seed in a fresh process.
 #[derive(Debug, Args)]
 pub struct AgainArgs {
     #[arg(long, value_parser = scenario_names())]

@@ -1,5 +1,5 @@
-//! The arguments of the commands that only read and write files. The doc comments of fields are the
-//! texts of `--help`.
+//! The arguments of `merge`, `check`, `litmus`, `list`, `log`, `completions` and `man`. clap prints
+//! the doc comments of fields and variants in `--help`.
 
 use std::path::PathBuf;
 

@@ -1,6 +1,7 @@
 //! `afterimage explore`: cuts the power at every crash point of a workload, and checks every state
-//! that this may leave on the disk. A workload is a short plan for one store, and a crash point a
-//! place between or within its file operations. A recorded program is passed on to `program`.
+//! that this may leave on the disk. A workload (`Scenario`) is a short built-in plan for the
+//! engine's store, and a crash point is a place between or within its file operations. The search
+//! itself is in `afterimage_sim::explore`; this module runs it and reports.
 
 pub mod report;
 
@@ -28,6 +29,7 @@ use crate::program;
 use crate::status::Status;
 
 pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
+    // An argument that looks like a path is the recording of a user's program.
     if let Some(file) = args.scenarios.iter().find(|name| name.contains(['/', '.'])) {
         return program::explore(Path::new(file), args);
     }
@@ -73,6 +75,7 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
             progress.reach(before + counts.recoveries, || {
                 format!(", {name}: {} states", grouped(counts.states))
             });
+            // Whether the search should continue.
             !interrupt::requested() && search.time.is_none_or(|time| clock.elapsed() < time)
         });
         let wall = started.elapsed();
@@ -104,7 +107,8 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
             shard: search.shard,
         };
         progress.aside(|| entry.print(&mut out, width))?;
-        // A failure that takes two power cuts is explained only by its trace.
+        // Look for the missing sync. That needs a failure with only one power cut, for which
+        // `unbroken` is the plan without that cut.
         let mut unbroken = explored.violations.iter().flat_map(|found| &found.unbroken);
         if let Some(plan) = unbroken.next() {
             let (recording, explained) =
@@ -127,7 +131,7 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
     Ok(status(&report))
 }
 
-/// Writes the plan of a violation, as a seed file that expects it.
+/// Writes a seed file for `replay`: the plan that shows the violation, and the expected verdict.
 fn write_plan(
     args: &ExploreArgs,
     scenario: &Scenario,

@@ -1,4 +1,6 @@
-//! The report on the crashes of one workload: as text, in JSON, and added up from several shards.
+//! The report of `afterimage explore`, which cuts the power at each *crash point* of a workload and
+//! checks the disk *states* that may result. `merge` adds up the reports of *shards*, the parts of
+//! a search that ran separately.
 
 use std::io::Write;
 use std::time::Duration;
@@ -15,7 +17,7 @@ use crate::out::Out;
 use crate::out::style::{GREEN, RED, styled};
 use crate::status::Status;
 
-/// The names of the fields are a stable interface. `explore --json` writes a list of these.
+/// The result for one workload. `explore --json` writes a list of these; field names are stable.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Explored {
     pub scenario: String,
@@ -23,15 +25,14 @@ pub struct Explored {
     pub mutant: Option<String>,
     pub level: u32,
     pub depth: u32,
-    /// Includes nested crash points. `states` includes nested states.
+    /// Includes crash points during the recovery from an earlier crash, as does `states`.
     pub crash_points: u64,
-    /// The number before equal disk images are combined.
+    /// The number of states, before identical disk images are deduplicated.
     pub states: u64,
-    /// An image that several shards came to counts for each of them.
+    /// An image that several shards reached is counted once per shard.
     pub distinct_images: u64,
     pub recoveries: u64,
     pub violations: Vec<Violation>,
-    /// The causes of the violations.
     pub causes: Vec<Cause>,
     /// Everything was explored. Too many violations, or the time limit, end a search early.
     pub complete: bool,
@@ -47,7 +48,7 @@ pub struct Violation {
     pub crash_point: String,
     pub file: String,
     pub detail: String,
-    /// What a replay of the file comes to. It should be the same.
+    /// The verdict of replaying the seed file `file`. It should be a failure of `invariant`.
     pub replayed: String,
 }
 
@@ -86,7 +87,7 @@ impl Explored {
         Ok(())
     }
 
-    /// Whether both are about the same search.
+    /// Whether both reports have the same parameters, so that they can be merged.
     pub fn is_like(&self, other: &Explored) -> bool {
         (&self.scenario, &self.profile, &self.mutant)
             == (&other.scenario, &other.profile, &other.mutant)
@@ -100,7 +101,7 @@ impl Explored {
         self.distinct_images += other.distinct_images;
         self.recoveries += other.recoveries;
         for violation in other.violations {
-            // That of the workload itself is found by each shard.
+            // A violation that needs no crash is found by every shard.
             if !self.violations.contains(&violation) {
                 self.violations.push(violation);
             }
@@ -131,12 +132,12 @@ impl Violation {
     }
 }
 
-/// The status of a report on workloads.
+/// The exit status. Only violations count: an incomplete search is not a failure.
 pub fn status(report: &[Explored]) -> Status {
     Status::broken_if(report.iter().any(|entry| !entry.violations.is_empty()))
 }
 
-/// Prints the last line: what all explorations came to.
+/// Prints the last line: the totals over all workloads.
 pub fn print_total(out: &mut Out, all: &[Explored], wall: Duration) -> Result<(), Error> {
     let sum = |count: fn(&Explored) -> u64| all.iter().map(count).sum::<u64>();
     writeln!(

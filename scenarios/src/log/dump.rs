@@ -1,5 +1,5 @@
-//! `afterimage log dump`: prints everything in a directory, as it is read: the two slots of the
-//! hard state, the snapshot and its chunks, the segments and their records (see `docs/format.md`).
+//! `afterimage log dump`: prints the contents of a store's directory: the two slots of the hard
+//! state, the snapshot and its chunks, the segments and their records (see `docs/format.md`).
 
 use std::io::Write;
 
@@ -30,7 +30,7 @@ pub fn dump(args: &LogArgs) -> Result<Status, Error> {
         let mut text = Text {
             out: &mut out,
             hidden_from: None,
-            counts: true,
+            segment_is_live: true,
         };
         inspector.dump(|item| text.write_item(&item))?;
     }
@@ -41,11 +41,10 @@ pub fn dump(args: &LogArgs) -> Result<Status, Error> {
 /// The text for human readers: a block for each file, a line for each record.
 struct Text<'a> {
     out: &'a mut Out,
-    /// The first index of the current segment that no longer counts, because a newer segment has
-    /// it.
+    /// The index from which a newer segment supersedes the one being printed.
     hidden_from: Option<u64>,
-    /// Whether any entry of the segment counts.
-    counts: bool,
+    /// False if the segment being printed is superseded as a whole.
+    segment_is_live: bool,
 }
 
 impl Text<'_> {
@@ -128,7 +127,7 @@ impl Text<'_> {
             None => format!("header: {}", state(&segment.header)),
         };
         let word = segment_state(segment.state);
-        (self.hidden_from, self.counts) = match segment.state {
+        (self.hidden_from, self.segment_is_live) = match segment.state {
             SegmentState::Live { until } => (until.map(|index| index.0), true),
             SegmentState::Hidden | SegmentState::Dead => (None, false),
         };
@@ -154,7 +153,7 @@ impl Text<'_> {
                 ..
             } => {
                 let is_hidden = self.hidden_from.is_some_and(|from| header.index.0 >= from);
-                let note = match (follows, self.counts && !is_hidden) {
+                let note = match (follows, self.segment_is_live && !is_hidden) {
                     (false, _) => "  out of place",
                     (true, false) => "  hidden",
                     (true, true) => "",

@@ -14,7 +14,8 @@ use crate::error::Error;
 use crate::json::Number;
 use crate::out::Stream;
 
-/// A JSON document that is written with at most one item in memory.
+/// `dump.rs` calls `begin`, `write_item` for each item in the order of the document, and `end`. The
+/// result is `{dir, hard_state: [..], snapshot: {.., chunks}, segments: [{.., records}], others}`.
 pub struct Document {
     stream: Stream,
     section: Section,
@@ -121,7 +122,7 @@ impl Document {
         self.stream.put(format!("{comma}\n{element}"))
     }
 
-    /// Ends and begins lists until this one is open. Each segment has a list of records of its own.
+    /// Closes and opens lists until `to` is the open one. Each segment has its own list of records.
     fn advance(&mut self, to: Section) -> Result<(), Error> {
         while self.section < to || (self.section, to) == (Section::Records, Section::Segments) {
             let (punctuation, next, is_empty) = match self.section {
@@ -171,6 +172,7 @@ impl Fields {
     }
 }
 
+/// One of the two slots of the hard state file. `counts`: it is the newest valid one.
 fn slot_fields(number: usize, slot: &Found<Slot>, counts: bool) -> Fields {
     let good = slot.good();
     let vote = good.and_then(|slot| slot.hard_state.vote);
@@ -201,7 +203,7 @@ fn snapshot_fields(len: u64, header: &SnapshotHeader, membership: Option<&Member
 }
 
 fn segment_fields(len: u64, segment: &SegmentFile) -> Fields {
-    // The first index that no longer counts.
+    // From this index on, a newer segment supersedes this one.
     let hidden_from = match segment.state {
         SegmentState::Live { until } => until.map(|index| Number(index.0)),
         _ => None,

@@ -1,5 +1,5 @@
-//! `afterimage log`: inspects and repairs a real log directory. `afterimage_engine::inspect` finds
-//! out what is in it, and what is wrong with it.
+//! `afterimage log dump|verify|repair`, for a directory of the engine's Raft log on a real disk.
+//! `afterimage_engine::inspect` does the work; these modules print its results.
 
 mod dump;
 mod dump_json;

@@ -1,5 +1,6 @@
-//! `afterimage log repair`: shows what would repair a directory, and what data that would cost.
-//! With `--yes`, makes a backup first and then carries out the repair.
+//! `afterimage log repair`: shows how a store's directory would be repaired, and which entries that
+//! would lose. With `--yes`, makes a backup, repairs, and verifies again. The engine's `Inspector`
+//! does the work; this file prints it as text and JSON.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -210,7 +211,7 @@ impl ActionItem {
 #[derive(Serialize)]
 struct LossItem {
     from: Number,
-    /// If this is below `from`, no record after that can be read.
+    /// The last lost index. Below `from` if no entry is known to have been there.
     to: Number,
     records: u64,
     bytes: u64,

@@ -28,7 +28,7 @@ pub fn status(verified: &Verified) -> Status {
     Status::broken_if(!verified.is_clean())
 }
 
-/// Prints what an open would find, how much was read, the problems, and the files of no use.
+/// Prints whether the store opens, how much was read, its problems and its leftover files.
 pub fn print(out: &mut Out, dir: &Path, verified: &Verified) -> Result<(), Error> {
     let count = plural(verified.problems.len() as u64, "problem");
     let verdict = if verified.is_clean() {
@@ -113,7 +113,7 @@ pub struct ProblemItem {
     file: String,
     offset: u64,
     what: String,
-    /// One of: refuses, lurks, heals.
+    /// `refuses`: the open fails. `lurks`: a later read fails. `heals`: the open repairs it.
     effect: &'static str,
     remedy: &'static str,
 }

@@ -1,10 +1,10 @@
-//! The words that a dump has both in its text and in JSON.
+//! The labels that `afterimage log dump` uses in both its text and its JSON output.
 
 use afterimage_engine::EntryKind;
 use afterimage_engine::format::RecordHeader;
 use afterimage_engine::inspect::{Found, SegmentState};
 
-/// What became of reading a header or a slot: `ok`, or the reason why it is not.
+/// The result of reading a file header or a hard state slot: `ok`, or what is wrong.
 pub fn state<T>(found: &Found<T>) -> String {
     match found {
         Found::Good(_) => "ok".to_owned(),
@@ -14,6 +14,7 @@ pub fn state<T>(found: &Found<T>) -> String {
     }
 }
 
+/// `live`: part of the log. `hidden`: replaced by a newer segment. `dead`: discarded by a snapshot.
 pub fn segment_state(state: SegmentState) -> &'static str {
     match state {
         SegmentState::Live { .. } => "live",

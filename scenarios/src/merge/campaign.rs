@@ -1,5 +1,6 @@
-//! Adds up the reports of the shards of a campaign of seeds. The digest and the missed labels are
-//! no sums: they are worked out again from the runs of all shards.
+//! `afterimage merge` for a campaign whose seeds were split into shards: `mod.rs` calls `add` for
+//! each further shard's report, then `conclude`. Two values can't be summed, and are recomputed:
+//! the digest (a hash of all runs), and the required coverage labels that no run reached.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -50,10 +51,10 @@ impl Report for CampaignReport {
 
     fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error> {
         let mut digest = CampaignDigest::default();
-        for (number, of_run) in runs(self) {
+        for (number, run_hash) in runs(self) {
             let (scenario, seed) = scenario_and_seed(&self.scenarios, self.first_seed.0, *number);
-            let of_run = u64::from_str_radix(of_run.trim_start_matches("0x"), 16);
-            digest.add(scenario, seed, of_run.unwrap_or(0));
+            let run_hash = u64::from_str_radix(run_hash.trim_start_matches("0x"), 16);
+            digest.add(scenario, seed, run_hash.unwrap_or(0));
         }
         self.digest = hex(digest.value());
         let reached = self.shard.take().and_then(|all| all.reached);

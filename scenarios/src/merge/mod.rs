@@ -1,5 +1,5 @@
-//! `afterimage merge`: adds up the reports of shards, to a report like that of one machine. A shard
-//! is the part of a campaign or of a search that one machine ran, with `--shard K/N`.
+//! `afterimage merge`: combines the JSON reports of shards into the report of the whole. A shard is
+//! the part of a campaign or of a search that one machine ran, with `--shard K/N`.
 
 mod campaign;
 mod search;
@@ -29,6 +29,7 @@ pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
     let reports = args.files.iter().map(|path| read(path));
     let reports: Vec<Value> = reports.collect::<Result<_, _>>()?;
     let first = reports.first().expect("the parser asks for a file");
+    // The JSON's shape shows its source: a search of the engine or of a program, or a campaign.
     if first.is_array() {
         merge_as::<Vec<Explored>>(args, reports)
     } else if first.get("checks").is_some() {
@@ -42,9 +43,9 @@ pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
 trait Report: Serialize + DeserializeOwned {
     /// `None` if it is not the report of a shard.
     fn shard(&self) -> Option<Shard>;
-    /// What another report is about, if it is no shard of the same campaign or search.
+    /// An error message if `other` is not a shard of the same campaign or search.
     fn difference(&self, other: &Self) -> Option<&'static str>;
-    /// Whether a second report of a shard that was added already has other results.
+    /// Whether `_repeated`, a second report of a shard that was already added, has other results.
     fn contradicts(&self, _repeated: &Self) -> bool {
         false
     }

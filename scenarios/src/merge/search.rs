@@ -1,5 +1,6 @@
-//! Adds up the reports of the shards of a search for crashes, in a workload or in a program. A
-//! shard is the part of the search that one machine made.
+//! `afterimage merge` for crash searches: of the engine's workloads (`Explored`), or of a recorded
+//! program (`Test`). A *shard* is one machine's part of a search. `mod.rs` rejects reports that
+//! have a `difference`, sums the rest with `add`, and prints the total with `conclude`.
 
 use std::io::Write;
 use std::time::Duration;
@@ -19,26 +20,27 @@ use crate::status::Status;
 impl Report for Vec<Explored> {
     fn shard(&self) -> Option<Shard> {
         let shards = self.iter().map(|entry| entry.shard);
+        // `None` unless all workloads name the same shard.
         shards.reduce(|one, other| one.filter(|_| one == other))?
     }
 
     fn difference(&self, other: &Self) -> Option<&'static str> {
-        let is_other = |entry: &Explored| {
+        let conflicts = |entry: &Explored| {
             let mut known = self.iter().filter(|known| known.scenario == entry.scenario);
             known.any(|known| !known.is_like(entry))
         };
-        other.iter().any(is_other).then_some(ANOTHER_SEARCH)
+        other.iter().any(conflicts).then_some(ANOTHER_SEARCH)
     }
 
     fn add(&mut self, other: Self) {
         // A shard that was stopped may lack a workload that it had not begun.
         for entry in self.iter_mut() {
-            let is_it = |other: &Explored| other.scenario == entry.scenario;
-            entry.complete &= other.iter().any(is_it);
+            let same_scenario = |other: &Explored| other.scenario == entry.scenario;
+            entry.complete &= other.iter().any(same_scenario);
         }
         for mut entry in other {
-            let is_it = |known: &&mut Explored| known.scenario == entry.scenario;
-            if let Some(known) = self.iter_mut().find(is_it) {
+            let same_scenario = |known: &&mut Explored| known.scenario == entry.scenario;
+            if let Some(known) = self.iter_mut().find(same_scenario) {
                 known.add(entry);
             } else {
                 entry.complete = false;

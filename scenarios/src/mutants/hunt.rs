@@ -1,4 +1,5 @@
-//! Searches for one planted bug: by exploring workloads, and by running seeds.
+//! Tries to catch one *mutant*, a deliberately planted bug, for `afterimage mutants`. `mod.rs` uses
+//! both ways: every crash point of fixed workloads, and simulated runs with random faults.
 
 use std::ops::ControlFlow;
 
@@ -17,7 +18,7 @@ use crate::interrupt;
 
 /// The first seed, the same for every bug.
 const FIRST_SEED: u64 = 1;
-/// The seeds after which a bug counts as survived.
+/// By default, a bug has survived if at least this many seeds did not catch it.
 const SEEDS: u64 = 2000;
 /// The maximum number of crashes in a row.
 const DEPTH: u32 = 2;
@@ -67,7 +68,8 @@ pub fn by_exploring(
     Ok(Some(hunt))
 }
 
-/// Why a crash breaks a rule. A failure that takes two power cuts is explained only by its trace.
+/// Explains a failure, for example by a missing sync. Empty if a power cut came before the last
+/// crash: a recording can't express that.
 fn causes(
     found: &Counterexample,
     mutant: &'static MutantInfo,

@@ -1,4 +1,5 @@
 //! `afterimage mutants`: plants each known bug (a mutant) in turn, and shows how soon it is found.
+//! `hunt.rs` has the two methods: *explore* tries crash states of one store, and *run* tries seeds.
 
 mod hunt;
 
@@ -91,16 +92,16 @@ struct JsonReport {
 #[derive(Default, Serialize)]
 struct Mutant {
     name: &'static str,
-    /// Its numbers in the list of known bugs.
+    /// Its numbers in the list of `docs/mutants.md`.
     rows: &'static [u8],
     source: &'static str,
     caught: bool,
-    /// The method that caught it.
+    /// The method that caught it: `explore` (also if both did) or `run`.
     by: Option<&'static str>,
     /// The scenario in which the bug was searched for.
     scenario: Option<&'static str>,
     invariant: Option<&'static str>,
-    /// The number that was tried up to the first catch; `null` if that method was not used.
+    /// How many seeds and crash states were tried until it was caught; `null` for an unused method.
     seeds: Option<u64>,
     states: Option<u64>,
     /// The rule that was broken, for each method.

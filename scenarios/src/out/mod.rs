@@ -31,7 +31,7 @@ impl Out {
             closed: false,
         }
     }
-    /// Takes a closed pipe for a success with the value `dropped`.
+    /// Turns a `BrokenPipe` error into `Ok(dropped)`, and remembers that the pipe is closed.
     fn accept_closed_pipe<T>(&mut self, result: io::Result<T>, dropped: T) -> io::Result<T> {
         match result {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {

@@ -1,4 +1,4 @@
-//! Compresses text into a form that can be pasted safely: gzip in base64.
+//! Packs text as gzip in base64, to embed it in an HTML report or in a command line.
 
 use std::io::{self, Read, Write};
 
@@ -8,20 +8,20 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 
-/// Plans are small. A larger text is not a plan, but an attempt to fill the memory.
+/// Unpacking stops at this size, far above that of any plan, to defuse decompression bombs.
 const PLAN_BYTES_MAX: u64 = 16 << 20;
 
-/// Packs a text for a page in a browser.
+/// Packs the data of an HTML report, in the standard base64 that a browser decodes.
 pub fn for_page(text: &str) -> io::Result<String> {
     Ok(STANDARD.encode(gzip(text)?))
 }
 
-/// Packs a text as one word of a command.
+/// Packs a seed file as one shell word, so that a `replay` command can carry its whole plan.
 pub fn word(text: &str) -> io::Result<String> {
     Ok(URL_SAFE_NO_PAD.encode(gzip(text)?))
 }
 
-/// The text from which [`word`] made this word.
+/// The inverse of [`word`].
 pub fn unpack(word: &str) -> io::Result<String> {
     let bytes = URL_SAFE_NO_PAD.decode(word).map_err(io::Error::other)?;
     let mut text = String::new();

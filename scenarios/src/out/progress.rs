@@ -1,4 +1,4 @@
-//! Shows the progress: as a bar on a terminal, and elsewhere as a line from time to time.
+//! Shows the progress of long commands on stderr: a bar on a terminal, otherwise periodic lines.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use crate::out;
 
 /// The time until the first line in a log file. Shorter work needs no line.
 const LINE_FIRST: Duration = Duration::from_secs(1);
-/// The time between two lines.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 /// How often the bar is drawn, so that its clock moves even while a seed takes long.
 const TICK: Duration = Duration::from_millis(250);
@@ -54,12 +53,12 @@ impl Progress {
         self.reach(self.done + 1, note);
     }
 
-    /// Shows a note while other work takes its time.
+    /// Updates the note without changing the count.
     pub fn say(&mut self, note: impl FnOnce() -> String) {
         self.reach(self.done, note);
     }
 
-    /// This many items are done.
+    /// Sets the count of finished items. `note` is appended verbatim: include a separator.
     pub fn reach(&mut self, done: u64, note: impl FnOnce() -> String) {
         self.done = done;
         let now = self.clock.elapsed();

@@ -12,8 +12,8 @@ use crate::error::Error;
 /// campaign of an hour is not lost because of a misspelt directory.
 pub enum Sink {
     Stdout,
-    /// `None`: the file does not exist yet, and is created when there is something to write. An
-    /// interrupted command leaves no empty file.
+    /// `file` is `None` if the file does not exist yet. It is created only when the output begins,
+    /// so that an interrupted command leaves no empty file.
     File {
         path: PathBuf,
         file: Option<File>,
@@ -30,6 +30,7 @@ impl Sink {
         let file = match std::fs::OpenOptions::new().write(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+                // Only tests that the directory is writable.
                 let tried = tempfile::tempfile_in(dir.unwrap_or(Path::new(".")));
                 tried.map_err(Error::io("write", path))?;
                 None
@@ -97,8 +98,8 @@ impl Stream {
     }
 }
 
-/// A sink for each option that is given a path, and the stream for human readers: standard error
-/// if a sink takes standard output.
+/// Opens a sink for each (option name, path) that has a path; the paths must differ. Also returns
+/// the stream for human readers: standard error if a sink takes standard output.
 pub fn sinks<const N: usize>(
     options: [(&'static str, Option<&Path>); N],
 ) -> Result<([Option<Sink>; N], Out), Error> {

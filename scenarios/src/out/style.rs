@@ -1,4 +1,4 @@
-//! The colours of a terminal. [`Out`](super::Out) removes them where the output is not one.
+//! Terminal colours. [`Out`](super::Out) strips them if the output is not a terminal.
 
 use anstyle::{AnsiColor, Style};
 

@@ -1,4 +1,4 @@
-//! Pages that explain a failure. Each is a single file that needs no network, so it can be mailed
+//! HTML pages that explain a failure. Each is one file that needs no network, so it can be mailed
 //! or attached to an issue. It contains the data as compressed JSON, and a script that draws it.
 //!
 //! `shell.html`, `shared.css` and `shared.js` are in every page. The middle part differs: `run.*`
@@ -24,7 +24,7 @@ const SCRIPT: &str = include_str!("shared.js");
 /// The parts in which one page differs from another.
 struct Page<'a> {
     title: &'a str,
-    /// For readers without scripts, and for search.
+    /// The explanation as plain text, for browsers without JavaScript, and for search.
     text: &'a str,
     body: &'static str,
     style: &'static str,
@@ -32,6 +32,7 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
+    /// Renders the page with this data, by filling the placeholders of `shell.html`.
     fn with(&self, data: &Value) -> Result<String, Error> {
         let parts = [
             ("<!--BODY-->", self.body),

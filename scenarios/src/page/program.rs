@@ -1,5 +1,5 @@
-//! The page of a recorded program: what a power cut does to its files, and which sync is
-//! missing.
+//! Builds the HTML report for a recorded program: what a power cut does to its files, and which
+//! sync is missing. The data is embedded as JSON, which `program.js` renders.
 
 use afterimage_disk::explain::{Finding, Kind, Report};
 use afterimage_disk::numbers::plural;
@@ -15,24 +15,24 @@ use crate::error::Error;
 pub struct Commands {
     /// The command that found these results.
     pub again: String,
-    /// The command that writes the files of a crash, without the crash and the directory. `None` if
-    /// there are no files to write.
+    /// The `replay` command that recreates the files of a crash; the page adds the crash's id and
+    /// the directory. `None` if there are no files to write.
     pub replay: Option<String>,
     /// The same for a recovery that was interrupted by a power cut.
     pub replay_recovery: Option<String>,
 }
 
-pub fn of_program(told: &ProgramReport<'_>, commands: &Commands) -> Result<String, Error> {
-    let program = told.recording.command.join(" ");
-    let (mut findings, mut posix) = told.findings();
-    // The order is that of the text: first the failures that a sync prevents.
-    for part in [&mut findings, &mut posix] {
+pub fn of_program(report: &ProgramReport<'_>, commands: &Commands) -> Result<String, Error> {
+    let program = report.recording.command.join(" ");
+    let (mut findings, mut posix_only) = report.findings();
+    // As in the terminal report, missing syncs come first.
+    for part in [&mut findings, &mut posix_only] {
         part.sort_by_key(|found| found.kind != Kind::MissingSync);
     }
-    findings.extend(posix);
-    let mut parts = vec![part(told.recording, &findings, None, &commands.replay)?];
+    findings.extend(posix_only);
+    let mut parts = vec![part(report.recording, &findings, None, &commands.replay)?];
     let mut count = findings.len();
-    if let Some(recovery) = &told.found.second.failed {
+    if let Some(recovery) = &report.found.second.failed {
         let about = match recovery.of_kill() {
             Some((last, next)) => format!(
                 "The program was killed right after {last}. The check recovers, from operation \
@@ -47,23 +47,23 @@ pub fn of_program(told: &ProgramReport<'_>, commands: &Commands) -> Result<Strin
         parts.push(part(&recovery.recording, findings, Some(about), replay)?);
         count += findings.len();
     }
-    let notes = told.recording.notes.keys();
+    let notes = report.recording.notes.keys();
     let document = json!({
         "program": program,
         "again": commands.again,
-        "profile": told.profile.name,
-        "restarts": told.restarts,
+        "profile": report.profile.name,
+        "restarts": report.restarts,
         // How many failed checks did not count because the failure is known.
-        "known": told.found.set_aside,
-        "complete": told.found.is_complete(),
-        "proof": told.proof(),
-        "searched": told.searched(),
+        "known": report.found.set_aside,
+        "complete": report.found.is_complete(),
+        "proof": report.proof(),
+        "searched": report.searched(),
         "notes": notes.collect::<Vec<_>>(),
         "parts": parts,
     });
     let page = Page {
         title: &format!("{program}: {}", plural(count as u64, "finding")),
-        text: &told.to_string(),
+        text: &report.to_string(),
         body: include_str!("program.html"),
         style: include_str!("program.css"),
         script: include_str!("program.js"),
@@ -71,7 +71,7 @@ pub fn of_program(told: &ProgramReport<'_>, commands: &Commands) -> Result<Strin
     page.with(&document)
 }
 
-/// One recording and what was found in it.
+/// One section of the page: a recording and its findings. `about` introduces a recovery's section.
 fn part(
     recording: &Recording,
     findings: &[Finding],

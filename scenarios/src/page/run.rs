@@ -1,4 +1,4 @@
-//! The page of a simulated run.
+//! Builds the self-contained HTML page that explains a simulated run.
 
 use serde_json::Value;
 
@@ -6,7 +6,7 @@ use super::Page;
 use crate::error::Error;
 use crate::replay::explained::Explained;
 
-/// `document` is what [`Explained::document`] returns.
+/// Returns the HTML. `run.js` draws it from `document`, the JSON of [`Explained::document`].
 pub fn of_run(run: &Explained, document: &Value) -> Result<String, Error> {
     let report = &run.report;
     let title = format!(

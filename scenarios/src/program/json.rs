@@ -1,4 +1,5 @@
-//! The report of `test` for programs. Its fields are a stable interface.
+//! The JSON report of `afterimage test`. Its fields are a stable interface. `afterimage merge`
+//! reads the reports of shards (parts of one search) back, and adds them up.
 
 use afterimage_disk::shard::Shard;
 use afterimage_recorder::ProgramReport;
@@ -10,7 +11,7 @@ use crate::causes::{self, Cause};
 pub struct Test {
     /// A hash of what was recorded. Only shards of the same recording can be added up.
     pub recording: String,
-    /// How it was searched: the check and the limits. This must also be the same.
+    /// The check and the limits of the search. Shards must agree on this too.
     pub search: String,
     pub operations: u64,
     pub crash_points: u64,
@@ -39,23 +40,23 @@ pub struct Test {
 }
 
 impl Test {
-    pub fn of(told: &ProgramReport<'_>, search: String, shard: Option<Shard>) -> Self {
-        let (found, posix) = told.findings();
-        let events = told.recording.events.iter();
-        let progress = &told.found.explained.progress;
+    pub fn of(report: &ProgramReport<'_>, search: String, shard: Option<Shard>) -> Self {
+        let (found, posix) = report.findings();
+        let events = report.recording.events.iter();
+        let progress = &report.found.explained.progress;
         Test {
-            recording: crate::json::hex(told.recording.fingerprint()),
+            recording: crate::json::hex(report.recording.fingerprint()),
             search,
             operations: events.filter(|event| !event.op.is_print()).count() as u64,
             crash_points: progress.crash_points,
             states: progress.states,
             checks: progress.checks,
-            complete: told.found.is_complete(),
-            profile: told.profile.name.to_owned(),
-            causes: Cause::all(told.recording, &found),
-            posix_only: Cause::all(told.recording, &posix),
-            recoveries: told.found.second.recoveries,
-            second_crash: told
+            complete: report.found.is_complete(),
+            profile: report.profile.name.to_owned(),
+            causes: Cause::all(report.recording, &found),
+            posix_only: Cause::all(report.recording, &posix),
+            recoveries: report.found.second.recoveries,
+            second_crash: report
                 .found
                 .second
                 .failed
@@ -63,10 +64,10 @@ impl Test {
                 .map_or(Vec::new(), |recovery| {
                     Cause::all(&recovery.recording, &recovery.explained.findings)
                 }),
-            set_aside: told.found.set_aside,
-            restarts: told.restarts,
-            notes: told.recording.notes.keys().cloned().collect(),
-            wall_s: crate::json::seconds(told.found.wall),
+            set_aside: report.found.set_aside,
+            restarts: report.restarts,
+            notes: report.recording.notes.keys().cloned().collect(),
+            wall_s: crate::json::seconds(report.found.wall),
             shard,
         }
     }

@@ -1,5 +1,6 @@
-//! The commands for any program: `afterimage test`, `record` and `kill`, and `explore` and `replay`
-//! of a recording. They record what a program does to its files, and cut the power everywhere.
+//! The commands for an unmodified program. `record` captures its file operations, `explore`
+//! simulates power cuts in that recording, and `test` does both. `replay` writes out the files of
+//! one crash, and `kill` kills the real program. `afterimage_recorder` does the work.
 
 pub mod json;
 
@@ -32,7 +33,7 @@ use crate::seed::SeedOrFile;
 use crate::status::Status;
 
 /// How long a search takes if no time is given.
-const TIME: Duration = Duration::from_secs(60);
+const DEFAULT_TIME: Duration = Duration::from_secs(60);
 /// A report has at most this many causes.
 const FINDINGS_MAX: usize = 40;
 
@@ -190,9 +191,9 @@ fn search_and_report(
         }
         Err(trouble) => return Err(Error::Other(trouble.to_string())),
     };
-    let told = ProgramReport::new(recording, &explore, &found);
-    write!(outputs.out, "{told}")?;
-    let (own, posix) = told.findings();
+    let report = ProgramReport::new(recording, &explore, &found);
+    write!(outputs.out, "{report}")?;
+    let (on_profile, posix_only) = report.findings();
     // Missing syncs are reported first.
     let first = |found: &[Finding]| {
         let first = found
@@ -201,7 +202,7 @@ fn search_and_report(
         first.map(|first| first.crash.clone())
     };
     let mut commands = Commands::default();
-    if let Some(crash) = first(&own).or_else(|| first(&posix)) {
+    if let Some(crash) = first(&on_profile).or_else(|| first(&posix_only)) {
         let replay = replay_command(&file()?);
         let what = "The files after the first crash";
         replay_line(&mut outputs.out, what, &replay, &crash)?;
@@ -220,22 +221,22 @@ fn search_and_report(
     }
     if let (Some(page), Some(path)) = (outputs.page, &args.html) {
         commands.again = cli::again();
-        page.write(page::of_program(&told, &commands)?.as_bytes())?;
+        page.write(page::of_program(&report, &commands)?.as_bytes())?;
         writeln!(outputs.out, "All of it on one page:\n  {}", path.display())?;
     }
     outputs.out.flush()?;
     crate::json::write(
         outputs.json,
-        &json::Test::of(&told, in_words(&explore), args.shard),
+        &json::Test::of(&report, describe_settings(&explore), args.shard),
     )?;
-    Ok(if told.is_sound() {
+    Ok(if report.is_sound() {
         Status::Ok
     } else {
         Status::Broken
     })
 }
 
-/// The command that writes the files of a crash, without the crash and the directory.
+/// The start of the `replay` command for a recording. `replay_line` adds `--crash` and `--into`.
 fn replay_command(file: &Path) -> String {
     let file = cli::quoted(&file.to_string_lossy());
     format!("{} replay {file}", cli::called())
@@ -268,12 +269,12 @@ fn search_plan(recording: &Recording, checks: &CrashCheckArgs, args: &SearchArgs
         integrity: checks.integrity,
         check_limit: checks.check_limit,
         known: checks.known.clone(),
-        time: args.time.unwrap_or(TIME),
+        time: args.time.unwrap_or(DEFAULT_TIME),
     }
 }
 
 /// What decides which crashes fail, besides the recording and the profile.
-fn in_words(explore: &Explore) -> String {
+fn describe_settings(explore: &Explore) -> String {
     let check = match &explore.check {
         Check::Command(check) => format!("check {check}"),
         Check::Server(server) => format!("server {server}"),
@@ -288,7 +289,7 @@ fn in_words(explore: &Explore) -> String {
     )
 }
 
-/// Runs the program once. An inner error ends the command, because nothing was tested.
+/// Records one run. `Ok(Err(status))`: it was interrupted or changed no file, so exit with that.
 fn record_program(
     program: &[OsString],
     setup: Option<&str>,

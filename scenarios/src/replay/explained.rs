@@ -1,5 +1,5 @@
-//! A run with its explanation: its story (the few events that explain a failure) for the terminal,
-//! and all events, for the page and for other tools.
+//! Presents a simulated run to the user: as a *story* (the few events that explain a failure) for
+//! the terminal, and as a JSON document with all events for the HTML page and other tools.
 
 use afterimage_disk::lines::wrapped;
 use afterimage_sim::mutants::MutantInfo;
@@ -44,8 +44,8 @@ impl Explained {
         Some(plain(&format!("{} {}", story.finding, story.reason)))
     }
 
-    /// The events that explain the failure, for a terminal, and what to do. They have the same
-    /// numbers as on the page. `!` marks the mistake, `x` the event in which it showed.
+    /// The story and the suggested fix, as lines for a terminal. Events are numbered as on the HTML
+    /// page. `!` marks the cause, `x` the event at which the violation was detected.
     pub fn story(&self) -> Vec<String> {
         let (Some(story), Some(events)) = (&self.story, &self.report.walkthrough) else {
             return Vec::new();
@@ -100,7 +100,7 @@ impl Explained {
     pub fn document(&self) -> Value {
         let nothing = Default::default();
         let events = self.report.walkthrough.as_ref().unwrap_or(&nothing);
-        let beside = match self.story {
+        let passing_run = match self.story {
             Some(_) => PassingRun::nearest(&self.report, self.mutant),
             None => None,
         };
@@ -108,7 +108,7 @@ impl Explained {
         events.data(
             &self.report,
             self.story.as_ref(),
-            beside.as_ref(),
+            passing_run.as_ref(),
             &self.replay,
             planted,
         )

@@ -1,4 +1,6 @@
-//! `afterimage replay`: repeats one run, given by its seed or by a file with its plan.
+//! `afterimage replay` repeats one simulated run, given by its seed or by a file with its plan. It
+//! prints the verdict, explains a failure, and writes the requested reports. With `--crash`, it
+//! instead recreates the files that a crash of a recorded program left.
 
 pub mod explained;
 mod perfetto;
@@ -48,7 +50,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         files::prepare_dir(Path::new(DEFAULT_DIR))?;
     }
 
-    // The trace comes with what explains a failure.
+    // Trace even without `--trace`: the explanation of a failure needs the events.
     let mut options = options(mutant, Some(Detail::Story));
     options.history = history.is_some();
     let clock = Stopwatch::start();
@@ -63,10 +65,11 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         Verdict::Fail(invariant) => Some(invariant),
         _ => None,
     };
+    // Save a failing plan that has no file yet. `report.resolved` is the plan as it actually ran.
     let (command, file) = if loaded.file.is_none() && invariant.is_some() {
         let path = Path::new(DEFAULT_DIR).join(seed::file::name(&report.resolved, mutant));
         files::write(&path, &seed::file::of_failure(&report, mutant))?;
-        // The plan in this file names the disks that it ran on.
+        // The file includes the disk profile, so the command needs no `--profile`.
         (cli::replay_command(&path, mutant_name), Some(path))
     } else {
         (same_command(args, &report.resolved), loaded.file.clone())
@@ -80,8 +83,8 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     for line in run.text() {
         writeln!(out, "{line}")?;
     }
-    let this = |expected: &&Expectation| expected.mutant.as_deref() == mutant_name;
-    let expected = loaded.expect.iter().find(this).map(|e| e.verdict);
+    let applies = |expected: &&Expectation| expected.mutant.as_deref() == mutant_name;
+    let expected = loaded.expect.iter().find(applies).map(|e| e.verdict);
     print(&mut out, report, expected, &seconds(wall))?;
     let fails = |expected: &&Expectation| matches!(expected.verdict, Verdict::Fail(_));
     let planted = (loaded.expect.iter().find(fails)).and_then(|e| e.mutant.as_ref());
@@ -94,7 +97,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     if invariant.is_some() {
         writeln!(out, "  replay    {}", run.replay)?;
         if loaded.file.is_some() {
-            // Another machine does not have this file. It can draw the plan of a seed itself.
+            // The file is local, so also print a command that works on any machine.
             writeln!(out, "  anywhere  {}", packed_command(report, mutant)?)?;
         }
     }
@@ -143,7 +146,7 @@ struct JsonReport<'a> {
     wall_s: f64,
 }
 
-/// The command that was given, without its outputs.
+/// Rebuilds the user's command line, without the options for output.
 fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
     let what = match &args.seed_or_file {
         SeedOrFile::Seed(_) => format!("{:#x} --scenario {}", plan.seed, plan.scenario),
@@ -185,7 +188,6 @@ fn packed_command(failed: &RunReport, mutant: Option<&MutantInfo>) -> Result<Str
     Ok(format!("{} replay {PLAN}{word}{mutant}", cli::name()))
 }
 
-/// Prints the result of the run.
 fn print(
     out: &mut Out,
     report: &RunReport,

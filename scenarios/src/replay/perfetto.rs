@@ -1,5 +1,5 @@
-//! The events of a run as a trace that <https://ui.perfetto.dev> opens: one process per node, with
-//! tracks for its role, disk, messages and all else. The form is Chrome's Trace Event Format.
+//! `replay --perfetto`: converts a run's events to Chrome's Trace Event Format, for
+//! <https://ui.perfetto.dev>. Each node is a process, with several tracks.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ pub fn trace(document: &Value) -> Value {
     }
     trace.extend(roles(events, end));
     for (at, event) in events.iter().enumerate() {
-        trace.extend(shown(events, at, event, end));
+        trace.extend(convert(events, at, event, end));
     }
     json!({"displayTimeUnit": "ms", "traceEvents": trace})
 }
@@ -91,8 +91,9 @@ fn roles(events: &[Value], end: u64) -> Vec<Value> {
     slices
 }
 
-/// What is shown of `events[at]`. Its `ans`, `end` and `msg` are places in `events`, like `at`.
-fn shown(events: &[Value], at: usize, event: &Value, end: u64) -> Vec<Value> {
+/// The trace events for `event`, which is `events[at]`. Its fields `ans` (the reply), `end` and
+/// `msg` (the send) are indexes into `events`. The parameter `end` is the run's end time.
+fn convert(events: &[Value], at: usize, event: &Value, end: u64) -> Vec<Value> {
     let (from, node) = (time(event), event["n"].as_u64());
     let text = event["x"].as_str().unwrap_or_default();
     match (kind(event), node) {
@@ -136,15 +137,15 @@ fn label(what: &str, process: u64, track: u64, name: &str) -> Value {
 }
 
 fn slice(text: &str, (process, track): (u64, u64), from: u64, to: u64) -> Value {
-    let long = to.saturating_sub(from);
-    json!({"ph": "X", "name": text, "pid": process, "tid": track, "ts": from, "dur": long})
+    let duration = to.saturating_sub(from);
+    json!({"ph": "X", "name": text, "pid": process, "tid": track, "ts": from, "dur": duration})
 }
 
 fn instant(text: &str, (process, track): (u64, u64), time_us: u64) -> Value {
     json!({"ph": "i", "s": "t", "name": text, "pid": process, "tid": track, "ts": time_us})
 }
 
-/// One end of an arrow between two slices.
+/// One end of an arrow between two slices: `end` is "s" for its start, "f" for its finish.
 fn flow(end: &str, number: u64, (process, track): (u64, u64), time_us: u64) -> Value {
     json!({
         "ph": end, "bp": "e", "cat": "message", "name": "message", "id": number,

@@ -1,4 +1,5 @@
-//! Reads seed files, and makes and names those of failed runs.
+//! Reads seed files, and makes and names those of failed runs. A *seed file* is a TOML file with
+//! the plan of a simulated run (its settings and faults), and the verdict expected of a replay.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,7 +48,7 @@ pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, SeedFile)>, Error> {
         .collect()
 }
 
-/// Reads a seed file that was given as one word, as `replay` prints it for other machines.
+/// Decodes a seed file packed into one command-line argument, as printed for other machines.
 pub fn unpack(word: &str) -> Result<SeedFile, Error> {
     let name = Path::new("the plan");
     let text = packed::unpack(word).map_err(Error::io("read", name))?;
@@ -93,7 +94,7 @@ pub fn name(plan: &Plan, mutant: Option<&MutantInfo>) -> String {
     stem + ".toml"
 }
 
-/// The name of the file with the smallest plan, next to the file of the failure.
+/// Where the shrunk (minimised) plan of a failure is written: next to the original.
 pub fn path_of_shrunk(original: &Path) -> PathBuf {
     let stem = original.file_stem().unwrap_or_default().to_string_lossy();
     original.with_file_name(format!("{stem}-shrunk.toml"))

@@ -1,5 +1,5 @@
-//! `afterimage keep`: turns a failure into a regression seed: a shrunk seed file, in the directory
-//! that `afterimage regress` runs.
+//! `afterimage keep` turns a failure into a regression test. It reruns the plan, shrinks it, and
+//! saves it as a seed file in the directory that `afterimage regress` runs.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -21,6 +21,7 @@ use crate::out::Out;
 use crate::shrink::search::{Goal, with_progress};
 use crate::status::Status;
 
+/// With the argument `-`, finds the failure in a campaign's output on standard input.
 pub fn keep(args: &KeepArgs) -> Result<Status, Error> {
     if args.seed_or_file != "-" {
         return keep_one(args);
@@ -45,7 +46,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         };
         return Err(Error::Other(format!("{how}: nothing to keep")));
     };
-    // If the engine itself passes this plan, it must also pass the smaller one.
+    // If the plan passes without the planted bug (`mutant`), the shrunk plan must do so too.
     let passes = |plan: &Plan| run_fresh(plan, options(None, None)).verdict == Verdict::Pass;
     let others = if mutant.is_some() && passes(&failed.resolved) {
         vec![(None, Verdict::Pass)]
@@ -62,7 +63,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     let detail = smallest.report.detail();
     let plan = &smallest.report.resolved;
     let mut file = file::of_failure(&smallest.report, mutant);
-    // A planted bug must go on breaking the rule. A bug of the engine itself is to be fixed.
+    // Expect a planted bug to keep failing. For a real bug, expect a pass: it is to be fixed.
     file.expect.retain(|expected| expected.mutant.is_some());
     if mutant.is_none() || !goal.others.is_empty() {
         file.expect.push(Expectation {
@@ -71,14 +72,14 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         });
     }
     let mut out = Out::stdout();
-    if let Some(known) = find(&args.dir, &file)? {
+    if let Some(known) = find_duplicate(&args.dir, &file)? {
         writeln!(out, "{} has it already", known.display())?;
         out.flush()?;
         return Ok(Status::Ok);
     }
     std::fs::create_dir_all(&args.dir).map_err(Error::io("create", &args.dir))?;
     let name = mutant.map_or(invariant.name(), |mutant| mutant.name);
-    let path = free_name(&args.dir, name, &plan.scenario);
+    let path = unused_path(&args.dir, name, &plan.scenario);
     files::write(&path, &file)?;
     let steps = plural(plan.steps.len() as u64, "step");
     writeln!(out, "{}: {steps}, {invariant}: {detail}", path.display())?;
@@ -94,8 +95,8 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     Ok(Status::Ok)
 }
 
-/// Finds a file with the same plan: another seed may shrink to it.
-fn find(dir: &Path, file: &SeedFile) -> Result<Option<PathBuf>, Error> {
+/// Finds a file that already has this plan and these expectations, whatever its seed.
+fn find_duplicate(dir: &Path, file: &SeedFile) -> Result<Option<PathBuf>, Error> {
     if !dir.exists() {
         return Ok(None);
     }
@@ -121,7 +122,7 @@ fn find(dir: &Path, file: &SeedFile) -> Result<Option<PathBuf>, Error> {
         .map(|(path, _)| path))
 }
 
-fn free_name(dir: &Path, name: &str, scenario: &str) -> PathBuf {
+fn unused_path(dir: &Path, name: &str, scenario: &str) -> PathBuf {
     let mut names = (1..).map(|number| match number {
         1 => dir.join(format!("{name}-{scenario}.toml")),
         more => dir.join(format!("{name}-{scenario}-{more}.toml")),
@@ -130,7 +131,7 @@ fn free_name(dir: &Path, name: &str, scenario: &str) -> PathBuf {
     free.expect("there are more numbers than files")
 }
 
-/// The first failure in a log that can be repeated here: from its seed, or from a file.
+/// Parses the first `replay` command in a campaign's output that names a seed or an existing file.
 fn from_log(log: &str, args: &KeepArgs) -> Option<KeepArgs> {
     /// A line of arguments.
     #[derive(Parser)]

@@ -1,4 +1,5 @@
-//! Finds the plan that an argument names: draws it from a seed, or reads it from a seed file.
+//! Loads the plan for `replay`, `shrink` and `keep`. Their argument is a seed to generate it from,
+//! the path of a seed file, or a whole seed file packed into one word.
 
 use std::path::PathBuf;
 
@@ -16,12 +17,13 @@ pub struct LoadedPlan {
     pub plan: Plan,
     pub seed: Seed,
     pub file: Option<PathBuf>,
-    /// What the file says about itself. `expect` has the verdicts that it expects.
+    /// The seed file's description, and the verdicts that it expects. Both are empty for a seed.
     pub about: String,
     pub expect: Vec<Expectation>,
 }
 
-/// `scenario` and `profile` are the options of these names, if they were given.
+/// `scenario` and `profile` are `--scenario` and `--profile`. With a seed file, the scenario must
+/// match the file's, and the profile overrides the file's.
 pub fn load_plan(
     source: &SeedOrFile,
     scenario: Option<&str>,
@@ -32,8 +34,9 @@ pub fn load_plan(
         SeedOrFile::Packed(word) => (file::unpack(word)?, None),
         SeedOrFile::Seed(seed) => {
             let scenario = scenario.unwrap_or(SCENARIOS[0].name);
+            let (profile, unbounded) = (profile.unwrap_or_default(), false);
             return Ok(LoadedPlan {
-                plan: draw(scenario, seed.value(), profile.unwrap_or_default(), false)?,
+                plan: draw(scenario, seed.value(), profile, unbounded)?,
                 seed: seed.clone(),
                 file: None,
                 about: String::new(),
@@ -49,7 +52,7 @@ pub fn load_plan(
     }
     if let Some(other) = profile.filter(|asked| *asked != file.plan.disk.profile) {
         file.plan.disk.profile = other;
-        // The expectations of a file are valid only for the disks that it names.
+        // The expected verdicts hold only for the file's own profile.
         file.expect.clear();
     }
     Ok(LoadedPlan {
@@ -61,7 +64,7 @@ pub fn load_plan(
     })
 }
 
-/// The plan of a seed, on disks of this profile.
+/// Generates the plan of a seed. `unbounded` lets any number of disks go bad.
 pub fn draw(scenario: &str, seed: u64, profile: Profile, unbounded: bool) -> Result<Plan, Error> {
     let drawn = if unbounded {
         generate_unbounded(scenario, seed)

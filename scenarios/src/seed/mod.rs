@@ -1,6 +1,6 @@
-//! Seeds and seed files. A seed is the number from which the plan of a run is drawn. A seed file
-//! holds a plan, and the verdicts that it must come to. This file reads the argument that names one
-//! or the other.
+//! Seeds and seed files. A seed is the number from which the plan of a run is generated. A seed
+//! file holds a plan and its expected verdicts. This file parses the command-line argument that
+//! names either; the submodules do the rest.
 
 pub mod file;
 pub mod keep;
@@ -68,7 +68,7 @@ impl Serialize for Seed {
     }
 }
 
-/// The beginning of a plan that is given as one word.
+/// The prefix of an argument that contains a whole seed file: see [`SeedOrFile::Packed`].
 pub const PLAN: &str = "plan:";
 
 /// What `replay` is to run again.
@@ -76,7 +76,7 @@ pub const PLAN: &str = "plan:";
 pub enum SeedOrFile {
     Seed(Seed),
     File(PathBuf),
-    /// A seed file as one word, without its [`PLAN`].
+    /// A seed file packed into base64, as `replay` prints it. The prefix [`PLAN`] is removed.
     Packed(String),
 }
 
@@ -113,6 +113,7 @@ mod tests {
         let text = |text: &str| S(Text(text.to_owned()));
         check("42", S(Number(42)), "42");
         check("0x2a", S(Number(42)), "42");
+        // Above 2^53, JSON gets a string: a reader that uses doubles would round the number.
         check("9007199254740992", S(Number(1 << 53)), "9007199254740992");
         check(
             "9007199254740993",

@@ -1,4 +1,5 @@
-//! `afterimage regress`: runs every seed file of a directory, and checks what each expects.
+//! `afterimage regress`: replays every seed file of a directory. A seed file has a plan that once
+//! failed, and the verdicts expected now: on the engine itself, or with a *mutant* (a planted bug).
 
 use std::io::Write;
 use std::ops::ControlFlow;
@@ -33,7 +34,7 @@ struct Case<'a> {
 }
 
 pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
-    // All are read before the first is run, so that a misspelt one is reported at once.
+    // Parse all files before running any, so that a malformed one is reported at once.
     let files = file::read_all(&args.dir)?;
     let cases = cases(&files)?;
     let (json, mut out) = args.json.open()?;
@@ -41,7 +42,7 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
     let mut report = JsonReport::default();
     let mut progress = Progress::new("expectations", Some(cases.len() as u64));
     let mut missed = Vec::new();
-    let unwritten = pool::in_order(
+    let write_error = pool::in_order(
         cli::jobs(args.jobs),
         cases.len() as u64,
         || !interrupt::requested(),
@@ -69,7 +70,7 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
         },
     );
     drop(progress);
-    unwritten.map_or(Ok(()), Err)?;
+    write_error.map_or(Ok(()), Err)?;
 
     writeln!(
         out,

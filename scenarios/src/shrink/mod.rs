@@ -1,5 +1,6 @@
-//! `afterimage shrink`: finds the smallest plan that fails in the same way, and writes it as a seed
-//! file.
+//! `afterimage shrink`: reduces the *plan* (configuration and faults) of a failed simulation while
+//! it still fails in the same way. The result is written as a *seed file*: a plan with its expected
+//! verdicts. A *mutant* is a bug planted in the engine on purpose.
 
 pub mod search;
 
@@ -91,8 +92,8 @@ struct JsonReport<'a> {
     wall_s: f64,
 }
 
-/// The failure to shrink: that of the engine with the bug that was asked for, or without one. If
-/// there is no such failure, a bug is used that the file expects to break something.
+/// Runs the plan with the mutant `asked` to find the failure to shrink. If none was asked for and
+/// the plan does not fail, tries each mutant with which the seed file expects a failure.
 fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), Error> {
     let mut expected = Vec::new();
     for expectation in &loaded.expect {

@@ -40,8 +40,8 @@ impl Goal {
     }
 }
 
-/// Shrinks the plan of a failed run. The result is the same for any number of jobs. `tried` is
-/// called after each candidate with the number of steps that are left.
+/// Shrinks the plan of a failed run, trying at most `budget` candidates. The result does not depend
+/// on `jobs`. `tried` is called after each candidate, with the lowest step count so far.
 pub fn smallest(
     goal: &Goal,
     failed: RunReport,
@@ -91,7 +91,8 @@ pub fn with_progress(goal: &Goal, failed: RunReport, jobs: usize, budget: u64) -
     })
 }
 
-/// Whether a store did not do what it was asked to do. A panic must not take the place of that.
+/// Whether a store did not do what a plan's step asked. That is reported as `no-panic`, like a real
+/// panic, so the verdict alone would let shrinking drift from one failure to the other.
 fn breaks_expectation(report: &RunReport) -> bool {
     (report.violation.as_ref()).is_some_and(|violation| violation.breaks_expectation)
 }
@@ -110,7 +111,7 @@ mod tests {
                     s5 install last=20 term=3 bytes=0\ns6 append 3/21:0 3/22:0\n\
                     s7 append 5/22:0\ns8 append 4/22:0\n";
         let plan = plan.parse().expect("a plan");
-        // No planted bug shows both, so the candidates have another one.
+        // No single mutant causes both kinds of failure, so the candidates run with a second one.
         let failed = run_fresh(&plan, options(mutants::find("newest-by-name"), None));
         let goal = Goal {
             mutant: mutants::find("clean-too-much"),

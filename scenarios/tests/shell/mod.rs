@@ -1,4 +1,4 @@
-//! Starts the program as a user does, for the tests of the command line.
+//! Test helpers that run the `afterimage` binary as a user does, and check its output.
 #![allow(dead_code, reason = "each file of tests uses a part of this")]
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// A directory to run in, so that `target/afterimage` is its own.
+/// A temporary working directory, so that each test has its own `target/afterimage`.
 pub struct Shell(TempDir);
 
 impl Shell {
@@ -86,10 +86,10 @@ impl Shell {
 /// Checks for status 2, and for one line on standard error that has `expected` in it.
 #[track_caller]
 pub fn check_error(output: &Output, expected: &str) {
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{expected}: {told}");
-    assert_eq!(told.lines().count(), 1, "{expected}: {told}");
-    assert!(told.contains(expected), "{expected}: {told}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{expected}: {stderr}");
+    assert_eq!(stderr.lines().count(), 1, "{expected}: {stderr}");
+    assert!(stderr.contains(expected), "{expected}: {stderr}");
 }
 
 /// Checks that the report has these fields, whose names are separated by spaces.
@@ -114,8 +114,8 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Held while a test has a store open, and while a process starts: between its fork and its exec,
-/// the new process has whatever files this one has open, and so holds their locks.
+/// A lock to hold while a test has a store open, and while it spawns a process. Between fork and
+/// exec, a child shares the open files of all test threads, and would keep their stores locked.
 pub fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)

@@ -35,7 +35,7 @@ impl Campaigned {
         self.elections += report.activity.elections;
     }
 
-    /// Prints what was done.
+    /// Ends a test: prints the totals if all seeds passed.
     ///
     /// # Panics
     ///
@@ -72,7 +72,7 @@ pub struct Failure {
     pub seed: u64,
     /// The rule that was broken.
     pub verdict: Verdict,
-    /// What was seen.
+    /// A description of the violation.
     pub what: String,
     /// The number of steps in the seed's plan, before it was made smaller.
     pub steps: usize,
@@ -81,7 +81,7 @@ pub struct Failure {
     pub plan: Plan,
     /// The trace of the smallest plan, or the first difference between two runs.
     pub trace: String,
-    /// The likely mistake, if the run passes when the consequences of that mistake are prevented.
+    /// A guess at the bug, given if the plan passes once one difficulty is removed (`Mercy`).
     pub hint: Option<&'static str>,
 }
 

@@ -1,13 +1,14 @@
-//! Checks the rule `acked-durable`: what was acknowledged as durable survives every crash.
+//! Checks the rule `acked-durable`: data that was acknowledged as durable survives every crash. It
+//! compares the `Contents` read from a store with the `StoreModel` built from earlier events.
 
 use afterimage_engine::{Event, Index, NodeId, SnapshotMeta};
 
 use super::{Checked, Checker, DiskDamage, Model, Seen, StoreModel, broken};
 use crate::trace::{Contents, TraceEvent};
 
-/// A store acknowledges an entry with its `Durable` event. From then on the entry must be there,
-/// until a truncation is requested or a durable snapshot covers it. The hard state and the snapshot
-/// must be there until a newer one is durable. What a recovery finds counts as acknowledged, too.
+/// A store acknowledges an entry with its `Durable` event. From then on the entry must exist, until
+/// a truncation is requested or a durable snapshot covers it. The hard state and the snapshot must
+/// exist until a newer one is durable. Data that a recovery returns counts as acknowledged too.
 #[derive(Default, Clone)]
 pub struct AckedDurable;
 
@@ -15,7 +16,7 @@ impl Checker for AckedDurable {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
         let node = model.node(id);
         match what {
-            // Bad disks are judged by `corruption-reported`.
+            // Damaged disks are left to the rule `corruption-reported`.
             TraceEvent::Up(contents) | TraceEvent::Read(contents)
                 if node.disk_damage == DiskDamage::None =>
             {
@@ -41,11 +42,11 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> Checked {
 /// `upto`.
 pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) -> Checked {
     check_snapshot(store, contents)?;
-    // An install may discard the whole log. Then no entry is left to check.
+    // Installing a leader's snapshot may discard the whole log, leaving no entry to check.
     if store.discarded_by(contents) {
         return Ok(());
     }
-    check_cover(store, contents)?;
+    check_snapshot_matches_log(store, contents)?;
     let covered = contents.snapshot_index();
     let mut needed = covered.next();
     let first = contents.entries.first().map_or(Index(1), |e| e.index);
@@ -110,9 +111,9 @@ fn check_snapshot(store: &StoreModel, contents: &Contents) -> Checked {
     Ok(())
 }
 
-/// A snapshot that is newer than the last acknowledged one replaces the acknowledged entries that
-/// it covers only if it belongs to the same history.
-fn check_cover(store: &StoreModel, contents: &Contents) -> Checked {
+/// A recovered snapshot that was never acknowledged may stand in for acknowledged entries only if
+/// its last entry matches the log.
+fn check_snapshot_matches_log(store: &StoreModel, contents: &Contents) -> Checked {
     let Some((last_index, last_term, _)) = contents.snapshot else {
         return Ok(());
     };
@@ -164,6 +165,8 @@ mod tests {
     use super::super::testing::*;
     use crate::verdict::Invariant::AckedDurable as RULE;
 
+    /// Node 1 appends entries 1 to 3 of term 1, acknowledges two, and reboots. `up` then gives the
+    /// contents that it recovers. `testing.rs` explains the notation.
     fn acked() -> Stream {
         new_store().append(1, "1/1..3").durable(1, 2).reboot(1)
     }
@@ -238,7 +241,7 @@ mod tests {
         stream.up(1, log("1/3")).breaks(RULE);
         let again = stream.up(1, whole).boot(1);
         again.up(1, purged).passes();
-        again.up(1, snapshot(log("1/3"), "1/2", 8)).breaks(RULE);
+        again.up(1, snapshot(log("1/3"), "1/2", 8)).breaks(RULE); // another CRC
     }
 
     #[test]
@@ -249,6 +252,7 @@ mod tests {
 
     #[test]
     fn an_install_keeps_what_it_agrees_with() {
+        // The last argument is `kept_suffix`: whether the entries after the snapshot were kept.
         acked_three().installed(1, "1/2", true).passes();
         acked_three().installed(1, "1/2", false).breaks(RULE);
         acked_three().installed(1, "2/2", false).passes();
@@ -258,6 +262,7 @@ mod tests {
     #[test]
     fn an_install_may_become_durable_before_it_is_reported() {
         let discarded = snapshot(empty_from(10), "2/9", 7);
+        // An install that will discard the log announces this as a truncation request.
         let announced = || acked_three().truncate(1, 10);
         let crash = |stream: Stream| stream.reboot(1).up(1, discarded.clone());
         crash(announced()).passes();

@@ -8,9 +8,9 @@ use afterimage_engine::{Index, NodeId, Term};
 use super::{Checked, Checker, Model, State, broken};
 use crate::trace::{Record, TraceEvent};
 
-/// This applies only to runs whose faults ended, and to the nodes that are members at the end. A
-/// member with a bad disk need not be up, and need not catch up. A run may end its faults for a
-/// part of the members only, its core: then only these must converge.
+/// Applies only to runs whose faults ended (were *healed*), and to the nodes that are members at
+/// the end. A member with a damaged disk is exempt. If a run heals only some members, its *core*,
+/// then only those must converge.
 #[derive(Default, Clone)]
 pub struct Converges {
     have_faults_ended: bool,
@@ -42,6 +42,7 @@ impl Checker for Converges {
                 }
                 self.core.clone_from(core);
             }
+            // The time limit has passed without convergence.
             TraceEvent::Converged { within_us: None } => {
                 if !model.has_healthy_quorum(None) {
                     return Ok(());
@@ -153,21 +154,23 @@ impl Converges {
 
 #[cfg(test)]
 mod tests {
+    // The tests build traces by hand. `last(node, is_leader, term, applied, state_hash)` is a
+    // node's final report, and `rotten(node)` damages its disk.
     use super::super::testing::*;
     use crate::verdict::Invariant::Converges as RULE;
 
-    fn two() -> Stream {
+    fn two_healed() -> Stream {
         new_store().up(2, empty()).healed()
     }
 
-    fn three() -> Stream {
+    fn three_healed() -> Stream {
         let members = new_store().up(2, empty());
         members.up(3, empty()).healed()
     }
 
     #[test]
     fn a_member_with_a_bad_disk_may_stay_behind() {
-        let bad = || three().rotten(3);
+        let bad = || three_healed().rotten(3);
         let both = |stream: Stream| {
             let one = stream.converged(true).last(1, true, 3, 9, 7);
             one.last(2, false, 3, 9, 7)
@@ -183,15 +186,15 @@ mod tests {
 
     #[test]
     fn a_cluster_without_a_healthy_quorum_need_not_converge() {
-        let most = three().rotten(2).rotten(3);
+        let most = three_healed().rotten(2).rotten(3);
         most.converged(false).passes();
         most.killed(2).passes();
-        two().rotten(2).converged(false).passes();
+        two_healed().rotten(2).converged(false).passes();
     }
 
     #[test]
     fn healed_clusters_converge() {
-        let done = two().converged(true).last(1, true, 3, 9, 7);
+        let done = two_healed().converged(true).last(1, true, 3, 9, 7);
         done.last(2, false, 3, 9, 7).passes();
         done.last(2, true, 2, 9, 7).passes();
         done.last(2, true, 3, 9, 7).breaks(RULE);
@@ -203,8 +206,8 @@ mod tests {
 
     #[test]
     fn a_run_must_report_that_it_converged() {
-        two().breaks(RULE);
-        two().converged(false).breaks(RULE);
+        two_healed().breaks(RULE);
+        two_healed().converged(false).breaks(RULE);
         new_store().passes();
     }
 
@@ -259,7 +262,7 @@ mod tests {
 
     #[test]
     fn a_node_that_stays_down_is_a_failure() {
-        two().power_cut(2).converged(true).breaks(RULE);
-        two().reboot(2).converged(true).breaks(RULE);
+        two_healed().power_cut(2).converged(true).breaks(RULE);
+        two_healed().reboot(2).converged(true).breaks(RULE);
     }
 }

@@ -24,20 +24,20 @@ use crate::trace::{Contents, TraceEvent};
 /// of the log may then be missing without a report.
 #[derive(Default, Clone)]
 pub struct CorruptionReported {
-    nodes: BTreeMap<NodeId, Store>,
+    nodes: BTreeMap<NodeId, Tracked>,
 }
 
 /// What is remembered of one node.
 #[derive(Default, Clone)]
-struct Store {
+struct Tracked {
     reported: Reported,
     /// The number of latent faults so far.
     faults: u32,
     proof: Proof,
 }
 
-/// Entries that cannot be mistaken for a torn tail. A record says how far the log was durable when
-/// it was written, so everything up to there must exist.
+/// Tracks which entries recovery can't mistake for a torn tail. Each log record stores the durable
+/// index at the time it was written, which *proves* that all entries up to there existed.
 #[derive(Default, Clone)]
 struct Proof {
     /// For each batch that is not durable yet, its first index and the durable index when it was
@@ -52,12 +52,12 @@ impl Proof {
         match event {
             Event::Appended { entries } => {
                 if let Some(first) = entries.first() {
-                    self.cut(first.index);
+                    self.truncate(first.index);
                     let durable = store.durable_index().min(first.index.prev());
                     self.batches.push((first.index, durable));
                 }
             }
-            Event::TruncateRequested { from } => self.cut(*from),
+            Event::TruncateRequested { from } => self.truncate(*from),
             Event::Durable { index } => {
                 let synced = self.batches.partition_point(|(first, _)| first <= index);
                 for (_, durable) in self.batches.drain(..synced) {
@@ -68,7 +68,7 @@ impl Proof {
         }
     }
 
-    fn cut(&mut self, from: Index) {
+    fn truncate(&mut self, from: Index) {
         self.batches.retain(|(first, _)| *first < from);
         self.upto = self.upto.min(from.prev());
     }
@@ -108,13 +108,13 @@ impl Checker for CorruptionReported {
         let checked = store.judge(what, node);
         if let TraceEvent::Up(contents) = what {
             store.proof.batches.clear();
-            store.proof.cut(contents.last_index.next());
+            store.proof.truncate(contents.last_index.next());
         }
         checked
     }
 }
 
-impl Store {
+impl Tracked {
     fn judge(&mut self, what: &TraceEvent, node: &NodeModel) -> Checked {
         if node.disk_damage == DiskDamage::None {
             return Ok(());
@@ -174,12 +174,14 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
+    // The first argument of a `Stream` method is the node. The flags are:
+    // `recovered(node, ambiguous_tail, bad_slot)`, and `excused` in `open_failed` and `died`.
     use super::super::testing::*;
     use crate::trace::Contents;
     use crate::verdict::Invariant;
     use crate::verdict::Invariant::CorruptionReported as RULE;
 
-    /// 1/1..3 and a vote were acknowledged. Then a bit on the disk flipped.
+    /// Entries 1 to 3 of term 1 and a vote were acknowledged. Then a bit on the disk flipped.
     fn rotten() -> Stream {
         acked().rotten(1).reboot(1)
     }
@@ -241,7 +243,7 @@ mod tests {
             .up(1, short())
             .breaks(RULE);
         rotten().recovered(1, true, false).up(1, short()).passes();
-        // The report was about another open, and about the end of the log, not its beginning.
+        // An ambiguous tail excuses neither a loss in the next open, nor a missing first entry.
         let again = rotten().recovered(1, true, false).reboot(1);
         again.recovered(1, false, false).up(1, short()).breaks(RULE);
         let headless = voted(log("1/2..3"), 3, Some(2));
@@ -258,7 +260,7 @@ mod tests {
         rot(proven()).up(1, short()).breaks(RULE);
         // A second fault may have damaged the proof.
         rot(proven().rotten(1)).up(1, short()).passes();
-        // The entry was not durable; or it was replaced by one that proves less.
+        // Entry 3 is unproven if entry 4 never became durable, or if both were replaced.
         rot(acked().append(1, "1/4")).up(1, short()).passes();
         let replaced = proven().append(1, "2/3").durable(1, 3);
         rot(replaced).up(1, short()).passes();

@@ -19,7 +19,7 @@ impl Checker for ElectionSafety {
     fn record(&mut self, record: &Record, _: &Model) -> Checked {
         match (record.what.leads(), record.node) {
             // A protocol without terms reports term 0.
-            (Some(term @ Term(1..)), Some(id)) => self.leads(term, id),
+            (Some(term @ Term(1..)), Some(id)) => self.note_leader(term, id),
             _ => Ok(()),
         }
     }
@@ -27,7 +27,7 @@ impl Checker for ElectionSafety {
     fn message(&mut self, record: &Record, _: &Model) -> Checked {
         match &record.what {
             TraceEvent::Sent(sent) => match sent.claim {
-                Claim::Leads(term, _) => self.leads(term, sent.from),
+                Claim::Leads(term, _) => self.note_leader(term, sent.from),
                 _ => Ok(()),
             },
             _ => Ok(()),
@@ -36,7 +36,7 @@ impl Checker for ElectionSafety {
 }
 
 impl ElectionSafety {
-    fn leads(&mut self, term: Term, node: NodeId) -> Checked {
+    fn note_leader(&mut self, term: Term, node: NodeId) -> Checked {
         let leader = *self.leaders.entry(term).or_insert(node);
         if leader != node {
             return broken(format!("n{leader} and n{node} lead in term {term}"));
@@ -54,6 +54,7 @@ mod tests {
 
     #[test]
     fn one_leader_a_term() {
+        // A `Stream` is a hand-written trace. Arguments: `role(node, term, role)`.
         let start = Stream::new().role(1, 2, Leader);
         start.role(2, 3, Leader).role(1, 4, Leader).passes();
         start.role(2, 2, Candidate).passes();
@@ -62,6 +63,7 @@ mod tests {
 
     #[test]
     fn a_node_that_sends_as_a_leader_is_one() {
+        // Arguments: `hard_state(node, term, vote)`, `sent(from, to, term, body)`.
         let start = Stream::new()
             .hard_state(1, 2, None)
             .hard_state(2, 3, None)

@@ -1,8 +1,8 @@
-//! A second check of the rule `state-machine-safety`: a follower commits no further than its leader
-//! has shown it (Raft, figure 2: min(leaderCommit, index of last new entry)).
+//! Checks that a follower commits no further than its leader has *shown* it: the last index that an
+//! append to it reached (Raft, figure 2: min(leaderCommit, index of last new entry)).
 //!
-//! An entry after that point may be a stale one that the leader is about to replace. A random run
-//! hardly ever shows the damage, so this checker tests the rule itself.
+//! A later entry may be stale and about to be replaced. Random runs rarely go on to apply a wrong
+//! entry, so this checker catches the cause. It reports a violation of `state-machine-safety`.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use crate::trace::{Record, TraceEvent};
 
 #[derive(Default, Clone)]
 pub struct FollowerCommit {
-    /// The last index that the appends of a term's leader to a node reached: an upper bound of what
-    /// the node can have compared.
+    /// By recipient and term, the highest index that a sent append reached. The recipient can't
+    /// have matched its log against the leader's beyond that.
     shown: BTreeMap<(NodeId, Term), Index>,
     /// For each node that does not lead, the lowest term that it can be in.
     followers: BTreeMap<NodeId, Term>,
@@ -29,8 +29,7 @@ impl Checker for FollowerCommit {
                 self.followers.remove(&id);
                 if *role != Role::Leader {
                     self.followers.insert(id, *term);
-                    // A restart goes back to the durable term, and to what the leader of that term
-                    // has shown.
+                    // Keep the durable term too: a restart may take the node back to it.
                     self.forget_below(id, node.store.hard_state().term.min(*term));
                 }
                 Ok(())
@@ -41,7 +40,7 @@ impl Checker for FollowerCommit {
                 };
                 let terms = (id, *term)..=(id, Term(u64::MAX));
                 let shown = self.shown.range(terms).map(|(_, index)| *index).max();
-                // Entries from a snapshot need no comparison.
+                // Entries covered by a snapshot are known to be committed.
                 let shown = shown.unwrap_or_default().max(node.store.snapshot_index());
                 if *index > shown {
                     return broken(format!("commits {index}, its leader showed {shown}"));
@@ -89,6 +88,7 @@ mod tests {
                 entries: Vec::new(),
             }
         }
+        // In term 2, leader 2 shows index 2 to follower 1. `committed` takes (node, index, term).
         let start = Stream::new()
             .append(1, "1/1..3")
             .role(1, 2, Follower)
@@ -96,9 +96,9 @@ mod tests {
             .sent(2, 1, 2, up_to(2));
         start.committed(1, 2, 2).passes();
         start.committed(1, 3, 2).breaks(RULE);
-        // What the leader of an earlier term showed does not count.
+        // Appends of an earlier term do not count.
         start.role(1, 3, Follower).committed(1, 2, 3).breaks(RULE);
-        // It counts again after a restart that has forgotten the later term.
+        // They count again after a restart that loses the later term.
         let back = start
             .hard_state(1, 2, None)
             .role(1, 3, Follower)

@@ -12,9 +12,9 @@ use crate::trace::{Answer, Operation, Record, TraceEvent};
 /// puts is known, and no search for a linearization is needed.
 #[derive(Default, Clone)]
 pub struct FreshReads {
-    /// By client and sequence number.
+    /// The unanswered operations, by client and sequence number.
     pending: BTreeMap<(u64, u64), Pending>,
-    /// Every put that was ever requested, by its value.
+    /// Every put that was ever requested, by its value, which is unique.
     puts: BTreeMap<u64, Put>,
     /// The value of each version seen.
     values: BTreeMap<u64, u64>,
@@ -100,6 +100,7 @@ impl FreshReads {
                         "read version {version} of k{key}, {floor} was shown before it began"
                     ));
                 }
+                // Version 0 means that the key has no value yet.
                 if version == 0 {
                     return Ok(());
                 }
@@ -110,6 +111,7 @@ impl FreshReads {
     }
 
     /// Checks an answer that gives `value` the version `version`, against all answers before it.
+    /// `read_from`: the key of a get; `None` for a put.
     fn check_version(&mut self, version: u64, value: u64, read_from: Option<u32>) -> Checked {
         let Some(put) = self.puts.get_mut(&value) else {
             return broken(format!("read {value}, which nobody wrote"));
@@ -139,6 +141,8 @@ mod tests {
     use super::super::testing::*;
     use crate::verdict::Invariant::FreshReads as RULE;
 
+    // The first two arguments are the client and its sequence number. Requests: `put(.., key,
+    // value)`, `get(.., key)`. Answers: `wrote(.., version)`, `read(.., version, value)`.
     /// 10 was written to k1 as version 5, 11 as version 7.
     fn start() -> Stream {
         Stream::new()

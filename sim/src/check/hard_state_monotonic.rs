@@ -1,5 +1,5 @@
-//! Checks the rule `hard-state-monotonic`: the term never decreases, the vote never changes
-//! within a term.
+//! Checks the rule `hard-state-monotonic` on a run's trace. The *hard state* is a node's term and
+//! vote: the term never decreases, and a vote that was cast never changes within its term.
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
@@ -79,6 +79,8 @@ fn advance(old: &mut HardState, new: HardState) -> Checked {
 
 #[cfg(test)]
 mod tests {
+    // The tests build traces by hand. The first two arguments of `hard_state`, `submitted`,
+    // `voted` and `role` are the node and the term.
     use super::super::testing::*;
     use crate::verdict::Invariant::HardStateMonotonic as RULE;
 

@@ -11,7 +11,7 @@ use crate::trace::TraceEvent;
 ///
 /// It is also checked when a leader commits: only an entry of its own term may advance the commit
 /// index. An entry of an older term may be on a quorum and still be replaced by a later leader
-/// (thesis, 3.6.2; figure 8 of the paper). A random run hardly ever shows this.
+/// (thesis, 3.6.2; figure 8 of the paper). Random runs rarely get as far as that loss.
 #[derive(Default, Clone)]
 pub struct LeaderCompleteness;
 
@@ -68,6 +68,8 @@ mod tests {
     use super::super::testing::*;
     use crate::verdict::Invariant::LeaderCompleteness as RULE;
 
+    /// Node 1 has committed entries 1 and 2 in term 1. Entries are written `term/index`; the calls
+    /// are `committed(node, index, term)` and `role(node, term, role)`. See `testing.rs`.
     fn start() -> Stream {
         Stream::new().append(1, "1/1..2").committed(1, 2, 1)
     }
@@ -90,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_replaces_the_entries_that_it_covers() {
-        let leads_with = |last| start().installed(2, last, false).role(2, 2, Leader);
+        let kept_suffix = false;
+        let leads_with = |last| start().installed(2, last, kept_suffix).role(2, 2, Leader);
         leads_with("1/2").passes();
         leads_with("1/1").breaks(RULE);
     }

@@ -1,4 +1,5 @@
-//! Checks the rule `linearizable`: the clients' history has a linearization.
+//! Checks the rule `linearizable`: each client operation appears to take effect at one instant
+//! between its request and its reply. The search for such an order is in `linear`.
 
 use crate::linear::{self, Outcome};
 use crate::trace::{History, Record};
@@ -33,6 +34,8 @@ impl Checker for Linearizable {
 
 #[cfg(test)]
 mod tests {
+    // All calls begin with (client, sequence). Requests: `put(.., key, value)`, `get(.., key)`.
+    // Replies: `wrote(.., version)`, `read(.., version, value)`.
     use super::super::testing::*;
     use crate::verdict::Invariant::Linearizable as RULE;
 
@@ -43,7 +46,8 @@ mod tests {
         start.wrote(1, 1, 5).read(2, 1, 5, 10).passes();
     }
 
-    /// The versions that the store gives the two puts are consistent; their order in time is not.
+    /// The get returns the first put's value, although the second had completed. `fresh-reads`
+    /// misses this, because the store gave the second put a lower version.
     #[test]
     fn a_write_is_not_older_than_one_completed_before_it() {
         Stream::new()

@@ -1,11 +1,12 @@
-//! Checks the rule `log-contiguous`: indexes have no gap, terms never decrease.
+//! Checks the rule `log-contiguous` on the events of a simulated run: indexes have no gap, and
+//! terms never decrease. `Model` is the state that the run's earlier events imply.
 
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
 use super::{Checked, Checker, Model, StoreModel, broken};
 use crate::trace::{Contents, TraceEvent};
 
-/// This holds for appended entries and for recovered ones.
+/// Checks appends, the log that a node recovers (`Up`), and the log when it is read back (`Read`).
 #[derive(Default, Clone)]
 pub struct LogContiguous;
 
@@ -83,6 +84,7 @@ fn check_consecutive(before: Option<Term>, first: Index, entries: &[EntryId]) ->
 
 #[cfg(test)]
 mod tests {
+    // In `append(1, "2/3")`, node 1 appends the entry of term 2 at index 3.
     use super::super::testing::*;
     use crate::verdict::Invariant::LogContiguous as RULE;
 
@@ -112,7 +114,7 @@ mod tests {
         let mut short = whole.clone();
         short.entries.pop();
         start.up(1, short.clone()).breaks(RULE);
-        // Contents that can't be read are reported under the rule that they break.
+        // If the log is short because it is unreadable, another checker reports it.
         short.unreadable = Some("bad record".to_owned().into());
         start
             .up(1, short)

@@ -20,7 +20,7 @@ pub struct LogMatching {
 struct Known {
     fingerprint: u32,
     /// The term of the entry before it. `None` if the entry was only seen at the start of a log.
-    before: Option<Term>,
+    prev_term: Option<Term>,
 }
 
 impl Checker for LogMatching {
@@ -43,29 +43,29 @@ impl Checker for LogMatching {
 impl LogMatching {
     fn check_appended(&mut self, store: &StoreModel, entries: &[EntryId]) -> Checked {
         let first = entries.first().map_or(Index(1), |e| e.index);
-        let mut before = store.term(first.prev());
+        let mut prev_term = store.term(first.prev());
         for entry in entries {
             let known = self
                 .known
                 .entry((entry.index, entry.term))
                 .or_insert(Known {
                     fingerprint: entry.fingerprint,
-                    before,
+                    prev_term,
                 });
             let name = format_args!("{}/{}", entry.term, entry.index);
             if known.fingerprint != entry.fingerprint {
                 return Err(Seen::of(entry, format!("{name} is two entries")));
             }
-            match (known.before, before) {
+            match (known.prev_term, prev_term) {
                 (Some(one), Some(other)) if one != other => {
                     let what =
                         format!("{name} follows an entry of term {one} and one of term {other}");
                     return Err(Seen::of(entry, what));
                 }
-                (None, Some(_)) => known.before = before,
+                (None, Some(_)) => known.prev_term = prev_term,
                 _ => {}
             }
-            before = Some(entry.term);
+            prev_term = Some(entry.term);
         }
         Ok(())
     }
@@ -76,6 +76,7 @@ mod tests {
     use super::super::testing::*;
     use crate::verdict::Invariant::LogMatching as RULE;
 
+    /// Node 1 has entries 1 and 2 of term 1, and entry 3 of term 3: names are `term/index`.
     fn start() -> Stream {
         Stream::new().append(1, "1/1..2 3/3")
     }
@@ -90,7 +91,7 @@ mod tests {
     fn index_and_term_name_everything_before() {
         start().append(2, "1/1..2 3/3").passes();
         start().append(2, "1/1 2/2 3/3").breaks(RULE);
-        // The term of the entry before is learned later: a log starts in the middle.
+        // After a snapshot that replaced the log, the previous term is the snapshot's last term.
         start().installed(2, "1/2", false).append(2, "3/3").passes();
         start()
             .installed(2, "2/2", false)

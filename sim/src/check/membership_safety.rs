@@ -1,7 +1,9 @@
-//! Checks the rule `membership-safety`: a leader was elected by a quorum, and a committed entry is
-//! durable on a quorum, of the membership at that time. A membership changes only so that quorums
-//! overlap, and a change counts as long as its entry is in the log. A removed leader stops leading.
-//! A snapshot has the membership as of its last entry (Raft thesis, chapter 4 and 5.1).
+//! Checks the rule `membership-safety` on a run's trace (Raft thesis, chapter 4 and 5.1):
+//! - Elections and commits have a quorum of the membership at that time.
+//! - The quorums before and after a change overlap.
+//! - A change is in effect as long as its entry is in the log.
+//! - A leader commits nothing more once its removal is committed.
+//! - A snapshot has the membership as of its last entry.
 
 use std::collections::BTreeMap;
 
@@ -134,9 +136,8 @@ impl MembershipSafety {
         }
     }
 
-    /// A snapshot must hold the membership that was in force at its last entry. A member that
-    /// joined later does not know the founders, so its snapshots hold no members up to the first
-    /// change.
+    /// A snapshot must hold the membership in force at its last entry. Up to the first change it
+    /// may hold none, because a late joiner does not know the initial members (*founders*).
     fn check_snapshot(&self, meta: &SnapshotMeta) -> Checked {
         let Some((index, membership)) = self.membership_at(meta.last_index) else {
             return Ok(());
@@ -238,6 +239,8 @@ fn quorums_overlap(one: &[NodeId], other: &[NodeId]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    // The tests build traces by hand. "2/3" is the entry of term 2 at index 3. The arguments are
+    // `changed(node, index, voters)`, `committed(node, index, term)` and `durable(node, index)`.
     use afterimage_engine::NodeId;
     use afterimage_engine::Role::Leader;
 

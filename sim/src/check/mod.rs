@@ -1,4 +1,4 @@
-//! The checkers decide whether a run broke a rule. They see only its records.
+//! The checkers decide whether a simulated run broke a rule. They see only its trace records.
 //!
 //! A rule ([`Invariant`]) has a name, such as `acked-durable`, and a file here. A few rules have a
 //! second checker, in a file of its own. [`Checkers`] is the entry point: pass it every [`Record`]
@@ -56,7 +56,7 @@ trait Checker: Fork + Send + Sync {
         let checked = self.on_node(id, &record.what, model);
         checked.map_err(|seen| seen.prefixed(&format!("n{id}")))
     }
-    /// Takes the place of [`Checker::record`] in a checker that needs only the records of nodes.
+    /// Called by the default [`Checker::record`] for each record that belongs to a node.
     fn on_node(&mut self, _id: NodeId, _what: &TraceEvent, _model: &Model) -> Checked {
         Ok(())
     }
@@ -68,8 +68,7 @@ trait Checker: Fork + Send + Sync {
     fn finish(&mut self, _model: &Model) -> Checked {
         Ok(())
     }
-    /// Hashes what the checker remembers besides the model, if it affects what one store may show:
-    /// see [`Checkers::fingerprint`].
+    /// Adds the checker's own state to [`Checkers::fingerprint`], if it matters for a single store.
     fn hash_memory(&self, _hasher: &mut Xxh3) {}
 }
 
@@ -133,7 +132,7 @@ fn cluster_checkers() -> Vec<Rule> {
 #[derive(Clone)]
 pub struct Checkers {
     checkers: Vec<Rule>,
-    /// The place in the list from which on the checkers are those of a cluster.
+    /// The index in `checkers` of the first cluster checker.
     cluster_from: usize,
     model: Model,
     violation: Option<Violation>,
@@ -160,9 +159,9 @@ impl Checkers {
         }
     }
 
-    /// A hash of all that the judgement of a single store on an undamaged disk depends on: what it
-    /// promised, and what earlier opens of its disk image have shown. If two such stores have the
-    /// same fingerprint and the same disk, what follows their next open is judged alike.
+    /// A hash of the state that verdicts on a single store with an undamaged disk depend on: its
+    /// promises, and what earlier opens have shown. Equal fingerprints and equal disks get the same
+    /// verdicts from the next open on, so the crash explorer can skip duplicates.
     pub fn fingerprint(&self) -> u64 {
         let mut memory = Xxh3::new();
         for (id, node) in &self.model.nodes {
@@ -191,7 +190,7 @@ impl Checkers {
             };
             if let Some(mut violation) = found {
                 let about = particulars(record);
-                // The checker may know better which entry is wrong.
+                // Prefer the entry that the checker named to the record's own.
                 let entry = violation.about.entry.or(about.entry);
                 *violation.about = Particulars { entry, ..about };
                 self.violation = Some(violation);
@@ -210,7 +209,7 @@ impl Checkers {
             .or_else(|| first_violation(&mut self.checkers, at_the_end))
     }
 
-    /// What the records have shown of the cluster. It ends before the one that broke a rule.
+    /// The cluster's state as derived from the records, up to but excluding the first violation.
     pub fn model(&self) -> &Model {
         &self.model
     }

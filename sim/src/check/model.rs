@@ -1,4 +1,5 @@
-//! Collects what the records of a run have shown of the cluster so far. All checkers share it.
+//! The state of the cluster, rebuilt from the trace records of a run. All checkers read it.
+//! `check/mod.rs` calls `apply` with a record after the checkers have seen that record.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +18,12 @@ pub struct Model {
     /// Every committed entry, and the term of the leader that committed it. Entries that every node
     /// has in a snapshot are forgotten.
     pub committed: Span<Committed>,
-    /// The newest committed membership, and the index from which it counts. `None` if the run did
-    /// not say who takes part.
+    /// The newest committed membership, and the log index at which it took effect. `None` if the
+    /// trace has no `Members` record.
     pub members: Option<(Index, Membership)>,
     /// The members at the beginning.
     founders: Option<Membership>,
-    /// Stands for a node that no record has mentioned.
+    /// The empty model that `node` returns for an unknown id.
     unknown: NodeModel,
 }
 
@@ -44,9 +45,9 @@ pub struct NodeModel {
     pub commit: Index,
     /// The worst damage to its disk so far.
     pub disk_damage: DiskDamage,
-    /// The membership that this node uses, and the index from which it counts, if known.
+    /// The membership that this node uses, and the log index at which it took effect, if known.
     pub membership: Option<(Index, Membership)>,
-    /// The membership from before the restart, until the node has reported what its log has.
+    /// Its membership before the restart. Cleared when it reports one again, or has lost the entry.
     former: Option<(Index, Membership)>,
 }
 
@@ -87,8 +88,8 @@ impl DiskDamage {
 pub enum State {
     #[default]
     Down,
-    /// Between `Boot` and `Up`. Recovery is judged by its result. The events during it promise
-    /// nothing.
+    /// Between `Boot` and `Up`. The store's events during recovery are ignored: only the recovered
+    /// contents are judged.
     Opening,
     Up,
 }
@@ -108,13 +109,12 @@ impl Model {
             .unwrap_or_default()
     }
 
-    /// Whether the node is in the committed membership. Every node is if the run did not say who
-    /// takes part.
+    /// Whether the node is in the committed membership. `true` if no membership is known.
     pub fn is_member(&self, id: NodeId) -> bool {
         self.members.as_ref().is_none_or(|(_, m)| takes_part(m, id))
     }
 
-    /// Whether `node` believes that `other` takes part.
+    /// Whether `other` is a voter or learner in the membership that `node` uses.
     pub fn believes(&self, node: NodeId, other: NodeId) -> bool {
         let membership = self.node(node).membership.as_ref();
         membership.is_some_and(|(_, membership)| takes_part(membership, other))
@@ -125,16 +125,14 @@ impl Model {
         self.node(id).disk_damage == DiskDamage::None
     }
 
-    /// Whether a majority of the voters have undamaged disks, without counting `except`. That
-    /// must hold in the committed membership, and in every newer one that an undamaged node
-    /// knows. If it does not, the checkers can ask for nothing: the only copy of an entry may
-    /// be gone.
+    /// Whether the nodes with undamaged disks, without `except`, are a quorum. If not, the only
+    /// copy of a committed entry may be gone, through no fault of the protocol.
     pub fn has_healthy_quorum(&self, except: Option<NodeId>) -> bool {
         self.is_quorum(|id| Some(id) != except && self.is_healthy(id))
     }
 
-    /// Whether these nodes are more than half of the voters, in each membership that may be in
-    /// force.
+    /// Whether `belongs` holds for a majority of the voters in each membership that may be in
+    /// force: the committed one, and every newer one that an undamaged node knows.
     pub fn is_quorum(&self, belongs: impl Fn(NodeId) -> bool) -> bool {
         let Some((committed_at, committed)) = &self.members else {
             let these = self.nodes.keys().filter(|id| belongs(**id));
@@ -161,8 +159,8 @@ impl Model {
                 node.state = State::Opening;
                 node.leads = None;
                 node.commit = Index(0);
-                // Until the node reports what its log has, only the founding membership
-                // counts for it. `former` keeps the one that it had.
+                // Until the node reports the membership in its log, assume the initial one (an
+                // empty one if it joined later). `former` keeps the previous one.
                 let reported = node.membership.take().filter(|(at, _)| *at > Index(0));
                 node.former = reported.or(node.former.take());
                 node.membership = self.founders.as_ref().map(|founders| {
@@ -172,11 +170,11 @@ impl Model {
                 });
             }
             TraceEvent::Up(contents) => {
-                // If a part of the store could not be read, what was expected stays expected.
+                // If a part of the store was unreadable, keep the model from before the restart.
                 if contents.unreadable.is_none() {
                     node.store.recovered(contents);
                 }
-                // A change whose entry was lost no longer counts.
+                // Forget a membership whose log entry was lost in the crash.
                 let last = node.store.last_index();
                 node.former.take_if(|(at, _)| *at > last);
                 node.state = State::Up;

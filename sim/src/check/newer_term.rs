@@ -1,8 +1,8 @@
 //! A second check of the rule `hard-state-monotonic`: a node that got an answer in a newer term
 //! does not act as the leader of an older one (Raft, 5.1).
 //!
-//! The other members ignore such a leader, so it does no harm that another checker would see. But
-//! it accepts proposals in vain until it notices.
+//! The other members ignore such a leader, so no other checker would notice it. But it accepts
+//! proposals that it can never commit. A `Claim` is the meaning of a message in Raft's terms.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::trace::{Record, TraceEvent};
 
 #[derive(Default, Clone)]
 pub struct NewerTerm {
-    /// The newest term in which each node got an answer, in this incarnation.
+    /// The newest term in an answer that each node has received since its last boot.
     answered: BTreeMap<NodeId, Term>,
 }
 
@@ -32,7 +32,7 @@ impl Checker for NewerTerm {
         };
         match &record.what {
             TraceEvent::Delivered { claim, .. } => {
-                if let Some(term) = answer(*claim, id) {
+                if let Some(term) = answer_term(*claim, id) {
                     let newest = self.answered.entry(id).or_default();
                     *newest = term.max(*newest);
                 }
@@ -52,8 +52,8 @@ impl Checker for NewerTerm {
     }
 }
 
-/// The term in which `id` gets an answer, if the message is an answer.
-fn answer(claim: Claim, id: NodeId) -> Option<Term> {
+/// The term of a message that `id` receives, if the message is an answer.
+fn answer_term(claim: Claim, id: NodeId) -> Option<Term> {
     match claim {
         Claim::Answers(term) | Claim::Accepts(term, _) => Some(term),
         Claim::Votes(term, candidate) if candidate == id => Some(term),
@@ -70,15 +70,16 @@ mod tests {
 
     #[test]
     fn a_leader_heeds_a_newer_term_in_an_answer() {
+        // Node 1 leads in term 2, gets an answer from node 2, and may send it another heartbeat.
         let start = new_store().hard_state(1, 2, Some(1)).role(1, 2, Leader);
         let leads_on = |stream: Stream| stream.sent(1, 2, 2, heartbeat());
         let answered = |kind, term| start.delivered(1, 2, kind, term);
         leads_on(answered("heartbeat-reply", 2)).passes();
         answered("heartbeat-reply", 3).passes();
         leads_on(answered("heartbeat-reply", 3)).breaks(RULE);
-        // The term of a pre-vote may never begin.
+        // A pre-vote only proposes a term, so its reply deposes no leader.
         leads_on(answered("pre-vote-reply", 3)).passes();
-        // A restart forgets what was not durable.
+        // After a restart the node may have forgotten the newer term, which was not durable.
         let back = answered("vote-reply", 3).boot(1);
         leads_on(back.up(1, voted(empty(), 2, Some(1)))).passes();
     }

@@ -1,5 +1,6 @@
-//! Checks the rule `no-resurrection`: recovery brings back nothing that was never appended, or
-//! whose truncation was acknowledged.
+//! Checks the rule `no-resurrection`: a store must not hold data that it was never given, or whose
+//! truncation it acknowledged. After each open and each read-back, its contents are compared with
+//! the `StoreModel`, which is built from the earlier events of the run.
 
 use afterimage_engine::{EntryId, Event, Index, NodeId, SnapshotMeta};
 
@@ -21,13 +22,13 @@ impl Checker for NoResurrection {
             TraceEvent::Engine(Event::SnapshotInstalled {
                 meta,
                 kept_suffix: true,
-            }) => check_kept(&node.store, meta),
+            }) => check_kept_suffix(&node.store, meta),
             _ => Ok(()),
         }
     }
 }
 
-/// Checks that all of `contents` may be there.
+/// Checks the hard state, the snapshot and the entries in `contents` against the model.
 pub(super) fn check(store: &StoreModel, contents: &Contents) -> Checked {
     let found = contents.hard_state;
     if !store.was_given(found) {
@@ -40,6 +41,7 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> Checked {
             "the snapshot up to {last_term}/{last_index} has other bytes than were ever given"
         ));
     }
+    // The lowest index that no snapshot install has discarded.
     let floor = if store.discarded_by(contents) {
         contents.snapshot.map_or(Index(0), |(last, ..)| last.next())
     } else {
@@ -88,7 +90,7 @@ fn check_read(store: &StoreModel, contents: &Contents) -> Checked {
     wrong_entry(entry, "is read although it was replaced")
 }
 
-/// Blames the entry. `what` continues a sentence that begins with its name.
+/// A violation with the message "ENTRY `what`".
 fn wrong_entry(entry: &EntryId, what: &str) -> Checked {
     let name = EntryName::from(entry);
     Err(Seen::of(name, format!("{name} {what}")))
@@ -102,8 +104,9 @@ fn first_unexpected<'c>(log: &Span<EntryId>, contents: &'c Contents) -> Option<&
     known.find(|entry| log.get(entry.index) != Some(entry))
 }
 
-/// Entries after one that the snapshot contradicts belong to another history.
-fn check_kept(store: &StoreModel, meta: &SnapshotMeta) -> Checked {
+/// An install may keep the entries after the snapshot only if the log has the snapshot's last
+/// entry, with the same term. Otherwise they belong to another history.
+fn check_kept_suffix(store: &StoreModel, meta: &SnapshotMeta) -> Checked {
     let agrees = store.term(meta.last_index) == Some(meta.last_term);
     if store.last_index() > meta.last_index && !agrees {
         return broken(format!(
@@ -120,7 +123,8 @@ mod tests {
     use crate::verdict::Invariant;
     use crate::verdict::Invariant::NoResurrection as RULE;
 
-    /// 1/1..4 durable; 2/3 and 2/4 replace the end, 3/4 replaces it again.
+    /// Node 1 has 1/1..4 (term/indexes) durable. Then 2/3..4 replace the end, and 3/4 replaces it
+    /// again. Neither replacement is durable.
     fn twice_replaced() -> Stream {
         new_store()
             .append(1, "1/1..4")
@@ -168,7 +172,7 @@ mod tests {
         start().up(1, voted(empty(), 3, Some(2))).passes();
         start().up(1, voted(empty(), 3, None)).breaks(RULE);
         start().up(1, voted(empty(), 4, None)).breaks(RULE);
-        // The model does not know what an old store was given.
+        // A store that starts with contents may have any hard state, but only at its first open.
         let first = Stream::new().up(1, voted(empty(), 7, Some(1)));
         first.passes();
         first.boot(1).up(1, voted(empty(), 8, Some(1))).breaks(RULE);

@@ -1,4 +1,5 @@
-//! Checks the rule `persist-before-send`: no message promises anything that is not durable.
+//! Checks the rule `persist-before-send`: the term, vote or accepted entries that a message states
+//! (its [`Claim`]) must be durable on the sender's disk before it is sent.
 
 use super::{Checked, Checker, Model, StoreModel, broken};
 use crate::member::Claim;
@@ -51,7 +52,8 @@ mod tests {
     use super::super::testing::*;
     use crate::verdict::Invariant::PersistBeforeSend as RULE;
 
-    /// In term 2 with a vote for n3, 2/1 durable and 2/2 not.
+    /// Node 1 sends a message in `term`. Durable on its disk are term 2, a vote for node 3, and
+    /// entry 1; entry 2 is not. Entries are written `term/index` (see `testing.rs`).
     fn sends(term: u64, to: u64, body: Body) -> Stream {
         let voted = new_store().hard_state(1, 2, Some(3));
         voted
@@ -82,7 +84,7 @@ mod tests {
         sends(2, 2, Body::VoteReply { granted }).breaks(RULE);
         sends(2, 2, Body::VoteReply { granted: false }).passes();
         sends(1, 2, Body::VoteReply { granted }).passes();
-        // A candidate's request rests on its vote for itself.
+        // Requesting votes implies a vote for itself, but node 1 has voted for node 3.
         let request = Body::Vote {
             last_index: Index(1),
             last_term: Term(2),
@@ -99,7 +101,7 @@ mod tests {
         sends(2, 3, accepted(1)).passes();
         sends(2, 3, accepted(2)).breaks(RULE);
         sends(3, 3, accepted(1)).breaks(RULE);
-        // A replaced entry no longer counts.
+        // Entry 1 was durable, but its replacement is not yet.
         new_store()
             .hard_state(1, 2, None)
             .append(1, "1/1")
@@ -107,7 +109,7 @@ mod tests {
             .append(1, "2/1")
             .sent(1, 3, 2, accepted(1))
             .breaks(RULE);
-        // An entry that the snapshot covers counts.
+        // Entries that a snapshot covers are durable.
         new_store()
             .hard_state(1, 2, None)
             .installed(1, "1/5", false)

@@ -1,11 +1,11 @@
-//! Checks the rule `recovery-available`: without latent corruption a node always comes up again.
+//! Checks the rule `recovery-available`: a node can always restart, unless its disk was damaged.
 
 use afterimage_engine::NodeId;
 
 use super::{Checked, Checker, Model, broken};
 use crate::trace::TraceEvent;
 
-/// An open may fail, and a node may die by itself, only if an injected runtime fault reached it.
+/// An open may fail, or a node stop with an error, only if an injected fault caused it (`excused`).
 /// (`converges` checks that a node comes up at the end, once the faults are over.)
 #[derive(Default, Clone)]
 pub struct RecoveryAvailable;
@@ -32,6 +32,7 @@ mod tests {
 
     #[test]
     fn only_an_injected_fault_excuses_a_failed_open() {
+        // The arguments of `open_failed` and `died` are (node, excused).
         let start = new_store().reboot(1);
         start.open_failed(1, true).boot(1).up(1, empty()).passes();
         start.open_failed(1, false).breaks(RULE);

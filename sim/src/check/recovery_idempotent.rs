@@ -1,5 +1,6 @@
 //! Checks the rule `recovery-idempotent`: opening a store again gives the same result, even if the
-//! open before was interrupted.
+//! open before was interrupted. The event `Up` has the result of a node's real open, and `Reopened`
+//! that of an extra open on a copy of its disk (`recovery_probe.rs`).
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
@@ -10,9 +11,9 @@ use xxhash_rust::xxh3::Xxh3;
 use super::{Checked, Checker, DiskDamage, Model, StoreModel, acked_durable, no_resurrection};
 use crate::trace::{Complaint, Contents, TraceEvent};
 
-/// After a power cut nothing is pending, so all opens until the node runs again must agree in
-/// everything. After a kill the cache may hold data that was never promised. An open that is itself
-/// interrupted may lose that data, but must stay within the rules for a crash.
+/// After a power cut there is no unsynced data, so all opens must agree exactly until the node runs
+/// again. After a kill the cache may hold unsynced data, which a later power cut may lose. Then the
+/// extra open only has to satisfy `acked_durable` and `no_resurrection`.
 #[derive(Default, Clone)]
 pub struct RecoveryIdempotent {
     nodes: BTreeMap<NodeId, Boot>,
@@ -23,7 +24,7 @@ struct Boot {
     /// The disk may have changed since the last power cut: the node was up, or the disk was
     /// damaged.
     is_changed: bool,
-    /// This boot began with a disk on which nothing was pending.
+    /// This boot began with no unsynced data on the disk.
     is_settled: bool,
     /// What an open of this disk image returned.
     first_open: Option<Contents>,
@@ -127,7 +128,7 @@ mod tests {
     use super::super::testing::*;
     use crate::verdict::Invariant::RecoveryIdempotent as RULE;
 
-    /// 1/1 is durable, 1/2 is not.
+    /// Node 1 has appended the entries 1/1 and 1/2 (term/index). Only the first is durable.
     fn ran() -> Stream {
         Stream::new()
             .boot(1)

@@ -1,16 +1,16 @@
-//! What a checker saw when a rule was broken.
+//! The error type of the checkers: [`Seen`] describes how an invariant was violated.
 
 use crate::trace::names::EntryName;
 
 /// The result of a check.
 pub type Checked = Result<(), Seen>;
 
-/// The result of a check that saw this, and blames no particular entry.
+/// A violation with this description, which is about no particular log entry.
 pub fn broken(text: impl Into<String>) -> Checked {
     Err(Seen::from(text.into()))
 }
 
-/// A description in words, and the entry that it is about.
+/// The description of a violation, and the log entry that it is about, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seen {
     pub text: String,

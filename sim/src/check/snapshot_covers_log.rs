@@ -1,5 +1,5 @@
-//! Checks the rule `snapshot-covers-log`: the log starts at most one entry after the snapshot's
-//! end, and everything can be read.
+//! Checks the rule `snapshot-covers-log` whenever a store is opened or read back: all its data is
+//! readable, no entry is missing between snapshot and log, and the log reaches the snapshot's end.
 
 use afterimage_engine::NodeId;
 
@@ -12,7 +12,7 @@ pub struct SnapshotCoversLog;
 impl Checker for SnapshotCoversLog {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
         match what.contents() {
-            // Bad disks are judged by `corruption-reported`.
+            // Corruption on a disk that a fault has damaged is left to `corruption-reported`.
             Some(contents) if !contents.corrupt || model.is_healthy(id) => check(contents),
             _ => Ok(()),
         }
@@ -44,6 +44,8 @@ mod tests {
     use super::super::testing::*;
     use crate::verdict::Invariant::SnapshotCoversLog as RULE;
 
+    /// Node 1 restarts with entries 1 to 4 (written `term/index`). `up` then gives the contents
+    /// that it recovers, built with `snapshot(log, last covered entry, crc)`.
     fn start() -> Stream {
         new_store().append(1, "1/1..4").boot(1)
     }

@@ -1,4 +1,4 @@
-//! A list whose items are found by their log index.
+//! A deque addressed by log index. The checkers use it to model logs, which shrink at both ends.
 
 use std::collections::VecDeque;
 
@@ -57,7 +57,7 @@ impl<T> Span<T> {
         self.items.split_off(keep).into()
     }
 
-    /// Forgets everything below `first`, but nothing beyond the last item.
+    /// Drops the items below `first`. [`Span::last`] does not change, even if none are left.
     pub fn forget_below(&mut self, first: Index) {
         while self.first < first && self.items.pop_front().is_some() {
             self.first = self.first.next();
@@ -80,6 +80,7 @@ impl<T> Span<T> {
 mod tests {
     use super::*;
 
+    /// Starts with the items 3 to 7, cuts from `cut`, and forgets below `forget`.
     fn check(cut: u64, forget: u64, expected: &[u64]) {
         let mut span = Span::starting_at(Index(3));
         for i in 3..=7 {

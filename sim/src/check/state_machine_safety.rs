@@ -8,8 +8,8 @@ use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 use super::{Checked, Checker, Model, NodeModel, Seen, broken};
 use crate::trace::{Contents, TraceEvent};
 
-/// The same holds for committed entries and for the states in snapshots. Each node must also apply
-/// entries in order, without a gap. Entries that every node has in a snapshot are forgotten.
+/// Nodes must also agree on committed entries and on snapshots, apply entries in order without a
+/// gap, and never truncate a committed entry. Indexes below every node's snapshot are forgotten.
 #[derive(Default, Clone)]
 pub struct StateMachineSafety {
     /// The entry that nodes have applied at each index.
@@ -152,7 +152,7 @@ fn name(entry: EntryId) -> String {
     format!("{}/{}", entry.term, entry.index)
 }
 
-/// Names the other entry. If both have the same term, only their contents differ.
+/// Names `other` in a message about `entry`. Adds "another" if their names would be the same.
 fn name_beside(other: EntryId, entry: EntryId) -> String {
     if other.term == entry.term {
         format!("another {}", name(other))
@@ -166,6 +166,8 @@ mod tests {
     use super::super::testing::*;
     use crate::verdict::Invariant::StateMachineSafety as RULE;
 
+    /// Nodes 1 and 2 differ at index 2 (entries are written `term/index`), and node 1 has committed
+    /// its entry: `committed(node, index, term)`. See `testing.rs`.
     fn start() -> Stream {
         Stream::new()
             .append(1, "1/1..2")

@@ -1,4 +1,8 @@
-//! Derives from the events of a store what recovery must find in it, and what it may find.
+//! The checkers' model of one node's store: what recovery must find in it, and what it may find.
+//! `apply` updates it with each event of the store, and `recovered` after each open.
+//!
+//! The *hard state* is the term and vote. An *install* stores a leader's snapshot, and discards the
+//! log unless the log contains the snapshot's last entry.
 
 use std::collections::BTreeSet;
 
@@ -24,13 +28,12 @@ pub struct StoreModel {
     hard_states: Option<BTreeSet<HardState>>,
     snapshot: Option<Snapshot>,
     /// Each snapshot that the store was given: its last index and term, and a CRC of its data.
-    /// Empty in a cluster, where the states are compared instead.
+    /// Empty in a cluster, where the nodes' snapshots are compared with each other instead.
     snapshots_given: BTreeSet<(Index, Term, u32)>,
-    /// An install, a leader's snapshot that replaced the log, made all below this index invalid.
+    /// Entries below this index were discarded by an install, and must not reappear.
     floor: Index,
-    /// The start of a truncation that was requested, until the next append. An install that
-    /// discards the log announces itself with such a request. It may have become durable already,
-    /// and the log would then continue at this index.
+    /// The index of the last `TruncateRequested`, until the next append. An install emits that
+    /// event before it discards the log. So after a crash, the log may restart at this index.
     discarding: Option<Index>,
 }
 
@@ -64,7 +67,7 @@ impl StoreModel {
         self.hard_state
     }
 
-    /// Whether the store can hold this hard state, because it was given it at some time.
+    /// Whether this hard state was ever submitted. True if nothing is known of the store yet.
     pub fn was_given(&self, hard_state: HardState) -> bool {
         let given = self.hard_states.as_ref();
         given.is_none_or(|given| given.contains(&hard_state))
@@ -74,12 +77,11 @@ impl StoreModel {
         self.snapshot
     }
 
-    /// Notes that the store was given this snapshot.
     pub fn give_snapshot(&mut self, last_index: Index, last_term: Term, crc: u32) {
         self.snapshots_given.insert((last_index, last_term, crc));
     }
 
-    /// Whether the store can hold a snapshot with this data.
+    /// Whether this (last index, last term, CRC) is in `snapshots_given`. True if that is empty.
     pub fn was_given_snapshot(&self, snapshot: (Index, Term, u32)) -> bool {
         self.snapshots_given.is_empty() || self.snapshots_given.contains(&snapshot)
     }
@@ -89,7 +91,6 @@ impl StoreModel {
         self.snapshot.map_or(Index(0), |s| s.last_index)
     }
 
-    /// The first index whose entries no install has made invalid.
     pub fn floor(&self) -> Index {
         self.floor
     }
@@ -98,8 +99,8 @@ impl StoreModel {
         self.log.get(index).copied()
     }
 
-    /// Whether a reader may be given this entry. An install that discards the log reports that
-    /// before it begins, and the log stays readable until the install ends.
+    /// Whether a reader may be given this entry. The model drops entries when an install announces
+    /// that it will discard them, but they stay readable until the install ends.
     pub fn may_be_read(&self, entry: EntryId) -> bool {
         let is_forgotten = entry.index < self.log.first();
         let is_being_discarded = || {
@@ -139,7 +140,7 @@ impl StoreModel {
     }
 
     /// Whether recovery found a snapshot whose install discarded the log, but was interrupted
-    /// before it reported that. (If the log contains the snapshot's last entry, the log is kept.)
+    /// before it reported that.
     pub fn discarded_by(&self, contents: &Contents) -> bool {
         contents.snapshot.is_some_and(|(last_index, last_term, _)| {
             last_index > self.snapshot_index()
@@ -167,7 +168,7 @@ impl StoreModel {
             Event::SnapshotInstalled { meta, kept_suffix } => {
                 self.discarding = None;
                 self.take_snapshot(meta);
-                // Even with the flag set, the log may end before the snapshot does.
+                // Even with `kept_suffix`, the log may end before the snapshot does.
                 if !kept_suffix || self.log.last() < meta.last_index {
                     self.log = Span::starting_at(meta.last_index.next());
                     self.replaced.clear();
@@ -179,7 +180,7 @@ impl StoreModel {
         }
     }
 
-    /// Takes over what recovery found: from here on all of it is durable.
+    /// Resets the model to the contents that recovery found, all of which now count as durable.
     pub fn recovered(&mut self, contents: &Contents) {
         let first = contents.first_index.max(Index(1));
         if self.discarded_by(contents) {

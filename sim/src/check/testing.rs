@@ -1,4 +1,5 @@
-//! Builds the records of a run by hand, for the tests of the checkers.
+//! Builds the records of a run by hand, for the tests of the checkers. A test chains events on a
+//! `Stream`, and ends with `passes` or `breaks`, which run the checkers on them.
 //!
 //! Entries are named as in traces: `2/5` is the entry with index 5, written in term 2, and `2/5..7`
 //! are three of them. `2/5-forged` has the same name, but other content. A snapshot is given by the
@@ -122,7 +123,7 @@ pub fn acked_three() -> Stream {
     new_store().append(1, "1/1..3").durable(1, 3)
 }
 
-/// n1, n2 and n3 found a cluster, and are up with empty stores.
+/// n1, n2 and n3 are the initial members of a cluster, and are up with empty stores.
 pub fn three_members() -> Stream {
     let founded = Stream::new().members(&[1, 2, 3]);
     (1..=3).fold(founded, |stream, id| stream.boot(id).up(id, empty()))
@@ -149,7 +150,7 @@ impl Stream {
         assert_eq!(accepted(&self.0).finish(), None);
     }
 
-    /// Asserts that the last record or the end of the run breaks this rule, and nothing before.
+    /// Asserts that the last record or the end of the run breaks `rule`, as the first violation.
     #[track_caller]
     pub fn breaks(&self, rule: Invariant) {
         let (last, before) = self.0.split_last().expect("a record");
@@ -307,6 +308,7 @@ impl Stream {
         let entries = entries(names);
         self.event(node, Event::Appended { entries })
     }
+    /// A truncation is requested. `truncated` reports it as durable.
     pub fn truncate(&self, node: u64, from: u64) -> Self {
         let from = Index(from);
         self.event(node, Event::TruncateRequested { from })
@@ -319,6 +321,7 @@ impl Stream {
         let index = Index(index);
         self.event(node, Event::Durable { index })
     }
+    /// A hard state is submitted. `hard_state` reports it as durable.
     pub fn submitted(&self, node: u64, term: u64, vote: Option<u64>) -> Self {
         let hard_state = hard_state(term, vote);
         self.event(node, Event::HardStateSubmitted { hard_state })

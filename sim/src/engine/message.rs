@@ -1,4 +1,5 @@
-//! Describes the engine's Raft messages to the simulation, the trace and the checkers.
+//! Implements [`Wire`] for the engine's Raft messages. The simulator uses it to get a message's
+//! size for the network, its meaning for the checkers (`claim`), and its text for the trace.
 
 use std::fmt::{self, Write};
 use std::hash::{Hash, Hasher};

@@ -1,4 +1,5 @@
-//! Runs the Raft node of the engine as a member of the simulated cluster.
+//! Adapts the engine's Raft `Node`, with a key-value state machine, to the trait `Member`, through
+//! which the simulated cluster drives any protocol.
 
 mod message;
 
@@ -97,7 +98,7 @@ impl Member for Engine {
     }
 }
 
-/// The contents of a store after its recovery.
+/// Opens only the store, without a node, and reads back everything in it.
 pub(crate) async fn recover(host: Host, options: Options) -> Result<Contents, Error> {
     let (store, _) = Store::open(host, Path::new(DIR), options).await?;
     // The caller can cut the power here, after the recovery and before everything is read.
@@ -110,7 +111,7 @@ fn config(start: &Start) -> NodeConfig {
     NodeConfig {
         raft: raft::Config {
             id: start.id,
-            // A spare learns the members from a leader.
+            // Empty for a node that joins later: it learns the members from a leader.
             membership: Membership::of(start.members.clone()),
             election_ticks: cluster.election_ticks,
             heartbeat_ticks: cluster.heartbeat_ticks,

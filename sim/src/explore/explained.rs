@@ -1,7 +1,8 @@
 //! Explains why the engine's store lost data in a crash: which sync is missing.
 //!
-//! The search is the one for recorded programs, in `crate::explain`. There, a line that the program
-//! prints is a promise. Here, the promises of the engine take the place of printed lines.
+//! This reuses the search for recorded programs, `crate::explain`, which takes each printed line as
+//! a promise that data is durable. So the store's acknowledgements are inserted into its recording
+//! as printed lines, and each crash state is checked by running the store's recovery on it.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use crate::single;
 /// The search stops after this many causes.
 const FINDINGS_MAX: usize = 12;
 
-/// Explains what fails after one crash of a workload. Also returns a recording of the workload.
+/// Records the workload, and explains the failures that a single crash in it can cause. `mutant`: a
+/// bug to plant. `jobs`: the number of threads.
 ///
 /// # Errors
 ///
@@ -54,13 +56,13 @@ struct Promises<'a> {
     store: &'a StoreUnderTest,
     /// Each item includes the promises before it.
     promised: Vec<Promised>,
-    /// The index in `promised` of what holds after the first `n` events, for each `n`.
+    /// `after[n]` is the index in `promised` that applies after the first `n` events.
     after: Vec<usize>,
 }
 
 impl<'a> Promises<'a> {
-    /// Inserts the store's promises into the recording, after the file operations that had been
-    /// done by then.
+    /// Inserts the store's promises between the file operations of the recording. There is a
+    /// `Moment` before each mutating operation, with the promises made since the previous one.
     fn insert(
         store: &'a StoreUnderTest,
         recording: Recording,
@@ -71,12 +73,13 @@ impl<'a> Promises<'a> {
         let mut events: Vec<Event> = Vec::new();
         let (mut promised, mut after) = (Vec::<Promised>::new(), Vec::new());
         for moment in moments {
-            // The last moment has no capture: it comes after all operations.
-            let by_then = moment
+            // `mark` is the number of operations so far. The last moment has no capture: it comes
+            // after all of them.
+            let ops_done = moment
                 .capture
                 .map_or(usize::MAX, |capture| capture.mark as usize);
-            events.extend(operations.by_ref().take(by_then.saturating_sub(taken)));
-            taken = taken.max(by_then);
+            events.extend(operations.by_ref().take(ops_done.saturating_sub(taken)));
+            taken = taken.max(ops_done);
             events.extend(moment.promises.into_iter().map(|line| Event {
                 op: Op::Print { line },
                 stack: None,

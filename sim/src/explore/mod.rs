@@ -29,7 +29,7 @@ pub use scenarios::{SCENARIOS, Scenario, find};
 pub struct Explored {
     pub counts: Counts,
     pub violations: Vec<Counterexample>,
-    /// Whether all was tried: the exploration was not stopped, and did not find too many violations.
+    /// False if the exploration ended early: it was stopped, or found too many violations.
     pub complete: bool,
 }
 
@@ -37,10 +37,10 @@ pub struct Explored {
 #[derive(Debug)]
 pub struct Counterexample {
     pub violation: Violation,
-    /// The crashes in the order in which they came.
+    /// Where each crash came and whether it was a power cut or a kill, in order.
     pub crashes: Vec<(Place, End)>,
     pub plan: Plan,
-    /// The verdict of a replay of the plan. It should be the same.
+    /// The verdict of a replay of `plan`. It should name the same invariant as `violation`.
     pub replayed: Verdict,
     /// The plan without its last crash, to be [`explained`]. `None` if the power was also cut
     /// before that crash, because a recording does not contain what an earlier cut left.
@@ -134,6 +134,7 @@ pub fn explore(
     }
 }
 
+/// A `Moment` is the disk before a file operation, with the store's promises up to then.
 fn crash_points(moments: Vec<single::Moment>) -> Vec<Point<Promised>> {
     let mut last_step = 0;
     // Counts the operations within a step.

@@ -1,7 +1,7 @@
-//! One run of the store after a crash: it opens, appends one more entry, and is read back. The
-//! checkers compare what it has with what it promised before the crash.
+//! What the crash explorer runs on each disk state: the store opens, appends one more entry, and is
+//! read back. The checkers compare its contents with what it had acknowledged (*promised*).
 //!
-//! The run has crash points of its own, from which the search goes on.
+//! The run also collects its own crash points, so that the search can crash the recovery too.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::verdict::{Invariant, Violation};
 /// workload, so that it ends in the middle of older data.
 const ENTRY_BYTES: u64 = 8;
 
-/// The two parts of the run. The place of a crash names the part in which it comes.
+/// The two parts of the run, as numbered in the `Place` of a crash.
 pub(super) const OPEN: usize = 0;
 pub(super) const APPEND: usize = 1;
 
@@ -42,8 +42,8 @@ pub(super) struct Promised {
     pub appended: Appended,
 }
 
-/// The entry that each run after a crash appended, or was about to append. `None`: the run ended
-/// before that.
+/// For each recovery in a series of crashes, the entry that it appended or was about to append.
+/// `None`: it crashed before that.
 pub(super) type Appended = Arc<Vec<Option<StoreEntry>>>;
 
 impl Promised {
@@ -66,7 +66,7 @@ impl Promised {
     }
 }
 
-/// A broken rule, and what the runs up to then appended.
+/// A violation, with the entries that the recoveries up to then appended.
 pub(super) struct Broken {
     pub violation: Violation,
     pub appended: Vec<Option<StoreEntry>>,
@@ -81,7 +81,7 @@ pub(super) fn recover(
     end: &End,
     points_wanted: bool,
 ) -> RecoveryRun<Promised, Broken> {
-    let _broken = subject.mutant.and_then(|mutant| mutant.broken());
+    let _mutant_guard = subject.mutant.and_then(|mutant| mutant.broken());
     // Successive runs must draw different file names.
     let draw = hash(&[promised.fingerprint, promised.appended.len() as u64]);
     let mut appended = promised.appended.to_vec();
@@ -204,11 +204,11 @@ impl Run<'_> {
         for _ in 0..STEPS_MAX {
             let step = writer.step().map_err(|e| failed("appending to it", &e))?;
             let events = self.env.take_events();
-            let has_promised = !events.is_empty();
+            let has_events = !events.is_empty();
             for event in events {
                 self.record(TraceEvent::Engine(event))?;
             }
-            if has_promised {
+            if has_events {
                 promised = self.promised();
             }
             if let Some(promised) = &promised {
@@ -272,6 +272,7 @@ fn failed(what: &str, error: &Error) -> Violation {
     )
 }
 
+/// A hang counts as a violation of the same invariant as a panic.
 fn endless(what: &str) -> Violation {
     Violation::new(Invariant::NoPanic, what)
 }

@@ -1,4 +1,4 @@
-//! Turns a series of crashes that broke a rule into a plan that can be replayed.
+//! Turns a failure that the crash explorer found into a *plan*: a list of steps that replays it.
 //!
 //! A *run* is the life of one process. The first one does the workload. Each later one recovers
 //! from a crash, as in `recovery_run.rs`.
@@ -12,8 +12,8 @@ use super::recovery_run::{APPEND, OPEN};
 /// The plan contains the workload up to the first crash, the runs up to the other crashes, and the
 /// run in which the rule was broken.
 ///
-/// `appended` has one item for each crash: the entry that the run after it appended, or was about
-/// to append.
+/// Each crash has a `Place` (a step, and a file operation in it) and an `End` (power cut or kill).
+/// `appended` has, for each crash, the entry that the next run appended or was about to append.
 pub(super) fn plan_of(
     workload: &Plan,
     crashes: &[(Place, End)],
@@ -25,7 +25,7 @@ pub(super) fn plan_of(
     }
     let is_fault = |op: &StoreOp| matches!(op, StoreOp::Fail(_) | StoreOp::Full { .. });
     let has_faults = workload_ops.iter().any(is_fault);
-    // The search counts the first open as part 0 if it is no step of the workload.
+    // `Place::step` counts the first open as step 0, even if the workload does not list it.
     let opens_implicitly = !matches!(workload_ops.first(), Some(StoreOp::Restart));
     if opens_implicitly {
         workload_ops.insert(0, StoreOp::Restart);
@@ -35,7 +35,7 @@ pub(super) fn plan_of(
         if n == 0 {
             let part = place.step - usize::from(!opens_implicitly);
             push_until_crash(&mut ops, &workload_ops, part, place, end);
-            // The faults of the workload end with it.
+            // Disk faults that the workload set up must not affect the recoveries.
             if has_faults {
                 ops.push(StoreOp::Heal);
             }
@@ -86,7 +86,7 @@ fn push_until_crash(
         (End::Cut(keep), None) => ops.push(StoreOp::Cut {
             keep: Some(keep.clone()),
         }),
-        // A kill comes after an operation, and the search counts the one that follows.
+        // `KillAt` kills after its operation, but `place.nth` means before, so subtract one.
         (End::Kill, Some(op)) if place.nth > 1 => {
             let nth = place.nth - 1;
             ops.push(StoreOp::KillAt { pattern, nth });

@@ -1,10 +1,9 @@
-//! The workloads that `explore` can run by name. Each is a plan for one store, in a file of the
-//! folder `scenarios`.
+//! The workloads that `afterimage explore` crashes at every file operation. Each is a plan for one
+//! store. To add one, put its file into the folder `scenarios` and its name into the list below.
 
 use super::Level;
 use crate::plan::{NamedPlan, named_plans};
 
-/// A workload.
 pub type Scenario = NamedPlan;
 
 /// In the order in which they are explored when none is named.
@@ -39,7 +38,7 @@ pub fn find(name: &str) -> Option<&'static Scenario> {
 }
 
 impl Scenario {
-    /// The highest level at which to explore this workload.
+    /// The most thorough level (the most disk states per power cut) to use for this workload.
     pub fn level_max(&self) -> Level {
         match self.name {
             // Higher levels would take too long, because too many writes are pending.

@@ -1,25 +1,26 @@
-//! A configuration of the search: the operations that have a place in the order so far, and the
-//! value after them. Also the memory of the configurations that have been looked at.
+//! A *configuration* is a node of the linearizability search (`search.rs`), not a setting: the
+//! operations *placed* in the linear order so far, and the key's value after them.
 //!
-//! Open operations are known by their slots (`Required::slot`).
+//! In each *round* of the search, one operation returns. An *open* operation has begun but not
+//! returned, and has a small number, its *slot*. An *unknown* one never returns (`problem.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::space::State;
 
-/// The beginning of a linearization, in some round. All operations that have returned by then have
-/// a place, so only the open ones need to be listed.
+/// A prefix of a linearization. All operations that have returned by the current round are placed,
+/// so only the open ones need to be listed.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Config {
     pub state: State,
-    /// Open operations that have a place.
+    /// The open operations that are placed.
     pub placed: Bits,
-    /// Those of them that must stay at their place, because others saw their effect. The rest were
-    /// placed where they made no difference, and may still be moved to a later place.
+    /// The subset of `placed` that can't move, because other operations saw their effect. The rest
+    /// were placed where they made no difference, and may still move to a later position.
     pub fixed: Bits,
     /// For each group of unknown operations, how many took effect.
     pub spent: BTreeMap<usize, usize>,
-    /// How many spare writes took effect, see `Problem::spare`.
+    /// How many *spare* writes took effect: unknown writes whose exact value no longer matters.
     pub spare: usize,
 }
 
@@ -28,8 +29,7 @@ impl Config {
         self.spent.get(&group).copied().unwrap_or(0)
     }
 
-    /// Whatever can follow `other` can follow this one too: it has placed at least as many
-    /// operations, and has at least as many left to use.
+    /// Whether every continuation of `other` is also possible from `self`.
     fn covers(&self, other: &Config) -> bool {
         self.state == other.state
             && self.spare <= other.spare
@@ -65,23 +65,23 @@ impl Bits {
 /// cost more than they save. An equal one is always found.
 const COMPARED_MAX: usize = 64;
 
-/// The configurations that have been looked at.
+/// The configurations that the search has visited.
 #[derive(Debug, Default)]
 pub(super) struct Seen(BTreeMap<Point, SeenAtPoint>);
 
-/// Only configurations at the same point of the search are compared. These are the round,
-/// `is_new_round` and `is_unseen` of the search's `Node`, and the state.
+/// `(round, is_new_round, is_unseen, state)` of a `Node` of the search. Only configurations at the
+/// same point are compared.
 pub(super) type Point = (usize, bool, bool, State);
 
 #[derive(Debug, Default)]
 struct SeenAtPoint {
-    /// The first [`COMPARED_MAX`] of them.
+    /// The first [`COMPARED_MAX`] configurations. The `others` are only tested for equality.
     first: Vec<Config>,
     others: BTreeSet<Config>,
 }
 
 impl Seen {
-    /// Adds a configuration. Returns false if it, or one that covers it, was there.
+    /// Adds a configuration. Returns false if it, or one that covers it, was already visited.
     pub fn add(&mut self, point: Point, config: &Config) -> bool {
         let seen = self.0.entry(point).or_default();
         if seen.first.iter().any(|first| first.covers(config)) || seen.others.contains(config) {

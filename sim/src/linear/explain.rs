@@ -1,5 +1,6 @@
-//! Explains why a history is not linearizable: with its smallest prefix that fails, and with the
-//! operations in there that cannot be ordered.
+//! Explains why a history is not linearizable. `smallest_prefix` finds the first line at which it
+//! fails, then `explain` finds a minimal set of operations that cannot be ordered. Line numbers
+//! serve as time. `Done::Info` is an unknown outcome, as after a timeout.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,9 +8,8 @@ use std::fmt;
 use super::history::{Call, Done, History, Model, Operation};
 use super::{CONFIGURATIONS_MAX, GaveUp, Part, unmade};
 
-/// Each step of an explanation may look at this many configurations, so that the explanation is
-/// quick.
-const STEP_MAX: u64 = 50_000;
+/// An explanation takes many searches, so each one gives up after this many search states.
+const QUICK_SEARCH_MAX: u64 = 50_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
@@ -29,8 +29,8 @@ pub struct Explanation {
     pub stuck: Vec<Operation>,
 }
 
-/// The last line of the smallest prefix that fails, up to `end`. If a search has to be given up,
-/// this is a prefix that fails, but perhaps not the smallest one.
+/// The last line of the smallest failing prefix; `None` if the history is linearizable up to `end`.
+/// If a search gives up, the prefix may not be the smallest. `operations`: indexes into `history`.
 pub(super) fn smallest_prefix(
     history: &History,
     operations: &[usize],
@@ -43,7 +43,7 @@ pub(super) fn smallest_prefix(
         end,
         unknown: &unknown,
     };
-    // A failure that can be shown without a search gives an upper bound.
+    // A read of a value that was never written fails without a search, and gives an upper bound.
     let end = match unmade::first_line(&part(end)) {
         Some(line) => line,
         None if part(end).linearizable(CONFIGURATIONS_MAX)? => return Ok(None),
@@ -57,7 +57,7 @@ pub(super) fn smallest_prefix(
         .map(|(line, _)| line)
         .collect();
     ends.sort_unstable();
-    let fails = |line: &usize| matches!(part(*line).linearizable(STEP_MAX), Ok(false));
+    let fails = |line: &usize| matches!(part(*line).linearizable(QUICK_SEARCH_MAX), Ok(false));
     let at = ends.partition_point(|line| !fails(line));
     Ok(ends.get(at).or(ends.last()).copied())
 }
@@ -79,9 +79,8 @@ pub(super) fn explain(history: &History, operations: &[usize], line: usize) -> E
     }
 }
 
-/// Finds the operations without which the history could be ordered. To leave an operation out is to
-/// treat its outcome as unknown. This tries it with all of them, then with halves, quarters and so
-/// on, and keeps those out without which the rest still fails.
+/// Computes [`Explanation::stuck`] by delta debugging. It ignores the outcomes of all operations,
+/// then of halves, quarters and so on. A chunk stays ignored if the history still fails.
 fn stuck(history: &History, operations: &[usize], line: usize) -> Vec<usize> {
     let ends = |at: &usize| {
         let ended = history.operations[*at].ended_by(line);
@@ -101,7 +100,7 @@ fn stuck(history: &History, operations: &[usize], line: usize) -> Vec<usize> {
                 end: line,
                 unknown: &more,
             };
-            match part.linearizable(STEP_MAX) {
+            match part.linearizable(QUICK_SEARCH_MAX) {
                 Ok(false) => unknown = more,
                 _ => kept.extend(chunk),
             }
@@ -133,7 +132,6 @@ impl Operation {
     }
 }
 
-/// The explanation on one line.
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(key) = &self.key {

@@ -1,5 +1,5 @@
-//! A client history: the operations of the clients, with the beginning and the end of each, and
-//! what its client knows of the outcome.
+//! The input of the linearizability check: the clients' operations, in Jepsen's terms (see
+//! `docs/histories.md`). Each beginning and each end is one line, so line numbers serve as time.
 
 use std::fmt;
 use std::str::FromStr;
@@ -89,14 +89,14 @@ pub enum Call {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Done {
     Ok,
-    /// It took no effect.
+    /// It took no effect. For a `cas`, this also says that the value was not `from`.
     Fail,
-    /// It may take effect at any later time, or never.
+    /// Unknown, as after a timeout: it may take effect at any later time, or never.
     Info,
 }
 
 impl Call {
-    /// The name of the operation, as in the field `f`.
+    /// The name of the operation, as in the JSON field `f` of a history.
     pub fn name(&self, model: Model) -> &'static str {
         match (self, model) {
             (Call::Read { .. }, Model::Register) => "read",

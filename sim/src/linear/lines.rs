@@ -1,4 +1,5 @@
-//! Writes a history as JSON lines, in the form that [`History::parse`] reads.
+//! Writes a history of client operations as JSON lines, which [`History::parse`] reads. An
+//! operation has a line for its invocation and, if it ended, another for its outcome.
 
 use std::fmt;
 
@@ -24,7 +25,7 @@ impl fmt::Display for History {
 }
 
 impl History {
-    /// Writes the line with this end of the operation, or with its beginning.
+    /// Writes the line of the operation's outcome `end`, or of its invocation if `end` is `None`.
     fn event(
         &self,
         f: &mut fmt::Formatter<'_>,

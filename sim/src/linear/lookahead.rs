@@ -1,7 +1,10 @@
-//! Looks at the operations that are still to come, and tells the search (`search.rs`) which of its
-//! choices are pointless: a value can no longer be produced, or no operation would notice a write.
-//! Nothing here changes a configuration. `problem.rs` explains rounds, states and unknown
-//! operations.
+//! Pruning for the linearizability search (`search.rs`): looks at the remaining operations to find
+//! pointless choices: a value can't be produced again or no write would be noticed.
+//!
+//! Terms from `problem.rs` and `config.rs`: in each *round* one operation returns; until then it is
+//! *open*. An *unknown* operation never returns. A *state* is a numbered value, and `OTHER` any
+//! value that no later operation distinguishes. A `Config` says which open operations (by *slot*)
+//! are *placed* in the order, and which of those are *fixed* because others saw their effect.
 
 use super::config::Config;
 use super::problem::{Action, Need, Needs, Prefixes, Problem, Required};
@@ -23,9 +26,8 @@ impl Problem {
         action.makes().is_some_and(wanted) || self.may_have_to_change(config, round)
     }
 
-    /// Whether a change of the state may be needed for a compare-and-set that fails later. It must
-    /// not see the state that it compares with, and that is the current one, or one that could come
-    /// up before this round is over.
+    /// Whether a failed compare-and-set may need the state to change. To fail, it must not find its
+    /// expected value, which is the current state or one that could arise in this round.
     fn may_have_to_change(&self, config: &Config, round: usize) -> bool {
         let avoided = |state: State| {
             self.need(state)
@@ -89,8 +91,8 @@ impl Problem {
             .count()
     }
 
-    /// Whether a later read does not begin with the current value, although no put is left that
-    /// could replace that value.
+    /// For histories with appends: whether the current value is not a prefix of some remaining
+    /// read, although no put is left that could replace it.
     pub fn is_dead_end(&self, config: &Config, round: usize) -> bool {
         let Needs::Prefixes(prefixes) = &self.needs else {
             return false;
@@ -106,13 +108,13 @@ impl Problem {
         if later.is_some_and(|(first, last)| !continues_value(first) || !continues_value(last)) {
             return true;
         }
-        let behind = self.count_open(round, |action, slot| match action {
+        let mismatched_reads = self.count_open(round, |action, slot| match action {
             Action::Read(state) => {
                 !config.placed.has(slot) && !continues_value(prefixes.ranges[*state as usize].0)
             }
             _ => false,
         });
-        behind > 0
+        mismatched_reads > 0
     }
 
     /// Whether a put is left.
@@ -150,7 +152,7 @@ impl Problem {
             })
     }
 
-    /// Whether an unknown operation of this group has begun and is left.
+    /// Whether an unknown operation of this group has begun and has not taken effect yet.
     pub fn available(&self, group: usize, config: &Config, round: usize) -> bool {
         let begun = self.unknown[group].begun(round);
         begun > config.spent(group)

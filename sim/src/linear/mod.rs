@@ -4,9 +4,9 @@
 //! [`History::parse`] reads a history, and [`check`] decides it. Nothing in here depends on the
 //! engine or the simulator, so histories of other systems can be checked too.
 //!
-//! Such an order of the operations is a *linearization*. The search for one places an operation
-//! after the other. What it has placed so far is a *configuration*. An operation is *unknown* if
-//! its client never learned the outcome: it may take effect at any later time, or never.
+//! An order of the operations that shows this is a *linearization*. The search builds one operation
+//! by operation; a partial result is a *configuration*. An operation is *unknown* if its client
+//! never learned the outcome: it may take effect at any later time, or never.
 //!
 //! The search is Wing and Gong's with Lowe's two improvements: an operation is placed as late as
 //! possible ("just-in-time"), and no configuration is looked at twice (`config.rs`). `search.rs`
@@ -39,7 +39,7 @@ use search::Search;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     Linearizable,
-    /// Not linearizable. The explanation names a prefix that fails, mostly the smallest one.
+    /// Not linearizable. The explanation names a failing prefix, usually the shortest.
     Fails(Explanation),
     /// The search was given up: there were too many orders to try.
     Undecided {
@@ -47,8 +47,8 @@ pub enum Outcome {
     },
 }
 
-/// A key is given up after this many configurations, which take some seconds and some hundred
-/// megabytes.
+/// The search for one key gives up after this many configurations, which take a few seconds and a
+/// few hundred megabytes.
 pub const CONFIGURATIONS_MAX: u64 = 2_000_000;
 
 /// Decides `history`, key by key: it has a linearization exactly if each key
@@ -56,7 +56,7 @@ pub const CONFIGURATIONS_MAX: u64 = 2_000_000;
 pub fn check(history: &History) -> Outcome {
     match failing_key(history) {
         Ok(None) => Outcome::Linearizable,
-        Ok(Some((key, end))) => Outcome::Fails(explain::explain(history, &key, end)),
+        Ok(Some((indexes, end))) => Outcome::Fails(explain::explain(history, &indexes, end)),
         Err(GaveUp { configurations }) => Outcome::Undecided { configurations },
     }
 }
@@ -67,7 +67,8 @@ struct GaveUp {
     configurations: u64,
 }
 
-/// The operations of the key that fails first, and the line at which it fails.
+/// For the key that fails earliest: the indexes of its operations, and the line of the history at
+/// which it fails. `None` if all keys are linearizable.
 fn failing_key(history: &History) -> Result<Option<(Vec<usize>, usize)>, GaveUp> {
     let mut keys: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, operation) in history.operations.iter().enumerate() {
@@ -84,7 +85,7 @@ fn failing_key(history: &History) -> Result<Option<(Vec<usize>, usize)>, GaveUp>
             Err(error) => gave_up = Some(error),
         }
     }
-    // If one key fails, the history fails, whatever the others are.
+    // One failing key decides the history, even if the search gave up on another.
     match (first, gave_up) {
         (None, Some(error)) => Err(error),
         (first, _) => Ok(first),
@@ -115,6 +116,7 @@ impl<'a> Part<'a> {
     }
 
     fn linearizable(&self, limit: u64) -> Result<bool, GaveUp> {
+        // A shortcut: a read returned a value that no operation can have written.
         if unmade::first_line(self).is_some() {
             return Ok(false);
         }

@@ -1,6 +1,6 @@
-//! Reads a history from JSON lines, in Jepsen's terms: each line begins or ends an operation of a
-//! `process`, and `f` names the operation. `docs/histories.md` describes the format. The fields are
-//! read one by one, so that an error can name the field and say what it should be.
+//! Parses the input of the linearizability checker: a history of client operations as JSON lines,
+//! in Jepsen's terms (see `docs/histories.md`). Each line begins or ends an operation of a client
+//! (`process`), and `f` names the operation. Fields are read by hand, to give precise errors.
 
 use std::collections::BTreeMap;
 
@@ -78,10 +78,9 @@ impl History {
 
 struct Reader {
     model: Model,
-    /// The number of the current line.
     line: usize,
     operations: Vec<Operation>,
-    /// The open operation of each process.
+    /// For each process, the index in `operations` of the one that it has invoked and not ended.
     open: BTreeMap<String, usize>,
 }
 
@@ -184,7 +183,7 @@ impl Reader {
         }
     }
 
-    /// The operation that is asked for. The value of a read is ignored, because it has none yet.
+    /// Parses an operation and its arguments. A read gets its value only when it ends.
     fn call(&self, f: &str, value: Option<&Value>) -> Result<Call, Wrong> {
         self.check_name(f)?;
         if let "read" | "get" = f {
@@ -254,7 +253,7 @@ fn text_of<'a>(
     }
 }
 
-/// Equal numbers are the same value, however they are written.
+/// Normalises a number, so that `1` and `1.0` compare as equal.
 fn numeral(number: &serde_json::Number) -> String {
     const EXACT: f64 = 9_007_199_254_740_992.0; // 2^53
     match number.as_f64() {

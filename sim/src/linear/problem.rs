@@ -1,9 +1,10 @@
-//! Prepares the operations of one key for the search.
+//! Precomputes tables from one key's history, for the search for a linearization.
 //!
 //! Time is counted in **rounds**: in each, one operation returns. An operation is open from the
 //! first return after its beginning to its own. An **unknown** operation never returns, and may
 //! take effect at any time after its beginning, or never. Values are numbered: a number is a
-//! **state** (`space.rs`).
+//! **state** (`space.rs`), and `OTHER` stands for all values that no later operation can
+//! distinguish. A **configuration** is a partial linearization, which the search extends.
 
 use std::collections::BTreeMap;
 
@@ -20,11 +21,11 @@ pub(super) struct Problem {
     /// Operations whose outcome is unknown. Those with the same effect are kept together: any of
     /// them can take the place of any other that has begun.
     pub unknown: Vec<UnknownGroup>,
-    /// For each round, the groups of unknown operations that have begun and can do something that a
-    /// spare write cannot.
+    /// For each round, the indexes into `unknown` of the groups that have begun and still matter
+    /// individually, unlike those counted in `spare`.
     pub live: Vec<Vec<usize>>,
-    /// For each round, how many unknown writes have begun whose value no later operation can tell
-    /// from others. These spare writes are all alike.
+    /// For each round, how many unknown writes have begun whose value is `OTHER` by then. They are
+    /// interchangeable, so a count is enough.
     pub spare: Vec<usize>,
     /// The operations that are open in each round, including the returning one.
     pub open: Vec<Vec<usize>>,
@@ -63,8 +64,7 @@ pub(super) enum Action {
     Append(String),
 }
 
-/// What a state is still needed for. A configuration that can no longer produce a needed state
-/// leads nowhere.
+/// The states that later operations must see. Configurations that can't produce them are pruned.
 #[derive(Debug)]
 pub(super) enum Needs {
     /// Without appends: the needs by state.
@@ -137,7 +137,7 @@ impl Action {
     }
 }
 
-/// An operation that needs a place, with its lines in the history.
+/// An operation to linearize. Its times are line numbers in the history.
 struct Timed<'a> {
     call: &'a Call,
     failed: bool,
@@ -201,7 +201,6 @@ impl Problem {
         self.operations.len()
     }
 
-    /// The operations that are open in this round.
     pub fn open_in(&self, round: usize) -> impl Iterator<Item = &Required> {
         self.open[round].iter().map(|open| &self.operations[*open])
     }
@@ -264,8 +263,8 @@ fn action(timed: &Timed, space: &Space) -> Action {
     }
 }
 
-/// Finds the operations that are open in each round. Gives each a slot, which is free again after
-/// its return.
+/// Gives each operation a slot, which is reused after its return. Returns the open operations of
+/// each round, and the number of slots.
 fn assign_slots(operations: &mut [Required]) -> (Vec<Vec<usize>>, usize) {
     let mut begin: Vec<Vec<usize>> = operations.iter().map(|_| Vec::new()).collect();
     for (at, operation) in operations.iter().enumerate() {
@@ -372,13 +371,13 @@ fn needed_prefixes(ranges: Vec<(u32, u32)>, operations: &[Required]) -> Prefixes
             _ => {}
         }
     }
-    let mut behind: Option<(u32, u32)> = None;
+    let mut after: Option<(u32, u32)> = None;
     for slot in later.iter_mut().rev() {
-        behind = match (*slot, behind) {
+        after = match (*slot, after) {
             (Some((a, b)), Some((c, d))) => Some((a.min(c), b.max(d))),
             (one, other) => one.or(other),
         };
-        *slot = behind;
+        *slot = after;
     }
     Prefixes {
         ranges,

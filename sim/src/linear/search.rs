@@ -1,7 +1,8 @@
 //! Searches for a linearization of the operations on one key: an order that explains all they saw.
 //!
-//! The search goes round by round. In each round one operation returns, so it must have its place
-//! by then:
+//! `problem.rs` prepares the input. An operation is *open* from its call to its return, and
+//! *unknown* if it has no outcome. A *state* is a value of the key. To *place* an operation is to
+//! put it into the order. In each *round* one operation returns, and must be placed by then:
 //!
 //! 1. If it has its final place already, the round ends ([`Search::end_round`]).
 //! 2. Otherwise it takes a place now, or another open operation goes before it, and this is
@@ -10,8 +11,8 @@
 //! 3. Operations that need not be placed now are left for later (Lowe's just-in-time
 //!    linearization).
 //!
-//! Besides the memory of configurations, four things keep the search short. `lookahead.rs` answers
-//! the questions that they raise.
+//! Visited configurations are not expanded again. Four more rules prune the search; their
+//! conditions are computed in `lookahead.rs`.
 //!
 //! - **Unnoticed operations.** An operation that would change nothing in a state that came up while
 //!   it was open can be placed there. So can a write or an append directly before a write. This
@@ -213,7 +214,7 @@ impl<'a> Search<'a> {
             return;
         };
         if state == config.state && !returning.action.is_write() {
-            // At the beginning of a round that is a place like any other.
+            // At the start of a round, `end_round_unnoticed` covers this case.
             if !node.is_new_round {
                 self.end_round(round, config.clone());
             }

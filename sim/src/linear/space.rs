@@ -1,5 +1,6 @@
-//! Numbers the values that operations saw. Such a number is a state. Two states count as one if no
-//! operation that is still to return can tell them apart.
+//! The state space of the linearizability search for one key: each value that an operation saw gets
+//! a number, its *state*. Time is counted in *rounds*; in each, one operation returns. Once no
+//! later operation can see a value, its state merges into `OTHER`, which shrinks the search.
 
 use std::collections::BTreeMap;
 
@@ -22,15 +23,15 @@ pub(super) struct Space {
 
 #[derive(Debug)]
 enum Values {
-    /// Without appends, a value is a number.
+    /// Without appends, each distinct value is one state.
     Flat(BTreeMap<String, State>),
     /// With appends, a state is a prefix of a value that was read.
     Trie(Trie),
 }
 
 impl Space {
-    /// Collects the states from the values that are seen, each with the round until which it is
-    /// seen.
+    /// `seen`: each observed value, with the last round in which it is needed. `appends`: whether
+    /// the history has append operations.
     pub fn new<'a>(
         model: Model,
         appends: bool,
@@ -82,12 +83,12 @@ impl Space {
         }
     }
 
-    /// The state differs from [`OTHER`] at least until this round.
+    /// Keeps `state` distinct from [`OTHER`] up to `last_round` at least.
     pub fn keep(&mut self, state: State, last_round: usize) {
         extend_to(&mut self.matters_until, state, last_round);
     }
 
-    /// What `state` counts as from this round on.
+    /// `state` if it still matters in this round, or else [`OTHER`].
     pub fn as_of(&self, state: State, round: usize) -> State {
         match self.matters_until.get(state as usize) {
             Some(last_round) if *last_round >= round => state,
@@ -99,7 +100,7 @@ impl Space {
         self.matters_until.len()
     }
 
-    /// See [`Trie::ranges`].
+    /// Intervals that tell whether one state is a prefix of another: see [`Trie::ranges`].
     pub fn ranges(&self) -> Option<Vec<(u32, u32)>> {
         match &self.values {
             Values::Trie(trie) => Some(trie.ranges()),

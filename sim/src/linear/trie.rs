@@ -1,4 +1,5 @@
-//! A tree of all prefixes of the strings that were read. It gives each prefix a number.
+//! Numbers every prefix of the values that clients read. With appends, these numbers are the states
+//! of the linearizability search: only such a prefix can grow into a value that is read.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ impl Trie {
         node
     }
 
-    /// The node that `text` leads to from `node`, if such a string was read.
+    /// The node for the string of `node` followed by `text`. `None` if that is not a known prefix.
     pub fn walk(&self, node: u32, text: &str) -> Option<u32> {
         text.bytes()
             .try_fold(node, |node, byte| self.children.get(&(node, byte)).copied())
@@ -46,8 +47,8 @@ impl Trie {
         self.parents[node as usize]
     }
 
-    /// For each node, the range of the nodes at or below it, numbered depth first: `a` is at or
-    /// above `b` if `a.0 <= b.0 && b.0 < a.1`.
+    /// For each node, its subtree as a half-open range of depth-first numbers. So `a` is a prefix
+    /// of `b` if `a.0 <= b.0 && b.0 < a.1`.
     pub fn ranges(&self) -> Vec<(u32, u32)> {
         let mut size = vec![1u32; self.len()];
         for node in (1..self.len()).rev() {

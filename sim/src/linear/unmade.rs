@@ -1,4 +1,5 @@
-//! Finds values that were read, although no operation can have written them.
+//! A quick test before the linearizability search: finds values that were read, although no
+//! operation can have written them. Time is given as line numbers of the history.
 //!
 //! The search would fail on them too, but only after it had tried every order of the operations
 //! before.
@@ -8,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Part;
 use super::history::{Call, Done};
 
-/// The first line at which it is certain that an operation saw such a value.
+/// The first line at which it is certain that an operation saw a value that was never written.
 pub(super) fn first_line(part: &Part) -> Option<usize> {
-    let makers = Makers::of(part);
+    let writers = Writers::of(part);
     let initial = part.history.model.initial();
     let seen = part.with_ends().filter_map(|(operation, ended)| {
         let (line, _) = ended.filter(|(_, done)| *done == Done::Ok)?;
@@ -22,13 +23,13 @@ pub(super) fn first_line(part: &Part) -> Option<usize> {
         }
     });
     let seen = seen.filter(|(_, value)| *value != initial);
-    seen.filter_map(|(line, value)| makers.missing(value, line))
+    seen.filter_map(|(line, value)| writers.unwritten_at(value, line))
         .min()
 }
 
 /// An operation that may produce a value.
 #[derive(Clone, Copy)]
-struct Maker {
+struct Writer {
     invoked: usize,
     /// The line that reports that it had no effect. Until then it may have had one.
     failed: Option<usize>,
@@ -36,16 +37,17 @@ struct Maker {
 
 /// Values, with the operations that may produce them.
 #[derive(Default)]
-struct Makers<'a> {
-    whole: BTreeMap<&'a str, Vec<Maker>>,
+struct Writers<'a> {
+    /// The values of writes and of compare-and-swaps.
+    whole: BTreeMap<&'a str, Vec<Writer>>,
     /// The pieces that are appended, and their lengths.
-    ends: BTreeMap<&'a str, Vec<Maker>>,
+    suffixes: BTreeMap<&'a str, Vec<Writer>>,
     lengths: BTreeSet<usize>,
 }
 
-impl<'a> Makers<'a> {
+impl<'a> Writers<'a> {
     fn of(part: &Part<'a>) -> Self {
-        let mut makers = Makers::default();
+        let mut writers = Writers::default();
         for (operation, ended) in part.with_ends() {
             let failed = match ended {
                 Some((line, Done::Fail)) => Some(line),
@@ -53,29 +55,28 @@ impl<'a> Makers<'a> {
             };
             let (map, value) = match &operation.call {
                 Call::Read { .. } => continue,
-                Call::Write { value } | Call::Cas { to: value, .. } => (&mut makers.whole, value),
+                Call::Write { value } | Call::Cas { to: value, .. } => (&mut writers.whole, value),
                 Call::Append { value } => {
-                    makers.lengths.insert(value.len());
-                    (&mut makers.ends, value)
+                    writers.lengths.insert(value.len());
+                    (&mut writers.suffixes, value)
                 }
             };
             let invoked = operation.invoked;
             let of_value = map.entry(value.as_str()).or_default();
-            of_value.push(Maker { invoked, failed });
+            of_value.push(Writer { invoked, failed });
         }
-        makers
+        writers
     }
 
-    /// The line from which on it is certain that no operation begun before `line` can have left the
-    /// value. This is `line` itself, or a later one if an operation might have left the value until
-    /// it failed. `None`: an operation can have left it.
-    fn missing(&self, value: &str, line: usize) -> Option<usize> {
+    /// The line at which it becomes certain that no operation begun before `line` wrote `value`:
+    /// `line`, or the later one at which the last candidate fails. `None`: a candidate never fails.
+    fn unwritten_at(&self, value: &str, line: usize) -> Option<usize> {
         let pieces = self.lengths.iter().filter_map(|length| {
             let start = value.len().checked_sub(*length)?;
-            self.ends.get(value.get(start..)?)
+            self.suffixes.get(value.get(start..)?)
         });
-        let makers = self.whole.get(value).into_iter().chain(pieces).flatten();
-        let mut begun = makers.filter(|maker| maker.invoked < line);
-        begun.try_fold(line, |known, maker| Some(known.max(maker.failed?)))
+        let writers = self.whole.get(value).into_iter().chain(pieces).flatten();
+        let mut begun = writers.filter(|writer| writer.invoked < line);
+        begun.try_fold(line, |known, writer| Some(known.max(writer.failed?)))
     }
 }

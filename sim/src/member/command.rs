@@ -1,5 +1,5 @@
-//! A client's request as bytes: a protocol can send, store and apply it without knowing its
-//! contents.
+//! A simulated client's request as opaque bytes, which the protocol under test can send, store and
+//! apply without knowing their contents.
 
 use std::fmt;
 use std::ops::Deref;
@@ -56,11 +56,11 @@ impl Deref for Command {
 }
 
 impl Command {
-    /// `None` if it is empty.
+    /// Decodes the request. `None` for the empty command.
     ///
     /// # Panics
     ///
-    /// If the bytes are too few. Then a disk or a message has returned wrong data.
+    /// If the command is shorter than its header, which means that it was corrupted.
     pub(super) fn request(&self) -> Option<Request> {
         if self.is_empty() {
             return None;

@@ -1,4 +1,4 @@
-//! A log file that survives power cuts, for members that have no storage code of their own.
+//! A crash-safe log file, for simulated cluster members that have no storage code of their own.
 
 use std::io::{self, ErrorKind};
 use std::marker::PhantomData;
@@ -15,8 +15,8 @@ const HEADER_BYTES: usize = 8;
 /// A file to which records are appended. They can be of any type that serde supports, for example a
 /// tuple.
 ///
-/// After a power cut, all records are there that were appended before a successful
-/// [`sync`](Journal::sync). Later ones may be there too, but without a gap.
+/// All records appended before a successful [`sync`](Journal::sync) survive a power cut. A prefix
+/// of the later ones may survive too.
 #[derive(Debug)]
 pub struct Journal<R> {
     file: Box<dyn File>,
@@ -59,8 +59,8 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         Ok((journal, records))
     }
 
-    /// Writes a record after the others. It is not durable yet. After an error, the next record
-    /// takes its place. If none does, the next open may find it.
+    /// Appends a record, which is not durable until the next sync. After an error the record may
+    /// still have been written: the next open may find it, unless another append overwrites it.
     pub fn append(&mut self, record: &R) -> io::Result<()> {
         let record = serde_json::to_vec(record)?;
         let len = u32::try_from(record.len()).map_err(|_| ErrorKind::FileTooLarge)?;

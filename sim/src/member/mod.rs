@@ -30,8 +30,8 @@ use crate::plan::Cluster;
 /// Why a member gave up. `?` turns an [`std::io::Error`] into this type.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// A process as a value: the simulation makes one call at a time, and kills the process by dropping
-/// it.
+/// One process of the protocol. The simulation calls `open`, then `handle` for each input and
+/// `step` for background work, one call at a time. It kills the process by dropping the value.
 ///
 /// What it does must depend only on its inputs. It may use only the files of [`Start::host`], and
 /// no threads. On 64-bit Linux, `Instant::now`, `SystemTime::now`, the order of a `HashMap` and the
@@ -58,8 +58,9 @@ pub trait Member: Sized + 'static {
     /// can go on.
     fn open(start: Start) -> impl Future<Output = Result<Self, Error>> + 'static;
 
-    /// What its log holds after a start. The simulation sometimes calls this on a copy of the
-    /// member's disk, cuts the power in the middle, and calls it again. The answer must be the same.
+    /// Recovers from the disk, and returns the log's contents. The simulation sometimes runs this
+    /// on a copy of the disk, cuts the power midway, and runs it again. The result must match what
+    /// the member found on the original disk.
     fn recover(start: Start) -> impl Future<Output = Result<Contents, Error>> {
         async { Ok(Self::open(start).await?.contents()?.unwrap_or_default()) }
     }
@@ -93,7 +94,7 @@ pub trait Member: Sized + 'static {
         Ok(None)
     }
 
-    /// Does what an operator asks of a leader. `None`: the member does not support this.
+    /// Changes the membership or transfers the leadership. `None`: the member does not support it.
     fn operate(
         &mut self,
         _ask: Operate,
@@ -133,7 +134,7 @@ pub enum Input<M> {
         from: NodeId,
         message: M,
     },
-    /// A client's request. The client repeats it, with the same number, until it is answered.
+    /// A client's request. Retries have the same sequence number.
     Request(Request),
 }
 
@@ -211,5 +212,5 @@ pub enum Operate {
     Transfer(NodeId),
 }
 
-/// The position of the change in the log; `None` if the leadership is handed over.
+/// The result of an [`Operate`]: the log position of a `Change`, or `None` for a `Transfer`.
 pub type Answer = Result<Option<(Index, Term)>, Refused>;

@@ -1,4 +1,5 @@
-//! The service that the simulated clients use: a key-value store, which a protocol replicates.
+//! A ready-made key-value state machine for implementations of `Member`. The protocol under test
+//! orders the simulated clients' commands, and each member passes them to its `Service::apply`.
 
 use std::collections::BTreeMap;
 

@@ -11,7 +11,7 @@ use afterimage_engine::{Index, NodeId, Term};
 /// The trace shows this many characters of a message. The data of its entries would fill pages.
 const SHOWN_CHARS: usize = 160;
 
-/// A message. `impl Wire for MyMessage {}` is enough. Only the Raft checkers use its claim.
+/// A protocol's message. All methods have defaults, so `impl Wire for MyMessage {}` is enough.
 pub trait Wire: fmt::Debug + Send + Sync {
     /// Its name in traces and plans: the name of its variant, if it is an enum.
     fn kind(&self) -> &'static str {
@@ -23,7 +23,7 @@ pub trait Wire: fmt::Debug + Send + Sync {
         64
     }
 
-    /// What it claims about its sender, in the terms of Raft.
+    /// What the message asserts about its sender's Raft state. The Raft checkers verify it.
     fn claim(&self, _from: NodeId, _to: NodeId) -> Claim {
         Claim::Nothing
     }
@@ -44,7 +44,7 @@ pub trait Wire: fmt::Debug + Send + Sync {
         }
     }
 
-    /// A size of the message. A campaign reports the largest one.
+    /// A labelled quantity, such as a number of entries. A campaign reports each label's maximum.
     fn watermark(&self) -> Option<(&'static str, u64)> {
         None
     }
@@ -53,12 +53,12 @@ pub trait Wire: fmt::Debug + Send + Sync {
 /// What a message claims about its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
 pub enum Claim {
-    /// Nothing that others rely on, for example a question.
+    /// No claim that the receiver relies on, as in a mere query.
     #[default]
     Nothing,
     /// The sender answers in this term.
     Answers(Term),
-    /// The sender leads in this term, and has shown the receiver its log up to here.
+    /// The sender leads in this term, and has sent the receiver its log up to this index.
     Leads(Term, Option<Index>),
     /// The sender leads in this term, and tells the receiver to lead in the next one.
     HandsOver(Term),
@@ -92,7 +92,7 @@ pub struct Sent {
 }
 
 impl Sent {
-    /// A message whose claim the checkers rely on.
+    /// Wraps a message, and computes its claim for the checkers.
     pub fn new(from: NodeId, to: NodeId, message: impl Wire + 'static) -> Self {
         Sent {
             from,

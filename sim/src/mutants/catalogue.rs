@@ -1,5 +1,10 @@
-//! The known bugs that can be planted: one table, in the order in which the command line lists
-//! them. [`MutantInfo`] explains the fields.
+//! The *mutants*: known bugs that can be planted on purpose, to test that the simulator finds them.
+//! They are in the order in which the command line lists them. The less obvious fields:
+//!
+//! - `rows`: the bug's numbers in `docs/mutants.md`.
+//! - `cause`: a part of the trace line that the explanation of the failure should blame.
+//! - `plant`: the engine rule to switch off, or the bug of the file layer or of the operator.
+//! - `seeds`: seeds 1 to this number of `scenario` find the bug; 0 if no such number is known.
 
 use afterimage_engine::rule::Rule;
 

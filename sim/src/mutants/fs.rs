@@ -1,5 +1,5 @@
-//! A filesystem with a planted bug. It passes operations on to another one, but leaves some out,
-//! adds others or replaces them, as a program would that uses files wrongly.
+//! Plants a bug in the engine without changing its code: `mutants::wrap` puts this `Fs` between the
+//! engine and its disk, where it drops, adds or replaces operations. `FsBug` describes each bug.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -22,7 +22,7 @@ const POOL: &str = "recycled-";
 pub(super) struct Buggy {
     fs: Arc<dyn Fs>,
     bug: FsBug,
-    /// The bug's rename was done, and no sync of the directory was asked for since.
+    /// Set by a rename that `NoDirSyncAfter` or `Marker` targets, cleared by the next `sync_dir`.
     renamed: AtomicBool,
     /// The files by their current names. A file may be renamed while it is open.
     names: Mutex<BTreeMap<PathBuf, Name>>,
@@ -41,7 +41,7 @@ impl Buggy {
         }
     }
 
-    /// The file, wrapped if the bug is in how files are used.
+    /// Wraps the file if the bug affects writes or syncs.
     fn file(&self, file: Box<dyn File>, path: &Path) -> Box<dyn File> {
         let (FsBug::NoSync(pattern) | FsBug::Rewrites(pattern)) = self.bug else {
             return file;
@@ -66,7 +66,7 @@ impl Buggy {
         }
     }
 
-    /// Does what the bug does before a rename to `to`.
+    /// The extra operations that some bugs do before a rename to `to`.
     fn before_rename(&self, to: &Path) -> io::Result<()> {
         match self.bug {
             FsBug::UnlinkFirst(name) if matches(name, to) => accept_missing(self.fs.unlink(to)),
@@ -140,15 +140,15 @@ impl Segment {
     }
 }
 
-/// Whether `path` is a temporary file that is to become a `name`.
-fn becomes(name: &str, path: &Path) -> bool {
+/// Whether `path` is one of the engine's temporary files of this kind, called `{name}-*`.
+fn is_temporary_for(name: &str, path: &Path) -> bool {
     matches(&format!("{name}-*"), path)
 }
 
 /// Whether the file's name matches. In `pattern`, `*` stands for any characters.
 fn matches(pattern: &str, path: &Path) -> bool {
     let (kind, name) = (None, pattern.to_owned());
-    // A pattern without a kind ignores the operation.
+    // Without a `kind`, the pattern ignores the operation, so `Sync` is arbitrary.
     Pattern { kind, name }.matches(OpKind::Sync, &path.to_string_lossy())
 }
 
@@ -162,10 +162,10 @@ impl Fs for Buggy {
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let dir = path.parent().unwrap_or(Path::new(""));
         match self.bug {
-            FsBug::NoTemporary(name) if becomes(name, path) => {
+            FsBug::NoTemporary(name) if is_temporary_for(name, path) => {
                 return self.fs.create_new(&path.with_file_name(name));
             }
-            FsBug::Recycle if becomes("segment", path) => {
+            FsBug::Recycle if is_temporary_for("segment", path) => {
                 if let Some(old) = self.pooled(dir)? {
                     self.fs.rename(&old, path)?;
                     return self.fs.open(path);
@@ -176,7 +176,7 @@ impl Fs for Buggy {
         Ok(self.file(self.fs.create_new(path)?, path))
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        if matches!(self.bug, FsBug::NoTemporary(name) if becomes(name, from)) {
+        if matches!(self.bug, FsBug::NoTemporary(name) if is_temporary_for(name, from)) {
             return Ok(());
         }
         self.before_rename(to)?;
@@ -206,13 +206,14 @@ impl Fs for Buggy {
         }
     }
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        // Recovery lists the directory, so bugs of recovery are planted here.
         match self.bug {
             FsBug::Marker(name) if self.fs.open(&dir.join(MARKER)).is_ok() => {
                 accept_missing(self.fs.unlink(&dir.join(name)))?;
                 self.fs.unlink(&dir.join(MARKER))?;
             }
             FsBug::TemporaryCounts(name) => {
-                let unfinished = |path: &PathBuf| becomes(name, path);
+                let unfinished = |path: &PathBuf| is_temporary_for(name, path);
                 let names = self.fs.list(dir)?;
                 let found = names.iter().map(|found| dir.join(found)).find(unfinished);
                 if let Some(found) = found {

@@ -1,4 +1,5 @@
-//! The known bugs of other systems that cannot be planted in the engine, each with the reason.
+//! Known storage and Raft bugs that can't be *planted* (put into the engine on purpose, to test the
+//! checkers), each with the reason. `afterimage mutants` lists them with the planted ones.
 
 /// A bug that cannot be planted, because this design has no place for it.
 #[derive(Debug, Clone, Copy)]

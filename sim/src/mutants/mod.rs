@@ -1,8 +1,8 @@
 //! Mutants: known bugs of real systems, which are planted in the engine on request to prove that
 //! the tests find them. `docs/mutants.md` has the list of all of them, and what caught each.
 //!
-//! If a wrapper around the filesystem can plant a bug, it does ([`wrap`]). For most others the
-//! engine breaks one of its rules ([`MutantInfo::broken`]).
+//! Where possible, a bug is planted by a wrapper around the filesystem ([`wrap`]). For most others,
+//! one of the engine's `rule!` checks is switched off ([`MutantInfo::broken`]).
 
 mod catalogue;
 mod fs;
@@ -26,13 +26,13 @@ pub struct MutantInfo {
     pub source: &'static str,
     /// What is wrong, in one line.
     pub what: &'static str,
-    /// A part of the trace line of the event that is the mistake. It was written from the bug
-    /// alone, so that it can be used to judge how a failure is explained.
+    /// Text that occurs in the trace line of the faulty event. `scenarios/tests/story.rs` uses it
+    /// to check that the explanation of a failure points to that event.
     pub cause: &'static str,
     pub plant: Plant,
     /// The scenario in which the bug shows. A bug of the store shows soonest without a cluster.
     pub scenario: &'static str,
-    /// This many seeds of the scenario, from 1 on, find the bug; 0 if no such number is known.
+    /// The first seed of the scenario, counting from 1, that finds the bug; 0 if none is known.
     pub seeds: u64,
 }
 
@@ -48,8 +48,8 @@ pub enum Plant {
     Both(Rule, FsBug),
     /// The operator of the cluster does what must not be done.
     Operator(OperatorBug),
-    /// A member of another protocol checks whether it is planted:
-    /// [`Start::has`](crate::member::Start::has).
+    /// The bug is in the user's own protocol, whose code asks
+    /// [`Start::has`](crate::member::Start::has) whether to enable it.
     Member,
 }
 
@@ -74,7 +74,7 @@ pub enum FsBug {
     Rewrites(&'static str),
     /// The file with this name is unlinked before another file is renamed to it.
     UnlinkFirst(&'static str),
-    /// While a marker next to this file exists, the file counts as unfinished and is to be removed.
+    /// A marker file exists during a rename to this name. If it is left, recovery deletes the file.
     Marker(&'static str),
     /// A temporary file that the last process left gets this name.
     TemporaryCounts(&'static str),
@@ -155,7 +155,7 @@ mod tests {
     use crate::run::{RunOptions, run_fresh};
     use crate::verdict::Verdict;
 
-    /// The number of bugs in the list.
+    /// The number of rows in the list of `docs/mutants.md`.
     const ROWS: u8 = 41;
 
     fn names() -> Vec<&'static str> {
@@ -203,7 +203,6 @@ mod tests {
         assert_eq!(unique.len(), all.len());
     }
 
-    /// Checks that the page lists what the code has.
     #[test]
     fn the_page_names_every_mutant() {
         let page = include_str!("../../../docs/mutants.md");

@@ -24,9 +24,10 @@ pub enum Action {
     /// is 0. The name `?` stands for one kind of file that the members have used so far, drawn by
     /// hash(seed, step id). With `during`, the crash waits for that moment.
     ///
-    /// Crashes that wait for a recovery form a queue at their node, and each boot takes the oldest.
-    /// So two of them also cut the power in the recovery from the first. Of all others, a node has
-    /// at most one that waits for a moment and one that counts operations: a newer one replaces it.
+    /// Crashes with `Moment::Recovery` queue up at their node, and each boot takes the oldest, so
+    /// the second one interrupts the recovery from the first. Apart from those, a node holds at
+    /// most one crash that waits for a moment and one that counts operations; a newer one replaces
+    /// it.
     Crash {
         target: Target,
         pattern: Pattern,
@@ -53,7 +54,7 @@ pub enum Action {
     /// Drops the target's cached pages that count as clean but differ from its disk.
     Evict { target: Target },
     /// A durable sector of the target goes bad. Details that the plan leaves open are chosen by
-    /// hash(seed, step id), and written back.
+    /// hash(seed, step id), and recorded in the plan for replays.
     Damage { target: Target, damage: Damage },
     /// Disk operations of the target take `factor` times as long, for a while.
     Slow {
@@ -69,7 +70,7 @@ pub enum Action {
         kind: MessageKind,
         for_ms: u64,
     },
-    /// Ends the partition, the loss or the fault of a disk that a step began.
+    /// Ends the partition, message loss or disk fault that the step with this ID began.
     Mend { step: u32 },
     /// The steps after this one wait until the target has done `until`, `nth` times from now on,
     /// but no longer than `within_ms`. The times of those steps do not include the wait.
@@ -89,8 +90,8 @@ pub enum Action {
         by_ms: u64,
         back: bool,
     },
-    /// An operator asks any member that leads, again and again, until the request is done or
-    /// `for_ms` is over. Other requests may go on at the same time.
+    /// A simulated operator sends a request about `target` to the current leader, and retries until
+    /// it is done or `for_ms` is over. Other requests may go on at the same time.
     Ask {
         ask: Ask,
         target: Target,
@@ -101,7 +102,7 @@ pub enum Action {
     /// The target's disk is lost, and the target with it: only a new member can take its place. Not
     /// done if too few healthy voters would be left.
     LoseDisk { target: Target },
-    /// An action of a plan for one store.
+    /// An action of the scenario `store`, which has one store and no cluster: see `single`.
     Store(StoreOp),
 }
 
@@ -171,10 +172,9 @@ pub enum Side {
     Leader,
     /// The leader and as many followers as keep it in a minority.
     LeaderMinority,
-    /// No set of members: each member hears only its two neighbours.
+    /// A topology rather than a side: each member hears only its two neighbours.
     Ring,
-    /// No set of members: two halves can't hear each other, but this member hears all and is heard
-    /// by all.
+    /// Another topology: two halves can't hear each other, but both are connected to this member.
     Bridge(NodeId),
 }
 

@@ -1,5 +1,5 @@
-//! The text form of the steps for a cluster: for each its name, its defaults, and its fields with
-//! their bounds.
+//! The text form of the actions in a cluster's plan, such as `kill n1 down=300`: their names,
+//! defaults, keys and bounds. `Line::visit` lists the fields for both parsing and printing.
 
 use afterimage_engine::NodeId;
 
@@ -11,8 +11,8 @@ use super::{Action, Ask, Cluster, MessageKind, Milestone, Side, StoreOp, Target}
 use crate::disk::{CrashPoint, DamageKind, Pattern};
 
 impl Action {
-    /// The step's name in text. Some names stand for two actions, and the plan's scenario decides
-    /// which.
+    /// The action's name in text. Some names, such as `kill`, also exist for a single store. The
+    /// plan's scenario decides which is meant.
     pub fn name(&self) -> &'static str {
         match self {
             Action::Partition { .. } => "partition",

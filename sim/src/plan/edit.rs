@@ -1,14 +1,14 @@
 //! Edits with which `shrink` reduces a plan: settings are reset to their defaults, and numbers are
 //! lowered.
 //!
-//! They find the fields by [`Line::visit`], so a new setting or a new kind of step needs no change
-//! here.
+//! Each section and each step is one [`Line`] of the plan's text. The edits find its fields by
+//! [`Line::visit`], so a new setting or a new kind of step needs no change here.
 
 use super::fields::{self, Bounds, Line, Number, Visit};
 use super::words::Word;
 use super::{Action, Plan};
 
-/// A field in one of the sections `cluster`, `net`, `disk` and `workload`, which are counted from 0.
+/// A field of a section. `section` is 0 to 3, for `cluster`, `net`, `disk` and `workload`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Setting {
     pub section: usize,
@@ -42,7 +42,7 @@ impl Plan {
     }
 }
 
-/// Reads the section with this number again, from the text of the fields that are not reset.
+/// Resets the `settings` of section `number`: prints its other fields, and parses only those back.
 fn reset<S: Line + Clone + Default>(section: &mut S, number: usize, settings: &[Setting]) {
     let mut kept = fields::changed(section);
     for setting in settings.iter().filter(|setting| setting.section == number) {
@@ -53,7 +53,7 @@ fn reset<S: Line + Clone + Default>(section: &mut S, number: usize, settings: &[
     fields::read(section, &tokens).expect("the fields were just printed");
 }
 
-/// A number of a step, and its minimum. A flag or an optional word counts as 1 if present, else 0.
+/// A numeric field of a step, and its minimum. A flag or an option counts as 1 if present, else 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Quantity {
     pub value: u64,
@@ -68,7 +68,7 @@ impl Action {
         quantities.found
     }
 
-    /// Lowers the number at this place of [`Action::quantities`].
+    /// Sets the field at index `place` of [`Action::quantities`] to `value`.
     pub(crate) fn lower(&mut self, place: usize, value: u64) {
         let mut quantities = Quantities {
             lower: Some((place, value)),
@@ -82,7 +82,7 @@ impl Action {
 #[derive(Default)]
 struct Quantities {
     found: Vec<Quantity>,
-    /// The place of the number to lower, and its new value.
+    /// The index of the number to lower, and its new value.
     lower: Option<(usize, u64)>,
 }
 
@@ -98,7 +98,7 @@ impl Quantities {
 
 impl Visit for Quantities {
     fn option<T: Word>(&mut self, key: &'static str, value: &mut Option<T>) {
-        // `keep` says what survives a power cut. Without it, that would be drawn again.
+        // Never drop `keep` (the writes that survive a power cut): the run would draw a new one.
         if key != "keep" && self.add(u64::from(value.is_some()), 0) == Some(0) {
             *value = None;
         }

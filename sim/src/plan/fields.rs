@@ -21,26 +21,26 @@ pub(super) trait Number: Copy + Into<u64> + TryFrom<u64> {}
 impl Number for u32 {}
 impl Number for u64 {}
 
-/// Is called for each field of a line. By default it ignores the field.
+/// A visitor, with one method for each kind of field. By default, each ignores its field.
 #[allow(unused_variables)]
 pub(super) trait Visit {
     /// A field identified by its position. `what` names it in errors.
     fn word<T: Word>(&mut self, what: &'static str, value: &mut T) {}
     /// All further fields without a key, at least one.
     fn words<T: Word>(&mut self, what: &'static str, values: &mut Vec<T>) {}
-    /// `key=word`. If it is left out, the value stays.
+    /// `key=word`. If it is left out, `value` keeps its default.
     fn key<T: Word>(&mut self, key: &'static str, value: &mut T) {}
     /// `key=word`. If it is left out, the value is `None`.
     fn option<T: Word>(&mut self, key: &'static str, value: &mut Option<T>) {}
-    /// `key=7`. If it is left out, the value stays.
+    /// `key=7`. If it is left out, `value` keeps its default.
     fn number<N: Number>(&mut self, key: &'static str, value: &mut N, allowed: Bounds) {}
-    /// `key=5..7`, both included. If it is left out, the values stay.
+    /// `key=5..7`, both included. If it is left out, `min` and `max` keep their defaults.
     fn span(&mut self, key: &'static str, min: &mut u64, max: &mut u64, allowed: Bounds) {}
     /// A word without a value, which is present or not.
     fn flag(&mut self, name: &'static str, value: &mut bool) {}
-    /// The text that is read must have this key.
+    /// Makes parsing fail if the key is missing. Call it before visiting that field.
     fn require(&mut self, key: &'static str) {}
-    /// Whether the text that is read has this key.
+    /// Whether the line being parsed has this key, and no field has consumed it yet.
     fn has_key(&self, key: &'static str) -> bool {
         false
     }
@@ -53,8 +53,8 @@ pub(super) fn print<L: Line + Clone>(line: &L) -> Vec<String> {
     printer.fields
 }
 
-/// The fields of `line` that differ from the defaults. They are compared as texts, not by position,
-/// because a flag has a text only if it is set. No flag is set by default: a plan could not unset it.
+/// The fields of `line` that differ from the defaults. They are compared as text, not by position,
+/// because an unset flag prints nothing. No flag may be set by default: a plan could not unset it.
 pub(super) fn changed<L: Line + Clone + Default>(line: &L) -> Vec<String> {
     let defaults = print(&L::default());
     let mut fields = print(line);
@@ -108,7 +108,7 @@ pub(super) fn read<L: Line>(line: &mut L, tokens: &[&str]) -> Result<(), Problem
     reader.problem.map_or(Ok(()), Err)
 }
 
-/// Why none of the `known` fields has taken this token.
+/// The error for a token that none of the `known` fields has consumed.
 fn left_over(token: &str, known: &[&str]) -> Problem {
     let name = name_of(token);
     if known.contains(&name) {

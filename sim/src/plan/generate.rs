@@ -1,4 +1,5 @@
-//! Draws a plan from a seed.
+//! Generates a *plan* from a seed: the configuration, workload and faults of one simulated run. A
+//! *scenario* is a named family of plans. To *draw* is to choose at random.
 //!
 //! This is swarm testing (Groce et al., ISSTA 2012): each seed has its own configuration, and only
 //! some kinds of faults. A few kinds alone find bugs that would stay hidden if all came together.
@@ -98,8 +99,8 @@ fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, Unkn
     })
 }
 
-/// The plan of `seed` for a cluster of another protocol. Unsynced data can be lost, but no disk goes
-/// bad, because not every protocol has checksums.
+/// The plan of `seed` for a protocol other than the engine's. Unsynced data can be lost, but no
+/// disk corrupts data, because not every protocol has checksums.
 pub fn generate_for(protocol: &str, members: u32, seed: u64) -> Plan {
     let mut plan = draw(&format!("{protocol}-{members}"), seed, members, &[], false);
     plan.steps.retain(|step| match &step.action {
@@ -110,7 +111,8 @@ pub fn generate_for(protocol: &str, members: u32, seed: u64) -> Plan {
     plan
 }
 
-/// The plan for a cluster of a fixed size. With `more_kinds` of faults, it also has spares.
+/// The plan for a cluster of `nodes` members. `more_kinds` are membership faults: with them, the
+/// cluster also gets spare nodes that can be added.
 fn draw(scenario: &str, seed: u64, nodes: u32, more_kinds: &[Kind], unbounded: bool) -> Plan {
     let stream = |concern: &str| SimRng::new(seed, &format!("plan/{concern}"));
     let mut cluster = with_store_options(seed, draw_cluster(&mut stream("cluster"), nodes));

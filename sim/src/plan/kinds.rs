@@ -1,5 +1,5 @@
-//! Tells for each kind of fault in a plan whether it had an effect in a run. A report counts the
-//! effects by name, and this file knows which names belong to which kind.
+//! Finds out which kinds of fault in a plan had an effect, for the report at the end of a run. The
+//! run counts effects under names of their own (a `crash` step as `power-cut`), mapped here.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use super::{Action, Ask, Plan};
 use crate::disk::FaultKind;
 
 impl Action {
-    /// The names under which a report may count the effect of this step. There are none if an effect
+    /// The names under which a report may count this step's effect. There are none if an effect
     /// can't be observed, or if the step is not a fault.
     fn observed(&self) -> Vec<&'static str> {
         let name = match self {
@@ -21,7 +21,7 @@ impl Action {
             | Action::Await { .. }
             | Action::Heal
             | Action::Store(_) => return Vec::new(),
-            // The trace does not tell these messages from those that the network loses at random.
+            // Counted together with the messages that the network loses at random.
             Action::Lose { .. } => "net-loss",
             Action::Crash { .. } => "power-cut",
             Action::Full { .. } => "disk-full",
@@ -37,7 +37,7 @@ impl Action {
 }
 
 impl Ask {
-    /// The name under which a leader's agreement is counted.
+    /// The name under which this operator request is counted when a leader accepts it.
     pub(crate) fn observed(self) -> &'static str {
         match self {
             Ask::AddLearner => "member-add",

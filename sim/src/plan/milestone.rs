@@ -1,5 +1,5 @@
-//! Milestones: the events at a member that an `await` step can wait for. Also the kinds of messages,
-//! which steps can wait for or lose.
+//! Milestones: the events at a cluster member that an `await` step of a plan can wait for, and
+//! their text form. Also the kinds of messages, which steps can wait for or drop.
 
 use afterimage_engine::{Event, Role};
 
@@ -20,15 +20,16 @@ pub enum Milestone {
     Dies,
     /// Entries are handed to its store.
     Appends,
-    /// A write or a sync of its store is done, and more is durable.
+    /// Its store reports entries as durable.
     Durable,
     Truncates,
     Commits,
     Votes,
+    /// It has saved a snapshot of its own. `Installs` is the same for a leader's snapshot.
     Saves,
     Installs,
     Purges,
-    /// A batch found no space.
+    /// A write to its log has to wait, because the disk is full.
     Stalls,
     Sends(MessageKind),
     Receives(MessageKind),
@@ -71,7 +72,6 @@ impl Milestone {
     }
 }
 
-/// The maximum length of a message's name.
 const NAME_BYTES_MAX: usize = 64;
 
 /// A kind of message, by its name in traces.

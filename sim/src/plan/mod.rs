@@ -59,7 +59,7 @@ pub struct Plan {
     pub net: Net,
     pub disk: Disk,
     pub workload: Workload,
-    /// Carried out in the order of their times. Steps with the same time keep this order.
+    /// Carried out in the order of their times; steps with the same time in the order of this list.
     pub steps: Vec<Step>,
 }
 
@@ -73,7 +73,7 @@ impl Plan {
         disk
     }
 
-    /// The random number that decides what this step leaves open. Other steps do not change it.
+    /// The random number for this step's open choices, from the seed and the step's id.
     pub(crate) fn draw_for(&self, step_index: usize) -> u64 {
         hash(&[self.seed, u64::from(self.steps[step_index].id)])
     }
@@ -94,7 +94,7 @@ impl Plan {
         })
     }
 
-    /// This plan for one store with other steps, numbered from 1.
+    /// Replaces the steps with these store operations, with ids from 1.
     pub(crate) fn with_store_ops(mut self, ops: Vec<StoreOp>) -> Plan {
         let step = |(id, op)| Step {
             id,
@@ -110,7 +110,7 @@ impl Plan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
     pub id: u32,
-    /// When it begins, without the waits of earlier `await` steps. If there are none, 0 is before
+    /// When it begins; the time spent in earlier `await` steps is added. Without those, 0 is before
     /// the first boot. Always 0 in a plan for one store, whose steps follow one another.
     pub at_ms: u64,
     pub action: Action,

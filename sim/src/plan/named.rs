@@ -21,7 +21,7 @@ macro_rules! named_plans {
 pub(crate) use named_plans;
 
 impl NamedPlan {
-    /// The plan, as written.
+    /// Parses the text. It is built in, so a syntax error is a bug and panics.
     pub fn plan(&self) -> Plan {
         match self.text.parse() {
             Ok(plan) => plan,

@@ -1,4 +1,4 @@
-//! The errors with which the text of a plan is refused.
+//! The errors from parsing a plan, the text that lists the settings and faults of a simulated run.
 
 use super::VERSION;
 

@@ -1,5 +1,6 @@
-//! The settings of a plan, in four sections (`cluster`, `net`, `disk`, `workload`). For each: its
-//! fields, their defaults, and their keys and bounds in the text of a plan.
+//! The settings of a plan, which describes one simulated run. Each of the four sections is a line
+//! of the plan's text, such as `net loss=1/100`. Its `Line::visit` lists the keys and their bounds,
+//! for both parsing and printing.
 //!
 //! Never change a default: a key at its default is not written, so existing plans would change. A
 //! new default needs a new version of the format.
@@ -106,8 +107,8 @@ impl Line for Cluster {
 pub enum Heal {
     #[default]
     All,
-    /// A quorum of voters that can't spare any of them, and the links among them. The other members
-    /// stay as they are: down, cut off, paused, full, or with a crash to come.
+    /// A minimal quorum of voters, and the links among them. The other members keep their faults:
+    /// they stay down, partitioned or paused, with a full disk, or with a crash armed.
     Core,
     /// No member is healed, and the cluster need not converge. This is for faults that may leave
     /// too few members to go on.
@@ -179,14 +180,14 @@ pub struct Disk {
     pub op_us_max: u64,
     pub sync_us_min: u64,
     pub sync_us_max: u64,
-    /// The share of reads and writes that stop short.
+    /// The share of reads and writes that transfer fewer bytes than requested.
     pub short: Ratio,
     /// The share of file operations that take up to `stall_us_max` longer.
     pub stall: Ratio,
     pub stall_us_max: u64,
     /// How the filesystem may behave at a power cut.
     pub profile: Profile,
-    /// Files can be written through, bypassing the cache.
+    /// Whether the disk supports direct I/O, which bypasses the cache.
     pub direct: bool,
 }
 

@@ -1,4 +1,5 @@
-//! The files in `seeds/`: each has a plan that once found a bug, and the verdicts that it must give.
+//! Parses and prints *seed files*, such as the regression tests in `seeds/`. Each has a plan that
+//! once found a bug, and its expected verdicts, with or without a *mutant* (a planted bug).
 //!
 //! ```text
 //! about = "The snapshot was renamed into place before its bytes were synced."
@@ -13,7 +14,7 @@
 //! '''
 //! ```
 //!
-//! A bare plan is a seed file too: the engine itself is expected to pass it.
+//! A bare plan is a seed file too: it is expected to pass without a mutant.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -160,6 +161,7 @@ fn read_expectations(
     Ok(expect)
 }
 
+/// Parses the embedded plan. The line number of an error is converted to that in the whole file.
 fn read_plan(text: &str, raw: &Spanned<String>) -> Result<Plan, SeedFileError> {
     let span = raw.span();
     let source = text.get(span.clone()).unwrap_or_default();

@@ -1,13 +1,15 @@
-//! What a step of a plan for one store does. `single/operate.rs` carries it out, and
-//! `store_op_text.rs` has its text form.
+//! The steps of a plan that tests a single store, without a cluster. `single/operate.rs` carries
+//! them out, and `store_op_text.rs` has their text form.
 
 use afterimage_engine::{Index, NodeId, Term};
 
 use crate::disk::{CrashPoint, CrashTrigger, Damage, FailTrigger, Keep, Pattern};
 
-/// An operation on one store that has no other users. Like every step, it can be given in any
-/// state: an operation that does not apply (an append after a gap, a kill of a process that is
-/// down) is skipped. The store is opened first, unless the plan begins with a `restart`. Faults may
+/// An operation or a fault. One that does not apply (an append after a gap, a kill of a process
+/// that is down) is skipped, so the shrinker may delete any step. With `background`, an operation
+/// is only started, and advances piece by piece during later steps.
+///
+/// The store is opened before the first step, unless the plan begins with a `restart`. Faults may
 /// come before that `restart`, and then hit the first open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreOp {
@@ -17,7 +19,7 @@ pub enum StoreOp {
         entries: Vec<StoreEntry>,
         unsynced: bool,
     },
-    /// Makes durable what was appended without a sync.
+    /// Makes the unsynced appends durable.
     Sync,
     /// Drops the suffix from `from` on.
     Truncate {
@@ -27,14 +29,12 @@ pub enum StoreOp {
         term: Term,
         vote: Option<NodeId>,
     },
-    /// Reads the log from `from` to its end. In the `background`, each step of later work reads one
-    /// piece, and entries that are still to be read are not purged.
+    /// Reads the log from `from` to its end. Entries that are still to be read are not purged.
     Read {
         from: Index,
         background: bool,
     },
-    /// Saves a snapshot of `bytes` bytes of state at `upto`. In the `background`, the save takes
-    /// one step with each step of later work.
+    /// Saves a snapshot of `bytes` bytes that covers the log up to `upto`.
     Save {
         upto: Index,
         bytes: u64,
@@ -53,24 +53,24 @@ pub enum StoreOp {
     Commit {
         upto: Index,
     },
-    /// Runs the cleaner until it is idle, or in the background until the store is closed.
+    /// Deletes obsolete files until none is left, or in the background until the store is closed.
     Clean {
         background: bool,
     },
-    /// Runs the preallocator in the same way.
+    /// Preallocates the next log file. In the background, keeps doing so like `Clean`.
     Prepare {
         background: bool,
     },
     /// Runs all background work until it is done.
     Wait,
-    /// Cuts the power within the next step, at its `nth` matching operation. If the step has fewer,
-    /// nothing happens and the trigger is dropped.
+    /// Cuts the power within the next step, at the file operation that `trigger` selects. If the
+    /// step has no such operation, the trigger is dropped.
     Crash {
         trigger: CrashTrigger,
         /// The unsynced changes that survive; `None`: they are chosen by hash(seed, step id).
         keep: Option<Keep>,
     },
-    /// Cuts the power now.
+    /// Cuts the power now. `keep` is as for `Crash`.
     Cut {
         keep: Option<Keep>,
     },
@@ -85,7 +85,7 @@ pub enum StoreOp {
     /// Opens the store, after a cut or a kill. If the store is open, it is closed first, which has
     /// the same effect as a kill.
     Restart,
-    /// A file operation fails, whenever it comes from now on.
+    /// Arms the failure of a file operation, in any later step.
     Fail(FailTrigger),
     /// The disk has only `bytes` bytes left.
     Full {
@@ -97,8 +97,8 @@ pub enum StoreOp {
     Heal,
     /// Drops the cached pages that count as clean but differ from the disk.
     Evict,
-    /// A durable sector goes bad. Details that the plan leaves open are chosen by hash(seed, step
-    /// id), and written back.
+    /// Corrupts a durable sector. Details that the plan leaves open are chosen by hash(seed, step
+    /// id), and saved in the resolved plan for replay.
     Damage(Damage),
     /// Reads everything back, and lets the checkers judge it.
     Check,
@@ -116,7 +116,7 @@ impl StoreOp {
     }
 }
 
-/// An entry to append: `term/index:bytes` in text. Its data follows from these three numbers.
+/// An entry to append, written `term/index:bytes`. Its data is derived from these three numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreEntry {
     pub term: Term,

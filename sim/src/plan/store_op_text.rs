@@ -1,5 +1,6 @@
-//! The text form of the steps for one store: for each its name, its defaults, and its fields with
-//! their bounds. The steps for a cluster share the faults of the disk, at the end of the file.
+//! The text form of a plan's steps for one store, such as `save upto=1 bytes=300`. A step has a
+//! `name`, defaults in `store_actions`, and a list of fields in `visit`, which serves both parsing
+//! and printing (see `fields.rs`). The disk faults at the end are also used by cluster steps.
 
 use afterimage_engine::{Index, Term};
 
@@ -39,7 +40,7 @@ impl StoreOp {
     }
 }
 
-/// Each action of a plan for one store, with the defaults of its keys.
+/// One value of each kind of step, with the defaults for fields that a line leaves out.
 pub(super) fn store_actions() -> Vec<Action> {
     let start = Index(0);
     [

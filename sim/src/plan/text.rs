@@ -1,4 +1,5 @@
-//! Reads and writes plans as text, one item a line. `#` begins a comment.
+//! `Display` and `FromStr` for plans, one item per line. A step is `s<id> [@<time>] <action> ..`;
+//! `docs/faults.md` explains the actions. `#` begins a comment.
 //!
 //! ```text
 //! plan 1                                   # the version of this form

@@ -1,5 +1,5 @@
-//! The text form of single values in a plan, such as `n2`, `1/100` or `leader`. None contains a
-//! space.
+//! Prints and parses the *words* of a plan's text: single values without spaces, such as `n2`,
+//! `1/100` or `leader`. `fields.rs` combines them into lines. The limits of numbers are here too.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ use crate::rng::Ratio;
 /// The maximum number of a cluster's members at the beginning, and of its spares.
 pub(crate) const NODES_MAX: u64 = 7;
 pub(super) const SPARES_MAX: u64 = 7;
-const NAMES_MAX: u64 = NODES_MAX + SPARES_MAX;
+const NODE_ID_MAX: u64 = NODES_MAX + SPARES_MAX;
 /// The maximum index and term. It is so low that adding to it can't overflow.
 pub(super) const POSITION_MAX: u64 = 1 << 40;
 /// The maximum size of a snapshot, and of a batch of entries. A run may hold this much in memory
@@ -96,9 +96,9 @@ impl Word for NodeId {
     fn read(text: &str) -> Result<Self, String> {
         text.strip_prefix('n')
             .and_then(|number| number.parse().ok())
-            .filter(|n| (1..=NAMES_MAX).contains(n))
+            .filter(|n| (1..=NODE_ID_MAX).contains(n))
             .map(NodeId)
-            .ok_or_else(|| format!("a member, n1 to n{NAMES_MAX}"))
+            .ok_or_else(|| format!("a member, n1 to n{NODE_ID_MAX}"))
     }
 }
 
@@ -119,7 +119,7 @@ impl Word for Target {
         }
         text.strip_prefix("follower.")
             .and_then(|number| number.parse().ok())
-            .filter(|n| u64::from(*n) < NAMES_MAX)
+            .filter(|n| u64::from(*n) < NODE_ID_MAX)
             .map(Target::Follower)
             .ok_or_else(|| "a member such as n1, leader, or follower.0".to_string())
     }

@@ -1,4 +1,5 @@
-//! Helpers with which the ways of shrinking make candidates: smaller plans that may still fail.
+//! Helpers for the shrinking strategies, which propose *candidates*: smaller variants of a failing
+//! plan. The shrinker runs them, and keeps the first that still fails.
 
 use crate::plan::Plan;
 

@@ -1,5 +1,5 @@
-//! Shrinks single steps: lower numbers, no flags, and power cuts before an operation instead of in
-//! it or after it.
+//! Proposes plans with one simpler step, for the shrinker in `mod.rs` to try: a lower number, a
+//! flag removed, or a power cut moved to an earlier point of its file operation.
 
 use super::candidate::{edited, lower_values};
 use crate::disk::CrashPoint;
@@ -30,7 +30,7 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
     candidates
 }
 
-/// What the crash point adds to the size of the plan: the simpler, the less.
+/// The crash point's share of the plan's size, which the shrinker minimizes.
 pub(super) fn weight(action: &Action) -> u64 {
     match point_mut(&mut action.clone()) {
         None | Some(CrashPoint::Before) => 0,

@@ -1,11 +1,11 @@
-//! Shrinks power cuts: fewer of the unsynced writes and name changes survive them. Whether such a
-//! change is kept or lost is its *fate*. A step's `keep` lists those that are kept.
+//! Simplifies a failing plan by letting fewer unsynced changes survive its power cuts. A step's
+//! `keep` lists the survivors (their *fates*). `mod.rs` tries whether the candidates still fail.
 
 use crate::plan::{Action, Plan};
 use crate::report::RunReport;
 
-/// For each power cut, candidates that keep nothing, all but one half, all but one quarter, and so
-/// on down to all but one unit (the smallest change that a power cut can keep or lose).
+/// For each power cut, candidates that remove from `keep` everything, then each half, each quarter,
+/// and so on down to each unit (the smallest change that a power cut can keep or lose).
 pub(super) fn fewer_kept(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
@@ -29,8 +29,7 @@ pub(super) fn fewer_kept(failed: &RunReport) -> Vec<Plan> {
     candidates
 }
 
-/// The plan without the lists of what each power cut kept. The run then chooses again from what is
-/// pending.
+/// The plan without its `keep` lists, so that the next run chooses the survivors again.
 pub(super) fn without_fates(plan: &Plan) -> Plan {
     let mut other = plan.clone();
     for step in &mut other.steps {
@@ -39,7 +38,7 @@ pub(super) fn without_fates(plan: &Plan) -> Plan {
     other
 }
 
-/// What the kept units add to the size of the plan.
+/// How much a step's `keep` list adds to the plan's size, which shrinking minimises.
 pub(super) fn weight(action: &Action) -> u64 {
     action.keep().map_or(0, |keep| keep.units().count() as u64)
 }

@@ -1,6 +1,6 @@
-//! Shrinks the log in a plan for one store: fewer appends and entries, lower indexes and terms, less
-//! data. If an entry is left out, the indexes in later steps are lowered, so that these steps still
-//! apply.
+//! Proposes plans for one store with a smaller log, for the shrinker in `mod.rs` to try: fewer
+//! appends and entries, lower indexes and terms, less data. If an entry is removed, the indexes in
+//! later steps are lowered, so that these steps stay valid.
 
 use afterimage_engine::{Index, Term};
 
@@ -30,11 +30,11 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = vec![with_few_terms(plan)];
     for (position, step) in plan.steps.iter().enumerate() {
-        let indexes = step_indexes(&mut step.clone())
+        let lowest = step_indexes(&mut step.clone())
             .into_iter()
             .map(|i| i.0)
             .min();
-        let Some(first) = indexes.filter(|first| *first > 1) else {
+        let Some(first) = lowest.filter(|first| *first > 1) else {
             continue;
         };
         for by in [first - 1, first / 2, 1] {
@@ -57,7 +57,8 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
     candidates
 }
 
-/// The plan without this step. The next append begins where this one began.
+/// The plan without the append or install at `position`; the next append moves down into the gap.
+/// `None` for other steps, or if there is no such append.
 fn without(plan: &Plan, position: usize) -> Option<Plan> {
     let first = match &plan.steps[position].action {
         Action::Store(StoreOp::Append { entries, .. }) => entries.first()?.index.0,
@@ -76,7 +77,7 @@ fn without(plan: &Plan, position: usize) -> Option<Plan> {
     Some(fewer)
 }
 
-/// The last index after these steps, as far as they show it.
+/// The last index of the last append or install in `steps`, or 0.
 fn end_of_log(steps: &[Step]) -> u64 {
     let ends = steps.iter().rev().find_map(|step| match &step.action {
         Action::Store(StoreOp::Append { entries, .. }) => entries.last().map(|entry| entry.index),

@@ -1,5 +1,6 @@
-//! Shrinks the cluster: fewer members and spares. The remaining ones get new ids without gaps, and a
-//! step for a removed member is removed too.
+//! Proposes plans with a smaller cluster, for the shrinker in `mod.rs` to try: fewer members, and
+//! fewer *spares* (machines that may join later). The remaining nodes are renumbered without gaps,
+//! and steps that need a removed node are dropped.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +9,8 @@ use afterimage_engine::NodeId;
 use crate::plan::{Action, Plan, STORE, Side, Step, Target};
 use crate::report::RunReport;
 
-/// Candidates with only the one member that the steps name most, with two such members, and so on;
-/// then without each member, and without each spare.
+/// The candidate plans, in order: only the member that the steps name most often, only the top two,
+/// and so on; then all but one member; then all but one spare.
 pub(super) fn fewer(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     if plan.scenario == STORE {

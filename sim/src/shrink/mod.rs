@@ -1,9 +1,9 @@
-//! Finds the smallest plan that breaks the same invariant (delta debugging: Zeller and Hildebrandt,
-//! TSE 2002).
+//! Reduces a failing plan to a locally minimal one that breaks the same invariant (delta debugging:
+//! Zeller and Hildebrandt, TSE 2002).
 //!
-//! There are several ways to make a plan smaller, for example without some of its steps. Each way
-//! proposes *candidates*. A candidate that still fails, and is smaller by `Size`, replaces the plan.
-//! The ways take turns until none of them finds a smaller plan.
+//! A `Way` is one strategy, such as deleting steps, and proposes *candidate* plans. A candidate
+//! that still fails, and is smaller by `Size`, replaces the plan. The strategies take turns until
+//! none of them finds a smaller plan.
 //!
 //! The caller decides how a plan is run, and what counts as the same failure: see [`shrink`].
 //! Nothing here draws random numbers or reads the time, so the result depends only on the plan and
@@ -63,7 +63,7 @@ pub enum End {
 /// The smallest plan found for a failure.
 #[derive(Debug)]
 pub struct Shrunk {
-    /// The run of the smallest plan. The plan is its `resolved`.
+    /// The run of the smallest plan. `report.resolved` is that plan, with all choices filled in.
     pub report: RunReport,
     /// The number of candidates that were run.
     pub tried: u64,
@@ -73,7 +73,7 @@ pub struct Shrunk {
 /// Shrinks the plan of a failed run, with at most `budget` candidates.
 ///
 /// `run` must run the candidates in the given order, up to the first that fails in the same way. It
-/// may run several at a time, as long as its answer is the same as without that.
+/// may run several in parallel, as long as it returns what a sequential run would.
 pub fn shrink(failed: RunReport, budget: u64, run: &mut dyn FnMut(&[Plan]) -> Tried) -> Shrunk {
     let mut search = Search {
         report: failed,
@@ -116,13 +116,13 @@ const WAYS: &[Way] = &[
     Way::Each(time::shorter),
 ];
 
-/// Tried when the other ways find nothing more, because it has many candidates and few of them fail.
+/// Tried only when `WAYS` find nothing more: there are many candidates, and few of them fail.
 const LAST_WAYS: &[Way] = &[Way::Each(steps::far_fewer)];
 
 struct Search<'a> {
     /// The smallest failure so far.
     report: RunReport,
-    /// The texts of candidates that did not fail, so that none is run twice.
+    /// The texts of candidates that passed or turned out no smaller, so that none is run twice.
     passed: BTreeSet<String>,
     tried: u64,
     budget: u64,

@@ -1,11 +1,12 @@
-//! Shrinks the settings of a plan to their defaults, and the number of clients.
+//! Two of the shrinker's strategies (`WAYS` in `mod.rs`): default settings, and fewer clients. Each
+//! returns simpler *candidates* for the plan of a failed run, which the shrinker then runs.
 
 use super::candidate::{edited, lower_values};
 use crate::plan::{Plan, STORE};
 use crate::report::RunReport;
 
-/// Candidates with all settings at their defaults, then with those of one section, then with a
-/// single one. The disk's profile stays, because the user chose that filesystem.
+/// Candidates that reset all settings, then one section, then one setting. Other strategies lower
+/// the `COUNTED` ones. The disk's profile stays, because the user chose that filesystem.
 pub(super) fn default_settings(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut except = super::size::COUNTED.to_vec();
@@ -19,7 +20,7 @@ pub(super) fn default_settings(failed: &RunReport) -> Vec<Plan> {
         .collect()
 }
 
-/// Candidates with no client, with half of them, and with one less.
+/// Candidates with no clients, half of them, and one fewer; then the same for the readers.
 pub(super) fn fewer_clients(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let (clients, readers) = (plan.workload.clients, plan.workload.readers);

@@ -1,4 +1,4 @@
-//! The size of a plan. Shrinking accepts only plans of a smaller size.
+//! The size of a plan. The shrinker accepts only strictly smaller plans, so it always terminates.
 
 use crate::plan::{Action, Plan, StoreEntry, StoreOp};
 
@@ -9,7 +9,7 @@ pub(super) struct Size {
     pub nodes: u32,
     /// The number of settings that are not at their defaults.
     settings: usize,
-    /// The sum of all other numbers.
+    /// The tie-breaker: the sum of the duration, the number of clients, and the steps' numbers.
     weight: u64,
 }
 

@@ -1,10 +1,11 @@
-//! Shrinks a plan by leaving out steps.
+//! Proposes smaller versions of a failing plan by leaving out steps. `mod.rs` runs these
+//! *candidates*, and continues with the first that breaks the same invariant.
 
 use crate::plan::Plan;
 use crate::report::RunReport;
 
-/// The steps in chunks of this size, and one candidate without each chunk. The last chunk comes
-/// first, because later steps depend on earlier ones.
+/// Splits the steps into chunks of this size, and makes one candidate without each chunk. It begins
+/// with the last chunk, because later steps depend on earlier ones.
 pub(super) fn fewer(failed: &RunReport, chunk: usize) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
@@ -19,10 +20,10 @@ pub(super) fn fewer(failed: &RunReport, chunk: usize) -> Vec<Plan> {
     candidates
 }
 
-/// Candidates with only some consecutive steps, and candidates without two of the steps.
+/// The last resort: candidates that keep only one range of steps, or leave out any two steps.
 ///
-/// Without a step, everything after it happens at another time. So the run may last longer, and each
-/// candidate is also tried without the lists of what its power cuts kept.
+/// Removing a step shifts the timing of later events. So the candidates get more time, and each is
+/// also tried without its lists of the changes that survive each power cut.
 pub(super) fn far_fewer(failed: &RunReport) -> Vec<Plan> {
     let plan = &super::time::longer(failed);
     let n = plan.steps.len();

@@ -1,19 +1,20 @@
-//! Shrinks the times in a plan for a cluster: when its steps begin, and how long the faults last.
-//! Plans for one store have no times.
+//! Proposes variants of a failing cluster plan with earlier steps, or with a shorter fault phase
+//! (`duration_ms`). `mod.rs` runs these *candidates*, and keeps one that still fails.
+//! `failed.simulated_us` is the time of the violation. Plans for one store have no times.
 
 use super::candidate::edited;
 use crate::plan::{Plan, STORE};
 use crate::report::RunReport;
 
-/// Without a step, the same failure may come later. So a candidate may run this many times as long
-/// as the failed run, and this many milliseconds more.
+/// When a step is removed, the same failure may come later. So `longer` multiplies the time of the
+/// violation by this factor, and adds `LONGER_MS`.
 const LONGER_FACTOR: u64 = 2;
 const LONGER_MS: u64 = 1000;
-/// Up to this time between two steps, halving it is not worth a run.
+/// A gap between two steps that is no longer than this is not worth halving.
 const GAP_MS_MIN: u64 = 20;
 
-/// Leaves out the steps that were planned for a time after the violation, with and without a shorter
-/// run. They were never carried out.
+/// Two candidates without the steps that were due after the violation, and so never ran. The first
+/// also has a shorter fault phase.
 pub(super) fn after_the_violation(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     if plan.scenario == STORE {
@@ -30,7 +31,7 @@ pub(super) fn after_the_violation(failed: &RunReport) -> Vec<Plan> {
     candidates
 }
 
-/// The plan whose faults end well after the time of the violation.
+/// The plan with a fault phase that ends well after the violation. `steps.rs` starts from it.
 pub(super) fn longer(failed: &RunReport) -> Plan {
     let mut plan = failed.resolved.clone();
     if plan.scenario != STORE {
@@ -39,7 +40,7 @@ pub(super) fn longer(failed: &RunReport) -> Plan {
     plan
 }
 
-/// Candidates with less time before one step, so that all later steps come earlier too.
+/// Candidates in which the gap before one step is removed or halved. Later steps move up too.
 pub(super) fn sooner(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
@@ -64,7 +65,7 @@ fn earlier(plan: &Plan, position: usize, less_ms: u64) -> Plan {
     earlier
 }
 
-/// Candidates whose faults end right after the violation, or in the middle of the run.
+/// Candidates whose fault phase ends right after the violation, or is halved.
 pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     if plan.scenario == STORE {

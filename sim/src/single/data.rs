@@ -1,5 +1,5 @@
-//! The data of entries and snapshots. It is computed from their indexes, terms and lengths, so that
-//! a plan need not contain it.
+//! Makes the entries and snapshots for the simulation of a single store. A plan gives only their
+//! terms, indexes and lengths (`1/2:8` is term 1, index 2, 8 bytes); the data is derived from them.
 
 use afterimage_engine::{Entry, Index, Membership, SnapshotMeta, Term};
 

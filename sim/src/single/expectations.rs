@@ -1,4 +1,4 @@
-//! Checks that a task has done its work when it says that it is done.
+//! In a single-store run, checks that each task (writer, cleaner, ...) really did its work.
 //!
 //! The checkers in `check` only compare what a store has with what it promised. They would accept a
 //! store that promises nothing, or does nothing.
@@ -35,7 +35,7 @@ pub(super) struct Expected {
 }
 
 impl Expected {
-    /// What does not hold, by the store itself or by the events that it `reported`.
+    /// The first unmet expectation, going by the store's own state and the events it `reported`.
     fn problem(&self, store: &Store, reported: &StoreModel) -> Option<String> {
         let (persisted, last) = (store.persisted(), store.last_index());
         if persisted < self.ticket {
@@ -168,9 +168,9 @@ impl Single {
         self.report_problem(problem);
     }
 
-    /// Whether this error only tells that the log has changed under a reader. That is valid if the
-    /// entry that it read last was replaced, or if a leader's snapshot replaced the whole log. A
-    /// purge must wait for the reader, so it is reported as a problem.
+    /// Whether this error only says that the log changed under a reader, which then just stops.
+    /// That is legal if its last entry was replaced, or a leader's snapshot replaced the whole log.
+    /// An ordinary purge must wait for the reader, so that is also reported as a problem.
     pub(super) fn ends_reader(&mut self, error: &Error) -> bool {
         let floor = self.recorder.model().node(NODE).store.floor();
         match error {
@@ -186,8 +186,8 @@ impl Single {
         }
     }
 
-    /// When the cleaner is done, it must have left no unused segment, and none that ends before the
-    /// trailing entries of the snapshot.
+    /// When the cleaner is done, no obsolete segment may be left: none that is no longer part of
+    /// the log, and none that ends more than `trailing_entries` before the snapshot's last index.
     pub(super) fn expect_clean(&mut self) {
         let Some(up) = &self.up else { return };
         // A segment with a bad header is left for repair, and one that is being read must stay.

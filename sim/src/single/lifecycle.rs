@@ -1,4 +1,5 @@
-//! How the store is opened, and how its process ends: by a power cut, a kill, or an error.
+//! Opens the store in a run without a cluster (`Single`), and ends its process: by a power cut, a
+//! kill or an error. A cut or kill is *armed* while it waits for a later file operation.
 
 use std::path::Path;
 
@@ -17,7 +18,7 @@ use crate::trace::{Contents, TraceEvent};
 
 /// A kill that comes after a certain file operation.
 pub(super) struct ArmedKill {
-    /// The place of the `kill_at` step in the plan.
+    /// The index of the `kill_at` step in the plan.
     pub step_index: usize,
     pub pattern: Pattern,
     /// How many matching operations are still to come before the kill.
@@ -46,8 +47,8 @@ impl Single {
         }
     }
 
-    /// Starts a process, which opens the store and reads it back. The same recovery is then tried
-    /// on a copy of the disk, with a power cut.
+    /// Starts a process, which opens the store and reads it back. A probe then repeats the recovery
+    /// on a copy of the disk, with a power cut. If the open fails or crashes, `up` stays `None`.
     pub(super) fn open(&mut self) {
         self.incarnation += 1;
         self.found_disk_full = false;
@@ -96,8 +97,8 @@ impl Single {
         }
     }
 
-    /// Records what was read back from the store, as this `event`. If the read failed or found
-    /// corruption, the process ends. Returns whether it goes on.
+    /// Records the contents that were read from the store, wrapped in `event`. If the read failed
+    /// or found corruption, the process ends. Returns whether it is still up.
     pub(super) fn record_contents(
         &mut self,
         read: Result<Contents, Error>,
@@ -140,7 +141,7 @@ impl Single {
         self.end_process(TraceEvent::Killed);
     }
 
-    /// Whether the last file operation was that of an armed power cut or kill.
+    /// Whether the last file operation triggered an armed power cut or kill.
     fn is_end_due(&self) -> bool {
         self.disk.crash_fired() || self.armed_kill.as_ref().is_some_and(|kill| kill.left == 0)
     }

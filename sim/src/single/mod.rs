@@ -61,7 +61,7 @@ pub(crate) fn store_options(plan: &Plan) -> Options {
     }
 }
 
-/// Whether the first open is a step of the plan, a `restart`. Only faults can come before that.
+/// Whether the plan opens the store itself: its first step that is not a fault is a `restart`.
 fn opens_store(plan: &Plan) -> bool {
     use StoreOp::{Crash, Fail, Full, KillAt, Restart};
     let is_fault =
@@ -71,7 +71,7 @@ fn opens_store(plan: &Plan) -> bool {
 
 /// The state of one run.
 struct Single {
-    /// The plan. What it leaves open is drawn on the way and written back, for the replay.
+    /// The plan. Choices that it leaves open are made during the run, and stored here for replays.
     plan: Plan,
     options: RunOptions,
     disk: SimFs,
@@ -106,13 +106,13 @@ struct Single {
     ops: u64,
     /// The number of the latest operation within its incarnation, as traces show it.
     last_op: u64,
-    /// The moments at which a crash could come, if an exploration asks for them.
+    /// The crash points so far, if `explore` asked for them.
     moments: Option<Vec<Moment>>,
     /// Records the file operations, if a failure is to be explained.
     tape: TapeState,
-    /// The promises since the last moment, if file operations are recorded.
+    /// What the store acknowledged since the last crash point. Collected only while `tape` is on.
     promises: Vec<String>,
-    /// The planted bug, if there is one in the engine.
+    /// Keeps a planted bug (a broken rule of the engine) active until it is dropped.
     _broken: Option<Broken>,
 }
 
@@ -251,7 +251,7 @@ impl Single {
         }
     }
 
-    /// Ends the run with a panic or an endless loop.
+    /// Fails the run because of a panic or an endless loop.
     fn fail(&mut self, detail: String) {
         self.recorder.fail(Some(NODE), detail);
     }

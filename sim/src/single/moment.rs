@@ -1,5 +1,5 @@
-//! Collects the moments of a run at which a crash could come. An exploration then tries a crash at
-//! each of them.
+//! Runs a plan for one store and collects its crash points, here called *moments*. `explore` then
+//! tries a crash at each. A *promise* is an acknowledgement that must still hold after the crash.
 
 use afterimage_engine::Event;
 
@@ -13,13 +13,14 @@ use crate::run::RunOptions;
 
 /// The disk before a mutating file operation, and what the store had promised by then.
 pub(crate) struct Moment {
-    /// The place of the step in the plan, counted from 1. 0 is the first open, if it is no step.
+    /// The number of the plan's step, from 1. 0 is the implicit open before the first step.
     pub step: usize,
     /// The file operation that comes next. `None`: the end of the plan.
     pub capture: Option<Capture>,
     pub disk: SimFs,
+    /// A copy of the checkers, which know what has been promised so far.
     pub checkers: Checkers,
-    /// The promises since the previous moment, in words, if the disk is recorded.
+    /// The promises since the previous moment, in words. Only `recorded_moments` fills this.
     pub promises: Vec<String>,
 }
 

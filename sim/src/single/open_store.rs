@@ -1,4 +1,5 @@
-//! The store while it is open, and its tasks. Each task advances by one file operation at a time.
+//! The open store of a run without a cluster, and its tasks. There are no threads: `Single` calls
+//! `step` to advance a task by one file operation, and drops this value when the process ends.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ pub(super) struct OpenStore {
     pub save: Option<Job<Result<bool>>>,
     /// The last index of the snapshot that is being saved.
     pub save_upto: Option<Index>,
-    /// Whether the save fits into the store's reserve, so that it must succeed on a full disk.
+    /// Whether the save fits into the space reserved for a full disk, so that it must succeed.
     pub save_fits_reserve: bool,
     pub install: Option<Install>,
     pub reader: Option<LogReader>,
@@ -32,7 +33,7 @@ pub(super) struct OpenStore {
     pub read_entries: Vec<Entry>,
     /// The index that the reader must return next.
     pub next_read: Index,
-    /// These tasks take one step with each step of other work.
+    /// Tasks that are interleaved with other work: each takes one step for each of its steps.
     pub background: BTreeSet<Task>,
     /// Entries up to here are committed, and never replaced.
     pub applied: Index,
@@ -56,7 +57,7 @@ impl OpenStore {
         }
     }
 
-    /// Whether batches wait for space.
+    /// Whether the writer has work left. After it was run to the end, that means a full disk.
     pub fn is_stalled(&self) -> bool {
         self.tasks.writer.has_work()
     }
@@ -87,7 +88,7 @@ impl OpenStore {
                 None => Ok(Step::Idle),
             },
             Task::Install => match self.install.as_mut() {
-                // The install waits for a sync.
+                // The install waits for the log to be synced, so run the writer instead.
                 Some(install) if !install.has_work() => self.tasks.writer.step(),
                 Some(install) => match install.step() {
                     Ok(_) if install.outcome().is_none() => Ok(Step::Ran),

@@ -1,5 +1,8 @@
-//! Carries out the steps of a plan for one store. A step that does not apply in the current state,
-//! such as an append after a gap, is skipped.
+//! Carries out the steps of a plan for one store; `mod.rs` calls `operate` with one step at a time.
+//! A step that does not apply in the current state, such as an append after a gap, is skipped.
+//!
+//! `self.up` is the open store, if its process is running. The *reserve* is the disk space that the
+//! store holds back, so that it can still save a snapshot when the disk is full.
 
 use std::io::Cursor;
 
@@ -152,6 +155,7 @@ impl Single {
         self.reserved = None;
     }
 
+    /// Damages durable data, and writes the exact place back into the plan, for replays.
     fn damage(&mut self, step_index: usize, damage: &Damage) -> StepResult {
         let id = self.plan.steps[step_index].id;
         let draw = self.plan.draw_for(step_index);
@@ -185,7 +189,7 @@ impl Single {
         Ok(())
     }
 
-    /// Submits work to the writer, waits for it, and checks the result.
+    /// Calls `submit`, runs the writer, and checks the store against the returned `Expected`.
     fn submit(&mut self, submit: impl FnOnce(&Store) -> Result<Expected, Error>) -> StepResult {
         let up = self.require_up()?;
         // A save that is under way may take space from the reserve.
@@ -235,8 +239,8 @@ impl Single {
         if up.save.is_some() {
             return Err("a save is under way");
         }
-        let is_older = |install: &Install| install.meta().last_index <= upto;
-        if up.install.as_ref().is_some_and(is_older) {
+        let is_not_newer = |install: &Install| install.meta().last_index <= upto;
+        if up.install.as_ref().is_some_and(is_not_newer) {
             return Err("a newer snapshot is under way");
         }
         if upto > up.store.durable_index() || upto < up.store.first_index() {
@@ -255,10 +259,10 @@ impl Single {
         // The store promises space for a snapshot of up to half the reserve.
         let held = up.store.status().reserved_bytes;
         up.save_fits_reserve = reserved == Some(held) && bytes <= held / 2;
-        let (data, given) = snapshot(upto, last_term, bytes);
+        let (data, trace_event) = snapshot(upto, last_term, bytes);
         let source = Box::new(Cursor::new(data));
         up.save = Some(up.store.save_snapshot(meta(upto, last_term), source));
-        self.record(given);
+        self.record(trace_event);
         Ok(())
     }
 
@@ -296,10 +300,10 @@ impl Single {
             return Err("it contradicts what was applied");
         }
         let mut install = up.store.install(meta(last, term));
-        let (data, given) = snapshot(last, term, bytes);
+        let (data, trace_event) = snapshot(last, term, bytes);
         install.push(0, data, true);
         up.install = Some(install);
-        self.record(given);
+        self.record(trace_event);
         Ok(())
     }
 

@@ -1,8 +1,8 @@
-//! Runs the tasks of the open store (its writer, cleaner, snapshots, ...), one file operation at a
-//! time.
+//! Runs the store's tasks (writer, cleaner, snapshots, ...) in `Single`, the simulation of one
+//! store. A *step of a task* is one file operation. `self.up` is the store while it is open.
 //!
-//! A step of the plan runs its task to the end, or leaves it in the background. Background tasks
-//! take turns with the tasks of later steps.
+//! An action of the plan runs its task to the end, or leaves it in the background, where it takes
+//! turns with the tasks of later actions.
 
 use afterimage_engine::Step;
 
@@ -73,7 +73,8 @@ impl Single {
         }
     }
 
-    /// One step of a task; `None`: the store is down.
+    /// Runs one step of a task, records its events, and checks its result (the `expect_..` calls).
+    /// `None`: the store is down, perhaps by a crash that the plan had set for this operation.
     pub(super) fn step(&mut self, task: Task) -> Option<Step> {
         let result = self.up.as_mut()?.step(task);
         self.take_records();

@@ -1,8 +1,8 @@
-//! Stories: well-known problems of consensus, such as figure 8 of the Raft paper. Each is a plan
-//! for a cluster, written by hand, that can be run by name.
+//! Stories: well-known problems of consensus, such as figure 8 of the Raft paper. Each is a
+//! hand-written fault plan for a cluster, in a file of this folder, and can be run by name.
 //!
-//! A story has the same course with any seed: the seed only decides the latencies and what the
-//! clients do. The tests check this. A skipped step means that the story did not go as planned.
+//! A story takes the same course with any seed, which decides only the latencies and the clients'
+//! requests. `sim/tests/stories.rs` checks this. If a step is skipped, the story went off course.
 
 use crate::plan::{NamedPlan, named_plans};
 

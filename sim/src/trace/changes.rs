@@ -1,5 +1,5 @@
-//! Finds the membership changes and leadership transfers that succeeded, for the counters in
-//! `sometimes.rs`.
+//! Watches a run's records for membership changes that are committed or undone, and for leadership
+//! transfers. Each yields a *label*: the name of a coverage counter in `sometimes.rs`.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +11,7 @@ use crate::member::Claim;
 /// Follows each change from its proposal to its commit.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Changes {
+    /// The cluster's initial members.
     founders: Membership,
     nodes: BTreeMap<NodeId, Node>,
     /// Nodes to which a leader has handed over, with the term of that leader.
@@ -28,7 +29,7 @@ struct Node {
 }
 
 impl Changes {
-    /// Returns the labels that this record completes.
+    /// Takes the next record of the run. Returns the labels to count for it.
     pub fn record(&mut self, record: &Record) -> Vec<&'static str> {
         match (&record.what, record.node) {
             (TraceEvent::Members(founders), _) => self.founders = founders.clone(),

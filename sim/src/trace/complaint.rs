@@ -1,4 +1,5 @@
-//! The error with which a store or a member gave up: its text, and the file that it blames.
+//! The error with which a store or a member gave up, in a form that a trace can clone, compare and
+//! hash: its text, and the file that it names (*blames*), if any.
 
 use std::error::Error;
 use std::fmt;
@@ -44,8 +45,7 @@ fn blamed_by(error: &(dyn Error + 'static)) -> Option<Blamed> {
     if by_engine.is_some() {
         return by_engine;
     }
-    // An `io::Error` may wrap another error. Its `source()` is not that error, but the source of
-    // it.
+    // `io::Error::source` skips the wrapped error itself, so use `get_ref` to reach it.
     match error.downcast_ref().and_then(io::Error::get_ref) {
         Some(wrapped) => blamed_by(wrapped),
         None => error.source().and_then(blamed_by),

@@ -1,9 +1,9 @@
-//! Finds the place where two traces begin to differ.
+//! Shows where the text traces of two runs diverge, to locate nondeterminism.
 
 /// The number of equal lines that are shown before the first one that differs.
 const LINES_BEFORE: usize = 3;
 
-/// The first line in which two traces differ, after the lines before it.
+/// A message with the first differing line and the lines before it. `None` if the traces are equal.
 pub fn first_difference(first: &str, second: &str) -> Option<String> {
     let (mut first, mut second) = (first.lines(), second.lines());
     let mut equal = Vec::new();
@@ -19,7 +19,7 @@ pub fn first_difference(first: &str, second: &str) -> Option<String> {
             text += &format!("  second {}", other.unwrap_or("(the trace ends)"));
             return Some(text);
         }
-        // Both traces end here if there is no line.
+        // If both traces have ended, they are equal: return `None`.
         equal.push(one?);
     }
 }

@@ -1,5 +1,5 @@
-//! The digest of a run: a hash of everything that happened. Two runs of one plan must have the
-//! same.
+//! The digest of a run: a hash of all its trace records. Two runs of one plan must have the same
+//! digest, or the simulation is not deterministic.
 
 use std::hash::{Hash, Hasher};
 
@@ -9,8 +9,8 @@ use super::Record;
 
 /// XXH3-64 over every record of a run, with every field.
 ///
-/// It is the same on every machine and in every build with the same standard library. The next
-/// version of the standard library may number its own types differently.
+/// It is the same on every machine and in every build with the same standard library. Another
+/// version may hash std's own types, such as `io::ErrorKind`, differently.
 #[derive(Clone, Default)]
 pub struct Digest {
     hash: Xxh3,

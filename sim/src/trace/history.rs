@@ -1,5 +1,6 @@
-//! Turns the requests and replies of a run into a client history, which `linear` can check. Its
-//! terms are those of Jepsen.
+//! Turns the requests and replies of a run into a client history, which `linear` can check. The
+//! recorder calls `record` for each record, then `finish`. As in Jepsen, an operation ends as `ok`,
+//! `fail` (no effect) or `info` (effect unknown), and a *process* is a sequential client.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +11,10 @@ use crate::linear::{self, Call, Done, Model};
 
 /// A history for the model `kv`: a key that was never written reads as `""`.
 ///
-/// Only an answer ends an operation: after a refusal or a timeout, another attempt with the same
-/// sequence number may follow. Some operations have no answer when their client goes on, or when
-/// the run ends. Those are `info` if they may have taken effect, and `fail` if they were reads. A
-/// process has one operation at a time, so after an `info` the client goes on as a new process.
+/// Only `Reply::Done` completes an operation: after a refusal or a timeout the client may retry
+/// with the same sequence number. If the client moves on or the run ends first, a read ends as
+/// `fail` and a write as `info`. That write may still take effect, and a process has only one
+/// operation at a time, so the client continues as a new process.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     operations: Vec<linear::Operation>,
@@ -26,7 +27,7 @@ pub struct History {
 #[derive(Debug, Clone)]
 struct Client {
     process: u64,
-    /// The sequence number of the pending operation, and its place in the history.
+    /// The sequence number of the pending operation, and its index in `operations`.
     pending: Option<(u64, usize)>,
 }
 
@@ -56,7 +57,7 @@ impl History {
     pub fn finish(mut self) -> linear::History {
         let clients: Vec<u64> = self.clients.keys().copied().collect();
         for client in clients {
-            self.give_up(client);
+            self.abandon_pending(client);
         }
         linear::History {
             model: Model::Kv,
@@ -70,7 +71,7 @@ impl History {
         if pending.is_some_and(|(s, _)| *s == sequence) {
             return; // the client tries again
         }
-        self.give_up(client);
+        self.abandon_pending(client);
         let process = match self.clients.get(&client) {
             Some(known) => known.process,
             None => self.new_process(),
@@ -108,7 +109,7 @@ impl History {
         self.end(place, Done::Ok);
     }
 
-    fn give_up(&mut self, client: u64) {
+    fn abandon_pending(&mut self, client: u64) {
         let Some(known) = self.clients.get_mut(&client) else {
             return;
         };
@@ -136,12 +137,12 @@ impl History {
     }
 }
 
-/// The value in a get's answer of (version, value).
+/// The value in the answer to a get. Version 0 means that the key was never written.
 fn read_value(body: &[u8]) -> String {
     match Answer::decode(body) {
         Some(Answer::Get { version: 0, .. }) => String::new(),
         Some(Answer::Get { value, .. }) => value.to_string(),
-        // `fresh-reads` fails a run with such an answer.
+        // A malformed answer. The checker `fresh-reads` fails the run for it.
         _ => format!("an answer of {} bytes", body.len()),
     }
 }

@@ -71,7 +71,7 @@ pub enum TraceEvent {
     Engine(Event),
     /// A file operation of a node's disk.
     Disk(disk::OpRecord),
-    /// A node's power was cut. The report has the fate of every pending effect.
+    /// A node's power was cut. The report says which unsynced changes survived.
     PowerCut(disk::CrashReport),
     /// A node's process was killed. Its disk's cache survives.
     Killed,
@@ -96,7 +96,7 @@ pub enum TraceEvent {
     },
     /// The node is up, with this content.
     Up(Contents),
-    /// A member that shows no log reports that it leads now.
+    /// A member that does not expose its log to the checkers has become leader.
     Leads {
         term: Term,
     },
@@ -109,8 +109,8 @@ pub enum TraceEvent {
         last_term: Term,
         crc: u32,
     },
-    /// Before this open, the disk was copied. The copy was opened, its power was cut (perhaps in
-    /// the middle of the open), and it was opened again.
+    /// A probe of whether recovery is repeatable: before this open, a copy of the disk was opened,
+    /// lost power (perhaps during that open), and was opened again, with this result.
     Reopened {
         contents: Result<Contents, Complaint>,
     },
@@ -118,7 +118,7 @@ pub enum TraceEvent {
     Delivered {
         from: NodeId,
         kind: &'static str,
-        /// Not shown in the text, because the line of the `send` has it.
+        /// What the message promises, for the checkers. The text shows it only for the send.
         claim: Claim,
     },
     /// Lost on the way: `loss`, `corrupt` (its checksum is wrong), `queue` (the link had too much
@@ -164,7 +164,7 @@ pub enum TraceEvent {
         /// Digest of the state machine's content.
         state: u64,
     },
-    /// Whether the cluster converged within the time limit, and how long it took.
+    /// How long the cluster took to converge. `None`: it missed the time limit.
     Converged {
         within_us: Option<u64>,
     },

@@ -6,7 +6,7 @@ use std::fmt;
 
 use afterimage_engine::{EntryId, Index, NodeId, Role, Term};
 
-/// An entry's name. The order is the one in which Raft compares the ends of logs.
+/// A log entry, shown as `term/index`. Sorts as Raft compares logs: by term, then by index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct EntryName {
     pub term: Term,
@@ -28,7 +28,7 @@ impl fmt::Display for EntryName {
     }
 }
 
-/// Names entries, those of one term as a range: `1/4 2/5..9`.
+/// Lists entries as `term/index`, with consecutive ones of a term as a range: `1/4 2/5..9`.
 pub fn entry_names(entries: impl Iterator<Item = (Term, Index)>) -> String {
     let names = entry_ranges(entries)
         .into_iter()
@@ -42,7 +42,7 @@ pub fn entry_names(entries: impl Iterator<Item = (Term, Index)>) -> String {
     names.collect::<Vec<_>>().join(" ")
 }
 
-/// Groups consecutive entries of one term: the term, the first and the last index.
+/// Groups consecutive entries of one term into `[term, first index, last index]`.
 pub fn entry_ranges(entries: impl Iterator<Item = (Term, Index)>) -> Vec<[u64; 3]> {
     let mut ranges: Vec<[u64; 3]> = Vec::new();
     for (Term(term), Index(index)) in entries {
@@ -72,7 +72,7 @@ pub fn role_name(role: Role) -> &'static str {
 /// `snapshot.tmp`. Leaves out the directory.
 pub fn short(path: &str) -> Cow<'_, str> {
     let name = path.rsplit('/').next().unwrap_or(path);
-    if let Some(segment) = segment(name) {
+    if let Some(segment) = short_segment(name) {
         return Cow::Owned(segment);
     }
     if let Some((kind, _)) = name.strip_suffix(".tmp").and_then(|n| n.split_once('-')) {
@@ -82,10 +82,9 @@ pub fn short(path: &str) -> Cow<'_, str> {
 }
 
 /// The store's files that always have the same name.
-const FIXED: [&str; 3] = ["snapshot", "hardstate", "LOCK"];
+const FIXED_NAMES: [&str; 3] = ["snapshot", "hardstate", "LOCK"];
 
-/// Shortens the names of the store's files in a text for human readers. Leaves everything else as
-/// it is, including columns.
+/// Applies [`short`] to each path of a store's file in `text`. All else, including spacing, stays.
 pub fn short_all(text: &str) -> String {
     let in_word = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
     let mut out = String::with_capacity(text.len());
@@ -95,7 +94,7 @@ pub fn short_all(text: &str) -> String {
         let (word, after) = rest.split_at(word_ends);
         let fixed = word
             .rsplit_once('/')
-            .is_some_and(|(_, name)| FIXED.contains(&name));
+            .is_some_and(|(_, name)| FIXED_NAMES.contains(&name));
         if fixed || word.contains(".seg") || word.contains(".tmp") {
             // A full stop or a dash after a name is not part of it.
             let name = word.trim_end_matches(['.', '-']);
@@ -112,12 +111,12 @@ pub fn short_all(text: &str) -> String {
     out
 }
 
-/// Whether this is a file under construction.
+/// Whether this is a temporary file, which the store renames once it is complete.
 pub fn is_temporary(path: &str) -> bool {
     path.ends_with(".tmp")
 }
 
-fn segment(name: &str) -> Option<String> {
+fn short_segment(name: &str) -> Option<String> {
     let (base, generation) = name
         .strip_prefix("log-")?
         .strip_suffix(".seg")?

@@ -1,5 +1,5 @@
-//! Writes the values that occur in a line of the trace: entries, hard states, memberships, the
-//! contents of a store, requests and replies. `text.rs` puts them into its columns.
+//! Formats the values in a line of the *trace*, the text log of a simulated run. `text.rs` builds
+//! the lines. A log position is written `term/index`, and node 3 is `n3`.
 
 use std::fmt::{self, Display};
 
@@ -88,7 +88,7 @@ impl Display for Shown<&Report> {
         if !r.garbage.is_empty() {
             write!(f, " garbage={}", r.garbage.len())?;
         }
-        // The decisions were shown when they were taken.
+        // Recovery's decisions are left out: each already has its own line in the trace.
         Ok(())
     }
 }

@@ -1,6 +1,6 @@
-//! Counts how often a run reached the situations in which stores have failed before. A campaign in
-//! which one of them never happens proves little. Most situations are seen in the records. For
-//! those that no record shows, the engine marks the place in its code (`Spot`).
+//! Coverage counters ("sometimes assertions"): how often a run reached each risky situation, named
+//! by a *label*. A campaign that never reaches one proves little. Most are detected here, from the
+//! trace records. For the others the engine has a marker in its code, a `Spot`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use super::names::{is_temporary, short};
 use super::{Record, TraceEvent};
 use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome, OpRecord};
 
-/// Every label that the records can reach.
+/// The labels that are detected from trace records.
 pub const LABELS: [&str; 21] = [
     "crash-between-temp-write-and-rename",
     "crash-between-rename-and-dir-sync",
@@ -95,9 +95,8 @@ impl Sometimes {
             .collect()
     }
 
-    /// The same, with the places that the engine marks in its own code: how often this thread
-    /// reached each since they were last counted. Places that only a single store can reach are
-    /// left out for a cluster, and the other way round.
+    /// Like `counts`, plus the engine's `Spot` counters of this thread, which are reset. Spots that
+    /// this kind of run (single store or cluster) can't reach are left out.
     pub fn counts_with_spots(&self, is_single_store: bool) -> BTreeMap<&'static str, u64> {
         let spots = take().filter(|(spot, _)| {
             if is_single_store {
@@ -167,7 +166,7 @@ impl Node {
         };
     }
 
-    /// Follows the event, and returns the label that it reaches. `op` and `crash` do the same.
+    /// Updates the node's state, and returns the label reached, if any. `op` does the same.
     fn event(&mut self, event: &Event) -> Option<&'static str> {
         match event {
             Event::Begin(phase) => {
@@ -221,7 +220,7 @@ impl Node {
                 FaultKind::Short | FaultKind::EioDone | FaultKind::Lost | FaultKind::Misdirected,
             )
             | OpOutcome::Crash(CrashPoint::After) => false,
-            // A part of it may have been written.
+            // An interrupted write may have written some bytes.
             OpOutcome::Crash(CrashPoint::Mid) => op.kind != OpKind::Write,
             OpOutcome::Crash(CrashPoint::Before)
             | OpOutcome::Injected(_)
@@ -250,6 +249,7 @@ impl Node {
         None
     }
 
+    /// The labels that a power cut reaches in the node's current state.
     fn crash(&self, report: &CrashReport) -> Vec<&'static str> {
         let torn = |kinds: &[&str]| {
             report
@@ -259,8 +259,8 @@ impl Node {
         };
         let during = |phase| self.phases.contains(&phase);
         let before_rename = self.temporary.iter().any(|(name, file)| {
-            // Losing a segment that was prepared ahead loses only zeros. It counts once its header
-            // is written, or while a segment is being made in place.
+            // A preallocated segment holds only zeros. It counts only once its header is written
+            // over them, or during a phase that creates a segment for immediate use.
             let only_zeros = short(name).starts_with("segment") && !file.rewritten;
             !only_zeros || during(Phase::Roll) || during(Phase::Truncate) || during(Phase::Recovery)
         });

@@ -1,12 +1,12 @@
-//! Writes a record as a line of the trace, with fixed columns.
+//! Formats a record (one event of a simulated run) as a line of the trace, with fixed columns.
 //!
 //! ```text
 //!   1204.250 n1  .12  write      log-1.2 @624+744
 //!   1204.250 n1       durable    2/17
 //! ```
-//! A line has the time in simulated milliseconds, the node, the number of the file operation within
-//! its incarnation, what happened, and to what. Entries are named `term/index`. There are no
-//! checksums, random numbers or addresses in it, so that it can be kept as a snapshot and compared.
+//! A line has the time in simulated milliseconds, the node, the number of the file operation since
+//! the node's last start, a verb, and details. Entries are named `term/index`. There are no
+//! checksums, random numbers or addresses in it, so that tests can compare it with a stored trace.
 //!
 //! With a single node its name is left out, and events that are not file operations begin further
 //! to the left:
@@ -32,23 +32,21 @@ use crate::disk::{CrashReport, VERB};
 pub struct Style {
     /// The simulated time: useful in a cluster, but not with a single node.
     pub time: bool,
-    /// The node's name: the same applies.
+    /// The node's name, such as `n1`.
     pub node: bool,
     /// File operations that change nothing, and that no fault and no crash hit.
     pub reads: bool,
-    /// The beginning and the end of phases, and what other lines or the plan say as well.
+    /// The begin and end of the engine's phases, and events that repeat other lines or the plan.
     pub phases: bool,
 }
 
 impl Style {
-    /// For a cluster.
     pub const CLUSTER: Style = Style {
         time: true,
         node: true,
         reads: false,
         phases: false,
     };
-    /// For one node alone.
     pub const SINGLE: Style = Style {
         time: false,
         node: false,
@@ -106,7 +104,7 @@ fn is_hidden(what: &TraceEvent, style: &Style) -> bool {
         // With a single node, this repeats what `up` says, unless it is a failure.
         TraceEvent::Reopened { contents } => !style.node && contents.is_ok(),
         TraceEvent::SnapshotGiven { .. }
-        // The plan has this.
+        // The initial members are in the plan.
         | TraceEvent::Members(_)
         | TraceEvent::Engine(Event::Begin(_) | Event::End(_) | Event::HardStateSubmitted { .. }) => {
             !style.phases
@@ -158,7 +156,7 @@ fn write_event(out: &mut String, what: &TraceEvent, margin: usize) -> fmt::Resul
             };
             say!(out, "refused", "{}{why}", short_all(error))
         }
-        // The member shows no log: logs begin with index 1.
+        // Logs begin at index 1, so 0 means that this kind of member does not expose its log.
         TraceEvent::Up(contents) if contents.first_index == Index(0) => say!(out, "up"),
         TraceEvent::Up(contents) => say!(out, "up", "{}", Shown(contents)),
         TraceEvent::Leads { term } => say!(out, "leads", "term={term}"),

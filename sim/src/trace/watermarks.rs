@@ -20,7 +20,7 @@ impl Watermarks {
         Watermarks::default()
     }
 
-    /// The labels that have a value, with it.
+    /// The maximum of each label that occurred.
     pub fn highest(&self) -> &BTreeMap<&'static str, u64> {
         &self.highest
     }
@@ -30,7 +30,7 @@ impl Watermarks {
         *highest = value.max(*highest);
     }
 
-    /// Counts one more of something: its number in the whole run is its highest value.
+    /// Increments a label that is a counter: its maximum is the total of the run.
     fn count(&mut self, label: &'static str) {
         *self.highest.entry(label).or_default() += 1;
     }
@@ -71,7 +71,7 @@ impl Watermarks {
             Event::SnapshotInstalled { meta, kept_suffix } => {
                 self.count("installs");
                 if !kept_suffix {
-                    // The log is empty, and goes on behind the snapshot.
+                    // The log is empty now, and continues after the snapshot.
                     let last = meta.last_index;
                     self.move_log_ends(id, Some(last.next()), Some(last));
                 }

@@ -1,4 +1,4 @@
-//! Turns the events of a run into JSON. `docs/events.md` describes every field.
+//! Turns a simulated run's events into JSON for the HTML report. `docs/events.md` has the fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +19,8 @@ use crate::verdict::Particulars;
 const VERSION: u32 = 1;
 
 impl Walkthrough {
-    /// The document that the page of a failure shows. `beside` is a similar run that passes,
-    /// `replay` the command that repeats this run, and `planted` the planted bug.
+    /// The JSON document. `story` is the few events that explain the failure, `beside` a similar
+    /// run that passes, `replay` the command that repeats this run, and `planted` the planted bug.
     pub fn data(
         &self,
         report: &RunReport,
@@ -88,8 +88,8 @@ impl Walkthrough {
     }
 }
 
-/// Which events belong together: the sending of a message and its arrival, or a request and its
-/// answer. Messages are found by number, requests by client and sequence number.
+/// Pairs a message's sending with its arrival, and a request with its answer. The keys are message
+/// numbers or (client, sequence number); the values are indexes of events.
 #[derive(Default)]
 struct Links {
     sent: BTreeMap<u64, usize>,
@@ -106,7 +106,8 @@ impl Links {
             let message = event.message();
             match event.record.what {
                 TraceEvent::Sent(_) => links.sent.extend(message.map(|number| (number, at))),
-                // If a message was duplicated, one copy may be lost.
+                // If one copy of a duplicated message arrives and another is lost, show the
+                // arrival.
                 TraceEvent::Delivered { .. } => {
                     links
                         .ended
@@ -314,6 +315,7 @@ fn file_operation(op: &OpRecord) -> Value {
     fields
 }
 
+/// Converts one line of a power cut's report, which says whether an unsynced change was kept.
 fn fate(line: &str) -> Option<Value> {
     let fate = Fate::parse(line)?;
     let mut fields = json!({

@@ -1,19 +1,19 @@
-//! Reads the lines of a [`CrashReport`](crate::disk::CrashReport). Each says what a power cut did
-//! to one pending effect, such as a written sector or a new name: it was kept or lost.
+//! Parses the lines of a [`CrashReport`](crate::disk::CrashReport), for explaining a failure. Each
+//! has the *fate* of one unsynced change in a power cut: `lost .5 sectors 2..3 log-1 @1024+744`.
 
 use crate::trace::names::short;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Fate {
     pub kept: bool,
-    /// The number of the operation; `None` if it belongs to an earlier start.
+    /// The number of the file operation; `None` if an earlier, killed process made it.
     pub op: Option<u64>,
     /// `sector`, `sectors`, `size`, or the kind of operation on a name.
     pub what: String,
     pub file: String,
     /// The new name of a rename.
     pub to: Option<String>,
-    /// The offset and the number of the bytes.
+    /// The offset and the length of the written bytes.
     pub span: Option<(u64, u64)>,
     pub zeroed: bool,
 }
@@ -53,7 +53,7 @@ impl Fate {
         })
     }
 
-    /// The lowest matters most: deletions, new names, data, lengths, then temporary files.
+    /// Sort key, most important first: deletions, renames, data, lengths, temporary files.
     pub fn rank(&self) -> u8 {
         match self.what.as_str() {
             _ if self.file.ends_with(".tmp") && self.to.is_none() => 4,

@@ -1,5 +1,8 @@
-//! Explains a run to its user: with all of its events as data, and with the few that explain a
-//! failure. This is made only together with the trace, so campaigns do not have it.
+//! Collects the events of a simulated run, and afterwards picks the few that explain a failure: its
+//! *story*. This happens only if a trace is asked for, not in the ordinary runs of a campaign.
+//!
+//! A *copy* is a clone of a node's disk on which `recovery_probe.rs` repeats a recovery. Its result
+//! is the event `Reopened`.
 
 mod data;
 mod fate;
@@ -16,7 +19,7 @@ use crate::report::RunReport;
 use crate::trace::text::line;
 use crate::trace::{Record, Style, TraceEvent};
 
-/// What an explanation needs to know of an event, and the checkers do not.
+/// A detail of an event that is not in its record, because only explanations need it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum About {
     /// The message with this number was sent, received or lost.
@@ -45,7 +48,6 @@ impl TraceLine {
         }
     }
 
-    /// The node that gave this answer to a client.
     fn answered_by(&self) -> Option<NodeId> {
         match self.about? {
             About::AnsweredBy(node) => Some(node),
@@ -54,15 +56,15 @@ impl TraceLine {
     }
 }
 
-/// The events of a run that a cluster's trace shows. Each is identified by its index.
+/// The events of a run, without those that `Style::CLUSTER` hides. Each is identified by its index.
 #[derive(Debug, Clone, Default)]
 pub struct Walkthrough {
     pub events: Vec<TraceLine>,
     /// Whether the times are simulated microseconds; otherwise they only give the order.
     pub timed: bool,
-    /// Belongs to the next record.
+    /// The detail to attach to the next record.
     about: Option<About>,
-    /// The events on the last copy of a disk.
+    /// The events on the latest copy, held back until its `Reopened` record arrives.
     copy: Vec<TraceEvent>,
     /// The event that broke a rule.
     broken_at: Option<usize>,
@@ -76,7 +78,7 @@ impl Walkthrough {
         }
     }
 
-    /// `broken`: this record or an earlier one broke a rule.
+    /// Adds the next record of the run. `broken`: this record or an earlier one broke a rule.
     pub(crate) fn record(&mut self, record: &Record, broken: bool) {
         let about = self.about.take();
         if matches!(record.what, TraceEvent::Reopened { .. }) {
@@ -124,7 +126,7 @@ impl Walkthrough {
         self.about = Some(about);
     }
 
-    /// Takes the events on a copy of a disk. The next record is the result of that.
+    /// Takes the events of a recovery on a copy. Call it just before recording `Reopened`.
     pub(crate) fn on_a_copy(&mut self, events: Vec<TraceEvent>) {
         self.copy = events;
     }
@@ -138,7 +140,7 @@ impl Walkthrough {
     }
 }
 
-/// An event on the copy that `reopened` is about.
+/// The line for an event on a copy. It gets the time and the node of `reopened`.
 fn line_of_copy(reopened: &Record, what: TraceEvent) -> Option<TraceLine> {
     let record = Record {
         what,

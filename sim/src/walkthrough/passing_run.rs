@@ -1,4 +1,5 @@
-//! Finds the most similar run that passes, and the event from which on the failing run differs.
+//! For the explanation of a failure in `replay`: finds the most similar run that passes, and the
+//! first event at which the two runs differ.
 
 use serde_json::{Value, json};
 
@@ -27,8 +28,8 @@ pub struct PassingRun {
 }
 
 impl PassingRun {
-    /// Leaves out the planted bug, or else each step in turn. Returns the passing run that stays
-    /// the same for the longest time. `None` if there is none, or if there are too many steps.
+    /// Reruns the plan without the planted bug or, if there is none, without each step in turn.
+    /// Returns the passing run that diverges last. `None` if none passes, or with too many steps.
     pub fn nearest(failed: &RunReport, mutant: Option<&'static MutantInfo>) -> Option<PassingRun> {
         let failing = failed.walkthrough.as_ref()?;
         let plan = &failed.resolved;
@@ -78,6 +79,7 @@ impl PassingRun {
         }
     }
 
+    /// The JSON form. `t`: time, `n`: node, `x`: text, `i`: index of an event.
     pub(super) fn data(&self) -> Value {
         let passing = self.instead.iter().map(|event| {
             let node = event.record.node.map(|id| id.0);

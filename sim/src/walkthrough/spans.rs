@@ -1,5 +1,5 @@
-//! Finds the faults of a run that last for some time: partitions and slow disks. The page of a run
-//! draws each as a band over its nodes. `docs/events.md` describes them as `spans`.
+//! Finds the time spans of a run's partitions and slow disks. The run's HTML report draws each as a
+//! band over the affected nodes. `docs/events.md` describes their JSON under `spans`.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use super::TraceLine;
 use crate::plan::{Action, Plan, Side, Step, Target};
 use crate::trace::TraceEvent;
 
-/// One span for each such fault and each node that it affects.
+/// One span per fault and affected node. A `mend` step or the final healing may end it early.
 pub(super) fn spans(events: &[TraceLine], plan: &Plan) -> Vec<Value> {
     let last_us = events.last().map_or(0, |event| event.record.time_us);
     let healed =
@@ -40,7 +40,7 @@ pub(super) fn spans(events: &[TraceLine], plan: &Plan) -> Vec<Value> {
     spans
 }
 
-/// The kind of the fault, its nodes, its length, and whether it affects both directions.
+/// `(kind, nodes, duration in ms, whole)`. `whole` is false only for a one-way partition.
 fn lasting_fault(step: &Step) -> Option<(&'static str, Vec<u64>, u64, bool)> {
     match &step.action {
         Action::Partition {
@@ -61,7 +61,7 @@ fn lasting_fault(step: &Step) -> Option<(&'static str, Vec<u64>, u64, bool)> {
     }
 }
 
-/// Whether the event is the step that ends what step `begun` began.
+/// Whether the event is the `mend` step that ends the fault of the step with ID `begun`.
 fn mends(what: &TraceEvent, plan: &Plan, begun: u32) -> bool {
     let TraceEvent::Step { id, .. } = what else {
         return false;

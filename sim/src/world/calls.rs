@@ -1,5 +1,5 @@
-//! Calls the process of a member, and handles what follows: its file operations take time, its
-//! messages and answers leave, and its background tasks get their next turn.
+//! The simulated world calls a member's process here, and then applies the effects: it charges time
+//! for the file operations, sends messages and replies, and schedules the background tasks.
 
 use std::mem;
 
@@ -19,7 +19,7 @@ pub(super) const WAKE_US: u64 = 2;
 /// The time until a task that found the disk full tries again.
 const STALLED_US: u64 = 20_000;
 
-/// Something that a running process does later.
+/// An event that the world has queued for a process. `W` is the member's message type.
 #[derive(Debug)]
 pub(super) enum ProcessEvent<W> {
     Tick,
@@ -50,6 +50,7 @@ impl<M: Member> World<M> {
         }
     }
 
+    /// Calls the process under the watchdog. The outcome is not acted on here: see `after_call`.
     pub(super) fn call(&mut self, node: NodeId, command: Command<M>) -> Outcome<M> {
         let now_us = self.now_us;
         let machine = self.machine(node);
@@ -62,8 +63,8 @@ impl<M: Member> World<M> {
         self.after_call(node, outcome, None);
     }
 
-    /// Handles everything that follows from a call of a process: its end, its outputs, and the next
-    /// steps of its background tasks. `ran` is the task whose step the call was.
+    /// Acts on the outcome of a call: ends the process if it crashed, or else sends its outputs and
+    /// schedules its tasks. `ran` is the background task that the call stepped, if any.
     pub(super) fn after_call(&mut self, node: NodeId, outcome: Outcome<M>, ran: Option<usize>) {
         let took_us = self.take_records(node);
         if self.machine(node).disk.crash_fired() {
@@ -96,11 +97,11 @@ impl<M: Member> World<M> {
             return; // still opening
         };
         let before = mem::replace(&mut self.machine(node).status, status);
-        // The first status after a boot restores a term that the member knew before.
+        // A rise from 0 is not a new term: after a boot, the member only restores its old one.
         if status.term > before.term && before.term > Term(0) {
             self.arm_waiting_crash(node, Moment::NewTerm);
         }
-        // A member that shows its log records its role by itself.
+        // A member that exposes its log to the Raft checkers emits its own role events.
         let led_before = before.leader && before.term == status.term;
         if status.leader && !led_before && !self.machine(node).shows_log {
             let term = status.term;
@@ -176,7 +177,7 @@ impl<M: Member> World<M> {
             self.record(Some(node), TraceEvent::Disk(op));
         }
         self.buffers = (events, ops);
-        // A slow disk does not prolong stalls: one of many seconds would outlast the faults.
+        // Stalls are not multiplied: they could then outlast the phase of the run that has faults.
         took_us.max(WAKE_US) * slow_factor + stalled_us
     }
 }

@@ -1,6 +1,6 @@
-//! The clients. Each repeats its current operation, at other members if need be, until it is
-//! answered. Members recognise a repeated operation by its client and sequence number, so that it
-//! is applied at most once.
+//! The simulated clients. Each retries its current operation, at other members if need be, until it
+//! is answered. Members recognise a retry by its client and sequence number, so that it is applied
+//! at most once. The world's event loop calls `World::client` for each `ClientEvent`.
 
 use afterimage_engine::NodeId;
 use afterimage_engine::node::{Reply, Request};
@@ -16,12 +16,11 @@ use crate::walkthrough::About;
 /// The one-way latency between a client and a member.
 const CLIENT_LATENCY_US: u64 = 300;
 /// The time until a client repeats a request that a member refused.
-const REFUSED_US: u64 = 20_000;
+const REFUSED_RETRY_US: u64 = 20_000;
 /// The time until a client repeats a request whose outcome the member does not know.
-const UNKNOWN_US: u64 = 10_000;
+const UNKNOWN_RETRY_US: u64 = 10_000;
 
-/// An event at one client. It is ignored if the client has moved on from that attempt, or from the
-/// operation with that `sequence`.
+/// An event at one client. Events of an outdated `Attempt` or `sequence` are ignored.
 #[derive(Debug)]
 pub(super) enum ClientEvent {
     /// The client begins its next operation.
@@ -115,6 +114,7 @@ impl<M: Member> World<M> {
     pub(super) fn client(&mut self, index: usize, event: ClientEvent) {
         match event {
             ClientEvent::Invoke => {
+                // Once the faults have ended, no new load is generated, so the cluster can settle.
                 if !self.is_healed() {
                     let (operation, padding) = self.clients[index].draw(&self.plan.workload);
                     self.invoke(index, operation, padding);
@@ -208,9 +208,9 @@ impl<M: Member> World<M> {
             }
             Reply::NotLeader { leader } => {
                 client.leader = *leader;
-                (REFUSED_US, ClientEvent::Retry)
+                (REFUSED_RETRY_US, ClientEvent::Retry)
             }
-            Reply::Unknown => (UNKNOWN_US, ClientEvent::Retry),
+            Reply::Unknown => (UNKNOWN_RETRY_US, ClientEvent::Retry),
         };
         if let Reply::Done(_) = reply {
             let done = TraceEvent::Reply {

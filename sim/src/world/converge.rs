@@ -23,8 +23,7 @@ use crate::trace::TraceEvent;
 const CHECK_EVERY_US: u64 = 20_000;
 
 impl<M: Member> World<M> {
-    /// Ends the faults. The plan's remaining steps are skipped. If no member is to be healed, the run
-    /// ends too.
+    /// Ends the faults, and skips the plan's remaining steps. `Heal::Nobody` also ends the run.
     pub(super) fn end_faults(&mut self) {
         match self.plan.cluster.heal {
             Heal::Nobody => self.is_finished = true,
@@ -40,7 +39,7 @@ impl<M: Member> World<M> {
         let is_healed = |id: &NodeId| core.as_ref().is_none_or(|core| core.contains(id));
         self.net
             .heal(|(from, to)| !is_healed(from) || !is_healed(to));
-        // `net.heal` has made intermittent cuts outside the core permanent, so they count here.
+        // This comes after `net.heal`, which makes flapping cuts outside the core permanent.
         if let Some(core) = &core {
             self.net.sever(self.links_to_sever(core));
         }
@@ -113,7 +112,7 @@ impl<M: Member> World<M> {
         self.core.as_ref().is_none_or(|core| core.contains(&id))
     }
 
-    /// Chooses a minimal quorum: the members with good disks, less those that it can do without.
+    /// Chooses a minimal quorum: starts with all healthy members, and drops those not needed.
     fn choose_core(&self) -> Vec<NodeId> {
         let model = self.recorder.model();
         let mut core: Vec<NodeId> = self.active().collect();
@@ -128,8 +127,8 @@ impl<M: Member> World<M> {
         core
     }
 
-    /// The links between the core and each member outside it that can't reach all of the core, or
-    /// can't hear it all.
+    /// All links between the core and each outside member that already has a cut link to or from
+    /// the core. This isolates such a member from the core completely.
     ///
     /// Without this, Raft might never converge. Suppose that all of the core but one member can
     /// hear a leader outside it. They keep that leader, and the one member never catches up (Howard

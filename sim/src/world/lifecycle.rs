@@ -1,5 +1,5 @@
-//! How the process of a member starts, and how it ends by a kill or an error of its own. Power cuts
-//! are in `power_cuts.rs`.
+//! Starts and stops a member's process. The event queue calls `boot` once, then `boot_step` until
+//! the member's store is open or has failed to open. Power cuts are in `power_cuts.rs`.
 
 use afterimage_engine::{Host, NodeId};
 
@@ -18,7 +18,7 @@ use crate::trace::TraceEvent;
 const RESTART_US: u64 = 50_000;
 /// The longest such time, after several failed opens in a row.
 const RESTART_US_MAX: u64 = 500_000;
-/// At one boot in this many, the recovery is also tried on a copy of the disk, and compared.
+/// About one restart in this many is *probed*: its recovery is compared with one on a disk copy.
 const PROBE_EVERY: u64 = 3;
 
 impl<M: Member> World<M> {
@@ -55,7 +55,7 @@ impl<M: Member> World<M> {
             fs: crate::mutants::wrap(machine.disk.boot(), mutant),
             env: machine.env.clone(),
         };
-        let start = self.start(node, host);
+        let start = self.start_parameters(node, host);
         if !self.is_healed()
             && let Some(step_index) = self.machine(node).recovery_crashes.pop_front()
         {
@@ -86,8 +86,8 @@ impl<M: Member> World<M> {
         self.queue_for(node, WAKE_US, ProcessEvent::BootStep);
     }
 
-    /// The parameters with which this member's process is started.
-    fn start(&self, id: NodeId, host: Host) -> Start {
+    /// A spare, whose ID is above `cluster.nodes`, starts with no members: it joins later.
+    fn start_parameters(&self, id: NodeId, host: Host) -> Start {
         Start {
             id,
             members: if id.0 <= u64::from(self.plan.cluster.nodes) {
@@ -101,7 +101,8 @@ impl<M: Member> World<M> {
         }
     }
 
-    /// Goes on with the open until its next pause, usually after one file operation.
+    /// Continues the open until it next yields, usually after one file operation. Once the open is
+    /// done, records the recovered log for the checkers and schedules the first tick.
     pub(super) fn boot_step(&mut self, node: NodeId) {
         let mut outcome = self.call(node, Command::BootStep);
         let incarnation = self.machine(node).incarnation;
@@ -133,6 +134,7 @@ impl<M: Member> World<M> {
         let machine = self.machine(node);
         machine.state = ProcessState::Up;
         machine.failed_opens = 0;
+        // A member without background tasks blocks on its disk.
         if M::TASKS == 0 {
             machine.busy_until_us = now_us + took_us;
         }
@@ -154,7 +156,7 @@ impl<M: Member> World<M> {
     fn open_failed(&mut self, node: NodeId, error: &Error) {
         self.take_records(node);
         let blame = match Blame::of(&**error) {
-            // An open may fail if cached data was dropped meanwhile, but must not report corruption.
+            // Not the member's fault: it may have read cached data that never reached the disk.
             Blame::Member if self.machine(node).cache_misled_open => Blame::Fault,
             blame => blame,
         };
@@ -187,7 +189,7 @@ impl<M: Member> World<M> {
         machine.state = ProcessState::Down;
         machine.status = Default::default();
         machine.busy_until_us = 0;
-        // What the process's destructors still do must not reach the disk.
+        // Disconnect the disk first, so that the process's destructors can't write to it.
         machine.disk.kill();
         machine.process = Process::Off;
     }

@@ -1,5 +1,6 @@
-//! One machine of the simulated cluster: its disk, its clock and its process (one member), and the
-//! faults that are in force there. `power_cuts.rs` explains how a power cut is *armed*.
+//! One machine of the simulated cluster: its disk, its clock, its process (one member), and its
+//! active faults. The other files of `world` update these fields. A power cut is *armed* when the
+//! disk is set to trigger it at a later file operation (see `power_cuts.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,15 +26,15 @@ pub(super) struct Machine<M> {
     pub state: ProcessState,
     pub duty: Duty,
     pub status: Status,
-    /// Whether the member shows its log, so that the Raft checkers can look at it.
+    /// Whether `Member::contents` returns a log, which the Raft checkers need.
     pub shows_log: bool,
-    /// Which tasks have their next step in the queue.
+    /// For each background task: whether its next turn is in the world's event queue.
     pub due: [bool; TASKS_MAX],
-    /// The step of the plan whose power cut the disk will carry out at some operation.
+    /// The index of the plan step whose power cut is armed.
     pub armed_crash: Option<usize>,
-    /// Steps whose power cut is armed at a boot, one at each of the next boots.
+    /// The indexes of plan steps that cut the power during recovery. Each boot arms the next one.
     pub recovery_crashes: VecDeque<usize>,
-    /// The step whose power cut will be armed when this moment comes.
+    /// The index of a plan step whose power cut will be armed when this moment comes.
     pub waiting_crash: Option<(usize, Moment)>,
     /// The ids of the `full` steps in force. The disk has space again when the last one ends.
     pub full_steps: BTreeSet<u32>,
@@ -51,7 +52,8 @@ pub(super) struct Machine<M> {
     pub clock_ahead_ms: i64,
     /// The number of opens that failed in a row.
     pub failed_opens: u32,
-    /// The open that is under way may have read data from the cache that never reached the disk.
+    /// Since the boot, cached data was evicted that differed from the disk. The open may have read
+    /// it, so a failure of the open is not blamed on the member.
     pub cache_misled_open: bool,
     /// The disk has no pending writes: it is new, or its power was cut since the last boot.
     pub settled: bool,
@@ -149,7 +151,7 @@ impl<M> Machine<M> {
     }
 }
 
-/// The length of a tick of this member's clock, which may run faster or slower than simulated time.
+/// The length of this member's tick: the plan's, with a drift that is drawn from the seed.
 fn tick_us(plan: &Plan, id: NodeId) -> u64 {
     let tick_us = u64::from(plan.cluster.tick_ms) * 1000;
     let drift = plan.cluster.drift;

@@ -1,5 +1,5 @@
-//! The messages between members. The network ([`net`](super::net)) decides when and whether each
-//! one arrives.
+//! Carries messages between members. `send` asks the network ([`net`](super::net)) for a message's
+//! *fate* (whether and when it arrives) and queues it. The event loop then calls `deliver`.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub(super) struct Mail<W> {
     pub from: NodeId,
     pub to: NodeId,
     message: Arc<W>,
-    /// Counts the messages of the run.
+    /// Identifies the message in the trace. A duplicate has the same number.
     number: u64,
     /// The sender's incarnation: how often it had booted.
     from_incarnation: u64,
@@ -84,14 +84,15 @@ impl<M: Member> World<M> {
         } = mail;
         let kind = message.kind();
         let incarnation = self.machine(to).incarnation;
-        let is_for_earlier = mail
+        // The receiver has restarted since the sender last heard from it.
+        let is_stale = mail
             .to_incarnation
             .is_some_and(|known| known != incarnation);
         let why = if self.net.is_cut(from, to) {
             Some("partition")
         } else if !self.machine(to).is_up() {
             Some("down")
-        } else if is_for_earlier && self.options.mercy == Some(Mercy::NoOldAnswers) {
+        } else if is_stale && self.options.mercy == Some(Mercy::NoOldAnswers) {
             Some("old")
         } else {
             None
@@ -120,8 +121,8 @@ impl<M: Member> World<M> {
         self.record(None, dropped);
     }
 
-    /// The claim that a message makes, for the checkers. There is none if the sender shows no log
-    /// to compare it with.
+    /// What a message asserts about its sender, for the Raft checkers. They can verify that only if
+    /// the sender exposes its log to them.
     fn claim(&self, from: NodeId, to: NodeId, message: &M::Message) -> Claim {
         if self.machines[from.0 as usize - 1].shows_log {
             message.claim(from, to)

@@ -4,6 +4,9 @@
 //! The dispatcher (`World::dispatch`) handles one event after the other, from a queue ordered by
 //! simulated time: a message, a tick, a step of a disk job, a client's request, a fault. A member's
 //! process is a value that the dispatcher calls, and a kill drops it.
+//!
+//! A run starts in [`run`]. After the plan's duration the faults end (the cluster is *healed*), and
+//! the members must *converge* on one state. The first violation of an invariant stops the run.
 
 mod calls;
 mod clients;
@@ -63,8 +66,9 @@ enum SimEvent<W> {
     },
     /// Begins the step at this place in the plan.
     Step(usize),
+    /// A later part of a step that has begun, such as the end of a fault.
     Followup(Followup),
-    /// The operator tries again.
+    /// The simulated operator retries a request, such as a membership change.
     Admin(PendingAdmin),
     Heal,
     CheckConverged,
@@ -88,6 +92,7 @@ impl<W> SimEvent<W> {
 
 /// Carries out `plan` with members of this kind, on this thread.
 pub fn run<M: Member>(plan: &Plan, options: &RunOptions) -> RunReport {
+    // If a bug is planted in the engine, it is active as long as this guard lives.
     let _broken = options.mutant.and_then(|mutant| mutant.broken());
     let mut world = World::<M>::new(plan, options);
     world.run();
@@ -95,7 +100,7 @@ pub fn run<M: Member>(plan: &Plan, options: &RunOptions) -> RunReport {
 }
 
 pub(super) struct World<M: Member> {
-    /// The plan. What it leaves open is chosen on the way and written back, for the replay.
+    /// The plan. Choices made during the run, such as a fault's target, are written back into it.
     plan: Plan,
     options: RunOptions,
     now_us: u64,

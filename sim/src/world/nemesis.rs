@@ -4,8 +4,8 @@
 //! That is decided when the step begins, and written back into the plan: a replay then hits the
 //! same, even if other steps have been deleted.
 //!
-//! Each step returns a *note* for the trace: what it did, or why it was skipped. The longer ones
-//! are in `partitions.rs`, `power_cuts.rs` and `operator.rs`.
+//! Each step returns a *note* for the trace: what it did, or why it was skipped. The more complex
+//! steps are implemented in `partitions.rs`, `power_cuts.rs` and `operator.rs`.
 
 use afterimage_engine::NodeId;
 
@@ -27,8 +27,8 @@ pub(super) enum Followup {
     GiveUpWaiting { step_id: u32 },
 }
 
-const MS: u64 = 1000;
-/// Why a change is skipped after which the cluster could not go on.
+const US_PER_MS: u64 = 1000;
+/// The reason for skipping a step that would leave no quorum of voters with healthy disks.
 pub(super) const TOO_FEW: &str = "too few sound voters";
 
 impl<M: Member> World<M> {
@@ -135,12 +135,12 @@ impl<M: Member> World<M> {
             return format!("skip: n{node} is down");
         }
         self.end_process(node, TraceEvent::Killed);
-        self.boot_in(node, down_ms * MS);
+        self.boot_in(node, down_ms * US_PER_MS);
         format!("n{node}: killed")
     }
 
     fn pause(&mut self, node: NodeId, for_ms: u64) -> String {
-        let until_us = self.now_us + for_ms * MS;
+        let until_us = self.now_us + for_ms * US_PER_MS;
         let machine = self.machine(node);
         machine.paused_until_us = until_us.max(machine.paused_until_us);
         machine.pause_recorded = false;
@@ -181,14 +181,14 @@ impl<M: Member> World<M> {
     }
 
     pub(super) fn follow_up_in(&mut self, after_ms: u64, followup: Followup) {
-        self.queue_in(after_ms * MS, SimEvent::Followup(followup));
+        self.queue_in(after_ms * US_PER_MS, SimEvent::Followup(followup));
     }
 
     /// Chooses the file operation that the step aims at, if the plan left it open.
     fn choose_operation(&mut self, step_index: usize) {
         let draw = self.plan.draw_for(step_index);
         let observed_seconds = self.now_us * self.machines.len() as u64 / 1_000_000;
-        let (opening, pattern, nth) = match &mut self.plan.steps[step_index].action {
+        let (during_recovery, pattern, nth) = match &mut self.plan.steps[step_index].action {
             Action::Crash {
                 pattern,
                 nth,
@@ -199,7 +199,7 @@ impl<M: Member> World<M> {
             _ => return,
         };
         self.op_stats
-            .choose(opening, pattern, nth, draw, observed_seconds);
+            .choose(during_recovery, pattern, nth, draw, observed_seconds);
     }
 
     /// The node that the step aims at, written back into the plan.
@@ -262,14 +262,14 @@ mod tests {
         let plan = "plan 1\nscenario raft-3\ncluster heal=nobody\ns1 @500 kill n1\ns2 @700 heal";
         let report = run_fresh(&plan.parse().unwrap(), RunOptions::default());
         assert_eq!(report.verdict, Verdict::Pass, "{:?}", report.violation);
-        assert_eq!(report.simulated_us, 700 * MS);
+        assert_eq!(report.simulated_us, 700 * US_PER_MS);
     }
 
-    /// Whether the disk of member 1 has a limit after this time, and how slow it is.
+    /// Member 1's disk after `ms` milliseconds: (whether its space is limited, slowdown factor).
     fn disk_after(plan: &Plan, ms: u64) -> (bool, u64) {
         let mut world: World<Engine> = World::new(plan, &RunOptions::default());
         while let Some((time_us, event)) = world.queue.pop()
-            && time_us <= ms * MS
+            && time_us <= ms * US_PER_MS
         {
             world.now_us = time_us;
             world.dispatch(event);

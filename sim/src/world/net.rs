@@ -1,6 +1,6 @@
-//! The simulated network decides whether and when each message arrives. This follows from the
-//! plan's seed, the link and the message's number on that link. So if a fault is deleted from the
-//! plan, the others still hit the same messages.
+//! The simulated network. `mail.rs` asks it whether and when each message arrives. Random faults
+//! follow from the plan's seed, the link and the message's number on that link. So if a fault is
+//! deleted from the plan, the others still hit the same messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +12,7 @@ use crate::rng::{Ratio, hash};
 #[derive(Debug, Default)]
 pub(super) struct SimNet {
     seed: u64,
+    /// The plan's settings: fault rates, latency, and bandwidth in bytes per millisecond.
     net: Net,
     /// The number of messages sent so far on each link.
     sent: BTreeMap<Link, u64>,
@@ -38,7 +39,7 @@ struct Cut {
 /// What happens to a message.
 #[derive(Debug, Default)]
 pub(super) struct Fate {
-    /// The time until it arrives.
+    /// The time until it arrives. `None` if it is dropped.
     pub delay_us: Option<u64>,
     /// The time until its duplicate arrives.
     pub again_us: Option<u64>,
@@ -83,7 +84,8 @@ impl SimNet {
         self.losses.clear();
         self.net.corrupt = Ratio::NEVER;
         self.net.bandwidth = 0;
-        // No member can lead over links that take longer than an election timeout.
+        // `uneven` is the largest factor by which a link is slowed down. It is reset too: no member
+        // can lead over links that take longer than an election timeout.
         self.net.uneven = 1;
         let cuts = std::mem::take(&mut self.cuts).into_values();
         let links = cuts.flat_map(|cut| cut.links);
@@ -138,7 +140,7 @@ impl SimNet {
             || self.severed.contains(&link)
     }
 
-    /// Decides the fate of the next message on this link. `bytes` is its size.
+    /// Decides the fate of the next message on this link. The caller checks `is_cut` and `loses`.
     pub fn send(&mut self, now_us: u64, link: Link, bytes: u64) -> Fate {
         let (from, to) = link;
         let number = self.sent.entry(link).or_default();

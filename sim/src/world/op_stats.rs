@@ -1,14 +1,14 @@
-//! Counts which operations the members do on which kinds of files, so that a fault can aim at one
-//! such combination. All are equally likely to be chosen, however rare they are: a snapshot's
-//! rename is hit as often as the log's writes.
+//! Picks the target of a disk fault. The world calls `count` for each file operation, and `choose`
+//! when it sets a fault up. Each pair of operation and kind of file seen so far is equally likely,
+//! however rare it is: a snapshot's rename is hit as often as the log's writes.
 
 use std::collections::BTreeMap;
 
 use crate::disk::{OpKind, OpRecord, Pattern};
 
-/// In a plan, this name stands for one kind of file, which is drawn when the fault is armed.
+/// In a plan's pattern, such as `sync:?`, this file name leaves the kind of file to `choose`.
 const DRAWN: &str = "?";
-/// A fault hits one of the next operations of its kind: at most this one.
+/// A fault hits the `nth` matching operation from now. `choose` limits `nth` to this.
 const NTH_MAX: u64 = 8;
 
 /// The counts, by whether the member was opening its store, the operation, and the kind of file.
@@ -43,9 +43,9 @@ impl OpStats {
         self.0.entry(key).or_insert_with(new).count += 1;
     }
 
-    /// Replaces `?` with a kind of file, and chooses a kind of operation if the plan left it open.
-    /// Lowers `nth` to about the number of such operations in one second, so that the fault does
-    /// not wait long for a rare one. `observed_seconds` is the sum over all members.
+    /// Replaces `?` with a kind of file, by the random number `draw`, and chooses the operation if
+    /// the plan left it open. Caps `nth` at about the rate of such operations per second, so that
+    /// the fault does not wait long for a rare one. `observed_seconds` is summed over all members.
     pub fn choose(
         &self,
         opening: bool,

@@ -1,5 +1,5 @@
-//! The operator: asks leaders to change the membership or to hand over, and deals with nodes whose
-//! disk is lost.
+//! The simulated administrator of a cluster. It carries out the plan's steps that change the
+//! membership, transfer the leadership or lose a disk. A returned `String` is a note for the trace.
 //!
 //! The operator knows nothing of terms and logs. It asks a member that says it leads, which may be
 //! a leader that was deposed long ago. So a leader's consent proves nothing. The operator asks
@@ -21,7 +21,7 @@ use crate::trace::TraceEvent;
 
 /// The time between two attempts.
 const RETRY_US: u64 = 40_000;
-/// The time until a lost disk is replaced, if the node wrongly keeps its id.
+/// The time until a node returns with an empty disk, under the planted bug `ReusesIdentity`.
 const REPLACED_US: u64 = 500_000;
 
 /// An [`Action::Ask`] that has begun.
@@ -39,7 +39,7 @@ pub(super) struct PendingAdmin {
 
 /// The result of one attempt, with the step's note.
 enum Attempt {
-    /// The next one may succeed.
+    /// No leader agreed, or the change is not confirmed yet. Retried until the deadline.
     Failed,
     Agreed(String),
     /// The change is made, or the operator gives up.
@@ -105,7 +105,7 @@ impl<M: Member> World<M> {
             }
             Attempt::Agreed(_) | Attempt::Failed => {}
         }
-        // Whether a transfer succeeds can't be asked.
+        // A transfer is not repeated, because no answer of a leader would confirm it.
         if pending.agreed && pending.ask == Ask::Transfer {
             return;
         }
@@ -146,11 +146,11 @@ impl<M: Member> World<M> {
             }
             (Some(Ok(None)), _) => Attempt::Agreed(format!("n{leader} hands over to n{node}")),
             // These refusals mean that the change has already been made.
-            (Some(Err(Refused::IsMember(_))), Ask::AddLearner) => made(leader),
+            (Some(Err(Refused::IsMember(_))), Ask::AddLearner) => already_done(leader),
             (Some(Err(Refused::NotLearner(_))), Ask::Promote)
                 if self.has_as_voter(leader, node) =>
             {
-                made(leader)
+                already_done(leader)
             }
             (Some(Err(Refused::NotMember(_))), Ask::Remove) => self.finish_removal(pending, leader),
             (Some(Err(refused @ (Refused::LastVoter(_) | Refused::NotVoter(_)))), _) => {
@@ -175,11 +175,11 @@ impl<M: Member> World<M> {
             unreachable!("the step is an ask");
         };
         if !stop {
-            return made(leader);
+            return already_done(leader);
         }
         let model = self.recorder.model();
         let mut others = self.machines.iter().filter(|m| m.id != node);
-        // What a booting node believes is not known yet.
+        // A booting node's membership is not known yet.
         if others.any(|m| m.state == ProcessState::Booting || model.believes(m.id, node)) {
             return Attempt::Failed;
         }
@@ -216,7 +216,7 @@ impl<M: Member> World<M> {
         format!("n{node}: its disk is gone")
     }
 
-    /// Whether most voters have good disks, both with and without this node.
+    /// Whether a majority of the voters has healthy disks, both with and without this node.
     fn may_remove(&self, node: NodeId) -> bool {
         let model = self.recorder.model();
         let Some((_, membership)) = &model.members else {
@@ -234,6 +234,6 @@ impl<M: Member> World<M> {
 }
 
 /// The leader says that the change has already been made.
-fn made(leader: NodeId) -> Attempt {
+fn already_done(leader: NodeId) -> Attempt {
     Attempt::Over(format!("n{leader} says that it is done"))
 }

@@ -1,5 +1,5 @@
-//! Carries out the steps of a plan that cut links or lose messages: finds the links, and hands them
-//! to the network. Each returns a *note*, which tells the trace what the step did.
+//! Carries out, for `nemesis.rs`, the plan steps that cut links or drop messages. Each returns a
+//! *note* for the trace. A side such as "the leader" is replaced by IDs in the plan, for replays.
 
 use std::collections::BTreeSet;
 
@@ -95,7 +95,7 @@ impl<M: Member> World<M> {
         format!("{}: every {} is lost", names(&senders), kind.name())
     }
 
-    /// The members of one side of a partition; `None` if that side depends on a leader and there is
+    /// The members of one side. `None` for a ring or a bridge, or if it needs a leader and there is
     /// none.
     fn resolve_side(&self, side: Side) -> Option<Vec<NodeId>> {
         let leader = match side {

@@ -17,8 +17,8 @@ use crate::trace::TraceEvent;
 const DOWN_MS: u64 = 500;
 
 impl<M: Member> World<M> {
-    /// Cuts a member's power now, at its `nth` matching file operation, or at one that comes
-    /// `during` a later moment. Returns the step's note for the trace.
+    /// Cuts a member's power at its `nth` matching file operation, or now if `nth` is 0. With
+    /// `during`, counting starts at that moment. Returns the step's note for the trace.
     pub(super) fn crash(
         &mut self,
         step_index: usize,
@@ -106,6 +106,7 @@ impl<M: Member> World<M> {
     /// Cuts the power of a member, or finishes the cut if an armed one has already fired.
     /// `step_index` is the step of the plan that asked for it.
     pub(super) fn cut_power(&mut self, node: NodeId, step_index: Option<usize>) {
+        // The *fates* decide which unsynced writes survive.
         let fates = match step_index {
             _ if self.options.mercy == Some(Mercy::NothingLost) => Fates::KeepAll,
             Some(step_index) => self.plan.fates(step_index),
@@ -117,7 +118,7 @@ impl<M: Member> World<M> {
         machine
             .waiting_crash
             .take_if(|(waiting, _)| Some(*waiting) == step_index);
-        machine.settled = true;
+        machine.settled = true; // the disk has no unsynced writes now
         let mut down_ms = DOWN_MS;
         if let Some(index) = step_index
             && let Action::Crash {
@@ -126,6 +127,7 @@ impl<M: Member> World<M> {
                 ..
             } = &mut self.plan.steps[index].action
         {
+            // Write the outcome into the plan, so that a replay loses exactly the same writes.
             *keep = Some(report.keep.clone());
             down_ms = *planned_ms;
         }

@@ -22,6 +22,7 @@ pub(super) enum Command<M: Member> {
     Handle(Input<M::Message>),
     /// One step of a background task.
     Step(usize),
+    /// An operator's request: to change the membership, or to hand over the leadership.
     Operate(Operate),
     /// Read all contents back.
     Inspect,
@@ -48,10 +49,11 @@ pub(super) struct Outcome<M: Member> {
     pub error: Option<Error>,
     pub panic: Option<String>,
     pub outputs: Vec<Output<M::Message>>,
+    /// The background task can't go on for now, for example because the disk is full.
     pub is_stalled: bool,
     pub contents: Option<Contents>,
     pub answer: Option<Answer>,
-    /// `None` while the store is still being opened.
+    /// `None` while the store is still being opened, and after a panic.
     pub status: Option<Status>,
     /// Which background tasks have something to do.
     pub has_work: [bool; TASKS_MAX],

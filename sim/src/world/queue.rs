@@ -1,4 +1,5 @@
-//! The queue of the events to come, ordered by time and then by insertion.
+//! The simulation's event queue, ordered by simulated time. Ties go by order of insertion, which
+//! keeps runs deterministic.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,6 +1,6 @@
-//! When the steps of the plan begin. A plan written by hand (a story) may contain `await` steps:
-//! the steps after such a step wait until a member has done something. So the story has the same
-//! course whatever the latencies are.
+//! Schedules the steps of the plan; `nemesis.rs` carries them out. A hand-written plan may contain
+//! `await` steps. Each holds back all later steps until a member reaches a *milestone*, such as
+//! becoming leader. So the steps happen in the same order whatever the latencies are.
 
 use afterimage_engine::NodeId;
 
@@ -19,17 +19,17 @@ pub(super) struct Schedule {
 
 #[derive(Debug)]
 struct Awaited {
-    /// The place of the `await` step in the plan.
+    /// The index of the `await` step in the plan.
     step_index: usize,
     node: NodeId,
     milestone: Milestone,
-    /// How many more times it must happen.
+    /// How many more times the milestone must be reached.
     left: u64,
     since_us: u64,
 }
 
 impl<M: Member> World<M> {
-    /// Puts steps into the queue: from this one up to the next `await`.
+    /// Queues the steps from index `from` up to and including the next `await`.
     pub(super) fn queue_steps(&mut self, from: usize) {
         for (step_index, step) in self.plan.steps.iter().enumerate().skip(from) {
             let time_us = step.at_ms * 1000 + self.schedule.waited_us;
@@ -41,7 +41,8 @@ impl<M: Member> World<M> {
         }
     }
 
-    /// Begins an `await` step. It ends at once if there is nothing to wait for.
+    /// Begins an `await` step. It ends at once if no member matches its target (`node` is `None`),
+    /// or if the milestone already holds. Returns the step's note for the trace.
     pub(super) fn begin_await(&mut self, step_index: usize, node: Option<NodeId>) -> String {
         let Action::Await {
             until,
@@ -78,7 +79,7 @@ impl<M: Member> World<M> {
         format!("n{node}: awaited")
     }
 
-    /// Ends the wait if this event is the awaited one.
+    /// Called as an event is recorded. Ends the wait once the milestone was reached often enough.
     pub(super) fn watch_milestone(&mut self, node: Option<NodeId>, what: &TraceEvent) {
         let Some(awaited) = &mut self.schedule.awaited else {
             return;
@@ -92,7 +93,7 @@ impl<M: Member> World<M> {
         }
     }
 
-    /// Ends the wait of this step if it still waits: the event has not come in time.
+    /// The timeout of an `await` step: if the step is still waiting, the plan continues without it.
     pub(super) fn give_up_waiting(&mut self, step_id: u32) {
         if let Some(awaited) = &self.schedule.awaited
             && self.plan.steps[awaited.step_index].id == step_id

@@ -1,5 +1,5 @@
 //! Damages a store's files in ways that a power cut does not: flipped bits, overwritten sectors,
-//! and files that are cut, removed or renamed.
+//! and files that are truncated, removed or renamed. The tests then run `verify` and `repair`.
 
 use std::path::Path;
 
@@ -7,21 +7,21 @@ use afterimage_engine::fs::{FileExt, Fs};
 use afterimage_sim::disk::SimFs;
 use afterimage_sim::rng::SimRng;
 
-/// Does one to three kinds of damage, and describes them.
+/// Damages a random file, one to three times, and syncs the disk. Returns a description of each.
 pub fn damage(disk: &SimFs, rng: &mut SimRng) -> Vec<String> {
     let fs = disk.boot();
     let count = rng.between(1, 3);
-    let done = (0..count)
+    let descriptions = (0..count)
         .map(|_| damage_one_file(disk, &*fs, rng))
         .collect();
     disk.sync_all();
-    done
+    descriptions
 }
 
 fn damage_one_file(disk: &SimFs, fs: &dyn Fs, rng: &mut SimRng) -> String {
     let files = disk.cached_files();
-    let ours = |name: &&String| name.starts_with("raft/") && !name.ends_with("LOCK");
-    let names: Vec<&String> = files.keys().filter(ours).collect();
+    let is_store_file = |name: &&String| name.starts_with("raft/") && !name.ends_with("LOCK");
+    let names: Vec<&String> = files.keys().filter(is_store_file).collect();
     if names.is_empty() {
         return "nothing is there".to_owned();
     }
@@ -47,15 +47,15 @@ fn damage_one_file(disk: &SimFs, fs: &dyn Fs, rng: &mut SimRng) -> String {
             format!("renamed {name} to {to}")
         }
         3..5 => {
-            // A whole sector is lost, or shows what stands elsewhere.
+            // Fill a whole sector with zeros or garbage.
             let at = rng.below(len.max(1)) / 512 * 512;
-            let with = [0, 0xff, 0x5a][rng.below(3) as usize];
-            overwrite(fs, path, at, &[with; 512]);
+            let fill = [0, 0xff, 0x5a][rng.below(3) as usize];
+            overwrite(fs, path, at, &[fill; 512]);
             format!("overwrote {name} @{at}")
         }
         _ => {
             let at = match rng.below(3) {
-                0 => rng.below(512),
+                0 => rng.below(512), // in the header sector
                 _ => rng.below(len.max(1)),
             };
             let byte = files[name].get(at as usize).copied().unwrap_or(0);

@@ -24,7 +24,7 @@ pub fn options(segment_bytes: u64) -> Options {
     }
 }
 
-/// `salt` keeps the entropy of one open apart from that of another.
+/// Opens the store. Give each open another `salt`, so that it gets other random numbers.
 pub fn open_store(disk: &SimFs, salt: u64) -> Result<(Store, Report)> {
     let host = Host {
         fs: disk.boot(),
@@ -54,23 +54,24 @@ fn meta(term: u64, last: u64) -> SnapshotMeta {
     }
 }
 
-/// A disk after a history that this seed drew, and after a power cut or a kill.
+/// The disk after this seed's random history, which ends with a power cut or a kill.
 pub fn crashed(seed: u64) -> SimFs {
     let mut rng = SimRng::new(seed, "history");
     let disk = SimFs::new(seed);
-    let lives = rng.between(1, 3);
-    for life in 0..lives {
+    let boots = rng.between(1, 3);
+    for nth_boot in 0..boots {
         if rng.below(4) > 0 {
-            // A tail is torn between a write and its sync.
-            let (pattern, most) = *rng.pick(&[("*", 150), ("sync:log-*", 15), ("write:log-*", 15)]);
+            // Favour the log's writes and syncs, because a crash there can tear its tail.
+            let (pattern, nth_max) =
+                *rng.pick(&[("*", 150), ("sync:log-*", 15), ("write:log-*", 15)]);
             disk.arm_crash(CrashTrigger {
                 pattern: pattern.parse().expect("a pattern"),
-                nth: rng.between(1, most),
+                nth: rng.between(1, nth_max),
                 point: *rng.pick(&CrashPoint::ALL),
             });
         }
-        // It fails when the power goes.
-        if let Ok((store, report)) = open_store(&disk, (seed << 20) + (life << 16)) {
+        // Errors are expected: the armed crash may hit the open or the work.
+        if let Ok((store, report)) = open_store(&disk, (seed << 20) + (nth_boot << 16)) {
             let _ = work_at_random(&store, report.commit_hint.0, &mut rng);
         }
         if disk.crash_fired() || rng.below(3) > 0 {
@@ -83,15 +84,14 @@ pub fn crashed(seed: u64) -> SimFs {
     disk
 }
 
-/// `committed`: up to there nothing is replaced any more.
+/// Does up to 25 random operations. Entries up to `committed` are never replaced.
 fn work_at_random(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result<()> {
     let mut writer = store.writer();
     let mut cleaner = store.cleaner();
     let mut preallocator = store.preallocator();
     let mut hint_writer = store.hint_writer();
     let mut term = store.hard_state().term.0.max(1);
-    // Of ten appends in a life, so many are not synced.
-    let unsynced = *rng.pick(&[0, 0, 7, 10]);
+    let unsynced_in_ten = *rng.pick(&[0, 0, 7, 10]);
     for _ in 0..rng.between(1, 25) {
         let (first, last) = (store.first_index().0, store.last_index().0);
         let snapshot = store.snapshot().map_or(0, |s| s.last_index.0);
@@ -99,7 +99,7 @@ fn work_at_random(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result
         store.hint_commit(Index(committed));
         while hint_writer.step()? == Step::Ran {}
         match rng.below(12) {
-            0..6 if rng.below(10) < unsynced => {
+            0..6 if rng.below(10) < unsynced_in_ten => {
                 let entries = entries(store, last + 1, rng.between(1, 6), term);
                 store.submit_unsynced(entries)?;
             }
@@ -131,7 +131,7 @@ fn work_at_random(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result
                 let mut install = store.install(meta(term, upto));
                 install.push(0, vec![upto as u8; rng.below(2000) as usize], true);
                 while install.outcome().is_none() {
-                    // It waits for a sync at times.
+                    // An install may wait for the writer to sync the log.
                     drain(&mut writer)?;
                     install.step()?;
                 }

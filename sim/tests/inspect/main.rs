@@ -1,6 +1,7 @@
-//! The tools for directories (`engine::inspect`) against the engine itself: on
-//! whatever power cuts and rot leave behind, `verify` must say what an open then
-//! does, and `repair` must lead to a store that opens.
+//! Tests `engine::inspect` against the engine: `verify` must predict what an open does, and a
+//! repair must give a store that opens. `history::crashed(seed)` makes a disk after a random
+//! workload and a crash, and `damage` corrupts it. A problem either makes the open fail
+//! (`Refuses`), makes a later read fail (`Lurks`), or is fixed by the open (`Heals`).
 
 mod damage;
 mod history;
@@ -72,9 +73,10 @@ fn read(store: &Store) -> Result<Contents> {
     Ok(contents)
 }
 
-/// An open of a copy of the disk, and what can be read then.
+/// Opens a copy of the disk. Returns the result of that and, if it opened, of reading it all.
 fn open(disk: &SimFs) -> (Result<Report>, Option<Result<Contents>>) {
-    match open_store(&disk.fork(), 1 << 40) {
+    let salt = 1 << 40; // for random numbers that no earlier open has used
+    match open_store(&disk.fork(), salt) {
         Ok((store, report)) => (Ok(report), Some(read(&store))),
         Err(e) => (Err(e), None),
     }
@@ -153,19 +155,20 @@ fn repair(disk: &SimFs, backup: &str) -> Result<Repair> {
     Ok(repair)
 }
 
-/// A repair leads to a store that opens, is clean, and has lost what it said.
+/// Repairs a copy of the disk. Checks the backup, and that the store opens with only the announced
+/// loss. If no repair is possible, nothing may change.
 fn check_repair(disk: &SimFs, verified: &Verified, what: &str) -> Repair {
     let (before, contents) = open(disk);
-    let mended = disk.fork();
-    // What no sync had covered may go with the power whatever is mended.
-    mended.power_cut(&Fates::KeepAll);
+    let repaired = disk.fork();
+    // Make everything durable, so that the power cut below can lose only the repair's writes.
+    repaired.power_cut(&Fates::KeepAll);
     let files = |disk: &SimFs, dir: &str| {
         let mut files = disk.cached_files();
         files.retain(|name, _| name.starts_with(dir) && !name.ends_with("LOCK"));
         files.into_values().collect::<Vec<_>>()
     };
     let original = files(disk, "raft/");
-    let repair = repair(&mended, "/backup").expect("the disk is well");
+    let repair = repair(&repaired, "/backup").expect("the disk is well");
     let changes = !repair.actions.is_empty();
     assert_eq!(
         verified.is_clean(),
@@ -174,31 +177,31 @@ fn check_repair(disk: &SimFs, verified: &Verified, what: &str) -> Repair {
     );
     if !repair.is_possible() {
         assert_eq!(
-            files(&mended, "raft/"),
+            files(&repaired, "raft/"),
             original,
             "{what}: it changed something"
         );
         return repair;
     }
     assert_eq!(
-        files(&mended, "backup/"),
+        files(&repaired, "backup/"),
         original,
         "{what}: no true backup"
     );
-    // What was done is durable.
-    mended.power_cut(&Fates::Lose);
-    let after = check_verify(&mended, what);
+    // The repair must survive a power cut that loses everything unsynced.
+    repaired.power_cut(&Fates::Lose);
+    let after = check_verify(&repaired, what);
     assert_eq!(
         after.is_clean(),
         repair.unmended.is_empty(),
         "{what}: {repair:#?} {after:#?}"
     );
-    let (report, now) = open(&mended);
+    let (report, now) = open(&repaired);
     let report = report.unwrap_or_else(|e| panic!("{what}: {e} after {repair:#?}"));
     if let Some(loss) = &repair.loss {
         assert_eq!(report.last_index, loss.from.prev(), "{what}: {loss:?}");
     }
-    // What opens without a repair has the same content after it.
+    // If the store was readable before the repair, its contents must not change.
     if let (Ok(before), Some(Ok(contents)), Some(Ok(now))) = (&before, contents, &now) {
         assert_eq!(before.last_index, report.last_index, "{what}: {repair:#?}");
         assert_eq!(&contents, now, "{what}");
@@ -225,7 +228,7 @@ fn verify_says_what_an_open_does_after_any_crash() {
         }
         check_repair(&disk, &verified, &what);
     }
-    // Rare: a batch must be larger than a sector, and the cut fall into it.
+    // Torn tails are rare: the cut must hit the write of a batch that spans several sectors.
     assert!(torn >= 5, "{torn}");
 }
 
@@ -320,8 +323,8 @@ fn a_power_cut_in_a_repair_leaves_what_can_be_repaired() {
     assert!(cuts > 500, "{cuts}");
 }
 
-/// A snapshot that discarded the log is gone: what it discarded must not come
-/// back, and its state is nowhere else.
+/// If the snapshot is gone and the log lacks the entries that it covered, the data is lost for
+/// good. No repair may be offered.
 #[test]
 fn a_log_behind_a_lost_snapshot_is_not_mended() {
     let mut seen = 0;

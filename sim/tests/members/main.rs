@@ -1,12 +1,13 @@
-//! Tests the trait `Member` with small protocols that use only the public interface, each in a
-//! file. Their planted bugs show that the checkers work for them.
+//! Tests the trait `Member`, through which users run their own protocols in the simulator. Each
+//! module implements it using only the public interface. Bugs planted in these small protocols show
+//! that the checkers work for them.
 
 mod panics;
 mod primary_backup;
 mod raft;
 mod vault;
 
-/// Members that do something else in each run.
+/// A member that sends a global counter, so that two runs with the same seed differ.
 mod chance {
     use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -50,7 +51,7 @@ mod chance {
     }
 }
 
-/// A member that takes time and randomness from std, as most programs do.
+/// A member that takes time and randomness from std. The simulator must make both deterministic.
 mod ambient {
     use std::collections::hash_map::RandomState;
     use std::hash::BuildHasher;
@@ -106,7 +107,8 @@ mod ambient {
 
     #[test]
     fn time_and_randomness_of_std_are_those_of_the_run() {
-        // It answers no client, so it never converges. Runs that differ would be nondeterministic.
+        // The member answers no client, so `Converges` is the expected failure. Real time or real
+        // randomness would cause another verdict.
         let failure = Campaign::new().seeds(1).run::<Careless>().failure.unwrap();
         let verdict = Verdict::Fail(Invariant::Converges);
         assert_eq!(failure.verdict, verdict, "{failure}");

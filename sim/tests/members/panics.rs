@@ -1,4 +1,5 @@
-//! A member that panics when the simulation asks what its log holds.
+//! After each boot, the simulator reads a member's log with `Member::contents`. A panic there must
+//! be reported as a failure of the run. The member below does nothing else.
 
 use afterimage_sim::Campaign;
 use afterimage_sim::member::*;

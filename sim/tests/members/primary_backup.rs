@@ -1,5 +1,5 @@
-//! A protocol without elections as a `Member`: the first member is always the primary. It answers a
-//! client when all backups have synced the request.
+//! Tests that the simulator's `Member` trait also fits a protocol without elections. The first
+//! member is always the primary. It answers a client when all backups have synced the request.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ struct Replica {
     start: Start,
     journal: Journal<Command>,
     log: Vec<Command>,
-    /// What each backup has, as far as the primary knows.
+    /// The number of entries that each backup has acknowledged to the primary.
     backups: BTreeMap<NodeId, usize>,
     committed: usize,
     applied: usize,

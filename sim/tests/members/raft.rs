@@ -7,6 +7,7 @@ use afterimage_sim::Campaign;
 use afterimage_sim::member::*;
 use serde::{Deserialize, Serialize};
 
+/// The name of a planted bug: the journal is synced only on ticks, after messages have left.
 const LAZY: &str = "lazy";
 
 /// `last` and `prev` are the term and the index of an entry.
@@ -80,7 +81,7 @@ struct Raft<const SHOWS_LOG: bool> {
     role: Role,
     leader: Option<NodeId>,
     votes: BTreeSet<NodeId>,
-    /// How many entries of this leader's log each follower has.
+    /// The leader's estimate of how many of its entries each follower has. Appends start there.
     known: BTreeMap<NodeId, u64>,
     /// Until the next heartbeat or election.
     ticks_left: u32,
@@ -258,7 +259,7 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
         out.send(from, Message(self.term, answer));
     }
 
-    /// What a quorum has is committed, if its last entry is of this term.
+    /// Commits the highest index that a majority has, if that entry is from the current term.
     fn advance_commit(&mut self) {
         let mut all: Vec<u64> = self.known.values().copied().collect();
         all.push(self.log.len() as u64);
@@ -436,5 +437,6 @@ fn the_checkers_of_raft_see_a_late_sync_at_once() {
     let lazy = Campaign::new().mutant(LAZY);
     let seen = lazy.run::<Raft<true>>().failure.expect("it syncs too late");
     assert_eq!(seen.verdict.to_string(), "fail(persist-before-send)");
+    // It is found within the first seeds, and needs hardly any faults.
     assert!(seen.seed <= 2 && seen.plan.steps.len() <= 2, "{seen}");
 }

@@ -1,4 +1,5 @@
-//! Tests the hints with which a campaign names two common mistakes.
+//! Tests that a campaign diagnoses two common mistakes. It reruns a failure with one hazard turned
+//! off (a `Mercy`), and gives that hazard's hint if the run then passes.
 //!
 //! The protocol has two members. The *front* passes the clients' requests on to the *vault*, which
 //! stores them in a file, and passes the answers back. A *life* of a member lasts from one start to
@@ -32,7 +33,7 @@ struct Server {
     service: Service,
     /// The number of the last request that the front passed on.
     number: u64,
-    /// The clients that wait, by the number of their request.
+    /// The client and sequence number to reply to, for each forwarded request's `number`.
     waiting: BTreeMap<u64, (u64, u64)>,
 }
 
@@ -68,6 +69,7 @@ impl Member for Server {
         let file = if old.is_some() && start.has(TRUSTS_CACHE) {
             fs.open(path)?
         } else {
+            // After a failed sync, the bytes just read may be only in the cache: write a new file.
             match fs.unlink(new) {
                 Err(e) if e.kind() == ErrorKind::NotFound => {}
                 gone => gone?,
@@ -83,6 +85,7 @@ impl Member for Server {
             number: if start.has(NUMBERS_AGAIN) {
                 0
             } else {
+                // A random start, so that late answers to an earlier life match no new request.
                 start.host.env.random() >> 8
             },
             file,

@@ -1,5 +1,5 @@
-//! Translates between the model and the store. The model knows only terms and sizes; the bytes of
-//! each entry and snapshot follow from those.
+//! Converts between the real store's contents and the test's model of them (`expect.rs`). The model
+//! keeps only indexes, terms and sizes; the bytes of entries and snapshots are derived from those.
 
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::Store;
@@ -12,7 +12,7 @@ use crate::expect::{Found, Item, List, Snapshot, Vote};
 /// The model's number for a hard state without a vote.
 pub const NO_VOTE: u64 = 0;
 
-/// Reads all that the store holds, and checks every byte.
+/// Reads the whole store into the model's types. Panics if any data differs from the derived bytes.
 pub fn read(store: &Store) -> Result<Found, Error> {
     let mut items = Vec::new();
     for e in store.read_log(1000)? {

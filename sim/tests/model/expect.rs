@@ -1,7 +1,8 @@
-//! The model: what the store must hold, and what it may hold after a crash. It keeps the log as a
-//! plain list, in one *version* for each batch that is not durable yet.
+//! The model that this test compares the store with: `check_live` while it runs, `recovered` after
+//! a crash. It keeps the log as a plain list: the durable *version*, and one more version for each
+//! batch that is not durable yet. A batch is identified by the *ticket* that the store gave it.
 
-/// An entry; its data follows from these and its index.
+/// A log entry. Its data is derived from its term, size and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Item {
     pub term: u64,
@@ -47,7 +48,7 @@ pub struct Version {
     pub ticket: u64,
     pub log: List,
     pub vote: Vote,
-    /// The batch replaced what was there from here on.
+    /// The first index that the batch wrote or truncated.
     pub from: u64,
 }
 
@@ -59,7 +60,8 @@ pub struct Found {
     pub snapshot: Option<Snapshot>,
 }
 
-/// The promises. `versions[0]` is durable, the others are on their way.
+/// The expected state. `versions[0]` and `snapshot` are durable. Later versions, `save` and
+/// `install` are in progress, so a crash may keep or lose them.
 #[derive(Debug, Clone)]
 pub struct Expect {
     pub versions: Vec<Version>,
@@ -87,7 +89,7 @@ impl Expect {
         self.snapshot.map_or(0, |s| s.last)
     }
 
-    /// A batch was handed over.
+    /// Adds the version for a submitted batch, which replaces the log from the index `from` on.
     pub fn submit(&mut self, ticket: u64, from: u64, items: &[Item], vote: Option<Vote>) {
         let mut next = self.newest().clone();
         next.ticket = ticket;
@@ -122,7 +124,7 @@ impl Expect {
         self.snapshot = Some(install);
     }
 
-    /// While it runs, the store shows the newest of everything.
+    /// Checks a running store: it must show the newest version, durable or not.
     pub fn check_live(&self, found: &Found) -> Result<(), String> {
         let newest = self.newest();
         if found.vote != newest.vote {
@@ -134,11 +136,11 @@ impl Expect {
         if found.log.last() != newest.log.last().max(self.covered()) {
             return Err(format!("the log ends at {}", found.log.last()));
         }
-        self.check_starts(found)?;
+        self.check_no_gap_after_snapshot(found)?;
         check_is_part_of(&found.log, &newest.log)
     }
 
-    fn check_starts(&self, found: &Found) -> Result<(), String> {
+    fn check_no_gap_after_snapshot(&self, found: &Found) -> Result<(), String> {
         let covered = found.snapshot.map_or(0, |s| s.last);
         if found.log.base > covered {
             return Err(format!("the log begins behind {}", found.log.base));
@@ -149,7 +151,7 @@ impl Expect {
     /// Checks that an open has found one of the states that a crash may leave. From here on that
     /// state is expected.
     pub fn recovered(&mut self, found: &Found) -> Result<(), String> {
-        self.check_starts(found)?;
+        self.check_no_gap_after_snapshot(found)?;
         let newer = [self.save, self.install];
         let newer = newer
             .into_iter()
@@ -194,7 +196,7 @@ impl Expect {
 
     /// The first version of which the found log can be a prefix, cut to that prefix.
     fn find(&self, found: &Found) -> Result<Version, String> {
-        // What no batch on its way replaces must be there.
+        // Durable entries must survive up to here: no pending batch so far replaces them.
         let mut must = self.versions[0].log.last();
         let mut why = String::new();
         let covered = found.snapshot.map_or(0, |s| s.last);
@@ -226,7 +228,7 @@ impl Expect {
     }
 }
 
-/// Everything found is in the list, and where the list begins nothing is below.
+/// Checks that `found` does not start before `list`, and that each of its entries is in `list`.
 fn check_is_part_of(found: &List, list: &List) -> Result<(), String> {
     if found.base < list.base {
         return Err(format!("there is something at {}", found.base + 1));

@@ -1,10 +1,9 @@
-//! The engine's store against a plain list of entries.
+//! A model-based test: the engine's store must behave like a plain list of entries.
 //!
-//! Random batches, truncations, snapshots and installs, whose tasks take their
-//! steps in a random order; power cuts, kills and failing operations in any of
-//! them; power cuts in the recovery, and in the recovery after that. The model
-//! knows nothing of segments, files or events: only what was submitted, and
-//! which tickets the store said were durable.
+//! `ops.rs` draws batches, truncations, snapshots and installs, the order in which the store's
+//! tasks run, and faults: kills, failing operations, and power cuts, also during recovery. `rig.rs`
+//! runs them and compares the store with the model (`expect.rs`). The model knows only which
+//! batches were submitted, and which of them the store reported as durable.
 
 mod contents;
 mod expect;
@@ -17,15 +16,15 @@ use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, Test
 use ops::Op;
 use rig::Rig;
 
-/// Runs cases until one fails; what broke, and the shortest case that does.
-fn run(cases: u32, shrink: u32) -> Result<(), String> {
+/// Runs random cases until one fails. The error has the mismatch and the shrunk case.
+fn run(cases: u32, max_shrink_iters: u32) -> Result<(), String> {
     let config = Config {
         cases,
-        max_shrink_iters: shrink,
+        max_shrink_iters,
         failure_persistence: None,
         ..Config::default()
     };
-    // The same cases each time: a failure of the gate is one that can be repeated.
+    // The same cases each time, so that a failure in CI can be reproduced.
     let rng = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     let mut runner = TestRunner::new_with_rng(config, rng);
     let strategy = (ops::setup(), vec(ops::op(), 1..50));
@@ -58,7 +57,7 @@ mod planted {
 
     use super::*;
 
-    /// Tests the model itself: with this rule of the engine broken, one of so many cases must fail.
+    /// Tests the test: with this rule of the engine turned off, it must fail within `cases` cases.
     #[track_caller]
     fn check(rule: Rule, cases: u32) {
         let _broken = rule.broken();

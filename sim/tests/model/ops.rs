@@ -1,6 +1,6 @@
-//! What is done to the store, drawn by proptest. Numbers are relative to what
-//! the store holds at that moment, so that every sequence makes sense and any
-//! part of it can be left out.
+//! The random operations of the model test: proptest generates them, and `rig.rs` applies them to
+//! the store and the model. Positions are relative to the log's current end, so a sequence stays
+//! valid when shrinking removes parts of it.
 
 use afterimage_engine::store::Options;
 use afterimage_sim::disk::{CrashPoint, FaultKind, OpKind};
@@ -8,7 +8,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-/// Sizes of one case.
+/// The seed and the store's size options for one test case.
 #[derive(Debug, Clone)]
 pub struct Setup {
     pub seed: u64,
@@ -44,7 +44,7 @@ pub fn setup() -> impl Strategy<Value = Setup> {
         })
 }
 
-/// A power cut at the `nth` file operation from now.
+/// A power cut at the `nth` file operation from now. `fates` seeds the choice of what survives.
 #[derive(Debug, Clone)]
 pub struct Cut {
     pub nth: u64,
@@ -54,7 +54,7 @@ pub struct Cut {
 
 #[derive(Debug, Clone)]
 pub enum Op {
-    /// A batch that replaces the last `depth` entries, if it may.
+    /// Appends entries of these sizes, replacing up to `depth` of the last entries not yet applied.
     Append {
         depth: u64,
         sizes: Vec<usize>,
@@ -62,46 +62,49 @@ pub enum Op {
     Truncate {
         depth: u64,
     },
+    /// Raises the term by `later`, and votes for the node `vote` unless the term has a vote.
     HardState {
         later: u64,
         vote: u64,
     },
-    /// Of the state `back` entries before the durable end.
+    /// Saves a snapshot that ends `back` entries before the durable index.
     Save {
         back: u64,
         bytes: usize,
     },
-    /// Of a snapshot so far before (or behind) the end of the log.
+    /// Installs a snapshot at the last index plus `offset`. `agrees`: with the log's term there.
     Install {
         offset: i64,
         agrees: bool,
         bytes: usize,
     },
-    /// Some steps, each of a task that `order` chooses.
+    /// Runs this many steps of the store's tasks. `order` seeds the choice of each task.
     Run {
         steps: u32,
         order: u64,
     },
-    /// All steps of all tasks, in such an order.
+    /// Like `Run`, until the tasks have nothing left to do.
     Drain {
         order: u64,
     },
     Cut(Cut),
-    /// The process dies; its next opens are cut off so.
+    /// Kills the process and reopens the store. These power cuts interrupt the next recoveries.
     Kill {
         recovery: Vec<Cut>,
     },
-    /// The next recoveries are cut off.
+    /// Schedules a power cut in a later recovery.
     CutRecovery(Cut),
     Fail {
         kind: OpKind,
         nth: u64,
         fault: FaultKind,
     },
+    /// Limits the disk's free space, until `Space` lifts the limit.
     Full {
         bytes: u64,
     },
     Space,
+    /// Drops cached pages, so that reads come from the disk.
     Evict,
     Check,
 }

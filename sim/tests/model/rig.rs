@@ -1,5 +1,6 @@
-//! Carries out the operations of one case on a store on a simulated disk, and compares the store
-//! with the model ([`Expect`]). After each crash it opens the store again.
+//! The driver of the model-based test. `Rig::run` applies random operations (`ops.rs`) to a store
+//! on a simulated disk, and compares the store with the model ([`Expect`]). After each crash it
+//! reopens the store. An operation that does not fit the current state is skipped.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -16,8 +17,10 @@ use crate::expect::{Expect, Found, Item, Snapshot, Vote};
 use crate::ops::{Cut, Op};
 
 const DIR: &str = "/store";
-/// Steps of a drain; with a full disk the preallocator and the cleaner never rest.
+/// The step limit of `drain`: on a full disk the preallocator and the cleaner never finish.
 const STEPS_MAX: u64 = 3000;
+/// `drain` assumes that all tasks are idle after this many idle steps in a row.
+const IDLE_STEPS: u32 = 40;
 
 /// An open store, and the work that is in progress on it.
 struct Running {
@@ -33,15 +36,16 @@ pub struct Rig {
     options: Options,
     up: Option<Running>,
     expect: Expect,
-    /// What a state machine has applied is committed: nothing replaces it.
+    /// Entries up to this index count as committed, so no operation may replace them.
     applied: u64,
     term: u64,
     /// The seed that decides which unsynced writes survive the next power cut.
     fates: u64,
-    /// How the next opens are cut off, the last one first.
+    /// A stack of power cuts: each coming open arms one.
     recovery: Vec<Cut>,
-    /// Nothing is pending on the disk.
+    /// The disk has no unsynced writes.
     settled: bool,
+    /// A log of crashes and recoveries, for the failure message.
     story: String,
 }
 
@@ -76,7 +80,7 @@ impl Rig {
         self.end()
     }
 
-    /// Whatever came before, the store comes up and holds what it promised.
+    /// The final check: ends all faults, finishes the work, cuts the power, and compares again.
     fn end(&mut self) -> Checked {
         self.disk.limit_space(None);
         self.disk.disarm_fails();
@@ -152,7 +156,7 @@ impl Rig {
     }
 }
 
-/// What is submitted.
+/// Operations that submit work. `depth` and `back` count entries from the (durable) end of the log.
 impl Rig {
     /// The open store, if it may be given batches.
     fn writable(&self) -> Option<Store> {
@@ -230,7 +234,7 @@ impl Rig {
         if up.save.is_some() || upto <= self.expect.covered() || upto <= durable.base {
             return Ok(());
         }
-        // What is applied is committed, and no leader's snapshot contradicts it.
+        // Saving would commit `upto`, which the snapshot being installed might contradict.
         if self
             .expect
             .install
@@ -238,7 +242,7 @@ impl Rig {
         {
             return Ok(());
         }
-        // A snapshot is of what was applied, and that is durable here.
+        // The model must agree with the store that `upto` is durable.
         let Some(item) = self.expect.newest().log.get(upto) else {
             return Err(format!("{upto} is durable, but not in the log"));
         };
@@ -257,6 +261,7 @@ impl Rig {
         Ok(())
     }
 
+    /// The snapshot ends `offset` from the log's end. `agrees`: with the log's term there, if any.
     fn install(&mut self, offset: i64, agrees: bool, bytes: usize) -> Checked {
         let newest = &self.expect.newest().log;
         let last = newest.last().saturating_add_signed(offset).max(1);
@@ -284,20 +289,22 @@ impl Rig {
     }
 }
 
-/// One step after the other.
+/// Stepping the tasks, and crashing.
 impl Rig {
-    /// A step of one of the tasks; whether it did something.
+    /// Steps the task that the random number `draw` selects. Returns whether anything happened.
     fn step(&mut self, draw: u64) -> Result<bool, String> {
         let Some(up) = &mut self.up else {
             return Ok(false);
         };
+        const SAVE: u64 = 3;
+        const INSTALL: u64 = 4;
         let mut installed = false;
         let mut saved = None;
         let result = match draw % 5 {
             0 => up.tasks.writer.step(),
             1 => up.tasks.cleaner.step(),
             2 => up.tasks.preallocator.step(),
-            3 => match up.save.as_mut().map(Job::step) {
+            SAVE => match up.save.as_mut().map(Job::step) {
                 None => Ok(Step::Idle),
                 Some(None) => Ok(Step::Ran),
                 Some(Some(result)) => {
@@ -342,9 +349,9 @@ impl Rig {
                 let poisoned = self.up.as_ref().is_some_and(|up| up.store.is_poisoned());
                 if poisoned || !is_fault(&e) {
                     self.died(&e)?;
-                } else if draw % 5 == 3 {
+                } else if draw % 5 == SAVE {
                     self.expect.save = None;
-                } else if draw % 5 == 4 {
+                } else if draw % 5 == INSTALL {
                     self.expect.install = None;
                 }
                 Ok(true)
@@ -377,7 +384,7 @@ impl Rig {
             } else {
                 idle += 1;
             }
-            if idle == 40 {
+            if idle == IDLE_STEPS {
                 break;
             }
         }
@@ -405,7 +412,7 @@ impl Rig {
         self.note("power cut", &report.fates);
     }
 
-    /// The store failed by itself, and is opened again without a reboot.
+    /// Reopens the store after an error, keeping the page cache. The error must be an injected one.
     fn died(&mut self, error: &Error) -> Checked {
         self.note("died", &error.to_string());
         if !is_fault(error) {
@@ -459,7 +466,7 @@ impl Rig {
             };
             self.note("found", &found);
             if settled {
-                self.open_again(&before, &found)?;
+                self.check_interrupted_open(&before, &found)?;
             }
             self.expect.recovered(&found)?;
             self.applied = self.expect.covered();
@@ -474,7 +481,7 @@ impl Rig {
         }
     }
 
-    /// `None`: the power went.
+    /// `None`: the power was cut during the open.
     fn try_open(&mut self) -> Option<Result<Store, Error>> {
         let mut job = open_job(&self.disk, &self.env, &self.options);
         let result = loop {
@@ -491,7 +498,7 @@ impl Rig {
 
     /// Checks that the same is found if a power cut interrupts the open. `copy` is the disk from
     /// before the open.
-    fn open_again(&self, copy: &SimFs, found: &Found) -> Checked {
+    fn check_interrupted_open(&self, copy: &SimFs, found: &Found) -> Checked {
         let draw = hash(&[self.fates, self.env.count()]);
         let mut job = open_job(copy, &self.env, &self.options);
         for _ in 0..draw % 40 {
@@ -536,7 +543,7 @@ fn open_job(
     Store::open(host, Path::new(DIR), options.clone())
 }
 
-/// Whether a failing operation that we asked for is to blame.
+/// Whether an injected fault explains the error. `Poisoned` is assumed to follow from one.
 fn is_fault(error: &Error) -> bool {
     match error {
         Error::Io { source, .. } => is_injected(source),

@@ -1,4 +1,5 @@
-//! The directories that `reopen.rs` opens: one for each kind of state that a crash leaves.
+//! The directories that `reopen.rs` opens: one for each kind of state that a crash leaves. A `Rig`
+//! is a simulated disk with store options; `Rig::hinted` enables commit hints and trailing entries.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +21,8 @@ pub struct Crashed {
 /// A directory of each kind.
 pub fn crashed_dirs() -> Vec<Crashed> {
     let mut all = Vec::from(never_opened());
-    let mut add = |name, rig: Rig, live: fn(&Rig) -> Acked, end: fn(&Rig)| {
-        let acked = live(&rig);
+    let mut add = |name, rig: Rig, workload: fn(&Rig) -> Acked, end: fn(&Rig)| {
+        let acked = workload(&rig);
         end(&rig);
         all.push(Crashed { name, rig, acked });
     };
@@ -43,13 +44,13 @@ pub fn crashed_dirs() -> Vec<Crashed> {
         rig.disk.power_cut(&Fates::KeepAll);
         rig.rot("commit", 0);
     });
-    let told = Options {
+    let accepting = Options {
         accept_bad_slot: true,
         ..Rig::hinted().options
     };
-    add("a bad slot", Rig::with(told), used, |rig| {
+    add("a bad slot", Rig::with(accepting), used, |rig| {
         rig.disk.power_cut(&Fates::KeepAll);
-        // Only the newer one counts.
+        // Recovery reports only the newer of the hard state's two slots as bad, so find that one.
         let sector = (0..2).find(|&sector| {
             let rotten = rig.fork();
             rotten.rot("hardstate", sector);
@@ -75,7 +76,7 @@ fn never_opened() -> [Crashed; 2] {
     })
 }
 
-/// Whether there is a file of such a name.
+/// Whether the store has a file whose name has this prefix and suffix.
 fn has_file(rig: &Rig, start: &str, end: &str) -> bool {
     let files = rig.disk.cached_files();
     let mut names = files.keys().filter_map(|path| path.strip_prefix("raft/"));
@@ -93,7 +94,7 @@ fn abandon(store: Store) {
     }
     let unsynced: Vec<_> = (next..next + 6).map(|index| (7, index)).collect();
     submit(&store, &unsynced).unwrap();
-    // The write, and not the sync.
+    // Step the writer through its write, and stop before its sync.
     let mut writer = store.writer();
     while store.status().queued > 0 {
         assert_eq!(writer.step().unwrap(), Step::Ran);
@@ -104,7 +105,7 @@ fn abandon(store: Store) {
 fn used(rig: &Rig) -> Acked {
     let store = rig.open().unwrap();
     let mut acked = Acked::default();
-    // A new leader's entries hide the whole of the last segment.
+    // Entries are (term, index). Those of term 2 replace the whole last segment.
     let first = (1..=24).map(|index| (1, index));
     let then = (11..=18).map(|index| (2, index));
     let all: Vec<_> = first.chain(then).collect();
@@ -124,7 +125,7 @@ fn used(rig: &Rig) -> Acked {
     acked
 }
 
-/// A log that was discarded for a leader's snapshot, and begun anew behind it.
+/// A log that a leader's snapshot replaced, with two new entries after that snapshot.
 fn discarded(rig: &Rig) -> Acked {
     let store = rig.open().unwrap();
     let mut acked = Acked::default();
@@ -146,9 +147,9 @@ fn tear(rig: &Rig) {
     for seed in 0..1000 {
         let torn = rig.fork();
         torn.disk.power_cut(&Fates::Random(seed));
-        let keeps = has_file(&torn, "snapshot-", ".tmp") && has_file(&torn, "segment-", ".tmp");
+        let has_tmps = has_file(&torn, "snapshot-", ".tmp") && has_file(&torn, "segment-", ".tmp");
         let (_, report) = torn.opening().run().unwrap();
-        if keeps && report.ambiguous_tail && report.last_index > report.proven_index {
+        if has_tmps && report.ambiguous_tail && report.last_index > report.proven_index {
             rig.disk.power_cut(&Fates::Random(seed));
             return;
         }
@@ -156,7 +157,7 @@ fn tear(rig: &Rig) {
     panic!("no power cut tears the last write");
 }
 
-/// Otherwise the tests that use them would show less than they claim.
+/// Guards the fixtures: together they must contain every leftover that `reopen.rs` means to test.
 #[test]
 fn the_directories_hold_each_kind_of_leftover() {
     let mut kinds = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! One follower whose disk is full. The messages of its leader are made here.
+//! Tests a single follower whose disk is full. The test plays the leader.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -47,9 +47,9 @@ impl Follower {
         Follower { disk, node }
     }
 
-    /// Takes a message of the leader, and does everything that can be done now. Returns whether the
-    /// log waits for space.
-    fn take(&mut self, body: Body) -> bool {
+    /// Delivers a message from the leader, and steps all tasks until none makes progress. Returns
+    /// whether the writer is stalled on the full disk.
+    fn deliver(&mut self, body: Body) -> bool {
         let message = Message {
             from: LEADER,
             to: NodeId(2),
@@ -61,7 +61,7 @@ impl Follower {
         loop {
             let mut ran = false;
             for task in Task::ALL {
-                // One that found no space would try again for ever.
+                // A stalled task would retry forever.
                 if !stalled.contains(&task) {
                     match self.node.step(task).unwrap() {
                         Step::Ran => ran = true,
@@ -78,7 +78,7 @@ impl Follower {
 
     fn append(&mut self) -> bool {
         let last = self.node.store().last_index();
-        self.take(Body::Append {
+        self.deliver(Body::Append {
             prev_index: last,
             prev_term: Term(u64::from(last > Index(0))),
             commit: Index(0),
@@ -87,13 +87,13 @@ impl Follower {
     }
 }
 
-/// The first piece of a snapshot arrives late: the leader has found out meanwhile that it can send
-/// entries. It remains the leader, and no other piece comes.
+/// On a full disk, appends wait while a snapshot is being received. Here only its first piece ever
+/// arrives, and the leader stays the same. The follower must time out and resume its log.
 #[test]
 fn a_log_does_not_wait_for_a_snapshot_that_its_leader_has_given_up() {
     let mut follower = Follower::new();
-    while !follower.append() {}
-    follower.take(Body::Snapshot {
+    while !follower.append() {} // until the disk is full
+    follower.deliver(Body::Snapshot {
         meta: meta(1, 10_000),
         offset: 0,
         data: vec![5; 8000],
@@ -105,9 +105,10 @@ fn a_log_does_not_wait_for_a_snapshot_that_its_leader_has_given_up() {
     };
     assert!(follower.node.outputs().iter().any(asks), "it is stored");
     follower.disk.limit_space(None);
+    // Enough ticks for the transfer to time out.
     for round in 0..500 {
         follower.node.handle(Input::Tick).unwrap();
-        follower.take(Body::Heartbeat {
+        follower.deliver(Body::Heartbeat {
             commit: Index(0),
             round,
         });

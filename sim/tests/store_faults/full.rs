@@ -1,5 +1,9 @@
-//! A store that has filled its own disk recovers: it opens, a snapshot is saved, the log is purged
-//! up to it, and appends continue. For that it holds some space back, the *reserve*.
+//! Tests that a store recovers from filling its own disk: it opens, saves a snapshot, purges the
+//! log and appends again. For that it holds some space back in a file, the *reserve*.
+//!
+//! From `rig.rs`: a `Rig` is a simulated disk with store options (`Rig::new`: no reserve). `Acked`
+//! is what must survive. `drain` runs the writer, and returns `true` if it stalls on a full disk.
+//! Entries are given as (term, index).
 
 use afterimage_engine::Step;
 use afterimage_engine::raft::LogView;
@@ -20,9 +24,8 @@ fn fill(store: &Store, writer: &mut Writer, what: &str) {
     panic!("{what}: the disk is never full");
 }
 
-/// Four times, a store fills a disk of so many sectors, saves a snapshot, purges and appends again.
-/// It is killed `kills` more times before the save, and before the purge. The error says where it
-/// got stuck.
+/// In each of four rounds, a store fills the disk, saves a snapshot, purges and appends again. It
+/// is killed between these phases, `kills + 1` times each. The error says where it got stuck.
 fn fill_and_recover(sectors: u64, options: &Options, kills: usize) -> Result<(), String> {
     let rig = Rig::with(options.clone());
     rig.disk.limit_space(Some(sectors * 512));
@@ -71,7 +74,7 @@ fn fill_and_recover(sectors: u64, options: &Options, kills: usize) -> Result<(),
     Ok(())
 }
 
-/// Whatever size the disk has, to the sector.
+/// Tries each size in a range, so that the disk fills up at many different operations.
 #[test]
 fn a_log_that_has_filled_its_disk_is_purged_and_goes_on() {
     for sectors in 120..220 {
@@ -95,8 +98,8 @@ fn a_log_that_holds_nothing_back_is_stuck() {
     }
 }
 
-/// An unsynced batch finds the disk full right after its segment got a name. The process is killed
-/// while that is cleaned up, and the power fails during the next open.
+/// The disk fills up right after an unsynced batch has created a new segment. The process is killed
+/// while the cleaner removes that segment, and the power fails during the next open.
 #[test]
 fn a_segment_that_a_full_disk_cut_short_does_not_block_later_opens() {
     let mut cuts = 0;
@@ -139,8 +142,8 @@ fn a_segment_that_a_full_disk_cut_short_does_not_block_later_opens() {
     assert!(cuts > 200, "{cuts}");
 }
 
-/// An unsynced batch fills a new segment up to the end of the disk. What the next open finds of it
-/// is what every later open finds.
+/// An unsynced batch runs out of space in a new segment, and the process is killed at each step.
+/// The log that the next open finds must still be the same after a power cut.
 #[test]
 fn a_batch_that_met_a_full_disk_does_not_come_back_after_an_open_without_it() {
     for room in [512, 1024, 2048] {
@@ -173,7 +176,7 @@ fn a_batch_that_met_a_full_disk_does_not_come_back_after_an_open_without_it() {
     }
 }
 
-/// The reserve can't be cut for a snapshot at first.
+/// Shrinking the reserve to make room for a snapshot fails once. The next save must try again.
 #[test]
 fn a_reserve_that_could_not_be_lent_is_lent_the_next_time() {
     let rig = Rig::with(Options::default());
@@ -188,7 +191,7 @@ fn a_reserve_that_could_not_be_lent_is_lent_the_next_time() {
     assert!(save().unwrap());
 }
 
-/// A snapshot from a leader takes space from the reserve, and is given up after any of its steps.
+/// An install takes space from the reserve, and is dropped after each possible number of steps.
 #[test]
 fn a_snapshot_that_is_given_up_returns_what_it_took_from_the_reserve() {
     for steps in 0.. {

@@ -1,5 +1,7 @@
-//! One store on a simulated disk: single faults at single file operations, and
-//! what it may still promise after them.
+//! Injects single faults into one store on a simulated disk, and checks that acknowledged data
+//! survives. `Rig` (`rig.rs`) holds the disk: `rig.fail(pattern, n, fault)` fails the n-th matching
+//! operation, and `rig.cut()` loses all unsynced data. Entries are given as `(term, index)`.
+//! `drain` runs the writer, and returns whether it stalled for lack of space.
 
 mod crashed;
 mod follower;
@@ -19,7 +21,7 @@ use rig::{Rig, drain, install, submit, terms, write};
 
 #[test]
 fn a_directory_is_durable_in_its_parent_before_anything_is_promised() {
-    // The first open ends right before it is.
+    // The first open creates the directory, and then fails to sync its parent.
     let rig = Rig::new();
     rig.fail("sync_dir:.", 1, FaultKind::Eio);
     assert!(rig.open().is_err());
@@ -30,8 +32,8 @@ fn a_directory_is_durable_in_its_parent_before_anything_is_promised() {
     assert_eq!(terms(&rig.open().unwrap()), [1, 1]);
 }
 
-/// An install over a log of three entries has ended after its rename, so it is unknown which log
-/// counts. Checks that a fourth entry is not acknowledged, or else survives.
+/// To be called after a snapshot install over three entries stopped just after its rename, so the
+/// next open may discard the log. Checks that a fourth entry is not acknowledged, or else survives.
 fn check_next_append(rig: &Rig, store: Store, what: &str) {
     let acked = submit(&store, &[(1, 4)]).and_then(|_| drain(&mut store.writer()));
     let acked = acked.is_ok() && store.durable_index() == Index(4);
@@ -111,7 +113,7 @@ fn an_install_does_not_hold_the_space_that_the_writer_waits_for() {
     assert_eq!(store.durable_index(), Index(6));
 }
 
-/// The disk reports an error, and has created the file all the same.
+/// `EioDone`: the create returns an error, but the file exists.
 #[test]
 fn a_commit_hint_whose_file_is_there_after_an_error_is_written_in_the_end() {
     let rig = Rig::with(Options {
@@ -134,11 +136,11 @@ fn a_commit_hint_whose_file_is_there_after_an_error_is_written_in_the_end() {
     assert_eq!(report.commit_hint, Index(1));
 }
 
-/// The two slots are no copies of each other: a bad one may have held the vote,
-/// unless it is known to have been the older one.
+/// The hard state's two slots are written in turn, so a corrupt one may have held the latest vote.
+/// The open refuses it, unless it is known to be the older slot or `accept_bad_slot` is set.
 #[test]
 fn a_bad_slot_of_the_hard_state_is_refused_unless_told() {
-    for (slot, counts) in [(0, true), (1, false)] {
+    for (slot, must_refuse) in [(0, true), (1, false)] {
         let mut rig = Rig::new();
         drop(rig.open().unwrap());
         rig.disk.power_cut(&Fates::KeepAll);
@@ -150,7 +152,7 @@ fn a_bad_slot_of_the_hard_state_is_refused_unless_told() {
                 assert_eq!(offset, u64::from(slot) * 512);
                 assert_eq!(what, Corruption::HardStateSlot);
             }
-            Ok(_) if !counts => continue,
+            Ok(_) if !must_refuse => continue,
             other => panic!("slot {slot}: {other:?}"),
         }
         rig.disk.kill();
@@ -158,7 +160,7 @@ fn a_bad_slot_of_the_hard_state_is_refused_unless_told() {
         rig.options.accept_bad_slot = true;
         let (_store, report) = rig.opening().run().unwrap();
         assert!(report.bad_hard_state_slot, "slot {slot}");
-        // It has written it again.
+        // That open has rewritten the slot, so the option is no longer needed.
         rig.options.accept_bad_slot = false;
         assert!(rig.open().is_ok(), "slot {slot}");
     }

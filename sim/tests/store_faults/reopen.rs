@@ -1,5 +1,8 @@
-//! Opens of directories that a crash left, with a fault or a full disk at each of
-//! their operations.
+//! Opens directories that a crash left, with an I/O error or a full disk at each operation of the
+//! open. A failed open must not change what the next one recovers.
+//!
+//! A `Rig` is the fixture with the simulated disk. `told_faults` are those that return an error.
+//! `check_works` checks that a store has all acknowledged data, and can still be written.
 
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Report, Store};
@@ -9,7 +12,7 @@ use afterimage_sim::disk::FaultKind;
 use crate::crashed::crashed_dirs;
 use crate::rig::{Acked, Rig, check_works, drain, entry, submit, terms, told_faults, write};
 
-/// What an open comes to.
+/// The state that an open recovered.
 #[derive(Debug, PartialEq)]
 struct Found {
     terms: Vec<u64>,
@@ -33,8 +36,8 @@ fn found((store, report): &(Store, Report)) -> Found {
     }
 }
 
-/// What a failed sync left in the cache alone may go between any two steps of an open:
-/// then it fails, or takes it for a torn tail, and never for corruption.
+/// After a failed sync, some data is only in the page cache, and may be evicted between any two
+/// steps of an open. The open may then fail or see a torn tail, but must not report corruption.
 #[test]
 fn what_leaves_the_cache_during_an_open_is_no_corruption() {
     let rig = Rig::new();
@@ -57,7 +60,7 @@ fn what_leaves_the_cache_during_an_open_is_no_corruption() {
         let mut open = rig.opening();
         let early = (0..steps).find_map(|_| open.step());
         if early.is_some() {
-            break; // all of it was done before
+            break; // The open finished before the eviction: all steps were tried.
         }
         rig.disk.evict();
         match open.run() {
@@ -72,7 +75,7 @@ fn what_leaves_the_cache_during_an_open_is_no_corruption() {
     assert!(failed > 0 && cut > 0, "{failed} failed, {cut} cut");
 }
 
-/// An error says what the disk said, of a file: never that something is corrupt.
+/// If the open failed, it must be with an I/O error that matches `fault`, and names a path.
 fn check_error(opened: &Result<(Store, Report), Error>, fault: FaultKind, what: &str) {
     match opened {
         Ok(_) => {}
@@ -89,12 +92,12 @@ fn check_error(opened: &Result<(Store, Report), Error>, fault: FaultKind, what: 
 
 #[test]
 fn a_fault_at_any_operation_of_an_open_changes_nothing_for_the_next() {
-    let mut met = 0;
+    let mut faults_fired = 0;
     for crashed in crashed_dirs() {
-        let whole = crashed.rig.fork();
-        let before = whole.disk.op_count();
-        let expected = found(&whole.opening().run().unwrap());
-        let ops = whole.disk.op_count() - before;
+        let fault_free = crashed.rig.fork();
+        let before = fault_free.disk.op_count();
+        let expected = found(&fault_free.opening().run().unwrap());
+        let ops = fault_free.disk.op_count() - before;
         for fault in told_faults() {
             for nth in 1..=ops {
                 for evicts in [false, true] {
@@ -103,9 +106,9 @@ fn a_fault_at_any_operation_of_an_open_changes_nothing_for_the_next() {
                     rig.fail("*", nth, fault);
                     let opened = rig.opening().run();
                     if rig.disk.disarm_fails() > 0 {
-                        continue;
+                        continue; // The fault did not fire.
                     }
-                    met += 1;
+                    faults_fired += 1;
                     check_error(&opened, fault, &what);
                     let is_read_only = rig.disk.is_read_only();
                     drop(opened);
@@ -121,17 +124,17 @@ fn a_fault_at_any_operation_of_an_open_changes_nothing_for_the_next() {
             }
         }
     }
-    assert!(met > 2000, "{met}");
+    assert!(faults_fired > 2000, "{faults_fired}");
 }
 
-/// Every open fails a little later than the one before, in what that one left.
+/// Each open fails one operation later than the previous one, on the files that that one left.
 #[test]
 fn opens_that_fail_one_after_the_other_come_to_the_same() {
     for crashed in crashed_dirs() {
-        let whole = crashed.rig.fork();
-        let before = whole.disk.op_count();
-        let expected = found(&whole.opening().run().unwrap());
-        let ops = whole.disk.op_count() - before;
+        let fault_free = crashed.rig.fork();
+        let before = fault_free.disk.op_count();
+        let expected = found(&fault_free.opening().run().unwrap());
+        let ops = fault_free.disk.op_count() - before;
         for fault in [FaultKind::Enospc, FaultKind::Eio, FaultKind::EioDone] {
             let what = format!("{}, {fault}", crashed.name);
             let rig = crashed.rig.fork();
@@ -148,7 +151,7 @@ fn opens_that_fail_one_after_the_other_come_to_the_same() {
     }
 }
 
-/// An open on a disk that has room for so many sectors from the `nth` step on.
+/// Opens the store. From the `nth` step of the open on, the disk has only `sectors` free.
 fn open_full(rig: &Rig, nth: u64, sectors: u64) -> Result<(Store, Report), Error> {
     let mut opening = rig.opening();
     for _ in 1..nth {
@@ -172,7 +175,7 @@ fn an_open_on_a_full_disk_fails_clearly_or_waits_with_its_work() {
         for (nth, sectors) in at_each.chain(with_some) {
             let what = format!("{}, {sectors} sectors from step {nth} on", crashed.name);
             let rig = crashed.rig.fork();
-            // What is written through fails as a sync does, also for lack of space.
+            // A direct write that lacks space would count as a failed sync.
             rig.disk.direct_io(false);
             let mut opened = open_full(&rig, nth, sectors);
             let files = rig.disk.cached_files().len();
@@ -205,8 +208,8 @@ fn an_open_on_a_full_disk_fails_clearly_or_waits_with_its_work() {
     assert!(failed > 50 && waited > 50, "{failed} {waited}");
 }
 
-/// More is submitted than there is room for, and then there is room; whether it
-/// had to wait.
+/// Submits 30 entries to the nearly full disk, then lifts the limit and checks that they become
+/// durable. Returns whether the writer had to wait for space.
 fn waits_for_space(rig: &Rig, store: &Store, acked: &mut Acked, what: &str) -> bool {
     acked.check(store, what);
     let mut writer = store.writer();
@@ -218,7 +221,7 @@ fn waits_for_space(rig: &Rig, store: &Store, acked: &mut Acked, what: &str) -> b
     rig.disk.limit_space(None);
     assert!(!drain(&mut writer).unwrap(), "{what}");
     acked.log_is(store);
-    // Also what was found is durable by now, and not only what came behind it.
+    // The recovered entries must be durable by now, not only the new ones.
     let after = rig.fork();
     after.cut();
     acked.check(&after.open().unwrap(), what);

@@ -1,6 +1,6 @@
-//! What the tests share: a store on a simulated disk ([`Rig`]), a note of what it has acknowledged
-//! ([`Acked`]), and the checks that it still holds that. An entry is written as (term, index). A
-//! parameter `what` names the case in a failure.
+//! Shared by the store's fault tests. A test opens a store on a [`Rig`] (a simulated disk with
+//! options), notes in [`Acked`] what the store acknowledges, injects a fault, and checks that
+//! nothing acknowledged is lost. An entry is (term, index). `what` names the case in a failure.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,7 +22,7 @@ pub struct Rig {
 }
 
 impl Rig {
-    /// Nothing is held back for a full disk.
+    /// For a store that reserves no space for a full disk.
     pub fn new() -> Self {
         Rig::with(Options {
             reserve_bytes: 0,
@@ -30,7 +30,7 @@ impl Rig {
         })
     }
 
-    /// With small segments and chunks, whatever the options say of them.
+    /// Overrides the segment and chunk sizes with small ones.
     pub fn with(options: Options) -> Self {
         Rig {
             disk: SimFs::new(7),
@@ -104,13 +104,13 @@ impl Rig {
         assert!(self.disk.damage(&damage, 1).is_some());
     }
 
-    /// The power goes, and nothing of what is pending survives.
+    /// A power cut that loses everything unsynced.
     pub fn cut(&self) {
         self.disk.power_cut(&Fates::Lose);
     }
 
-    /// The process dies after a fault; where the filesystem went read-only, the
-    /// machine has to be started again.
+    /// Kills the process, and cuts the power if the filesystem went read-only. `evicts`: also drops
+    /// cached pages, so that reads show what a failed sync left on the disk.
     pub fn die(&self, evicts: bool) {
         self.disk.kill();
         if evicts {
@@ -143,7 +143,7 @@ pub fn write(store: &Store, entries: &[(u64, u64)]) {
     store.write_submitted();
 }
 
-/// Until there is nothing to do; `true` if it waits for space.
+/// Runs the writer until it stops. Returns `true` if it is stalled, waiting for space.
 pub fn drain(writer: &mut Writer) -> Result<bool, Error> {
     loop {
         match writer.step()? {
@@ -172,7 +172,7 @@ pub fn save(store: &Store, term: u64, last: u64) -> Result<bool, Error> {
         .run()
 }
 
-/// A state of so many pieces, which make a few chunks.
+/// A snapshot source that yields this many pieces of up to 300 nines.
 struct Pieces(u32);
 
 impl SnapshotSource for Pieces {
@@ -195,6 +195,7 @@ pub struct Acked {
 }
 
 impl Acked {
+    /// The entries from `index` on are about to be replaced, so they are no longer promised.
     pub fn replace_from(&mut self, index: u64) {
         self.terms.truncate(index as usize - 1);
     }
@@ -204,6 +205,7 @@ impl Acked {
         self.log_to(store, store.last_index());
     }
 
+    /// Notes the store's entries up to `last` as acknowledged.
     pub fn log_to(&mut self, store: &Store, last: Index) {
         self.terms.resize(last.0 as usize, 0);
         for i in store.first_index().0..=last.0 {
@@ -245,14 +247,14 @@ impl Acked {
     }
 }
 
-/// All of a store can be read.
+/// Reads the log and the snapshot, and checks their bytes.
 fn check_reads(store: &Store, what: &str) {
     for found in store.read_log(1000).unwrap() {
         assert_eq!(found, entry(found.term.0, found.index.0), "{what}");
     }
     if let Some((_, data)) = store.read_snapshot().unwrap() {
         let bytes = BTreeSet::from_iter(data);
-        // Nothing is mixed up: a saved one has nines, an installed one fives.
+        // The data is from one snapshot only: `save` writes nines, `install` fives.
         assert_eq!(bytes.len(), 1, "{what}: {bytes:?}");
     }
 }
@@ -263,7 +265,7 @@ pub fn check_works(rig: &Rig, store: Store, acked: &Acked, what: &str) {
     let mut acked = acked.clone();
     acked.check(&store, what);
     let mut writer = store.writer();
-    // Enough to roll.
+    // Enough entries to start a new segment, with a term (90) above the tests' own.
     for _ in 0..2 {
         let next = store.last_index().0 + 1;
         let entries: Vec<_> = (next..next + 8).map(|i| (90, i)).collect();
@@ -280,11 +282,11 @@ pub fn check_works(rig: &Rig, store: Store, acked: &Acked, what: &str) {
     assert!(save(&store, 90, last).unwrap(), "{what}");
     acked.snapshot_is(last);
     store.clean();
-    // Nothing is left lying about: not even what an open before left.
+    // No stray file remains, not even from an earlier process.
     let live = store.status().segments;
-    let is_kept = |name: &&String| !name.ends_with(".seg");
+    let is_not_segment = |name: &&String| !name.ends_with(".seg");
     let files = rig.disk.cached_files();
-    let others: Vec<_> = files.keys().filter(is_kept).collect();
+    let others: Vec<_> = files.keys().filter(is_not_segment).collect();
     let expected = [
         "raft/LOCK",
         "raft/commit",

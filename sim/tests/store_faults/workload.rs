@@ -1,5 +1,9 @@
 //! One fixed workload that uses everything a store does, with a fault, a full disk or a power cut
 //! at each of its file operations. What was acknowledged must survive.
+//!
+//! `Acked` is the model of what must survive. Before a request runs, the workload withdraws from it
+//! what the request may replace (`replace_from`, `asks`). Once the request is durable, it adds the
+//! result (`log_is`, `hard_state_is`, `snapshot_is`). An entry is written as (term, index).
 
 use afterimage_engine::Error;
 use afterimage_engine::raft::LogView;
@@ -31,7 +35,7 @@ impl<'a> Workload<'a> {
     fn write(&mut self, entries: &[(u64, u64)]) -> Result<(), Error> {
         submit(self.store, entries)?;
         self.acked.replace_from(entries[0].1);
-        self.drain()?;
+        self.run_writer()?;
         self.acked.log_is(self.store);
         self.clean()
     }
@@ -39,7 +43,7 @@ impl<'a> Workload<'a> {
     fn truncate(&mut self, from: u64) -> Result<(), Error> {
         self.store.truncate_suffix(Index(from))?;
         self.acked.replace_from(from);
-        self.drain()?;
+        self.run_writer()?;
         self.acked.log_is(self.store);
         self.clean()
     }
@@ -47,13 +51,14 @@ impl<'a> Workload<'a> {
     fn vote(&mut self, hard_state: HardState) -> Result<(), Error> {
         self.store.submit(Batch::from(hard_state))?;
         self.acked.asks(hard_state);
-        self.drain()?;
+        self.run_writer()?;
         self.acked.hard_state_is(hard_state);
         Ok(())
     }
 
     /// Runs the writer. If the disk is full and cleaning does not help, the limit is lifted.
-    fn drain(&mut self) -> Result<(), Error> {
+    fn run_writer(&mut self) -> Result<(), Error> {
+        // `drain` returns whether the writer waits for space.
         while drain(&mut self.tasks.writer)? {
             self.clean()?;
             if drain(&mut self.tasks.writer)? {
@@ -104,13 +109,12 @@ impl<'a> Workload<'a> {
 
     fn install(&mut self, term: u64, last: u64) -> Result<(), Error> {
         let mut install = install(self.store, term, last);
-        loop {
-            self.acked.replace_from(last + 1);
-            let step = install.step();
-            if false_if_full(step.map(|_| true))? && install.outcome().is_none() {
-                continue;
-            }
-            break;
+        self.acked.replace_from(last + 1);
+        while install.outcome().is_none() {
+            match install.step() {
+                Err(e) if e.is_no_space() => break,
+                step => step?,
+            };
         }
         if install.outcome().is_some() {
             self.acked.snapshot_is(last);
@@ -146,7 +150,7 @@ fn run_workload(store: &Store, disk: &SimFs, acked: &mut Acked) -> Result<(), Er
     work.vote(vote(5, 2))
 }
 
-/// A save or an install that finds the disk full changes nothing: the workload goes on without it.
+/// A save that finds the disk full changes nothing: the workload goes on without it.
 fn false_if_full(result: Result<bool, Error>) -> Result<bool, Error> {
     match result {
         Err(e) if e.is_no_space() => Ok(false),
@@ -176,6 +180,7 @@ fn a_fault_at_any_single_operation_breaks_no_promise() {
         let ops = operations(setup);
         assert!(ops >= 80, "{ops}");
         for fault in told_faults() {
+            let mut fired = 0;
             for nth in 1..=ops {
                 for evicts in [false, true] {
                     let rig = setup.fork();
@@ -187,6 +192,7 @@ fn a_fault_at_any_single_operation_breaks_no_promise() {
                     if rig.disk.disarm_fails() > 0 {
                         continue; // the fault did not occur
                     }
+                    fired += 1;
                     if rig.disk.is_read_only() {
                         rig.disk.kill();
                         assert!(rig.open().is_err(), "{what}");
@@ -196,13 +202,14 @@ fn a_fault_at_any_single_operation_breaks_no_promise() {
                     check_works(&rig, store, &acked, &what);
                 }
             }
+            assert!(fired > 0, "setup {i}: {fault} never occurred");
         }
     }
 }
 
-/// Nothing fails, and nothing is lost: the batch waits, a snapshot is not taken,
-/// and what nothing rests on is left out. (Not where appends are written through:
-/// there a full disk means what it means for a sync.)
+/// Once the store is open, a full disk only delays it: a batch waits, and a snapshot, a prepared
+/// segment or a commit hint is skipped. Direct I/O is left out, because there a failed write stops
+/// the store like a failed sync.
 #[test]
 fn a_disk_that_is_full_from_any_sector_on_stops_nobody_for_good() {
     for (i, setup) in [Rig::new(), Rig::hinted()].iter().enumerate() {
@@ -240,7 +247,7 @@ const LOGS: [&[u64]; 4] = [
     &[1, 1, 1, 1, 1, 1, 1, 1],
     &[1, 1, 1, 1, 1, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2],
     &[1, 1, 1, 1, 1, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 3, 3],
-    // Behind the snapshot.
+    // After the installed snapshot. The zeros stand for the entries that it covers.
     &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 4, 4],
 ];
 
@@ -259,7 +266,11 @@ fn check_is_no_mixture(store: &Store, what: &str) {
 /// time: what each attempt left is what the next one finds.
 fn open_through_cuts(rig: &Rig, seed: u64) -> Store {
     for nth in 1.. {
-        rig.arm_cut("*", nth, CrashPoint::ALL[(seed + nth) as usize % 3]);
+        rig.arm_cut(
+            "*",
+            nth,
+            CrashPoint::ALL[(seed + nth) as usize % CrashPoint::ALL.len()],
+        );
         let opened = rig.open();
         if !rig.disk.crash_fired() {
             rig.disk.disarm_crash();
@@ -300,6 +311,8 @@ fn a_power_cut_at_any_operation_and_in_each_open_after_it_breaks_no_promise() {
                 let again = open_through_cuts(&twin, seed);
                 assert_eq!(terms(&store), terms(&again), "{what}: opened through cuts");
                 assert_eq!(store.first_index(), again.first_index(), "{what}");
+                acked.check(&again, &what);
+                assert_eq!(store.hard_state(), again.hard_state(), "{what}");
                 assert_eq!(store.snapshot(), again.snapshot(), "{what}");
                 cuts += 1;
             }

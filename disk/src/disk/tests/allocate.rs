@@ -1,4 +1,7 @@
 //! Tests of the modes of `fallocate`: what a process reads, and what a power cut leaves.
+//!
+//! `Rig::after` runs a script on a new disk (syntax in `mod.rs`; `A9` is nine `A`s, `.9` nine
+//! zeros). `super::check` takes a script, contents that a power cut may leave, and impossible ones.
 
 use super::*;
 
@@ -24,32 +27,32 @@ fn what_a_process_reads_after_each() {
 
 #[test]
 fn moving_bytes_needs_whole_blocks_of_the_file() {
-    fn check(line: &str) {
+    fn assert_refused(line: &str) {
         let mut rig = Rig::after("create f; write f A9000");
         assert_eq!(rig.error_of(line), ErrorKind::InvalidInput, "{line}");
         assert_eq!(rig.cached(), "f=A9000");
     }
-    check("collapse f @0 100");
-    check("collapse f @100 4096");
-    check("collapse f @4096 8192");
-    check("insert f @12288 4096");
-    check("punch f @0 0");
+    assert_refused("collapse f @0 100");
+    assert_refused("collapse f @100 4096");
+    assert_refused("collapse f @4096 8192");
+    assert_refused("insert f @12288 4096");
+    assert_refused("punch f @0 0");
 }
 
-/// A hole persists sector by sector, unless it is one entry of a log.
+/// Like a truncation, a hole persists sector by sector, or atomically if there is a journal.
 #[test]
 fn a_hole_persists_like_a_cut() {
     let script = "create f; write f A8192; sync; punch f @0 8192";
     check(script, &["f=A8192", "f=.8192", "f=.512 A7680"], &["f="]);
-    let whole = "f=.4096 A4096";
+    let one_block = "f=.4096 A4096";
     for profile in [Profile::EXT4_ORDERED, Profile::XFS, Profile::BTRFS] {
         let rig = Rig::after_on(profile, script);
         let leaves = |content: &str| rig.can_leave(content);
         assert!(leaves("f=A8192") && leaves("f=.8192"), "{profile}");
-        assert!(!leaves(whole) && !leaves("f=.512 A7680"), "{profile}");
+        assert!(!leaves(one_block) && !leaves("f=.512 A7680"), "{profile}");
     }
     let synced = format!("{script}; sync f");
-    super::check(&synced, &["f=.8192"], &["f=A8192", whole]);
+    super::check(&synced, &["f=.8192"], &["f=A8192", one_block]);
 }
 
 #[test]
@@ -62,7 +65,7 @@ fn moved_bytes_persist_at_once_where_there_is_a_log() {
             let outcomes = rig.disk.outcomes(&[], 10).unwrap();
             assert_eq!(outcomes.len(), 2, "{profile} {line}");
             assert!(rig.can_leave(&moved), "{profile} {line}");
-            // The log is written for another file, and it also has this change.
+            // Syncing another file commits the journal, which includes this change.
             rig.run("create g; write g D9; sync g");
             let all = format!("{moved}; g=D9");
             assert_eq!(rig.left_by(&Fates::Lose), all, "{profile} {line}");
@@ -100,7 +103,7 @@ fn a_reserved_block_whose_data_survived_a_power_cut_is_overwritten_in_place() {
 #[test]
 fn a_reserved_block_shows_old_bytes_only_after_it_was_freed() {
     let old = "create old; write old O4096; create f; allocate f 4096; sync; unlink old; sync_dir";
-    let check = |script: &str, possible: bool| {
+    let check = |script: &str, may_show_old_bytes: bool| {
         let mut rig = Rig::after_on(Profile::EXT4_WRITEBACK, old);
         for line in script.split(';') {
             let fates = match line.trim() {
@@ -114,7 +117,7 @@ fn a_reserved_block_shows_old_bytes_only_after_it_was_freed() {
             rig.disk.power_cut(&fates);
             rig = Rig::on(rig.disk);
         }
-        assert_eq!(rig.can_leave("f=O4096"), possible, "{script}");
+        assert_eq!(rig.can_leave("f=O4096"), may_show_old_bytes, "{script}");
     };
     check("write f @0 A4096", false);
     for free in ["set_len f 0", "punch f @0 4096"] {

@@ -1,5 +1,8 @@
-//! Tests of crashes before, in the middle of and after an operation, and of the handles that are
-//! left.
+//! Tests of crashes before, in the middle of and after an operation, and of handles that outlive
+//! their process (an *incarnation*): they are *fenced*, so their operations fail.
+//!
+//! `mod.rs` has the script language and `Rig`, a disk with a process. `f=A600 .9` is a file of 600
+//! `A` and 9 zeros. `crash(pattern, n, point)` fires at the n-th operation that matches.
 
 use super::*;
 
@@ -41,8 +44,8 @@ fn a_crash_after_a_sync_loses_nothing_of_it() {
     }
 }
 
-/// The contents that different seeds of the disk leave, cached and durable, when the power is cut
-/// in the middle of an operation.
+/// Cuts the power in the middle of the operation after the `|`, with many seeds. Returns the
+/// distinct results, as "files in the cache / durable files".
 fn middles(script: &str, pattern: &str) -> Vec<String> {
     over_seeds(60, |rig| {
         let (before, after) = script.split_once('|').unwrap();
@@ -133,7 +136,6 @@ fn a_disk_without_power_does_not_boot() {
     rig.disk.boot();
 }
 
-/// A value whose destructor writes to the file.
 struct Flusher(Box<dyn File>);
 impl Drop for Flusher {
     fn drop(&mut self) {
@@ -183,6 +185,7 @@ fn handles_of_an_older_incarnation_change_nothing() {
         fs.lock(Path::new("LOCK")).unwrap();
         let fenced = rig.disk.take_ops();
         let fenced = fenced.iter().filter(|op| op.outcome == OpOutcome::Fenced);
+        // The three calls on `rig.fs`, and the flusher's write and sync.
         assert_eq!(fenced.count(), 5);
     }
 }

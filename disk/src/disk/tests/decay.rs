@@ -1,7 +1,9 @@
-//! Tests of damage without an error: bit rot, unreadable sectors, lost and misdirected writes.
+//! Tests of media damage: bit rot, unreadable sectors, lost and misdirected writes. `mod.rs`
+//! explains the scripts, and contents such as `f=A512 .512` (512 `A`, then 512 zeros).
 
 use super::*;
 
+/// A flipped bit. For `*` or `None`, `SimFs::damage` chooses by its second argument.
 fn rot(file: &str, sector: Option<u32>, bit: Option<u32>) -> Damage {
     Damage {
         kind: DamageKind::Rot,
@@ -18,7 +20,7 @@ fn unreadable(file: &str, sector: u32) -> Damage {
     }
 }
 
-/// Two durable sectors of `A`.
+/// A disk whose file `f` has two durable sectors of `A`.
 fn durable() -> Rig {
     Rig::after("create f; write f A1024; sync f; sync_dir")
 }
@@ -64,7 +66,7 @@ fn what_is_left_open_is_drawn_and_said() {
     for draw in 0..200 {
         let fork = rig.disk.fork();
         let drawn = fork.damage(&rot("*", None, None), draw).unwrap();
-        // The same damage again, with nothing left to draw, does the same.
+        // `drawn` names file, sector and bit, so another random number gives the same damage.
         let again = rig.disk.fork();
         assert_eq!(again.damage(&drawn, 99), Some(drawn.clone()));
         assert_eq!(again.image_hash(), fork.image_hash());

@@ -1,9 +1,11 @@
-//! Tests of the list of files, and of reading a file without its holes.
+//! Tests of `SimFs::entries`, which lists all paths, and `SimFs::extents`, which reads a file
+//! without its holes. `Rig::after` runs a script on a new disk; `mod.rs` has the syntax.
 
 use std::ops::ControlFlow;
 
 use super::*;
 
+/// The file's data as `(offset, bytes)`, in pieces of at most `max` bytes.
 fn extents(disk: &SimFs, path: &str, max: usize) -> Vec<(u64, Vec<u8>)> {
     let entries = disk.entries();
     let entry = entries.iter().find(|entry| entry.path == path).unwrap();
@@ -40,8 +42,8 @@ fn a_file_is_read_without_its_holes() {
         "create f; write f A1500; write f @5000 B100; allocate f 9000; write f @8000 .600",
     );
     let all = extents(&rig.disk, "f", usize::MAX);
-    let shown: Vec<(u64, usize)> = all.iter().map(|(at, bytes)| (*at, bytes.len())).collect();
-    assert_eq!(shown, [(0, 1536), (4608, 512)]);
+    let ranges: Vec<(u64, usize)> = all.iter().map(|(at, bytes)| (*at, bytes.len())).collect();
+    assert_eq!(ranges, [(0, 1536), (4608, 512)]); // whole sectors; written zeros are left out
     let mut file = vec![0; 9000];
     for (at, bytes) in extents(&rig.disk, "f", 512) {
         assert!(bytes.len() <= 512);
@@ -49,10 +51,10 @@ fn a_file_is_read_without_its_holes() {
     }
     assert_eq!(file, rig.disk.cached_files()["f"]);
     rig.run("set_len f 5050");
-    assert_eq!(extents(&rig.disk, "f", usize::MAX)[1].1.len(), 442);
+    assert_eq!(extents(&rig.disk, "f", usize::MAX)[1].1.len(), 5050 - 4608);
 }
 
-/// Two files of 64 GiB each that are almost completely holes.
+/// Two sparse files of 64 GiB. The loop would not finish if its cost depended on their length.
 #[test]
 fn a_huge_file_costs_what_is_written() {
     const HUGE: u64 = 64 << 30;

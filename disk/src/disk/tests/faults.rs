@@ -1,8 +1,10 @@
-//! Tests of injected errors, and of the usual errors of a filesystem.
+//! Tests of injected errors, and of the usual errors of a filesystem. `mod.rs` explains the
+//! scripts, and contents such as `f=A512 .512` (512 `A`, then 512 zeros). Its `check` takes a
+//! script, contents that a power cut may then leave, and contents that it must not leave.
 
 use super::*;
 
-/// The page of a failed sync is clean although it is not on the disk.
+/// After a failed sync, the cache considers the page written although it is not on the disk.
 #[test]
 fn after_a_failed_sync_the_next_one_succeeds_without_the_data() {
     let script = "create f; write f A512; sync f; sync_dir; write f @0 B512; write f C512
@@ -115,7 +117,7 @@ fn an_error_may_make_the_filesystem_read_only_until_the_power_is_off() {
         rig.run("sync; evict");
         assert_eq!(rig.cached(), cached);
     }
-    // Nothing of it reaches the disk, whatever the fates are.
+    // No unsynced change reaches the disk, even if the power cut is told to keep all.
     assert!(rig.disk.pending().is_empty());
     let predicted = rig.disk.outcome_hash(&Fates::KeepAll);
     let report = rig.disk.power_cut(&Fates::KeepAll);

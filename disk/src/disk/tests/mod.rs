@@ -10,8 +10,8 @@
 //! keep_len f @0 4096 | punch f @0 4096 | zero f @0 4096 | collapse f @0 4096
 //! insert f @0 4096 | open f | sync | fail_sync f | evict | kill (and boot)
 //! ```
-//! The files of a disk are written as `f=A5000 .10; g=`: a file of 5000 `A` and 10 zeros, and an
-//! empty file.
+//! A bare `sync` makes the whole disk durable at once; `sync_all` does so as an operation that can
+//! crash. Files are shown as `f=A5000 .10; g=`: 5000 `A` and 10 zeros, and an empty file.
 
 mod allocate;
 mod crash_points;
@@ -68,7 +68,7 @@ impl Rig {
         show(&self.disk.durable_files())
     }
 
-    /// The files that a power cut would leave.
+    /// The files that a power cut would leave. `fates` says which unsynced changes survive.
     fn left_by(&self, fates: &Fates) -> String {
         show(&files_after(&self.disk, fates))
     }
@@ -81,7 +81,7 @@ impl Rig {
         self.step(line).expect_err(line).kind()
     }
 
-    /// Carries out a line whose first operation of this pattern meets the fault, and reports it.
+    /// Runs `line` with `fault` at the first operation that matches `pattern`. It must fail.
     fn fail(&mut self, line: &str, pattern: &str, fault: FaultKind) {
         self.disk.arm_fail(fail(pattern, 1, fault));
         assert!(is_injected(&self.step(line).unwrap_err()), "{line}");
@@ -99,7 +99,7 @@ impl Rig {
         self.fs.open(Path::new(name)).unwrap()
     }
 
-    /// One operation.
+    /// Runs one operation of a script.
     fn step(&mut self, line: &str) -> io::Result<()> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let open = |name: &str| self.fs.open(Path::new(name));

@@ -1,10 +1,10 @@
-//! Tests of what a power cut leaves of names: of moved directories, hard links, files without a
-//! name.
+//! Tests of which names survive a power cut: moved directories, hard links, unnamed files. `mod.rs`
+//! explains the scripts; a bare `sync` makes everything before it durable.
 
 use super::*;
 
-/// Every path and what it leads to, sorted: `d/ f#2 s->f p| q~`. If a file has several names, `#`
-/// stands before their number.
+/// All paths, sorted. `d/` is a directory, `f#2` a file with two hard links, `s->f` a symbolic
+/// link, `p|` a FIFO, and `q~` a socket.
 fn tree(disk: &SimFs) -> String {
     let entries = disk.entries();
     let links = |id: u64| entries.iter().filter(|entry| entry.id == id).count();
@@ -48,7 +48,7 @@ fn a_directory_moves_with_all_that_is_in_it() {
         "c/ c/b/ c/b/f c/b/g",
     ];
     check(script, &old_or_new);
-    // The move changes the parent directory.
+    // The move changes the parent directory, so only a sync of the parent makes it durable.
     check(&format!("{script}; sync_dir c"), &old_or_new);
     check(
         &format!("{script}; sync_dir"),
@@ -162,7 +162,7 @@ fn links_fifos_and_sockets_are_names_like_others() {
             "t->d/f",
         ],
     );
-    // Two symbolic links to one path are two things.
+    // Unlike hard links, two symbolic links to one path are distinct: the rename takes effect.
     check(
         "symlink x s; symlink x t; sync; rename s t",
         &["s->x t->x", "t->x"],

@@ -1,8 +1,10 @@
-//! Tests of how the filesystems differ: each is a row of the table in `docs/crash-model.md`.
+//! Tests of how the filesystem profiles differ: each is a row of the table in
+//! `docs/crash-model.md`. In the notation of `mod.rs`, `f=A512 .100` is a file of 512 `A`s and 100
+//! zeros, and `write f @0 B512` writes at offset 0; without `@` it appends.
 
 use super::*;
 
-/// Checks which profiles may leave the content after the script.
+/// Asserts that a power cut after `script` can leave `content` on exactly the `expected` profiles.
 fn check(script: &str, content: &str, expected: &[&str]) {
     let possible = Profile::ALL.into_iter().filter(|profile| {
         let rig = Rig::after_on(*profile, script);
@@ -42,7 +44,7 @@ fn an_overwritten_range_is_torn() {
     check(script, "f=B1536 A6656", IN_PLACE);
     check(script, "f=A4096 B512 A3584", IN_PLACE);
     check(script, "f=A512 B512 A7168", &[WORST]);
-    // Each block has its own journal handle.
+    // Even with journaled data, each 4 KiB block is committed separately.
     check(script, "f=B4096 A4096", ALL_BUT_BTRFS);
 }
 
@@ -116,7 +118,7 @@ fn a_sync_of_a_file_that_grew_and_the_names_of_others() {
     let script = "create a; create f; sync; rename a b; write f A9000; sync f";
     check(script, "b=; f=A9000", EVERY);
     check(script, "a=; f=A9000", &[WORST, BTRFS]);
-    // None of these changes are in a log.
+    // An overwrite needs no journal commit unless data is journaled, so the rename stays pending.
     let overwritten = "create a; create f; write f A512; sync
                        rename a b; write f @0 B512; sync f";
     check(overwritten, "a=; f=B512", ALL_BUT_JOURNAL);
@@ -136,7 +138,7 @@ fn new_records_may_be_followed_by_old_ones() {
     check(script, "f=A20000", EVERY);
     check(script, "f=A6000", EVERY);
     check(script, "f=A6000 B9000", EVERY);
-    // If the cut was synced, the append may get the freed blocks back.
+    // If the truncation was synced, the append may reuse the freed blocks, with their old bytes.
     let synced = "create f; write f A20000; sync; set_len f 4096; sync f; write f B4096";
     check(synced, "f=A8192", &[WORST, WRITEBACK]);
 }

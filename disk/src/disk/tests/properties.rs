@@ -1,4 +1,8 @@
-//! Tests with random sequences of file operations: properties that always hold.
+//! Property tests of the simulated disk on random scripts (`mod.rs` has their syntax), followed by
+//! fixed scripts for rare cases. A `Rig` is a disk with a process that runs the script.
+//!
+//! `Fates` decide which pending (unsynced) effects survive a power cut. A `Keep` lists the
+//! survivors explicitly.
 
 use std::ops::ControlFlow;
 
@@ -6,8 +10,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Steps of the script language with only a few names, so that they collide. Steps that do not
-/// apply fail, and change nothing.
+/// One line of a script. There are only a few names, so that operations often hit the same file.
 fn step() -> impl Strategy<Value = String> {
     let name = prop::sample::select(vec!["a", "b", "c", "d/a", "d/b", "e/a"]);
     // These include directories.
@@ -55,8 +58,8 @@ fn profile() -> impl Strategy<Value = Profile> {
     prop::sample::select(Profile::ALL.to_vec())
 }
 
-/// Carries out those of the steps that apply.
-fn tried(profile: Profile, steps: &[String]) -> Rig {
+/// Runs the steps on a new disk. Errors, such as a write to a missing file, are ignored.
+fn run_steps(profile: Profile, steps: &[String]) -> Rig {
     let mut rig = Rig::on(SimFs::with_profile(1, profile));
     for line in steps {
         let _ = rig.step(line);
@@ -77,24 +80,24 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// A crash whose fates are written down and read again is the same crash.
+    /// The `Keep` in a crash's report, printed and parsed again, reproduces that crash.
     #[test]
     fn explicit_fates_reproduce_random_ones(
         profile in profile(),
         steps in prop::collection::vec(step(), 0..40),
         seed in any::<u64>(),
     ) {
-        let rig = tried(profile, &steps);
+        let rig = run_steps(profile, &steps);
         for fates in all_fates(seed) {
-            let (drawn, written) = (rig.disk.fork(), rig.disk.fork());
+            let (drawn, replayed) = (rig.disk.fork(), rig.disk.fork());
             let report = drawn.power_cut(&fates);
             let keep: Keep = report.keep.to_string().parse().unwrap();
             prop_assert_eq!(&keep, &report.keep);
-            let again = written.power_cut(&Fates::Explicit(keep));
+            let again = replayed.power_cut(&Fates::Explicit(keep));
             prop_assert_eq!(&again, &report);
-            prop_assert_eq!(drawn.durable_files(), written.durable_files());
-            prop_assert_eq!(drawn.image_hash(), written.image_hash());
-            prop_assert_eq!(drawn.cached_files(), written.cached_files());
+            prop_assert_eq!(drawn.durable_files(), replayed.durable_files());
+            prop_assert_eq!(drawn.image_hash(), replayed.image_hash());
+            prop_assert_eq!(drawn.cached_files(), replayed.cached_files());
             let unreported = after_cut(&rig.disk, &fates);
             prop_assert_eq!(drawn.durable_files(), unreported.durable_files());
             prop_assert_eq!(drawn.pending(), []);
@@ -102,7 +105,7 @@ proptest! {
         }
     }
 
-    /// The predictor knows the hash of every power cut.
+    /// The predictor computes the disk's hash after a power cut without carrying the cut out.
     #[test]
     fn the_predictor_knows_what_a_power_cut_leaves(
         profile in profile(),
@@ -110,7 +113,7 @@ proptest! {
         seed in any::<u64>(),
         subsets in prop::collection::vec(prop::collection::vec(any::<bool>(), 64), 4),
     ) {
-        let rig = tried(profile, &steps);
+        let rig = run_steps(profile, &steps);
         let mut predictor = rig.disk.predictor();
         prop_assert_eq!(predictor.units(), rig.disk.pending());
         let built = |fates: &Fates| after_cut(&rig.disk, fates).image_hash();
@@ -126,16 +129,16 @@ proptest! {
         }
     }
 
-    /// What a power cut leaves is among the contents that it can leave.
+    /// `can_leave` and `outcomes` both include the files that an actual power cut leaves.
     #[test]
     fn a_content_that_was_left_can_be_left(
         profile in profile(),
         steps in prop::collection::vec(step(), 0..20),
         subset in prop::collection::vec(any::<bool>(), 64),
     ) {
-        let disk = tried(profile, &steps).disk;
+        let disk = run_steps(profile, &steps).disk;
         let kept = disk.pending().into_iter().zip(subset.into_iter().cycle());
-        // Noise is not in the list of contents that can be left.
+        // Neither of them considers sectors of random garbage.
         let kept = kept.filter(|(unit, kept)| *kept && !matches!(unit.part, Part::Garbage(_)));
         let fork = after_cut(&disk, &Fates::Explicit(kept.map(|(unit, _)| unit).collect()));
         let left = fork.durable_files();
@@ -154,8 +157,8 @@ proptest! {
         others in prop::collection::vec(step(), 0..30),
         seed in any::<u64>(),
     ) {
-        let keep = tried(profile, &others).disk.power_cut(&Fates::Random(seed)).keep;
-        let disk = tried(profile, &steps).disk;
+        let keep = run_steps(profile, &others).disk.power_cut(&Fates::Random(seed)).keep;
+        let disk = run_steps(profile, &steps).disk;
         let pending = disk.pending();
         let report = disk.power_cut(&Fates::Explicit(keep));
         for unit in report.keep.units() {
@@ -171,7 +174,7 @@ proptest! {
         after_it in prop::collection::vec(step(), 0..20),
         seed in any::<u64>(),
     ) {
-        let mut rig = tried(profile, &before);
+        let mut rig = run_steps(profile, &before);
         rig.run("create safe; write safe S1500; sync safe; sync_dir");
         for line in &after_it {
             let _ = rig.step(line);
@@ -189,12 +192,12 @@ proptest! {
         profile in profile(),
         steps in prop::collection::vec(step(), 0..40),
     ) {
-        let disk = tried(profile, &steps).disk;
+        let disk = run_steps(profile, &steps).disk;
         if profile.log == Log::None {
             prop_assert_eq!(files_after(&disk, &Fates::Lose), disk.durable_files());
         }
-        let lied = steps.iter().any(|line| line.starts_with("fail_sync"));
-        if !lied {
+        let has_failed_sync = steps.iter().any(|line| line.starts_with("fail_sync"));
+        if !has_failed_sync {
             prop_assert_eq!(files_after(&disk, &Fates::KeepAll), disk.cached_files());
         }
     }
@@ -206,7 +209,7 @@ proptest! {
         more in prop::collection::vec(step(), 1..20),
         seed in any::<u64>(),
     ) {
-        let rig = tried(Profile::POSIX_WORST, &steps);
+        let rig = run_steps(Profile::POSIX_WORST, &steps);
         let before = (rig.disk.durable_files(), rig.disk.cached_files(), rig.disk.pending());
         let mut fork = Rig::on(rig.disk.fork());
         for line in &more {
@@ -223,7 +226,7 @@ proptest! {
         steps in prop::collection::vec(step(), 0..40),
         seed in any::<u64>(),
     ) {
-        let disk = tried(Profile::POSIX_WORST, &steps).disk;
+        let disk = run_steps(Profile::POSIX_WORST, &steps).disk;
         disk.power_cut(&Fates::Random(seed));
         let copy = copied_to_new_disk(&disk);
         prop_assert_eq!(copy.durable_files(), disk.durable_files());
@@ -231,7 +234,8 @@ proptest! {
     }
 }
 
-/// The random tests above find this about once in 40,000 cases.
+/// The hash is right when the old name of a renamed file is reused, or its directory removed. The
+/// random tests reach this about once in 40,000 cases.
 #[test]
 fn an_old_name_that_is_used_again_is_gone_before() {
     for steps in [
@@ -250,8 +254,8 @@ fn an_old_name_that_is_used_again_is_gone_before() {
     }
 }
 
-/// Bytes that were cut off are on the disk again, past the end of the file. The random tests find
-/// this about once in a million cases.
+/// Truncated bytes that remain on the disk, past the end of the file, must not affect the hash. The
+/// random tests reach this about once in a million cases.
 #[test]
 fn what_lies_behind_the_end_of_a_file_does_not_count() {
     let steps = "create c; write c A1674; sync_all; set_len c 0; fail_sync c; evict; sync c";
@@ -261,8 +265,8 @@ fn what_lies_behind_the_end_of_a_file_does_not_count() {
     assert_eq!(disk.outcome_hash(&Fates::Lose), fork.image_hash());
 }
 
-/// The log ends with the zeros, and has no length for them. The random tests find this about once
-/// in a million cases.
+/// The filesystem's journal may end with the zeroing, without the new file length. `can_leave` must
+/// allow that. The random tests reach this about once in a million cases.
 #[test]
 fn blocks_may_be_zeroed_as_the_last_thing_that_is_durable() {
     let steps = "create a; write a @2560 A1537; zero a @1 8191";
@@ -275,8 +279,8 @@ fn blocks_may_be_zeroed_as_the_last_thing_that_is_durable() {
     }
 }
 
-/// The write needs its length, but the hole that was made after it does not. The random tests find
-/// this about once in a million cases.
+/// The write can't survive without the new file length, but the hole punched after it can.
+/// `outcomes` must include that. The random tests reach this about once in a million cases.
 #[test]
 fn a_version_may_be_left_where_the_one_before_it_may_not() {
     let steps = "tmpfile a A1130; sync_all; write a A1431; punch a @1024 1025";
@@ -340,8 +344,8 @@ fn a_run_repeats() {
     assert_eq!(run(), run());
 }
 
-/// Random fates also lead to states that independent coins practically never produce: exactly one
-/// of many effects lost, and exactly one kept.
+/// Random fates also reach states that a coin toss per effect practically never would: exactly one
+/// effect lost, or exactly one kept. Here, 40 sectors are pending.
 #[test]
 fn random_fates_find_single_effects() {
     let rig = Rig::after("create f; write f A20480; sync f; sync_dir; write f @0 B20480");
@@ -357,8 +361,8 @@ fn random_fates_find_single_effects() {
     assert!(counts.iter().any(|(kept, _)| (10..30).contains(kept)));
 }
 
-/// The log ends before the write that the random fates chose for a sector. The version before it is
-/// a cut. The log has that cut, and it brings its length along.
+/// The random fates choose a write for a sector, but the filesystem's journal ends before it. The
+/// sector falls back to the truncation, which survives with its length. The report must list that.
 #[test]
 fn the_report_lists_what_survived_and_not_what_was_chosen() {
     let profile = Profile::EXT4_ORDERED;
@@ -368,9 +372,9 @@ fn the_report_lists_what_survived_and_not_what_was_chosen() {
     );
     rig.run("unlink c; create c; write b A512");
     for seed in 0..2000 {
-        let (drawn, written) = (rig.disk.fork(), rig.disk.fork());
+        let (drawn, replayed) = (rig.disk.fork(), rig.disk.fork());
         let report = drawn.power_cut(&Fates::Random(seed));
-        let again = written.power_cut(&Fates::Explicit(report.keep.clone()));
+        let again = replayed.power_cut(&Fates::Explicit(report.keep.clone()));
         assert_eq!(again, report, "seed {seed}");
     }
 }

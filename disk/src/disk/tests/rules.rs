@@ -1,7 +1,13 @@
 //! Tests of the rules of a power cut, which are numbered at the top of `disk/mod.rs`.
+//!
+//! `check(script, possible, impossible)` runs a script, and checks which files a power cut can and
+//! cannot leave. `f=A512 .188; g=` is a file of 512 `A` and 188 zeros, and an empty file; `""` is
+//! no file. `Rig::after` only runs the script. `tests/mod.rs` has the syntax of scripts.
 
 use super::*;
 
+/// Chooses what survives a power cut, in the syntax of `disk/keep.rs`: `3[1]#` keeps sector 1 and
+/// the new length of operation 3, and `2.1` is operation 1 of the second killed process.
 fn keeping(keep: &str) -> Fates {
     Fates::Explicit(keep.parse().unwrap())
 }
@@ -174,12 +180,12 @@ fn a_rename_across_directories_is_atomic() {
         &["d/a=A9", "a=A9; d/a=A9"],
         &["a=A9", ""],
     );
-    let both = ["a=A9", "a=A9; d/a=A9", ""];
-    check(&format!("{script}; sync_dir"), &["d/a=A9"], &both);
+    let impossible = ["a=A9", "a=A9; d/a=A9", ""];
+    check(&format!("{script}; sync_dir"), &["d/a=A9"], &impossible);
     check(
         &format!("{script}; sync_dir d; sync_dir"),
         &["d/a=A9"],
-        &both,
+        &impossible,
     );
 }
 

@@ -10,19 +10,18 @@ use crate::numbers::plural;
 #[derive(Debug)]
 pub struct Explored {
     pub counts: Counts,
-    /// Usual operations of stores that the workload did not do. They were not tested.
+    /// Common kinds of file operations that the workload never used, and so were not tested.
     pub not_covered: Vec<&'static str>,
     /// The simplest failure that was found.
     pub failure: Option<Failure>,
 }
 
 impl Explored {
-    /// Says what was covered, and what was not.
+    /// Ends a test: prints the coverage if the exploration passed.
     ///
     /// # Panics
     ///
-    /// If something was lost. The message has the missing sync, the trace, and how to
-    /// reproduce the failure.
+    /// If it found a failure. The message has the explanation, the trace, and a replay command.
     #[track_caller]
     pub fn assert(&self) {
         match &self.failure {
@@ -63,7 +62,7 @@ impl fmt::Display for Explored {
 /// A series of crashes after which the check failed.
 #[derive(Debug)]
 pub struct Failure {
-    /// What the check said.
+    /// The check's error message.
     pub what: String,
     /// Which syncs are missing, or why none helps. Only [`Explore::run`](super::Explore::run) finds
     /// it, for a single crash. Otherwise it is empty.

@@ -22,8 +22,8 @@ use subject::Subject;
 /// The result of a workload or a check.
 pub type Outcome = Result<(), Box<dyn Error + Send + Sync>>;
 
-/// An environment variable with crashes. If it is set, only these are carried out. The message of a
-/// failure says how to set it.
+/// If this environment variable is set, only the crashes that it lists are run. The message of a
+/// failure gives the value that reproduces it.
 const REPLAY: &str = "AFTERIMAGE_REPLAY";
 
 /// Explores a store of your own.
@@ -87,9 +87,9 @@ const REPLAY: &str = "AFTERIMAGE_REPLAY";
 /// after the crash. Because the check writes, the power is cut in the middle of it as well, and it
 /// runs again. What it wrote before does not count as acknowledged then.
 ///
-/// Both must do the same each time: no clock, no randomness, no threads that race. You can also
-/// acknowledge that something was only begun: an enum of `Begun(x)` and `Done(x)` tells the check
-/// what *may* be there.
+/// Workload and check must be deterministic: no clock, no randomness, no racing threads. You can
+/// also acknowledge that something was only begun: an enum of `Begun(x)` and `Done(x)` tells the
+/// check what *may* be there.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Explore {
     bounds: Bounds,
@@ -113,12 +113,12 @@ impl<A: fmt::Debug> Acks<A> {
 }
 
 impl Explore {
-    /// Level 3, two crashes in a row, on a disk that does all that POSIX permits.
+    /// The defaults: `Level::Torn`, two crashes in a row, and the worst disk that POSIX permits.
     pub fn new() -> Self {
         Explore::default()
     }
 
-    /// Which choices of what persists are tried.
+    /// How many of the disk states that each power cut may leave are tried.
     pub fn level(mut self, level: Level) -> Self {
         self.bounds.level = level;
         self
@@ -153,8 +153,8 @@ impl Explore {
         self.explore(&Closures::new(workload, check), None)
     }
 
-    /// Runs `workload`, and `check` after random crashes, one series of them for each of this many
-    /// seeds. This is for workloads that are too long to be explored.
+    /// Like `run`, but tries only `seeds` random series of crashes. This is for workloads that are
+    /// too long to be explored exhaustively.
     pub fn run_seeds<A, W, C>(&self, seeds: u64, workload: W, check: C) -> Explored
     where
         A: Clone + fmt::Debug + Send + Sync,

@@ -1,4 +1,5 @@
-//! Calls the workload and the check that a test provides for its store.
+//! Calls the two closures that a user passes to `Explore`. The *workload* uses the store, and
+//! *acknowledges* each write that must be durable. The *check* looks for these after a crash.
 //!
 //! The trait [`Store`] hides their types, so that the code that explores a store is compiled once,
 //! and not again for each test.
@@ -19,13 +20,13 @@ use crate::std_fs::on;
 /// A store under test. An error is what the workload or the check returned, or the message of its
 /// panic.
 pub trait Store: Sync {
-    /// Uses the store once. Returns what was acknowledged.
+    /// Runs the workload once. Returns its acknowledgements and its result.
     fn work(&self, fs: Arc<dyn Fs>, recorders: Recorders) -> (Acked, Result<(), String>);
-    /// Looks for what was acknowledged, on a disk that a crash left.
+    /// Runs the check on a disk that a crash left.
     fn check(&self, fs: Arc<dyn Fs>, acked: Acked) -> Result<(), String>;
 }
 
-/// A run of the workload, and how many of its acknowledgements count.
+/// Refers to the first `count` acknowledgements in `Closures::runs[run]`, without their type.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Acked {
     run: usize,
@@ -33,7 +34,7 @@ pub struct Acked {
 }
 
 impl Acked {
-    /// Only this many of them.
+    /// Only the first `count` acknowledgements: those made before a crash point.
     pub fn first(self, count: usize) -> Self {
         Acked { count, ..self }
     }
@@ -86,7 +87,7 @@ where
     }
 }
 
-/// Calls `closure`, with `std_fs` on `fs`.
+/// Calls `closure` with the module `std_fs` redirected to `fs`. A panic becomes an error.
 fn call(fs: &Arc<dyn Fs>, closure: &mut dyn FnMut() -> Outcome) -> Result<(), String> {
     panics::caught(|| on(fs.clone(), closure))?.map_err(|error| error.to_string())
 }
@@ -97,7 +98,8 @@ fn on<T>(_: Arc<dyn Fs>, work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// What records a run of the workload.
+/// Where acknowledgements are recorded: as a counter on the `disk`, and optionally in a readable
+/// trace (`story`) and in a recording for `explain` (`tape`).
 #[derive(Debug, Clone)]
 pub struct Recorders {
     pub disk: SimFs,
@@ -106,7 +108,7 @@ pub struct Recorders {
 }
 
 impl Recorders {
-    /// Only marks the disk with the number of acknowledgements.
+    /// Records neither a trace nor a tape.
     pub fn only_mark(disk: &SimFs) -> Self {
         Recorders {
             disk: disk.clone(),

@@ -1,4 +1,5 @@
-//! The text form of a series of crashes, and the trace of a run with these crashes.
+//! Helps `subject.rs` to report and replay a failure: the text form of a series of crashes, and
+//! `Story`, the readable trace of a run with these crashes.
 //!
 //! ```text
 //! crashes = crash *(" " crash)
@@ -7,8 +8,8 @@
 //! ```
 //! The crash comes right before the mutating file operation with this number. Each process
 //! counts from 1. `keep` lists the unsynced changes that survive; its syntax is in
-//! `disk/keep.rs`. So `4:2#,3 1:none` cuts the power before the workload's fourth operation,
-//! and in the recovery before the first.
+//! `disk/keep.rs`. So `4:2#,3 1:none` cuts the power before the workload's fourth operation, and
+//! again before the first operation of the recovery.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ pub(super) fn format_crashes(crashes: &[(Place, End)]) -> String {
     crashes.collect::<Vec<_>>().join(" ")
 }
 
-/// Reads the text form. It does not say which operations the numbers stand for.
+/// Parses the text form. The text has only operation numbers, so each `Place::op` is `None`.
 pub(super) fn parse_crashes(text: &str) -> Result<Vec<(Place, End)>, String> {
     let crash = |word: &str| {
         let (place, end) = word

@@ -1,4 +1,8 @@
-//! Runs the store of a test for the search: its workload, and its check after each crash.
+//! Connects a user's store (a workload and a check) to the crash search. `mod.rs` first calls
+//! `run_workload` for the crash points. The search calls `recover` on each crash state. If that
+//! fails, `failure` shrinks the crashes and `explain` looks for the missing sync.
+//!
+//! A crash is a `(Place, End)`: where it happens, and whether it is a kill or a power cut.
 
 use std::mem;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -37,8 +41,8 @@ impl<'a> Subject<'a> {
         SimFs::with_profile(1, self.explore.profile)
     }
 
-    /// Runs the workload, and returns its crash points. The promise of a point is the number of
-    /// acknowledgements that were given by then.
+    /// Runs the workload, and returns its crash points. Each point's `promised` is the number of
+    /// acknowledgements that the workload had given by then.
     pub fn run_workload(&mut self) -> Result<Vec<Point<usize>>, Failure> {
         let disk = self.disk();
         disk.capture(true);
@@ -72,8 +76,8 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Tries a random crash, and perhaps another one in the check. Returns the crashes if the check
-    /// failed after them.
+    /// Crashes at a random point of the workload, then of each check, up to `depth` crashes in all.
+    /// Returns the crashes if a check failed.
     fn try_random_crashes(
         &self,
         of_workload: &[Point<usize>],
@@ -109,7 +113,8 @@ impl<'a> Subject<'a> {
         None
     }
 
-    /// The failure after these crashes, with as few surviving changes as it needs.
+    /// Builds the report of a failure. First it shrinks the power cuts: each surviving unsynced
+    /// change is dropped if the check still fails without it.
     pub fn failure(&self, mut crashes: Vec<(Place, End)>) -> Failure {
         for n in 0..crashes.len() {
             let End::Cut(keep) = crashes[n].1.clone() else {
@@ -120,12 +125,12 @@ impl<'a> Subject<'a> {
                 if let End::Cut(keep) = &mut crashes[n].1 {
                     keep.remove(unit);
                 }
-                if self.carry_out(&crashes).failure.is_none() {
+                if self.run_crashes(&crashes).failure.is_none() {
                     crashes[n].1 = before;
                 }
             }
         }
-        let last_run = self.carry_out(&crashes);
+        let last_run = self.run_crashes(&crashes);
         Failure {
             what: last_run.failure.unwrap_or_else(|| {
                 "the workload does not do the same each time: this passes when it is told again"
@@ -145,7 +150,7 @@ impl<'a> Subject<'a> {
             tape: Some(tape.clone()),
             ..Recorders::only_mark(&disk)
         };
-        // The workload succeeded before.
+        // The result is ignored: the workload already succeeded in `run_workload`.
         let _ = self.store.work(Arc::new(tape.clone()), recorders);
         tape.take()
     }
@@ -169,14 +174,14 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Carries out the crashes in the environment variable, if it is set.
+    /// Replays the crashes in the environment variable named by `REPLAY`. `None` if it is not set.
     pub fn replay(&self) -> Option<Explored> {
         let text = std::env::var(REPLAY).ok()?;
         let crashes = match story::parse_crashes(&text) {
             Ok(crashes) => crashes,
             Err(what) => panic!("{REPLAY}={text}: {what}"),
         };
-        let run = self.carry_out(&crashes);
+        let run = self.run_crashes(&crashes);
         // The user asked for a replay in order to read it, so it is printed even if nothing fails.
         print!("{}", run.trace);
         let failure = run.failure.map(|what| Failure {
@@ -192,8 +197,8 @@ impl<'a> Subject<'a> {
         })
     }
 
-    /// Runs the workload with these crashes.
-    fn carry_out(&self, crashes: &[(Place, End)]) -> CrashedRun {
+    /// Runs the workload with these crashes, and the check after each of them.
+    fn run_crashes(&self, crashes: &[(Place, End)]) -> CrashedRun {
         let disk = self.disk();
         disk.record_ops(true);
         let story = Arc::new(Mutex::new(Story::default()));
@@ -258,7 +263,8 @@ impl SystemUnderTest for Subject<'_> {
     }
 }
 
-/// The crash points that the disk has captured. `promised`: what was promised at a mark.
+/// The crash points that the disk has captured. `promised` maps the mark that the disk had at a
+/// capture to the number of acknowledgements.
 fn captured_points(disk: &SimFs, promised: impl Fn(u64) -> usize) -> Vec<Point<usize>> {
     let captures = disk.take_captures();
     let points = (1..).zip(captures).map(|(nth, capture)| {

@@ -1,5 +1,5 @@
-//! The simulated disk under the scheduler: another thread may run before each operation that can
-//! fail, and one of these operations does fail.
+//! The simulated disk for tests under `shuttle`, which explores thread interleavings. Each open of
+//! a file and each change of the disk first yields to other threads. One of them is made to fail.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use afterimage_disk::disk::{FailTrigger, FaultKind, SimFs};
 use afterimage_engine_shuttle::fs::Fs;
 use afterimage_testing::{Op, hooked};
 
-/// Starts a process on `disk`. Each such operation lowers `countdown`. The one that finds it at 0
-/// fails: because the disk is full, or else with an I/O error.
+/// Starts a process on `disk`. The first `countdown` opens and changes succeed. The next one fails:
+/// with `ENOSPC` if `is_full`, or else with an I/O error.
 pub fn boot(disk: &SimFs, countdown: Arc<AtomicU64>, is_full: bool) -> Arc<dyn Fs> {
     let disk = disk.clone();
     let (fault, kind) = if is_full {

@@ -1,6 +1,6 @@
-//! Tries interleavings of the production host's threads and its callers, while one operation of the
-//! disk fails. No thread may wait forever, and what was acknowledged must survive a power cut.
-//! `AFTERIMAGE_ROUNDS` sets the number of interleavings.
+//! Runs the engine's `Threads` and its callers under shuttle, which tries random interleavings,
+//! while one disk operation fails. No thread may wait forever, and acknowledged data must survive a
+//! power cut. `AFTERIMAGE_ROUNDS` sets the number of interleavings.
 
 mod disk;
 
@@ -21,7 +21,7 @@ use shuttle::{Config, Runner, thread};
 
 const SEED: u64 = 1;
 
-fn check(rounds: usize, test: impl Fn() + Send + Sync + 'static) {
+fn try_interleavings(rounds: usize, test: impl Fn() + Send + Sync + 'static) {
     let asked = std::env::var("AFTERIMAGE_ROUNDS").ok();
     let rounds = asked.map_or(rounds, |rounds| rounds.parse().expect("a number"));
     let scheduler = RandomScheduler::new_from_seed(SEED, rounds);
@@ -54,18 +54,19 @@ fn meta(last: u64) -> SnapshotMeta {
     }
 }
 
-/// A store at work, and what it acknowledged.
+/// A running store, shared by the test's threads.
 struct Workload {
     threads: Threads,
-    /// The index handed over last.
+    /// The index of the last entry submitted.
     last: Mutex<u64>,
+    /// The highest index that was acknowledged as durable.
     acked: AtomicU64,
 }
 
 impl Workload {
-    /// Appends the next entry and waits for it. `wakes`: the log thread is woken for it.
+    /// Appends the next entry and waits for it. `wakes`: whether submitting wakes the log's thread.
     fn append(&self, wakes: bool) {
-        // The scheduler does not know this lock, so no thread may wait for it.
+        // Shuttle can't see a std mutex, so blocking on it would hang the test.
         let handed_over = {
             let Ok(mut last) = self.last.try_lock() else {
                 return thread::yield_now();
@@ -123,12 +124,12 @@ fn run_concurrently(work: &Arc<Workload>, tasks: &[fn(&Workload)]) {
 
 #[test]
 fn nobody_waits_for_ever_and_nothing_acknowledged_is_lost() {
-    check(500, || {
+    try_interleavings(500, || {
         let disk = SimFs::new(SEED);
-        let countdown = Arc::new(AtomicU64::new(u64::MAX));
+        let ops_until_fault = Arc::new(AtomicU64::new(u64::MAX));
         let is_full = thread_rng().gen_bool(0.5);
-        let (store, _) = open(disk::boot(&disk, countdown.clone(), is_full));
-        countdown.store(thread_rng().gen_range(0..80), Ordering::SeqCst);
+        let (store, _) = open(disk::boot(&disk, ops_until_fault.clone(), is_full));
+        ops_until_fault.store(thread_rng().gen_range(0..80), Ordering::SeqCst);
         let work = Arc::new(Workload {
             threads: Threads::start(store).unwrap(),
             last: Mutex::new(0),
@@ -139,6 +140,7 @@ fn nobody_waits_for_ever_and_nothing_acknowledged_is_lost() {
         run_concurrently(&work, &[Workload::save, Workload::install]);
         let work = Arc::into_inner(work).expect("all have ended");
         let (last, mut acked) = (*work.last.lock().unwrap(), work.acked.into_inner());
+        // End by a drop or by `close`. Only a successful `close` acknowledges all entries.
         match thread_rng().gen_bool(0.5) {
             true => drop(work.threads),
             false if work.threads.close().is_ok() => acked = acked.max(last),

@@ -1,5 +1,5 @@
-//! Writes the table of client sessions into a snapshot, and reads it back, both piece by piece. All
-//! numbers are little-endian.
+//! Writes the table of client sessions (each client's last command number and answer) into a
+//! snapshot, and reads it back, both piece by piece. All numbers are little-endian.
 //!
 //! ```text
 //! table   length u64 (bytes of the records), count u64, then the records by client
@@ -35,8 +35,8 @@ pub struct Frozen {
 }
 
 impl Frozen {
-    /// Appends whole records to `out` until it has grown by at least `max` bytes. `false` once
-    /// everything was given.
+    /// Appends whole records to `out` until it has grown by at least `max` bytes, or none is left.
+    /// Returns whether more records remain.
     pub fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
         let begin = out.len();
         if let Some([length, count]) = self.header.take() {
@@ -65,7 +65,7 @@ impl Frozen {
 #[derive(Debug)]
 pub struct Decoder {
     sessions: Sessions,
-    /// The bytes of the current item so far; never more than one item.
+    /// The bytes received so far of the current *item*: the table's header, or one record.
     item: Vec<u8>,
     /// How many bytes and records are still to come, once the header was read.
     left: Option<(u64, u64)>,
@@ -91,7 +91,7 @@ impl Decoder {
             if taken.len() < missing {
                 break;
             }
-            // A record's header tells how long the rest of the record is.
+            // If only a record's header was completed, the length has now grown by its answer.
             if self.item_len()? == needed {
                 self.end_item()?;
             }
@@ -99,7 +99,6 @@ impl Decoder {
         Ok(piece)
     }
 
-    /// The table, if it is complete.
     pub fn finish(self) -> Result<Sessions, String> {
         if self.is_complete() {
             Ok(self.sessions)
@@ -112,6 +111,7 @@ impl Decoder {
         self.left == Some((0, 0))
     }
 
+    /// The `n`-th `u64` of the current item, from 0, in the layout at the top of this file.
     fn field(&self, n: usize) -> u64 {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&self.item[n * 8..][..8]);

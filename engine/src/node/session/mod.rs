@@ -73,7 +73,7 @@ impl Limits {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sessions {
     by_client: BTreeMap<u64, Session>,
-    /// The client that used each index. There is at most one client per entry.
+    /// The clients by the log index of their last command. The first is forgotten first.
     by_use: BTreeMap<Index, u64>,
     answer_bytes: usize,
     limits: Limits,
@@ -118,7 +118,8 @@ impl Sessions {
         self.by_client.is_empty()
     }
 
-    /// Looks up the command in the entry at `index`. A repeated or stale one counts as a use, too.
+    /// Call this before applying the command at `index`; if it is `New`, apply it and call
+    /// `record`. A repeated or stale command also counts as its client's latest use.
     pub fn look_up(&mut self, index: Index, client: u64, sequence: u64) -> Seen {
         let Some(session) = self.by_client.get_mut(&client) else {
             return Seen::New;
@@ -184,7 +185,7 @@ mod tests {
     };
 
     /// Applies `commands` of (client, sequence) and checks their answers. The answer to a new
-    /// command is its index.
+    /// command is its index, from 1. `None` stands for a stale command.
     fn check(commands: &[(u64, u64)], expected: &[Option<u64>]) -> Sessions {
         let mut sessions = Sessions::new(SMALL);
         let got: Vec<_> = (1..)
@@ -254,6 +255,7 @@ mod tests {
     #[test]
     fn a_damaged_table_is_refused() {
         let good = encode(&check(&[(1, 1), (2, 1)], &[Some(1), Some(2)]), 9);
+        // Overwrites the u64 at a byte offset (see `encoding.rs`), and returns the decoder's error.
         let damaged = |at: usize, value: u64| {
             let mut bytes = good.clone();
             bytes[at..at + 8].copy_from_slice(&value.to_le_bytes());

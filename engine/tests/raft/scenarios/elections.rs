@@ -1,4 +1,8 @@
 //! Elections: pre-votes, votes, and what must be durable before a member answers.
+//!
+//! `elected(n)` is a cluster of n with leader 1. `cut` isolates members, `settle` delivers all
+//! messages, and `beat` is a round of heartbeats. A `slow` member's batches wait for `persist_one`.
+//! `step` delivers one `message(from, to, term, body)`; `bodies` are a member's undelivered ones.
 
 use afterimage_engine::raft::Body;
 use afterimage_engine::{Index, NodeId, Role, Term};
@@ -48,7 +52,7 @@ fn a_live_leader_is_not_disturbed_by_votes() {
 #[test]
 fn a_member_with_a_newer_term_is_let_in_again() {
     let mut lab = elected(3);
-    // 3 got into term 8 somehow, and no vote of it is ever heard.
+    // A forged vote request takes member 3 to term 8. Its reply is lost.
     lab.cut(&[1, 2]);
     let body = vote_request(0, 0);
     lab.tick(3, ELECTION_TICKS);
@@ -59,7 +63,7 @@ fn a_member_with_a_newer_term_is_let_in_again() {
     // Its answer to the old leader's heartbeat ends that leadership ...
     lab.beat(1);
     assert!(!lab.member(1).is_leader());
-    // ... and one of the rest learns of the term, then is elected.
+    // ... and member 2 learns the term in its first campaign, then wins the second.
     lab.campaign(2);
     lab.settle();
     assert_eq!(lab.core(2).term(), Term(8));

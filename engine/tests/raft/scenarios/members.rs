@@ -1,4 +1,6 @@
-//! Changes of the membership, and the leadership handed over.
+//! Membership changes and leadership transfers (*handovers*), on a `Lab`: a cluster driven by hand.
+//! `cut` disconnects servers until `heal`. `settle` delivers all messages, and `beat(id)` has that
+//! leader send heartbeats first. `propose(id, 8)` proposes 8 bytes.
 
 use afterimage_engine::raft::{Body, Change, LogView, NotLeader, Refused};
 use afterimage_engine::{Index, NodeId, Role, Term};
@@ -10,7 +12,7 @@ fn voters(lab: &Lab, id: u64) -> Vec<u64> {
     voters.iter().map(|id| id.0).collect()
 }
 
-/// A cluster that knows that 1 leads it.
+/// A cluster whose voters know that 1 is the leader. `spares` more servers may join it.
 fn led_by_1(voters: u64, spares: u64) -> Lab {
     let mut lab = Lab::new(voters, spares);
     lab.elect(1);
@@ -25,7 +27,7 @@ fn a_server_joins_as_a_learner_and_is_promoted() {
         lab.propose(1, 8);
     }
     lab.settle();
-    // A snapshot stands for the log that it does not have.
+    // The new server will have to catch up by installing this snapshot.
     lab.save_snapshot(1);
     let n4 = NodeId(4);
     assert_eq!(
@@ -39,7 +41,7 @@ fn a_server_joins_as_a_learner_and_is_promoted() {
     for id in 1..=4 {
         assert_eq!(voters(&lab, id), [1, 2, 3, 4]);
     }
-    // It counts: two of four are no quorum.
+    // The quorum is now three of four, so 1 and 4 can't commit alone.
     lab.cut(&[2, 3]);
     lab.propose(1, 8);
     let commit = lab.core(1).commit_index();
@@ -103,7 +105,8 @@ fn what_makes_no_sense_is_refused_by_name() {
     assert_eq!(last, Err(Refused::LastVoter(n(1))));
 }
 
-/// The bug of 2015: 1 changes, 2 changes the same membership, 1 returns.
+/// The Raft membership bug found in 2015: leader 1 starts a change, its successor 2 starts a
+/// different one from the same membership, and then 1 returns.
 #[test]
 fn a_new_leader_changes_nothing_before_it_commits() {
     let mut lab = led_by_1(4, 1);
@@ -117,7 +120,7 @@ fn a_new_leader_changes_nothing_before_it_commits() {
     assert_eq!(lab.change(2, remove), Err(Refused::CommitUnknown));
     lab.settle();
     assert_eq!(lab.change(2, remove), Ok(()));
-    // From here on 1 can't win with what only it has.
+    // Leader 2 has committed in its own term, so 1 can't be elected with its uncommitted change.
     lab.settle();
     assert_eq!(lab.core(2).membership().voters.len(), 3);
     lab.heal();
@@ -153,7 +156,7 @@ fn a_leader_that_removes_itself_leads_until_that_is_committed() {
     lab.cut(&[3]);
     assert_eq!(lab.change(1, Change::Remove(NodeId(1))), Ok(()));
     lab.beat(1);
-    // Its own disk counts no more: 2 alone is no majority of 2 and 3.
+    // The leader no longer counts itself, and 2 alone is not a majority of 2 and 3.
     assert!(lab.member(1).is_leader());
     assert!(lab.core(1).change_is_pending());
     lab.heal();
@@ -168,7 +171,7 @@ fn a_leader_that_removes_itself_leads_until_that_is_committed() {
     assert_eq!(lab.core(1).role(), Role::Follower);
 }
 
-/// Figure 4.6 of the thesis: the removed server has the only log that can win.
+/// Figure 4.6 of the Raft thesis: the removal is uncommitted, and only the removed server can win.
 #[test]
 fn a_server_whose_removal_is_open_still_campaigns() {
     let mut lab = led_by_1(2, 0);
@@ -187,7 +190,7 @@ fn a_server_whose_removal_is_open_still_campaigns() {
     assert_eq!(voters(&lab, 2), [2]);
 }
 
-/// etcd #8501: 2 votes, though it does not know yet that it may.
+/// etcd #8501: 2 must vote, although it has not yet received its own promotion.
 #[test]
 fn a_learner_votes_for_whoever_knows_that_it_was_promoted() {
     let mut lab = led_by_1(1, 1);
@@ -226,7 +229,7 @@ fn a_removed_server_disturbs_nobody() {
 #[test]
 fn the_leadership_changes_hands_at_once() {
     let mut lab = led_by_1(3, 0);
-    // The target lags: first it gets what is missing.
+    // The target lags, so it must catch up before `TimeoutNow` tells it to campaign.
     lab.cut(&[2]);
     lab.propose(1, 8);
     lab.settle();
@@ -263,6 +266,7 @@ fn a_handover_refuses_proposals_and_gives_up() {
     assert!(lab.proposes(1));
 }
 
+/// Shows that the test above can fail: with the rule broken on purpose, the proposal is accepted.
 #[cfg(feature = "mutants")]
 #[test]
 fn a_proposal_in_a_handover_is_found() {
@@ -279,7 +283,7 @@ fn a_proposal_in_a_handover_is_found() {
 fn a_late_timeout_now_is_nobodys_order() {
     let mut lab = elected(3);
     lab.beat(1);
-    // From one who does not lead, and from one who led an older term.
+    // `TimeoutNow` is ignored if it comes from a non-leader, or from an older term.
     for (from, term) in [(3, 1), (1, 0)] {
         let order = crate::lab::message(from, 2, term, Body::TimeoutNow);
         lab.step(order);

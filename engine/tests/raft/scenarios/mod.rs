@@ -1,4 +1,4 @@
-//! One situation each, played by hand.
+//! Scripted tests of the Raft core. Each drives a cluster (`lab.rs`) through one situation.
 
 mod elections;
 mod members;

@@ -1,5 +1,6 @@
-//! Linearizable reads: a leader grants one only after a quorum has answered a later round of
-//! heartbeats.
+//! Linearizable reads: a leader grants one only after a quorum has answered later heartbeats.
+//! `elected(3)` is a cluster led by 1. `read(node, context)` requests a read with the ID `context`.
+//! `cut` disconnects nodes, `settle` delivers all messages, and `beat` sends heartbeats first.
 
 use afterimage_engine::Index;
 use afterimage_engine::raft::{Body, Message};
@@ -37,7 +38,7 @@ fn a_read_waits_for_the_new_leaders_first_commit() {
     while !lab.member(2).is_leader() {
         lab.deliver(|_| true);
     }
-    // It has what was committed, but does not know that.
+    // The new leader has entry 2, but does not know yet that it is committed.
     assert!(lab.core(2).commit_index() < Index(2));
     lab.read(2, 1);
     let heartbeats = |message: &Message| message.body.name().starts_with("heartbeat");
@@ -45,7 +46,7 @@ fn a_read_waits_for_the_new_leaders_first_commit() {
     lab.deliver(heartbeats);
     assert!(lab.granted.is_empty());
     lab.settle();
-    assert_eq!(lab.granted[0].index, Index(3));
+    assert_eq!(lab.granted[0].index, Index(3)); // the new leader's blank entry
 }
 
 #[test]

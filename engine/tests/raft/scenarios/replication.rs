@@ -1,4 +1,9 @@
 //! Replication: which entries a follower takes or replaces, and when they are committed.
+//!
+//! A `lab` is a cluster of Raft cores driven by hand. In `elected(n)`, member 1 leads and has
+//! written entry 1. Messages wait on `wire` until `deliver` or `settle`; `beat` runs a heartbeat
+//! round; a `slow` disk writes only on `persist`. Arguments: `propose(id, bytes)`, `entry(index,
+//! term)`, `message(from, to, term, body)`, `append((prev_index, prev_term), commit, entries)`.
 
 use afterimage_engine::raft::{Body, LogView};
 use afterimage_engine::{Index, Term};
@@ -19,7 +24,7 @@ fn a_cluster_of_one_leads_commits_and_reads() {
 fn an_old_terms_entry_is_not_committed_by_counting() {
     let mut lab = lab(5);
     lab.step(message(5, 1, 1, append((0, 0), 0, vec![entry(1, 1)])));
-    // Votes only: what the new leader appends stays on the wire.
+    // Deliver only until member 1 wins, so that its appends stay undelivered.
     lab.campaign(1);
     while !lab.member(1).is_leader() {
         lab.deliver(|_| true);
@@ -67,13 +72,13 @@ fn a_batch_on_its_way_does_not_claim_what_was_replaced() {
     lab.slow(3);
     let more = (6..=9).map(|index| entry(index, 1)).collect();
     lab.step(message(1, 3, 1, append((5, 1), 0, more)));
-    // A new leader replaces 4.. while 6..9 fly.
+    // A new leader replaces the log from 4 on, while 6..=9 are still being written.
     lab.step(message(2, 3, 2, append((3, 1), 0, vec![entry(4, 2)])));
     assert_eq!(lab.core(3).durable_index(), Index(3));
     lab.wire.clear();
     lab.persist_one(3);
     assert_eq!(lab.core(3).durable_index(), Index(3));
-    // Not a word in term 2 before it is durable.
+    // No reply is sent in term 2 before that term is durable.
     assert_eq!(bodies(&lab, 3), []);
     lab.persist_one(3);
     assert_eq!(lab.core(3).durable_index(), Index(4));
@@ -92,7 +97,7 @@ fn a_whole_conflicting_term_is_skipped_at_once() {
         lab.propose(2, 8);
     }
     lab.settle();
-    // The next leader expects everybody's log to be as long as its own.
+    // A new leader first assumes that each follower's log is as long as its own.
     lab.crash(2);
     lab.start(2);
     lab.elect(3);
@@ -122,7 +127,7 @@ fn a_purged_prev_is_no_conflict() {
     lab.save_snapshot(3);
     lab.crash(3);
     lab.start(3);
-    // The commit index restarts at the snapshot; an Append from long ago comes.
+    // The commit index restarts at the snapshot. Then a stale Append arrives, for purged entries.
     let view = lab.member(3).view.clone();
     let (first, last) = (view.first_index(), view.last_index());
     assert!(first > Index(4) && lab.core(3).commit_index() < last.next());
@@ -152,7 +157,7 @@ fn lost_appends_are_sent_again() {
     for _ in 0..3 {
         lab.propose(1, 8);
     }
-    // All of them, more than the window holds.
+    // Lose all appends, more than the in-flight window holds.
     lab.wire.clear();
     for _ in 0..3 {
         lab.propose(1, 8);
@@ -173,7 +178,7 @@ fn a_follower_skips_its_own_newer_terms_at_once() {
     log.extend((2..=101).map(|index| entry(index, 3)));
     lab.step(message(1, 2, 3, append((0, 0), 1, log)));
     lab.wire.clear();
-    // None of term 3 can be in a log that has term 2 at index 102.
+    // The leader has term 2 at index 102, so none of the follower's entries of term 3 can match.
     lab.step(message(3, 2, 4, append((102, 2), 1, vec![])));
     let rejected = Body::AppendRejected {
         prev_index: Index(102),

@@ -1,5 +1,8 @@
-//! The transfer of a snapshot to a *straggler*: a follower that needs entries which its leader has
-//! purged.
+//! Tests the transfer of a snapshot to a *straggler*: a follower that needs purged entries.
+//!
+//! A `Lab` is a cluster driven by hand, whose oracle checks Raft's invariants. `cut` isolates
+//! members, `settle` delivers all messages, `beat` sends heartbeats and settles, and `bodies` lists
+//! a member's undelivered messages. `message` takes from, to, term and body.
 
 use afterimage_engine::Role;
 use afterimage_engine::raft::Body;
@@ -46,16 +49,16 @@ fn a_straggler_gets_the_snapshot_and_goes_on() {
 #[test]
 fn a_transfer_survives_a_restart_and_a_newer_snapshot() {
     let mut lab = lab_with_a_straggler();
-    let pieces = |lab: &Lab| {
+    let pieces_requested = |lab: &Lab| {
         let sent = bodies(lab, 3);
         let wanted = |body: &&Body| matches!(body, Body::SnapshotWanted { .. });
         sent.iter().filter(wanted).count()
     };
     lab.tick(1, 2);
-    while pieces(&lab) == 0 {
+    while pieces_requested(&lab) == 0 {
         lab.deliver(|_| true);
     }
-    // In the middle of the transfer: the receiver forgets, the leader moves on.
+    // The receiver restarts in mid-transfer. Later the leader saves a newer snapshot.
     lab.crash(3);
     lab.start(3);
     lab.settle();
@@ -80,7 +83,7 @@ fn a_snapshot_that_tells_nothing_new_is_answered_with_progress() {
         data,
         done: true,
     };
-    // 2 has all of it by its log, and does not know that all is committed.
+    // Member 2 has all these entries, but after a restart does not know that they are committed.
     lab.crash(2);
     lab.start(2);
     lab.step(message(1, 2, 1, body));
@@ -117,7 +120,7 @@ fn an_install_that_finishes_is_left_alone() {
     lab.holds_installs = true;
     lab.beat(1);
     let before = lab.terms(3);
-    // Its leader is gone; it neither runs for office nor takes entries ...
+    // While its install is held at the last piece, 3 neither campaigns nor accepts entries ...
     lab.tick(3, 3 * ELECTION_TICKS);
     assert_eq!(lab.core(3).role(), Role::Follower);
     lab.step(message(2, 3, 2, append((1, 1), 1, vec![entry(2, 2)])));
@@ -138,7 +141,7 @@ fn a_late_snapshot_leaves_a_longer_log_alone() {
     late_snapshot();
 }
 
-/// That takes a message which no sound sender sends: no seed of a cluster finds it.
+/// Shows that the test above detects this planted bug, which random cluster runs do not find.
 #[cfg(feature = "mutants")]
 #[test]
 #[should_panic(expected = "leader-completeness")]
@@ -147,8 +150,8 @@ fn a_late_snapshot_in_the_place_of_a_longer_log_is_found() {
     late_snapshot();
 }
 
-/// 1 and 2 have committed an entry behind the snapshot, which comes to 2 late,
-/// after a restart. Then 2 leads: what it had acknowledged must still be there.
+/// 1 and 2 commit an entry after the snapshot. Then 2 restarts, receives that snapshot, and is
+/// elected. The oracle panics if 2 has lost the entry.
 fn late_snapshot() {
     let mut lab = lab_with_a_straggler();
     let (meta, data) = lab.member(1).view.snapshot.clone().unwrap();

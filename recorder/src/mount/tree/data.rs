@@ -1,4 +1,6 @@
-//! Operations on the bytes of files in a recorded directory.
+//! File data operations in a recorded directory (a `Tree`), called for FUSE requests. Changes are
+//! applied to the file in memory, and recorded as events in `self.log`, which also stores the
+//! written bytes. `ino` is a node's number within this tree.
 
 use fuser::Errno;
 use rustix::fs::FallocateFlags;
@@ -31,7 +33,7 @@ impl Tree {
         }
     }
 
-    fn change_file(&mut self, ino: u64) -> Result<&mut File> {
+    fn touch_file(&mut self, ino: u64) -> Result<&mut File> {
         let node = self.node_mut(ino)?;
         node.modified = now();
         node.changed = node.modified;
@@ -39,7 +41,7 @@ impl Tree {
     }
 
     pub fn write(&mut self, ino: u64, offset: u64, bytes: &[u8], info: WriteInfo) -> Result<()> {
-        let file = self.change_file(ino)?.id;
+        let file = self.touch_file(ino)?.id;
         let at = self.log.write(file, offset, bytes, info);
         self.file_mut(ino)?
             .content
@@ -60,6 +62,7 @@ impl Tree {
             by: By::Map,
             continues: false,
         };
+        // A range of consecutive changed sectors in `bytes`. It is recorded as one write.
         let mut run = 0..0;
         for (n, sector) in sectors {
             if !differs(n, sector) {
@@ -90,7 +93,7 @@ impl Tree {
     }
 
     pub(super) fn set_len(&mut self, ino: u64, len: u64) -> Result<()> {
-        let file = self.change_file(ino)?;
+        let file = self.touch_file(ino)?;
         if file.content.len() != len {
             file.content.set_len(len);
             let file = file.id;
@@ -99,7 +102,7 @@ impl Tree {
         Ok(())
     }
 
-    /// `mode`: as `fallocate` takes it.
+    /// Carries out `fallocate`. `mode` holds the flags of that system call.
     pub fn allocate(&mut self, ino: u64, offset: u64, len: u64, mode: u32) -> Result<()> {
         let flags = FallocateFlags::from_bits(mode).ok_or(Errno::EOPNOTSUPP)?;
         let keep_len = flags.contains(FallocateFlags::KEEP_SIZE);
@@ -117,7 +120,7 @@ impl Tree {
             }
         };
         let end = offset.checked_add(len).ok_or(Errno::EFBIG)?;
-        let file = self.change_file(ino)?;
+        let file = self.touch_file(ino)?;
         let content = &mut file.content;
         match how {
             Allocate::Extend => content.set_len(content.len().max(end)),
@@ -131,13 +134,13 @@ impl Tree {
             }
             Allocate::Collapse | Allocate::Insert => {
                 // Filesystems move only whole blocks, and only within the file.
-                let past = if how == Allocate::Collapse {
+                let must_be_in_file = if how == Allocate::Collapse {
                     end
                 } else {
                     offset
                 };
-                let whole = offset.is_multiple_of(4096) && len.is_multiple_of(4096);
-                if !whole || past >= content.len() {
+                let is_aligned = offset.is_multiple_of(4096) && len.is_multiple_of(4096);
+                if !is_aligned || must_be_in_file >= content.len() {
                     return Err(Errno::EINVAL);
                 }
                 match how {
@@ -169,7 +172,7 @@ impl Tree {
         }
     }
 
-    /// Copies within the filesystem (`copy_file_range`). Returns how many bytes there were.
+    /// `copy_file_range`: `from` and `to` are `(ino, offset)`. Returns the number of bytes copied.
     pub fn copy(&mut self, from: (u64, u64), to: (u64, u64), len: u64) -> Result<u64> {
         let bytes = self.read(from.0, from.1, len)?;
         if !bytes.is_empty() {

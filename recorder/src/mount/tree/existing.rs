@@ -1,4 +1,5 @@
-//! Fills a recorded directory with given files, and lists the files that are in one.
+//! Converts between the in-memory `Tree` of a recorded directory and a list of `Existing` files,
+//! the initial state of a recording. `from_existing` builds the tree; `restart` makes the list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -22,7 +23,8 @@ pub struct TreeError {
 const DIR_MODE: u32 = 0o755;
 
 impl Tree {
-    /// `data`: the bytes that the extents refer to. All files get the same owner.
+    /// A directory must be listed before its entries. `data` has the bytes that the files' extents
+    /// refer to. All files get the same owner.
     pub fn from_existing(
         existing: &[Existing],
         data: Arc<Vec<u8>>,
@@ -78,7 +80,8 @@ impl Tree {
         parts.try_fold(ROOT, |at, part| self.lookup(at, OsStr::new(part)).ok())
     }
 
-    /// Forgets the events so far, and lists the current files. Later events start from them.
+    /// Starts the recording anew, after a program's setup: drops the events so far, and returns the
+    /// current files as the initial state.
     pub fn restart(&mut self) -> Result<Vec<Existing>> {
         let old = std::mem::take(&mut self.log);
         self.log.notes = old.notes;
@@ -137,12 +140,12 @@ impl Tree {
     }
 }
 
-fn kind_of(node: &Listed, mode: u32, size: usize) -> std::result::Result<Kind, &'static str> {
+fn kind_of(node: &Listed, mode: u32, data_len: usize) -> std::result::Result<Kind, &'static str> {
     Ok(match node {
         Listed::File { file, len, extents } => {
             let mut content = Content::default();
             for (offset, range) in extents {
-                if range.start > range.end || range.end > size {
+                if range.start > range.end || range.end > data_len {
                     return Err("its bytes are missing");
                 }
                 content.write(*offset, range.len() as u64, range.start);
@@ -161,7 +164,8 @@ fn kind_of(node: &Listed, mode: u32, size: usize) -> std::result::Result<Kind, &
     })
 }
 
-/// Copies the old bytes that a file still uses to `new`. Returns where they are.
+/// Copies the bytes that a file still uses from `old` to `new`. Returns its extents: each is an
+/// offset in the file, and a range in `new`.
 fn move_content(content: &mut Content, old: &Bytes, new: &mut Bytes) -> Vec<(u64, Range<usize>)> {
     let mut moved = Content::default();
     let mut extents: Vec<(u64, Range<usize>)> = Vec::new();

@@ -1,5 +1,6 @@
-//! Operations on the names in a recorded directory: create, link, delete and rename. Each changes
-//! the tree, and adds an event to its log. `ino` and `parent` are numbers of nodes.
+//! Handles the FUSE requests that change names: create, link, delete and rename. Each changes the
+//! in-memory tree of a recorded directory, and adds an event to the recording (`self.log`). `ino`
+//! and `parent` are the numbers of *nodes*: files, links or directories.
 
 use std::ffi::OsStr;
 
@@ -10,16 +11,16 @@ use crate::mount::node::{Dir, File, Kind, Node, now};
 use crate::recording::{Op, Owner};
 
 impl Tree {
-    /// A name that can be given to a new node.
-    fn free_name(&mut self, parent: u64, name: &OsStr) -> Result<String> {
+    /// Checks that `name` is valid and does not exist in `parent`.
+    fn unused_name(&mut self, parent: u64, name: &OsStr) -> Result<String> {
         match self.lookup(parent, name) {
             Ok(_) => Err(Errno::EEXIST),
-            Err(Errno::ENOENT) => self.new_name(name),
+            Err(Errno::ENOENT) => self.valid_name(name),
             Err(error) => Err(error),
         }
     }
 
-    fn new_name(&mut self, name: &OsStr) -> Result<String> {
+    fn valid_name(&mut self, name: &OsStr) -> Result<String> {
         if name.len() > NAME_LEN_MAX {
             return Err(Errno::ENAMETOOLONG);
         }
@@ -44,7 +45,7 @@ impl Tree {
         mut mode: u32,
         mut owner: Owner,
     ) -> Result<u64> {
-        let name = self.free_name(parent, name)?;
+        let name = self.unused_name(parent, name)?;
         let path = self.path_in(parent, &name)?;
         let dir = self.node(parent)?;
         // In a directory with the set-group-id bit, new files get the group of the directory. New
@@ -91,7 +92,7 @@ impl Tree {
     }
 
     pub fn link(&mut self, ino: u64, parent: u64, name: &OsStr) -> Result<()> {
-        let name = self.free_name(parent, name)?;
+        let name = self.unused_name(parent, name)?;
         let path = self.path_in(parent, &name)?;
         let Kind::File(File {
             id, recorded_mode, ..
@@ -138,7 +139,7 @@ impl Tree {
         Ok(())
     }
 
-    /// The node that has a name, and the name itself.
+    /// Looks up `name`. Returns its node, and the name as a `String`.
     fn existing(&self, parent: u64, name: &OsStr) -> Result<(u64, String)> {
         let ino = self.lookup(parent, name)?;
         Ok((ino, name.to_string_lossy().into_owned()))
@@ -181,7 +182,7 @@ impl Tree {
             Err(Errno::ENOENT) => None,
             Err(error) => return Err(error),
         };
-        let new_name = self.new_name(new_name)?;
+        let new_name = self.valid_name(new_name)?;
         let from = self.path_in(parent, &name)?;
         let to = self.path_in(new_parent, &new_name)?;
         if flags.contains(RenameFlags::RENAME_EXCHANGE) {

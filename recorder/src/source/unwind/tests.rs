@@ -1,10 +1,13 @@
+//! Tests that unwinding a stack of garbage terminates, without a panic.
+
 use std::path::PathBuf;
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// A word of a stack: what it is, and a number to choose one.
+/// A stack word as (kind, random number). Kinds 0 and 1 become code addresses, 2 a pointer into the
+/// stack, and 3 stays random.
 fn word() -> impl Strategy<Value = (u8, u64)> {
     (0_u8..4, any::<u64>())
 }

@@ -1,4 +1,5 @@
-//! Work for a process of its own, which is this program again.
+//! Runs a test helper in a child process. The child is this test binary, with the helper's name
+//! (`work`) in an environment variable. `run_requested_work` lists the names.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -8,7 +9,7 @@ use afterimage_recorder::Program;
 const WORK: &str = "AFTERIMAGE_TEST_WORK";
 const DIR: &str = "AFTERIMAGE_TEST_DIR";
 
-/// Runs one of the functions below; returns what it answers.
+/// Runs `work` on `dir`, with `input` as its standard input. Returns its standard output.
 pub fn in_process(work: &str, dir: &Path, input: &str) -> String {
     let input_file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&input_file, input).unwrap();
@@ -23,7 +24,7 @@ pub fn in_process(work: &str, dir: &Path, input: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The same, without waiting for its end.
+/// Starts `work` in the current directory, without waiting for it.
 pub fn start(work: &str) -> Child {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
@@ -34,14 +35,14 @@ pub fn start(work: &str) -> Child {
     command.spawn().unwrap()
 }
 
-/// The same to be recorded. What it answers is not printed.
+/// `work` as a program for the recorder to start.
 pub fn program(work: &str) -> Program {
     let this = std::env::current_exe().unwrap();
     Program::new([this]).env(WORK, work).env(DIR, ".")
 }
 
-/// Runs before the tests, and instead of them if there is work.
-extern "C" fn work() {
+/// Runs before `main`. In a child process, it runs the requested helper and exits.
+extern "C" fn run_requested_work() {
     let Some(work) = std::env::var_os(WORK) else {
         return;
     };
@@ -61,4 +62,4 @@ extern "C" fn work() {
 #[used]
 #[allow(unsafe_code)] // The test harness has the function `main`.
 #[unsafe(link_section = ".init_array")]
-static WORK_AT_START: extern "C" fn() = work;
+static WORK_AT_START: extern "C" fn() = run_requested_work;

@@ -1,4 +1,5 @@
-//! Does again what was recorded, in an ordinary directory.
+//! Test helper: replays a recording with real system calls in an ordinary directory. If the
+//! recording is complete, the result equals the files that the program left.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -12,7 +13,8 @@ use rustix::fs::{
     openat, renameat_with,
 };
 
-/// Leaves in `dir` what the recorded program left in its own.
+/// Creates the initial files (`before`) in `dir`, then applies `events`. Both refer to file
+/// contents by ranges of `data`.
 pub fn replay(before: &[Existing], events: &[Event], data: &[u8], dir: &Path) {
     let mut files = BTreeMap::new();
     for Existing { path, mode, node } in before {
@@ -33,16 +35,16 @@ pub fn replay(before: &[Existing], events: &[Event], data: &[u8], dir: &Path) {
                 set_mode(&path, *mode);
             }
             Node::Symlink { target } => symlink(target, &path).unwrap(),
-            Node::Fifo => make(&path, FileType::Fifo, *mode),
-            Node::Socket => make(&path, FileType::Socket, *mode),
+            Node::Fifo => make_special_file(&path, FileType::Fifo, *mode),
+            Node::Socket => make_special_file(&path, FileType::Socket, *mode),
         }
     }
     for event in events {
-        act(&event.op, data, dir, &mut files);
+        apply(&event.op, data, dir, &mut files);
     }
 }
 
-fn act(op: &Op, data: &[u8], dir: &Path, files: &mut BTreeMap<FileId, File>) {
+fn apply(op: &Op, data: &[u8], dir: &Path, files: &mut BTreeMap<FileId, File>) {
     match op {
         Op::Create { path, file, mode } => {
             let new = create(&dir.join(path));
@@ -60,8 +62,8 @@ fn act(op: &Op, data: &[u8], dir: &Path, files: &mut BTreeMap<FileId, File>) {
             set_mode(&dir.join(path), *mode);
         }
         Op::Symlink { path, target } => symlink(target, dir.join(path)).unwrap(),
-        Op::Fifo { path, mode } => make(&dir.join(path), FileType::Fifo, *mode),
-        Op::Socket { path, mode } => make(&dir.join(path), FileType::Socket, *mode),
+        Op::Fifo { path, mode } => make_special_file(&dir.join(path), FileType::Fifo, *mode),
+        Op::Socket { path, mode } => make_special_file(&dir.join(path), FileType::Socket, *mode),
         Op::Link { file, path } => link(&files[file], &dir.join(path)),
         Op::Rename { from, to } => fs::rename(dir.join(from), dir.join(to)).unwrap(),
         Op::Exchange { a, b } => {
@@ -110,7 +112,7 @@ fn set_mode(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
-fn make(path: &Path, kind: FileType, mode: u32) {
+fn make_special_file(path: &Path, kind: FileType, mode: u32) {
     mknodat(CWD, path, kind, Mode::from_raw_mode(mode), 0).unwrap();
     set_mode(path, mode);
 }

@@ -1,4 +1,4 @@
-//! What is in a directory, as text.
+//! Lists a directory tree as text, so that tests can compare two trees.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,8 +8,8 @@ use std::path::Path;
 
 use rustix::fs::{Advice, fadvise};
 
-/// A line for each path: kind, permissions, links, length and contents. Names of one file
-/// have the same number.
+/// One line per path: `name #file mode xlinks`, then the kind, or a file's length and hash. Files
+/// are numbered in order of appearance, so hard links share a number.
 pub fn tree(dir: &Path) -> String {
     let mut lines = String::new();
     list(dir, dir, &mut BTreeMap::new(), &mut lines);
@@ -43,7 +43,7 @@ fn list(root: &Path, dir: &Path, seen: &mut BTreeMap<u64, usize>, lines: &mut St
     }
 }
 
-/// From where the files are, not from the kernel's cache.
+/// Evicts the file from the page cache first, so that the filesystem itself answers the read.
 fn read(path: &Path) -> Vec<u8> {
     let mut file = fs::File::open(path).unwrap();
     fadvise(&file, 0, None, Advice::DontNeed).unwrap();

@@ -1,4 +1,5 @@
-//! Decides small histories by the definition of linearizability: it tries every order.
+//! A reference to test the real search against: decides small histories by trying every order of
+//! their operations. Time is given as line numbers of the history.
 
 use super::super::history::{Call, Done, History};
 
@@ -8,28 +9,28 @@ pub fn linearizable(history: &History, end: usize) -> bool {
     keys.sort();
     keys.dedup();
     keys.into_iter().all(|key| {
-        let operations: Vec<Placed> = history
+        let operations: Vec<Operation> = history
             .operations
             .iter()
             .filter(|o| o.key == key && o.invoked <= end)
-            .map(|o| Placed {
+            .map(|o| Operation {
                 call: &o.call,
                 invoked: o.invoked,
                 ended: o.ended.filter(|(line, _)| *line <= end),
             })
             .collect();
-        order(&operations, 0, history.model.initial().to_owned())
+        can_order(&operations, 0, history.model.initial().to_owned())
     })
 }
 
-struct Placed<'a> {
+struct Operation<'a> {
     call: &'a Call,
     invoked: usize,
     ended: Option<(usize, Done)>,
 }
 
-impl Placed<'_> {
-    /// The line by which it must have its place; `None` if its outcome is unknown.
+impl Operation<'_> {
+    /// The line by which it must have placed effect; `None` if its outcome is unknown.
     fn deadline(&self) -> Option<usize> {
         match self.ended {
             Some((line, Done::Ok | Done::Fail)) => Some(line),
@@ -38,26 +39,28 @@ impl Placed<'_> {
     }
 }
 
-/// `taken` has a bit for each operation that has its place before `state`.
-fn order(operations: &[Placed], taken: u32, state: String) -> bool {
-    let open = |at: &usize| taken >> at & 1 == 0;
+/// Whether the remaining operations have a valid order. `placed` has a bit for each operation that
+/// is ordered already, and `state` is the value after those.
+fn can_order(operations: &[Operation], placed: u32, state: String) -> bool {
+    let unplaced = |at: &usize| placed >> at & 1 == 0;
     let deadline = (0..operations.len())
-        .filter(open)
+        .filter(unplaced)
         .filter_map(|at| operations[at].deadline())
         .min();
     let Some(deadline) = deadline else {
         return true; // The rest may never take effect.
     };
     (0..operations.len())
-        .filter(open)
+        .filter(unplaced)
         .filter(|at| operations[*at].invoked < deadline)
         .any(|at| match step(&operations[at], &state) {
-            Some(next) => order(operations, taken | 1 << at, next),
+            Some(next) => can_order(operations, placed | 1 << at, next),
             None => false,
         })
 }
 
-fn step(operation: &Placed, state: &str) -> Option<String> {
+/// The value after the operation. `None` if its observed result is impossible in `state`.
+fn step(operation: &Operation, state: &str) -> Option<String> {
     let same = Some(state.to_owned());
     if let Some((_, Done::Fail)) = operation.ended {
         return match operation.call {

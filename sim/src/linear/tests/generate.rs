@@ -1,4 +1,5 @@
-//! Generates histories as a store and its clients produce them.
+//! Generates random client histories to test the linearizability checker. `linearizable` makes a
+//! correct one. `stale_read` and `false_claim` then alter it, which may or may not make it wrong.
 
 use super::super::history::{Call, Done, History, Model, Operation};
 use crate::rng::SimRng;
@@ -16,7 +17,7 @@ pub struct Shape {
     pub keys: u64,
     /// The number of different values to draw from; 0: each value is new.
     pub values: u64,
-    /// Of 1000, this many end as info, whether they took effect or not.
+    /// Of 1000, this many end with an unknown outcome (`Done::Info`).
     pub unknown: u64,
     /// Of 100, this many are refused.
     pub refused: u64,
@@ -26,7 +27,7 @@ pub struct Shape {
 struct Open {
     /// Its index in the history.
     at: usize,
-    /// Whether it has taken effect yet, and what it saw.
+    /// `None` until the store has handled it. Then: whether it took effect, and the value it saw.
     effect: Option<(bool, String)>,
 }
 
@@ -41,6 +42,7 @@ pub fn linearizable(shape: &Shape, seed: u64) -> History {
         lines: 0,
     };
     let mut open: Vec<Option<Open>> = (0..shape.processes).map(|_| None).collect();
+    // Operations that ended as unknown without an effect, and may still take effect.
     let mut late: Vec<usize> = Vec::new();
     let mut fresh = 0;
     loop {

@@ -1,11 +1,11 @@
-//! Histories whose verdict is obvious.
+//! Tests the linearizability check on handwritten histories whose verdict is obvious.
 
 use super::super::history::Model;
 use super::super::{Outcome, check};
 use super::{history, linearizable};
 
-/// Events as `process type f value`; a value is JSON, and for kv preceded by
-/// the key.
+/// Makes JSON lines from events of the form `process type function [key] value`. The type is
+/// `invoke`, `ok`, `fail`, or `info` for an unknown outcome.
 fn lines(events: &[&str]) -> String {
     events
         .iter()
@@ -25,15 +25,15 @@ fn lines(events: &[&str]) -> String {
 }
 
 #[track_caller]
-fn check_register(events: &[&str], expected: bool) {
+fn check_register(events: &[&str], is_linearizable: bool) {
     let history = history(Model::Register, &lines(events));
-    assert_eq!(linearizable(&history), expected);
+    assert_eq!(linearizable(&history), is_linearizable);
 }
 
 #[track_caller]
-fn check_kv(events: &[&str], expected: bool) {
+fn check_kv(events: &[&str], is_linearizable: bool) {
     let history = history(Model::Kv, &lines(events));
-    assert_eq!(linearizable(&history), expected);
+    assert_eq!(linearizable(&history), is_linearizable);
 }
 
 #[test]
@@ -70,8 +70,8 @@ fn a_stale_read_is_not_linearizable() {
 fn an_unknown_write_takes_effect_at_any_later_time_once_or_never() {
     for end in ["0 info write 1", "0 info write null"] {
         let start = ["0 invoke write 1", end, "1 invoke write 2", "1 ok write 2"];
-        let then = |more: &[&'static str], expected| {
-            check_register(&[&start[..], more].concat(), expected);
+        let then = |more: &[&'static str], is_linearizable| {
+            check_register(&[&start[..], more].concat(), is_linearizable);
         };
         let two = ["1 invoke read", "1 ok read 2"];
         let one = ["1 invoke read", "1 ok read 1"];
@@ -105,6 +105,7 @@ fn a_failed_operation_took_no_effect() {
     check_register(&[start, read].concat(), false);
     let start = ["0 invoke write 1", "0 ok write 1"];
     let cas = ["0 invoke cas [1,2]", "0 fail cas [1,2]"];
+    // A failed `cas` claims that the value was not 1.
     check_register(&[start, cas].concat(), false);
     check_register(&[cas, start, read].concat(), true);
     let cas = ["0 invoke cas [1,2]", "0 ok cas [1,2]"];
@@ -122,9 +123,9 @@ fn appends_are_ordered_by_what_is_read() {
         "1 ok append a \"y\"",
         "2 info append a null",
     ];
-    let then = |value: &'static str, expected| {
+    let then = |value: &'static str, is_linearizable| {
         let read = ["3 invoke get a", value];
-        check_kv(&[&start[..], &read].concat(), expected);
+        check_kv(&[&start[..], &read].concat(), is_linearizable);
     };
     then("3 ok get a \"xy\"", true);
     then("3 ok get a \"yx\"", true);

@@ -1,5 +1,5 @@
-//! Tests of the check for linearizability. `generate` makes histories, and `brute` decides small
-//! ones by another method.
+//! Tests of the linearizability check, and their shared helpers. `generate` makes random histories,
+//! and `brute` is a reference that decides small ones by trying every order.
 
 mod brute;
 mod generate;

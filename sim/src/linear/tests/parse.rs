@@ -1,21 +1,26 @@
-//! Reading histories: what is refused with which words, and that what is written reads back.
+//! Tests of `History::parse`: its error messages, and that a printed history parses back.
 
 use super::super::history::{History, Model};
-use super::generate::{Shape, linearizable};
+use super::generate::{self, Shape};
 
 #[track_caller]
-fn check(model: Model, text: &str, expected: &str) {
+fn assert_rejected(model: Model, text: &str, expected: &str) {
     let error = History::parse(text, model).expect_err("no history");
     assert_eq!(error.to_string(), expected);
 }
 
-const OPEN: &str = r#"{"process":0,"type":"invoke","f":"write","value":4}
+const PENDING_WRITE: &str = r#"{"process":0,"type":"invoke","f":"write","value":4}
 "#;
 
 #[test]
 fn what_is_wrong_is_said_with_its_line() {
+    // `line` becomes line 3, after the pending write and an empty line.
     let register = |line: &str, expected: &str| {
-        check(Model::Register, &format!("{OPEN}\n{line}"), expected);
+        assert_rejected(
+            Model::Register,
+            &format!("{PENDING_WRITE}\n{line}"),
+            expected,
+        );
     };
     register("[1]", "line 3: not an object");
     register("{}", "line 3: `process` is missing");
@@ -73,7 +78,7 @@ fn what_is_wrong_is_said_with_its_line() {
 
 #[test]
 fn a_kv_history_has_keys_and_strings() {
-    let kv = |text: &str, expected: &str| check(Model::Kv, text, expected);
+    let kv = |text: &str, expected: &str| assert_rejected(Model::Kv, text, expected);
     kv(
         r#"{"process":0,"type":"invoke","f":"get"}"#,
         "line 1: `key` is missing",
@@ -101,7 +106,7 @@ fn a_kv_history_has_keys_and_strings() {
 #[test]
 fn equal_numbers_are_one_value() {
     let text = format!(
-        "{OPEN}{}\n{}\n{}",
+        "{PENDING_WRITE}{}\n{}\n{}",
         r#"{"process":0,"type":"ok","f":"write","value":4.0}"#,
         r#"{"process":"r","type":"invoke","f":"read","value":null,"time":7}"#,
         r#"{"process":"r","type":"ok","f":"read","value":4.0}"#,
@@ -123,7 +128,7 @@ fn a_history_that_is_written_reads_back() {
             unknown: 100,
             refused: 10,
         };
-        let text = linearizable(&shape, 7).to_string();
+        let text = generate::linearizable(&shape, 7).to_string();
         let history = History::parse(&text, model).expect("what was written can be read");
         assert_eq!(history.to_string(), text);
         assert!(super::linearizable(&history));

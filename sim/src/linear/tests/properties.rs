@@ -1,4 +1,4 @@
-//! Compares the search with trying every order, on many small random histories.
+//! Compares the linearizability checker with brute force (trying every order) on small histories.
 
 use super::super::history::Model;
 use super::super::{Outcome, check};
@@ -47,10 +47,11 @@ fn small_histories_are_judged_by_the_definition() {
             Some(_) => failed += 1,
         }
     }
+    // Both verdicts must be common, or the comparison proves little.
     assert!(passed > 10_000 && failed > 10_000, "{passed}, {failed}");
 }
 
-/// The operations that an explanation names cannot be ordered, and each of them is needed for that.
+/// The `stuck` operations of an explanation are a minimal set that can't be linearized.
 #[test]
 fn stuck_operations_are_a_reason_and_no_more_than_that() {
     let mut failed = 0;
@@ -64,7 +65,8 @@ fn stuck_operations_are_a_reason_and_no_more_than_that() {
         failed += 1;
         let lines: Vec<usize> = explanation.stuck.iter().map(|o| o.invoked).collect();
         assert!(lines.contains(&explanation.last.invoked), "seed {seed}");
-        let only = |without: Option<usize>| {
+        // Makes the outcome of all other operations unknown, and also that of `without`.
+        let is_linearizable = |without: Option<usize>| {
             let mut history = history.clone();
             for operation in &mut history.operations {
                 let named = lines.contains(&operation.invoked);
@@ -74,9 +76,10 @@ fn stuck_operations_are_a_reason_and_no_more_than_that() {
             }
             brute::linearizable(&history, explanation.line)
         };
-        assert!(!only(None), "seed {seed}:\n{history}");
+        assert!(!is_linearizable(None), "seed {seed}:\n{history}");
         for line in &lines {
-            assert!(only(Some(*line)), "seed {seed}: {line} is not needed");
+            let is_needed = is_linearizable(Some(*line));
+            assert!(is_needed, "seed {seed}: {line} is not needed");
         }
     }
     assert!(failed > 500, "{failed}");

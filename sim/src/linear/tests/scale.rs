@@ -1,10 +1,12 @@
-//! Histories with thousands of operations, hundreds of them unknown, and many at a time. They can
-//! be decided only if the search looks at few configurations.
+//! The linearizability checker on histories with thousands of concurrent operations, hundreds with
+//! an unknown outcome. There is no time assertion: without good pruning, these would not finish.
 
 use super::super::Outcome;
 use super::super::history::{Call, Model, Operation};
 use super::generate::{Shape, linearizable, stale_read};
 
+/// `reads` and `refused` are percentages, `unknown` is per 1,000. `special`: the percentage of
+/// non-reads that are compare-and-sets or appends. `values: 0`: each written value is unique.
 const MANY: Shape = Shape {
     model: Model::Register,
     operations: 5_000,
@@ -17,7 +19,7 @@ const MANY: Shape = Shape {
     refused: 5,
 };
 
-/// The history passes as it was generated, and fails with some reads changed.
+/// Generates a linearizable history, which must pass. With some reads made stale, it must fail.
 #[track_caller]
 fn check(shape: &Shape) {
     let mut history = linearizable(shape, 1);
@@ -63,7 +65,7 @@ fn puts_and_appends() {
     }
 }
 
-/// With few values nearly anything can be explained. The search must still end soon.
+/// With few distinct values, very many orders fit the reads. The search must still end soon.
 #[test]
 fn few_values() {
     let shape = Shape {
@@ -86,8 +88,8 @@ fn nothing_but_unknown_operations() {
     assert_eq!(super::super::check(&history), Outcome::Linearizable);
 }
 
-/// A value that was never written is found without a search. This also bounds the search for the
-/// prefix.
+/// A read of a value that was never written is found without a search. Its line also bounds the
+/// search for the shortest failing prefix.
 #[test]
 fn a_value_from_nowhere() {
     for (model, special) in [(Model::Register, 30), (Model::Kv, 30)] {

@@ -1,7 +1,8 @@
-//! The file operations that faults aim at.
+//! Tables from which the plan generator picks the *aim* of a power cut or I/O error: the file
+//! operation that it hits. An entry that is listed several times is picked more often.
 //!
-//! In a cluster, the members may run any protocol, so their files are not known here. A fault aims at
-//! a kind of operation, and the name `?` stands for a kind of file that is drawn during the run.
+//! In a cluster, the members may run any protocol, so their files are not known here. The name `?`
+//! stands for a kind of file that is chosen at random during the run.
 //!
 //! In a plan for one store, the files are those of the engine: `log-<base>-<generation>.seg`,
 //! `hardstate`, `snapshot`, and the temporary files that become them (`segment-*.tmp`,
@@ -11,7 +12,7 @@ use crate::disk::{FailTrigger, FaultKind, OpKind, Pattern};
 use crate::plan::StoreOp;
 use crate::rng::SimRng;
 
-/// The operations to aim at. The `nth` of them is hit, and `nth_max` is the largest that is drawn.
+/// Matches operations by kind (`None`: any) and file name. One of the next `nth_max` is hit.
 pub(super) struct Aim {
     pub(super) kind: Option<OpKind>,
     name: &'static str,
@@ -31,7 +32,6 @@ impl Aim {
         rng.between(1, self.nth_max)
     }
 
-    /// Makes the `nth` of the matching operations fail.
     pub(super) fn failure(&self, nth: u64, fault: FaultKind) -> FailTrigger {
         FailTrigger {
             pattern: self.pattern(),
@@ -49,7 +49,6 @@ pub(super) const fn aim(kind: OpKind, name: &'static str, nth_max: u64) -> Aim {
     }
 }
 
-/// Any operation on any file.
 const fn any_op(nth_max: u64) -> Aim {
     Aim {
         kind: None,
@@ -111,7 +110,7 @@ pub(super) const FAILURES: &[(Aim, FaultKind)] = &[
     (aim(OpKind::Read, "*", 5), FaultKind::Short),
 ];
 
-// What each step does to the files of the engine's store.
+// For plans with one store: the file operations that each kind of step performs.
 
 /// Most recoveries have about 10 operations.
 pub(super) const RECOVERY: &[Aim] = &[

@@ -1,8 +1,8 @@
-//! Draws the power cuts and kills in a cluster. `faults.rs` calls one of these methods for each,
-//! and [`Kind`](super::kind::Kind) says what they are for.
+//! Adds random power cuts and kills to a cluster's fault plan. `faults.rs` draws a
+//! [`Kind`](super::kind::Kind), and calls the matching method. `down_ms` is the time until restart.
 //!
-//! Many power cuts aim at certain file operations, because cuts at random times rarely hit the
-//! moments that protocols get wrong.
+//! Cuts at random times rarely hit the moments that protocols get wrong. So many have an *aim*: a
+//! class of file operations to hit. `during` delays a cut until a moment such as a recovery.
 
 use afterimage_engine::NodeId;
 
@@ -33,6 +33,7 @@ impl FaultGenerator {
         self.crash(0, target, OPENING, Some(Moment::Recovery), down_ms);
     }
 
+    /// Cuts the power, and then once or twice more during the recovery.
     pub(super) fn recovery_crash(&mut self, at_ms: u64) {
         let target = self.any_machine();
         let down_ms = self.rng.between(20, 300);
@@ -73,8 +74,8 @@ impl FaultGenerator {
         }
     }
 
-    /// Cuts a leader off, and often its power when it hears of its successor. Both steps begin at
-    /// the same time, so they hit the same leader.
+    /// Partitions the leader from the others, and often cuts its power when it learns of a new
+    /// term. Both steps begin at the same time, so they hit the same leader.
     pub(super) fn deposed(&mut self, at_ms: u64) {
         let for_ms = self.rng.between(500, 2500);
         // If one way, the leader still hears the others, but they do not hear it.
@@ -91,6 +92,7 @@ impl FaultGenerator {
         }
     }
 
+    /// Takes down several leaders in quick succession.
     pub(super) fn churn(&mut self, mut at_ms: u64) {
         for _ in 0..self.rng.between(3, 8) {
             let down_ms = self.rng.between(20, 1500);
@@ -105,6 +107,7 @@ impl FaultGenerator {
         }
     }
 
+    /// Keeps a node down long enough to need a snapshot. Often cuts its power as it catches up.
     pub(super) fn absence(&mut self, at_ms: u64) {
         let target = self.any_machine();
         let down_ms = self.rng.between(2000, 5000);
@@ -141,7 +144,7 @@ impl FaultGenerator {
     }
 }
 
-/// `(nth, point)` is the moment of the power cut.
+/// A power cut before, in or after (`point`) the `nth` operation matching `aim`. 0 means at once.
 fn crash(
     target: Target,
     aim: &Aim,

@@ -1,5 +1,8 @@
-//! Draws the faults of the members' disks. `faults.rs` calls one of these methods for each, and
-//! [`Kind`](super::kind::Kind) says what they are for.
+//! Draws the faults of the members' disks. Each method that takes `at_ms` adds the steps of one
+//! fault to the plan, from that simulated time on. `faults.rs` chooses which one to call.
+//!
+//! An *aim* is a kind of file operation that a fault may hit. `target()` may draw a role, such as
+//! the leader. A fault of several steps takes `any_machine()`, so that all hit the same disk.
 
 use afterimage_engine::NodeId;
 
@@ -34,18 +37,18 @@ impl FaultGenerator {
     /// power, to show whether the restarted node relied on data that is only in the cache.
     pub(super) fn failed_sync(&mut self, at_ms: u64) {
         let target = self.fail_a_sync(at_ms, FaultKind::Eio);
-        let after_ms = at_ms + self.rng.between(10, 800);
+        let later_ms = at_ms + self.rng.between(10, 800);
         let down_ms = self.rng.between(20, 500);
         match self.rng.below(5) {
             0 => {}
-            1 => self.push(after_ms, Action::Evict { target }),
+            1 => self.push(later_ms, Action::Evict { target }),
             2 => {
-                self.push(after_ms, Action::Evict { target });
-                self.crash(after_ms + down_ms, target, &[ANY_OP], None, down_ms);
+                self.push(later_ms, Action::Evict { target });
+                self.crash(later_ms + down_ms, target, &[ANY_OP], None, down_ms);
             }
-            3 => self.cut_power(after_ms, target, down_ms),
-            // If the recovery has fewer operations than the drawn number, the crash comes in the
-            // first appends after it.
+            3 => self.cut_power(later_ms, target, down_ms),
+            // A power cut at a random operation of the recovery. If the recovery is over before
+            // that, it comes in the first appends.
             _ => self.crash(at_ms, target, &[ANY_OP], Some(Moment::Recovery), down_ms),
         }
     }
@@ -55,7 +58,8 @@ impl FaultGenerator {
         self.cut_power_soon_after(at_ms, target);
     }
 
-    /// Chooses the members whose disks go bad: a minority at most, unless faults are unbounded.
+    /// Chooses the members that later calls of `decay` may hit: a minority at most, unless faults
+    /// are unbounded.
     pub(super) fn choose_victims(&mut self, unbounded: bool) {
         let mut members: Vec<u64> = (1..=self.nodes).collect();
         self.rng.shuffle(&mut members);
@@ -81,6 +85,7 @@ impl FaultGenerator {
         self.cut_power_soon_after(at_ms, target);
     }
 
+    /// For some time, the disk has only a few free bytes, or none.
     pub(super) fn full(&mut self, at_ms: u64) {
         let target = self.any_machine();
         let bytes = *self.rng.pick(&[0, 512, 1024, 4096, 16_384]);

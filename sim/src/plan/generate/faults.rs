@@ -1,5 +1,5 @@
-//! Draws the faults in the plan of a cluster: for each kind, a series of times, and one fault at
-//! each.
+//! Generates the random faults in the plan of a cluster. For each kind that `kind.rs` has enabled,
+//! it draws a series of times, and one fault at each.
 //!
 //! Each kind of fault draws from a random stream of its own, so that a change of one kind leaves
 //! the others as they are.
@@ -16,8 +16,8 @@ use crate::rng::{Ratio, SimRng};
 const WAVE_MS: u64 = 4000;
 const CALM_MS: u64 = 1200;
 
-/// The steps of `seed`, in order of their times. `gap` is the time between two faults of a kind, as
-/// a multiple of the usual time.
+/// The fault steps of `seed`, sorted by time. `gap` scales the usual time between two faults of a
+/// kind. `focus` says which members most faults hit.
 pub(super) fn draw(
     seed: u64,
     cluster: &Cluster,

@@ -1,6 +1,6 @@
-//! What all kinds of faults in a cluster are drawn with: a random stream, the choice of a target,
-//! and the steps so far. `faults.rs` decides when each fault comes. The methods that draw one are
-//! in `crashes.rs`, `disks.rs`, `members.rs` and `partitions.rs`.
+//! The shared state for generating a cluster plan's faults from a seed: the random stream, the
+//! choice of targets, and the steps so far. `faults.rs` decides when each fault comes. The methods
+//! that generate one are in `crashes.rs`, `disks.rs`, `members.rs` and `partitions.rs`.
 
 use afterimage_engine::NodeId;
 

@@ -1,4 +1,5 @@
-//! The kinds of faults in the plan of a cluster, how frequent each is, and which of them a seed has.
+//! The kinds of random faults in a cluster's plan. Each seed enables only some of them (`kinds`),
+//! and `faults.rs` then generates the faults of each.
 
 use super::ratio;
 use crate::rng::SimRng;
@@ -20,8 +21,8 @@ pub(super) enum Kind {
     KillThenCut,
     /// A member is away until it needs a snapshot. Often its power is cut soon after its return.
     Absence,
-    /// A sync fails. The store is opened again without a reboot, so the cache may have data that the
-    /// disk does not have.
+    /// A sync fails. The store is opened again without a reboot, so the cache may have data that
+    /// the disk does not have.
     FailedSync,
     /// The power is cut at the next operation of one kind, which may be a rare one.
     RareCrash,
@@ -30,9 +31,11 @@ pub(super) enum Kind {
     Deposed,
     /// One leader after another dies soon after its election.
     Churn,
-    /// Another operation fails, or is only partly done.
+    /// A file operation fails, or is only partly done.
     FailedOp,
+    /// A disk is full for a while.
     Full,
+    /// A disk is slow for a while.
     Slow,
     /// A sync fails and leaves the filesystem read-only until the machine is restarted.
     ReadOnly,
@@ -55,7 +58,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Kinds that half of the seeds have.
+    /// Each of these is enabled in half of the seeds.
     pub(super) const COMMON: [Kind; 14] = [
         Kind::Partition,
         Kind::Crash,
@@ -72,11 +75,11 @@ impl Kind {
         Kind::Full,
         Kind::Slow,
     ];
-    /// Kinds that only one seed in this many has.
+    /// Each of these is enabled in one seed out of the given number.
     pub(super) const RARE: [(Kind, u32); 2] = [(Kind::ReadOnly, 4), (Kind::Decay, 8)];
     /// Kinds that only the scenarios `swarm` and `storm-5` have.
     pub(super) const EXOTIC: [Kind; 4] = [Kind::Shape, Kind::Flap, Kind::Pause, Kind::Jump];
-    /// Kinds of scenarios with spares; each is on in three seeds out of four.
+    /// For scenarios with spare machines that can join. Each is enabled in three seeds of four.
     pub(super) const OF_MEMBERS: [Kind; 3] = [Kind::Membership, Kind::Handover, Kind::LostDisk];
     /// Kinds that have an effect whatever the workload does. Every seed has one of them, so that
     /// its run tests something.

@@ -1,8 +1,8 @@
-//! Draws the requests of an operator: adding, promoting and removing members, and transfers of the
-//! leadership.
+//! Generates the plan steps in which a simulated operator adds, promotes or removes a member, or
+//! transfers the leadership. `faults.rs` chooses the time `at_ms`; nothing is executed here.
 //!
-//! They come among all other faults. Some are drawn together with a partition that cuts the leader
-//! off: a change that only this leader knows of must have no effect.
+//! Some changes come with a partition that isolates the leader, to test a change that only the old
+//! leader has in its log.
 
 use afterimage_engine::NodeId;
 
@@ -83,6 +83,7 @@ impl FaultGenerator {
         self.add(at_ms, Target::Node(NodeId(self.last_spare)))
     }
 
+    /// Adds a learner, and usually promotes it. Returns a time for the next change.
     fn add(&mut self, at_ms: u64, target: Target) -> u64 {
         self.ask(at_ms, Ask::AddLearner, target);
         let at_ms = at_ms + self.rng.between(20, 1500);

@@ -1,4 +1,5 @@
-//! Draws the partitions of the network. `faults.rs` calls one of these methods for each.
+//! Adds random network partitions to a plan. `faults.rs` chooses the time `at_ms`, and calls the
+//! method for the kind of partition. A `Side` says which members are cut off from the rest.
 
 use afterimage_engine::NodeId;
 
@@ -22,6 +23,7 @@ impl FaultGenerator {
         self.cut_off(at_ms, side, one_way, for_ms);
     }
 
+    /// Ring: each member hears only its neighbours. Bridge: only one member hears both halves.
     pub(super) fn ring_or_bridge(&mut self, at_ms: u64) {
         let side = match self.rng.below(2) {
             0 => Side::Ring,
@@ -31,8 +33,8 @@ impl FaultGenerator {
         self.cut_off(at_ms, side, one_way, for_ms);
     }
 
-    /// A partition that comes and goes. It changes about as often as members hold elections, so that
-    /// elections fail.
+    /// A partition that comes and goes. It changes about as often as members hold elections, so
+    /// that elections fail.
     pub(super) fn flap(&mut self, at_ms: u64) {
         let side = match self.rng.below(4) {
             0 => Side::Leader,

@@ -1,4 +1,5 @@
-//! Draws the settings of a plan. Each scenario begins with these, and replaces some of them.
+//! Draws a plan's random settings (cluster, network, disk, clients) from its seed. Scenarios such
+//! as `swarm.rs` start from these, and override some.
 
 use super::ratio;
 use crate::plan::{Cluster, Disk, Net, Workload};
@@ -35,7 +36,7 @@ pub(super) fn with_store_options(seed: u64, cluster: Cluster) -> Cluster {
     }
 }
 
-/// Draws an option that is 0 (off) in most seeds.
+/// One of `values` in a third of the seeds, else 0 (off). `concern` names the random stream.
 pub(super) fn draw_sometimes(seed: u64, concern: &str, values: &[u64]) -> u64 {
     let mut rng = SimRng::new(seed, concern);
     if rng.chance(ratio(1, 3)) {

@@ -1,5 +1,5 @@
-//! Draws the plans of the scenario `store`: the work that a replica does on its store (`work.rs`),
-//! and faults that interrupt it (`faults.rs`).
+//! Generates a plan of the scenario `store` from a seed: operations on one store (`store/work.rs`),
+//! and faults that interrupt them (`store/faults.rs`). The module `single` runs the plan.
 
 mod faults;
 mod work;
@@ -12,10 +12,10 @@ use super::settings::{draw_cluster, draw_disk, draw_sometimes};
 use crate::plan::{Cluster, Disk, Plan, STORE, StoreOp};
 use crate::rng::SimRng;
 
-/// The range of the number of steps, without the last ones, which are always the same.
+/// The bounds of the number of steps to aim for, not counting `LAST_STEPS`.
 const STEPS: (u64, u64) = (30, 110);
 
-/// The last steps of every plan: all acknowledged data must be there, in the cache and on the disk.
+/// Every plan ends by checking all acknowledged data: after a restart, and after a power cut.
 const LAST_STEPS: [StoreOp; 9] = [
     StoreOp::Space,
     StoreOp::Restart,
@@ -38,7 +38,7 @@ pub(super) fn draw(seed: u64) -> Plan {
     let plan = Plan {
         scenario: STORE.to_string(),
         seed,
-        // A store does not use the other settings.
+        // A single store uses only these settings. `draw_sometimes` gives 0 (off) in most seeds.
         cluster: Cluster {
             segment_bytes: cluster.segment_bytes,
             chunk_bytes: cluster.chunk_bytes,
@@ -46,7 +46,7 @@ pub(super) fn draw(seed: u64) -> Plan {
             trailing_entries: draw_sometimes(seed, "plan/trail", &[1, 3, 20]),
             commit_hint_every: draw_sometimes(seed, "plan/commit-hint", &[1, 1, 4]),
             unsynced_bytes: unsynced.unwrap_or(Cluster::default().unsynced_bytes),
-            // This is large compared with any batch.
+            // The space set aside for a full disk: much more than any batch needs.
             reserve_bytes: draw_sometimes(seed, "plan/reserve", &[1 << 20]),
             ..Cluster::default()
         },
@@ -89,7 +89,7 @@ fn draw_steps(plan: &Plan, unsynced: bool) -> Vec<StoreOp> {
             generator.work();
         }
     }
-    // This has a stream of its own, so that it does not change the steps before it.
+    // Decay (damage to durable data) has its own random stream, so it changes no earlier step.
     let mut decays = SimRng::new(seed, "plan/store/decay");
     if decays.chance(ratio(1, 2)) {
         // This comes last, because a store that found damage refuses all further work.

@@ -1,8 +1,8 @@
-//! The scenario `storm-5`: five fixed members, and in every seed all kinds of faults that need no
-//! operator.
+//! Draws the plans of the scenario `storm-5`: five fixed members, and in every seed all kinds of
+//! faults that need no membership change.
 //!
-//! Random selections of faults find more bugs (see `swarm.rs`). But they rarely combine as many
-//! kinds as this scenario does. It also serves to measure how long a seed takes.
+//! Random subsets of the fault kinds find more bugs (see `swarm.rs`), but rarely combine this many.
+//! The scenario also serves as a benchmark of the time per seed.
 
 use super::generator::Focus;
 use super::kind::Kind;
@@ -11,13 +11,13 @@ use super::{faults, ratio};
 use crate::plan::{Cluster, Disk, Heal, Net, Plan, Workload};
 use crate::rng::{Ratio, SimRng};
 
-/// The name of the scenario.
 pub const STORM: &str = "storm-5";
 
 /// The time between two faults of a kind, as a multiple of the usual time. With all kinds at their
 /// usual rates, no member would lead long enough to have data to lose.
-const GAP: Ratio = ratio(3, 1);
+const FAULT_GAP_FACTOR: Ratio = ratio(3, 1);
 
+/// `unbounded` is the option `--unbounded`: no member is healed, and only safety is checked.
 pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     let stream = |concern: &str| SimRng::new(seed, &format!("storm/{concern}"));
     let cluster = Cluster {
@@ -32,7 +32,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     };
     let rare = Kind::RARE.map(|(kind, _)| kind);
     let kinds = [&Kind::COMMON[..], &rare, &Kind::EXOTIC].concat();
-    let steps = faults::draw(seed, &cluster, &kinds, GAP, Focus::None);
+    let steps = faults::draw(seed, &cluster, &kinds, FAULT_GAP_FACTOR, Focus::None);
     Plan {
         scenario: STORM.to_string(),
         seed,

@@ -1,5 +1,5 @@
-//! The scenario `swarm`, in which everything is drawn: the number of members, their settings, the
-//! kinds of faults, how frequent they are, and the members that they hit.
+//! Generates the plans of the scenario `swarm` (swarm testing). The seed decides the number of
+//! members, their settings, which kinds of faults occur, how often, and which members they hit.
 //!
 //! So its seeds differ more from each other than those of other scenarios: one may have a single
 //! kind of fault, another nearly all.
@@ -15,9 +15,10 @@ use super::{SWARM, faults, ratio};
 use crate::plan::{Action, Cluster, Heal, Net, Plan, Step, Target, Workload};
 use crate::rng::{Ratio, SimRng};
 
-/// The number of entries between two snapshots. No run has as many, so there are no snapshots.
+/// A `snapshot_every` that is more entries than a run writes.
 const NO_SNAPSHOTS: u64 = 10_000;
 
+/// `unbounded`: faults may destroy a quorum's disks, so the cluster need not converge at the end.
 pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     let stream = |concern: &str| SimRng::new(seed, &format!("swarm/{concern}"));
     let mut cluster = with_store_options(seed, cluster(&mut stream("cluster")));
@@ -82,7 +83,7 @@ fn net(rng: &mut SimRng) -> Net {
             Ratio::NEVER
         },
         uneven: if is_uneven { rng.between(2, 6) } else { 1 },
-        // From a link that a busy moment fills to one that only a snapshot fills.
+        // Bytes per millisecond; 0 is unlimited. Bursts saturate the lowest, snapshots the highest.
         bandwidth: if is_narrow {
             *rng.pick(&[30, 100, 500])
         } else {
@@ -104,8 +105,8 @@ fn workload(rng: &mut SimRng) -> Workload {
     }
 }
 
-/// Each kind is drawn by itself, with the same odds. The odds are drawn too: some seeds have a few
-/// kinds, some nearly all.
+/// The kinds of faults to enable, each independently with the same probability. That probability is
+/// random too: some seeds have a few kinds, some nearly all.
 fn kinds(seed: u64, rng: &mut SimRng, cluster: &Cluster, unbounded: bool) -> Vec<Kind> {
     let odds = *rng.pick(&[ratio(1, 8), ratio(1, 4), ratio(1, 2), ratio(3, 4)]);
     let rare = Kind::RARE.map(|(kind, _)| kind);

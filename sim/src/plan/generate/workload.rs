@@ -5,8 +5,8 @@ use crate::disk::{CrashPoint, Pattern};
 use crate::plan::{NamedPlan, Plan, StoreOp};
 use crate::rng::SimRng;
 
-/// A crash comes at one of the first operations of a step: at most this one. If the step has fewer,
-/// as most steps and opens have, the crash may not come.
+/// A crash is armed for one of the next 12 file operations. If the step of the plan has fewer, as
+/// most steps and opens have, the crash may not come.
 const OPERATIONS_MAX: u64 = 12;
 
 /// The workload with up to three crashes, and a power cut at its end. A crash may come in the
@@ -17,13 +17,10 @@ pub(super) fn draw(workload: &NamedPlan, seed: u64) -> Plan {
     let mut ops: Vec<StoreOp> = workload.store_ops().cloned().collect();
     for _ in 0..rng.between(1, 3) {
         let step_index = rng.below(ops.len() as u64 + 1) as usize;
-        let after = ops.split_off((step_index + 1).min(ops.len()));
-        let interrupted = ops.split_off(step_index);
         // At the end of the workload there is no step to interrupt.
-        ops.push(draw_crash(&mut rng, interrupted.is_empty()));
-        ops.extend(interrupted);
-        ops.push(StoreOp::Restart);
-        ops.extend(after);
+        let crash = draw_crash(&mut rng, step_index == ops.len());
+        ops.insert((step_index + 1).min(ops.len()), StoreOp::Restart);
+        ops.insert(step_index, crash);
     }
     // Without `keep`, the run draws which pending writes survive.
     let cut = StoreOp::Cut { keep: None };

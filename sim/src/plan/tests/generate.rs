@@ -1,4 +1,5 @@
-//! What drawn plans contain.
+//! Tests of the generator, which *draws* a random plan (settings and faults) from a scenario and a
+//! seed. Ranges on counts are loose: they check that a feature is neither too rare nor too common.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +22,7 @@ fn a_drawn_plan_has_faults_within_its_time() {
                     .iter()
                     .all(|step| step.at_ms < plan.cluster.duration_ms)
             );
-            // A value that is out of bounds would not read back.
+            // The parser rejects values that are out of bounds.
             assert_eq!(plan.to_string().parse(), Ok(plan.clone()), "seed {seed}");
             assert_eq!(drawn(), plan, "seed {seed} drawn twice");
             names.extend(plan.steps.iter().map(|step| step.action.name()));
@@ -114,10 +115,10 @@ fn a_random_side_is_a_proper_part() {
     }
 }
 
-/// Apart from the spares, a seed has the same cluster and network in both scenarios.
+/// A seed gives both scenarios the same settings, except for the spares (machines that can join).
 #[test]
 fn only_some_scenarios_change_members() {
-    let asks = |plan: &Plan| {
+    let changes = |plan: &Plan| {
         let steps = plan.steps.iter();
         let members =
             |step: &&Step| matches!(step.action, Action::Ask { .. } | Action::LoseDisk { .. });
@@ -126,10 +127,10 @@ fn only_some_scenarios_change_members() {
     let mut count = 0;
     for seed in 0..100 {
         let fixed = drawn("raft-5", seed);
-        assert_eq!((asks(&fixed), fixed.cluster.spares), (0, 0));
+        assert_eq!((changes(&fixed), fixed.cluster.spares), (0, 0));
         let mut plan = generate("membership-5", seed).unwrap();
         assert!((2..=4).contains(&plan.cluster.spares));
-        count += usize::from(asks(&plan) > 0);
+        count += usize::from(changes(&plan) > 0);
         plan.cluster.spares = 0;
         assert_eq!(plan.cluster, fixed.cluster);
         assert_eq!(plan.net, fixed.net);
@@ -206,6 +207,7 @@ fn a_storm_has_every_kind_of_fault() {
     assert_eq!(names, BTreeSet::from(all));
 }
 
+/// *Unbounded*: any number of disks may be damaged, so the cluster need not recover.
 #[test]
 fn unbounded_plans_damage_disks() {
     let mut harmed = 0;
@@ -218,7 +220,7 @@ fn unbounded_plans_damage_disks() {
             assert_eq!(plan.to_string().parse(), Ok(plan));
         }
     }
-    // In the other plans, the first damage would come only after the end.
+    // In the remaining plans, the first damage would come after the end of the run.
     assert!(harmed > 120, "{harmed} of 150 plans");
     assert_eq!(generate_unbounded("store", 1), generate("store", 1));
 }

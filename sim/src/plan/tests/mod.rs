@@ -1,4 +1,5 @@
-//! Plans for the tests: drawn plans, plans for one store, and damaged texts.
+//! The proptest strategies that the test modules share: `plan` gives valid plans, and `edit` gives
+//! random damage to their text, which `apply` carries out.
 
 mod generate;
 mod seed_file;
@@ -142,7 +143,7 @@ fn plan() -> impl Strategy<Value = Plan> {
     ]
 }
 
-/// One edit of a text: it replaces some characters at one place.
+/// One edit of a text: the position, the number of characters to remove, and the text to insert.
 fn edit() -> impl Strategy<Value = (sample::Index, usize, String)> {
     let piece = prop_oneof![
         Just(String::new()),

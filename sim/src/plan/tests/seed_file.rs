@@ -1,4 +1,5 @@
-//! Seed files read back, and wrong ones are refused with the line and the reason.
+//! Tests the parser of *seed files* (TOML: a plan and its expected verdicts). The helpers are in
+//! `mod.rs`: `plan()` generates plans, and `apply` damages a text with random `edit()`s.
 
 use proptest::collection::vec;
 use proptest::option;
@@ -39,7 +40,7 @@ proptest! {
 }
 
 #[track_caller]
-fn check_seed_file(text: &str, expected: &str) {
+fn assert_refused(text: &str, expected: &str) {
     assert_eq!(SeedFile::parse(text).unwrap_err().to_string(), expected);
 }
 
@@ -51,53 +52,53 @@ fn refusals_of_seed_files() {
     assert!(SeedFile::parse(&whole).is_ok());
 
     // Lines are counted in the file, however the string with the plan is written.
-    check_seed_file(&whole.replace(" n1", ""), "line 6: target is missing");
-    check_seed_file(
+    assert_refused(&whole.replace(" n1", ""), "line 6: target is missing");
+    assert_refused(
         &whole.replace("'''\nplan", "'''plan").replace(" n1", ""),
         "line 5: target is missing",
     );
-    check_seed_file(
+    assert_refused(
         &format!("{pass}plan = \"plan 2\""),
         "line 3: plan version 2, this build knows up to 1",
     );
-    check_seed_file(
+    assert_refused(
         "# a bare plan\nplan 1\nnet x=1",
         "line 3: unknown key `x`; \
         known: latency_us, loss, duplicate, reorder, reorder_us_max, \
          corrupt, uneven, bandwidth",
     );
 
-    check_seed_file(pass, "line 1: missing field `plan`");
-    check_seed_file(plan, "line 1: missing field `about`");
-    check_seed_file(
+    assert_refused(pass, "line 1: missing field `plan`");
+    assert_refused(plan, "line 1: missing field `about`");
+    assert_refused(
         &whole.replace("about", "abuot"),
         "line 1: unknown field `abuot`, expected one of `about`, `expect`, `plan`",
     );
-    check_seed_file(
+    assert_refused(
         &whole.replace("verdict", "mutnat = 'x', verdict"),
         "line 2: unknown field `mutnat`, expected `mutant` or `verdict`",
     );
-    check_seed_file(
+    assert_refused(
         &whole.replace("{ verdict = 'pass' }", ""),
         "line 2: `expect` is empty, so the file would check nothing",
     );
-    check_seed_file(
+    assert_refused(
         &whole.replace("'pass'", "'fail(x)'"),
         "line 2: unknown invariant `x`; \
          verdicts are pass, fail(INVARIANT), vacuous, nondeterministic",
     );
-    check_seed_file(
+    assert_refused(
         &whole.replace(
             "[{",
             "[{ mutant = 'm', verdict = 'pass' },\n{ mutant = 'm',",
         ),
         "line 3: a second expectation for mutant `m`",
     );
-    check_seed_file(
+    assert_refused(
         &whole.replace("[{", "[{ verdict = 'vacuous' },\n{"),
         "line 3: a second expectation for the engine itself",
     );
-    check_seed_file(
+    assert_refused(
         "about = ",
         "line 1: string values must be quoted, expected literal string",
     );

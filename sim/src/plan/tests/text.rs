@@ -1,4 +1,5 @@
-//! Plans read back, and wrong texts are refused with the line and the reason.
+//! Tests the text form of plans: printing and parsing round-trip, and errors give the line and the
+//! reason. From `mod.rs`: `plan()` generates plans, and `edit()` damage to `apply` to a text.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -19,7 +20,7 @@ fn check(text: &str, expected: &str) {
     assert_eq!(canonical(text).trim_end(), expected.trim(), "of:\n{text}");
 }
 
-/// Each case is the text of a plan from line 3 on, and then its error after a `!`.
+/// Each case is some lines that follow a two-line header, then `! ` and the expected error.
 #[track_caller]
 fn check_refusals(scenario: &str, cases: &str) {
     let mut lines = vec![];
@@ -34,7 +35,7 @@ fn check_refusals(scenario: &str, cases: &str) {
     assert!(lines.is_empty(), "a case without its error");
 }
 
-/// Every accepted text has a canonical form that reads as the same plan.
+/// An accepted text must round-trip. A rejected one must get a short error with a valid line.
 fn accepted_means_stable(text: &str) -> Result<(), TestCaseError> {
     match text.parse::<Plan>() {
         Ok(plan) => {

@@ -1,4 +1,5 @@
-//! Tests that shrink failures of artificial rules, and failures of a store with planted bugs.
+//! Helpers for the shrinker's tests. `rules` fakes runs, which fail if the plan meets a condition.
+//! `store` runs a real store with planted bugs.
 
 mod rules;
 mod store;
@@ -10,7 +11,7 @@ use crate::verdict::{Invariant, Verdict};
 
 const BROKEN: Verdict = Verdict::Fail(Invariant::AckedDurable);
 
-/// Shrinks the plan of a failed run, one candidate at a time.
+/// Shrinks the plan of `failed`, keeping its verdict. Tries up to `budget` candidates with `run`.
 fn shrunk(failed: RunReport, budget: u64, mut run: impl FnMut(&Plan) -> RunReport) -> Shrunk {
     let verdict = failed.verdict;
     shrink(failed, budget, &mut |candidates| {
@@ -18,7 +19,7 @@ fn shrunk(failed: RunReport, budget: u64, mut run: impl FnMut(&Plan) -> RunRepor
     })
 }
 
-/// The report of a run with this verdict that ended one millisecond after its last step began.
+/// A fake report with this verdict, of a run that ended 1 ms after its last step began.
 fn report(plan: &Plan, verdict: Verdict) -> RunReport {
     RunReport {
         simulated_us: 1000 + plan.steps.iter().map(|s| s.at_ms * 1000).max().unwrap_or(0),

@@ -1,4 +1,4 @@
-//! Failures of artificial rules: a plan fails if it has what the rule looks for.
+//! Tests the shrinker without a simulation: a predicate on the plan decides whether it "fails".
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use crate::plan::{Plan, StoreOp};
 use crate::shrink::{End, Tried, shrink};
 use crate::verdict::Verdict;
 
-/// Shrinks `plan`. A plan fails if `fails` returns true for it.
+/// Asserts that `plan` shrinks to the text `expected`, if `fails` decides which plans fail.
 #[track_caller]
 fn check(plan: &Plan, fails: impl Fn(&Plan) -> bool, expected: &str) {
     let run = |plan: &Plan| report(plan, broken_if(fails(plan)));
@@ -24,6 +24,7 @@ fn drawn(scenario: &str, seed: u64) -> Plan {
     crate::plan::generate(scenario, seed).unwrap()
 }
 
+/// Whether the plan has the steps with these ids.
 fn has(plan: &Plan, ids: &[u32]) -> bool {
     let there: BTreeSet<u32> = plan.steps.iter().map(|step| step.id).collect();
     ids.iter().all(|id| there.contains(id))
@@ -108,8 +109,8 @@ fn indexes_are_lowered_when_earlier_entries_are_removed() {
     let text = "plan 1\nscenario store\n\
                 s1 append 3/1:8 3/2:9 3/3:7\ns2 append 3/4:5\ns3 hard_state term=9\n\
                 s4 append 7/5:40 7/6:2\ns5 save upto=5 bytes=100\ns6 truncate from=6\n";
-    let reaches = |plan: &Plan| {
-        // The log has no gap from the first index on, and contains the saved position.
+    let saves_within_log = |plan: &Plan| {
+        // True if a snapshot is saved at an index that the appends reach without a gap.
         let mut last = 0;
         plan.store_ops().any(|op| match op {
             StoreOp::Append { entries, .. } => {
@@ -124,7 +125,7 @@ fn indexes_are_lowered_when_earlier_entries_are_removed() {
     };
     check(
         &text.parse().unwrap(),
-        reaches,
+        saves_within_log,
         "plan 1\nscenario store\nseed 0x0\ns4 append 1/1:0\ns5 save upto=1 bytes=0\n",
     );
 }
@@ -133,7 +134,7 @@ fn indexes_are_lowered_when_earlier_entries_are_removed() {
 fn commits_and_reads_of_the_last_entry_follow_it() {
     let text = "plan 1\nscenario store\n\
                 s1 append 1/1:0 1/2:0 1/3:0\ns2 commit upto=3\ns3 read from=3\n";
-    let aim_at_the_end = |plan: &Plan| {
+    let both_use_last_index = |plan: &Plan| {
         let mut last = None;
         let mut hits = 0;
         for op in plan.store_ops() {
@@ -151,7 +152,7 @@ fn commits_and_reads_of_the_last_entry_follow_it() {
     };
     check(
         &text.parse().unwrap(),
-        aim_at_the_end,
+        both_use_last_index,
         "plan 1\nscenario store\nseed 0x0\n\
          s1 append 1/1:0\ns2 commit upto=1\ns3 read from=1\n",
     );

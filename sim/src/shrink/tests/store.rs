@@ -1,4 +1,4 @@
-//! Shrinks drawn plans that fail on stores with planted bugs.
+//! Tests the shrinker on real failures: generated plans, run on a store with a planted bug.
 
 use super::shrunk;
 use crate::mutants::{self, MutantInfo};
@@ -8,13 +8,14 @@ use crate::run::{Detail, RunOptions};
 use crate::shrink::{End, Shrunk};
 use crate::verdict::Verdict;
 
+/// The number of candidate plans that the shrinker may try.
 const BUDGET: u64 = 2000;
 
 fn run(plan: &Plan, mutant: &'static MutantInfo) -> RunReport {
     crate::single::run(plan, &RunOptions::with_mutant(Some(mutant)))
 }
 
-/// The run of the first drawn plan that shows the bug.
+/// The run of the first seed that fails with this bug.
 fn first_failure(mutant: &'static MutantInfo) -> RunReport {
     (1..200)
         .map(|seed| run(&generate("store", seed).unwrap(), mutant))

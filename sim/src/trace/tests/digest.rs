@@ -1,4 +1,4 @@
-//! What the digest of a run depends on.
+//! Tests that the digest, the hash by which two runs are compared, changes when the records do.
 
 use afterimage_engine::raft::Body;
 
@@ -14,7 +14,7 @@ fn digest(records: &[Record]) -> u64 {
     digest.value()
 }
 
-/// The other types derive `Hash`; messages do not.
+/// Messages need a test of their own: unlike the other parts of a record, they don't derive `Hash`.
 #[test]
 fn what_a_message_says_counts() {
     let sent = |granted| Stream::new().sent(1, 2, 1, Body::VoteReply { granted });

@@ -1,4 +1,6 @@
-//! The client history that the requests and replies of a run make.
+//! Tests how requests and replies become a Jepsen-style history: `info` is an unknown outcome,
+//! `fail` means no effect. All `Stream` calls here start with (client, sequence). Requests add
+//! `put(key, value)` or `get(key)`, replies `wrote(version)` or `read(version, value)`.
 
 use afterimage_engine::node::Reply;
 

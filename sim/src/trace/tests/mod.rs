@@ -1,4 +1,5 @@
-//! What each consumer of the records does with them.
+//! Tests of the outputs made from a run's trace records: the run's hash (`digest`), the client
+//! operations (`history`), the coverage counters (`sometimes`), and the readable trace (`text`).
 
 mod digest;
 mod history;

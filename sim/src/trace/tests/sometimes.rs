@@ -1,4 +1,6 @@
-//! Which records reach which label of a rare situation. File operations are those of n1.
+//! Tests `Sometimes`, which counts rare situations in a trace, each under a name (*label*). Most
+//! tests build a short trace by hand, a `Stream` (see `check/testing.rs`), and state the labels
+//! that it must reach. A method's first number is the node; file operations are those of node 1.
 
 use std::collections::BTreeSet;
 
@@ -85,6 +87,7 @@ fn between_write_and_rename() {
     check(start().op(OpKind::Write, "log-1-1.seg").power_cut(1), &[]);
 }
 
+/// Zero-filling a temporary segment does not count. Overwriting it, or rolling over to it, does.
 #[test]
 fn a_segment_prepared_ahead_is_no_loss() {
     const LABEL: &[&str] = &["crash-between-temp-write-and-rename"];
@@ -210,6 +213,7 @@ fn members_come_and_go() {
             .boot(1)
             .role(1, 2, Role::Leader)
     };
+    // The change is entry 5, and counts once committed. `committed` takes (node, index, term).
     let changed = |voters: &[u64]| leader().changed(1, 5, voters);
     check(changed(&[1, 2, 3, 4]).committed(1, 4, 2), &[]);
     let done = |voters: &[u64]| changed(voters).committed(1, 5, 2);
@@ -226,13 +230,14 @@ fn members_come_and_go() {
 
 #[test]
 fn a_leadership_handed_over() {
+    // In term 4, node 1 asks node 2 to take over. Only a win of node 2 in term 5 counts.
     let told = || Stream::new().sent(1, 2, 4, Body::TimeoutNow);
     check(told().role(2, 5, Role::Leader), &["leadership-transferred"]);
     check(told().role(3, 5, Role::Leader), &[]);
     check(told().role(2, 6, Role::Leader), &[]);
 }
 
-/// The places that the engine marks are counted for each run separately.
+/// The `sometimes!` marks in the engine's code (*spots*) are counted separately for each run.
 #[test]
 fn places_of_the_engine() {
     let text = include_str!("../../../tests/plans/torn-tail.plan");
@@ -240,7 +245,7 @@ fn places_of_the_engine() {
     let run = || single::run(&plan, &RunOptions::default()).sometimes;
     let counts = run();
     assert_eq!(counts, run(), "on the same thread");
-    // A recovery that is tried on a copy of the disk counts like any other.
+    // Test only for nonzero counts: trial recoveries on a copy of the disk add to them.
     for (label, reached) in [
         ("torn-tail-cut", true),
         ("tail-copied", true),

@@ -1,4 +1,5 @@
-//! The lines of a trace, in each style.
+//! Tests how trace records are printed in each `Style`. `Stream` (`check/testing.rs`) builds the
+//! records by hand. The first argument of most of its methods is the node, and `2/5` is term/index.
 
 use afterimage_engine::node::Reply;
 use afterimage_engine::raft::Body;

@@ -1,6 +1,6 @@
-//! Follows the files of a node through its events, and finds the breaches: operations that break
-//! one of the rules in `rules.rs`. A story blames the last breach if it has no more direct cause
-//! for a loss.
+//! Finds *breaches* in a node's trace: file operations that break a crash-safety rule of
+//! `rules.rs`. The explanation of a data loss blames the last breach if it has no more direct
+//! cause. The engine writes a new file under a temporary name, then gives it its *final* name.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::disk::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::trace::TraceEvent;
 use crate::trace::names::short;
 
-/// A step that broke a rule. After it, data can be lost.
+/// The event with index `at` broke a rule. After it, data can be lost.
 struct Breach {
     at: usize,
     rule: Rule,
@@ -26,7 +26,7 @@ struct Breach {
 }
 
 impl Teller<'_> {
-    /// Tells the last breach of a node, in this file if there is one. Returns why that loses data.
+    /// Adds a node's last breach to the story, preferring one in `file`. Returns why it loses data.
     pub(super) fn tell_breach(&mut self, node: NodeId, file: Option<u64>) -> Option<String> {
         let all = breaches(&self.history, node, self.end);
         let last = |file: Option<u64>| {
@@ -72,14 +72,14 @@ fn breaches(history: &History<'_>, node: NodeId, end: usize) -> Vec<Breach> {
 #[derive(Default)]
 struct Files {
     known: BTreeMap<u64, File>,
-    /// The files by path.
+    /// The number of the file at each path: its key in `known`.
     named: BTreeMap<String, u64>,
     log: Log,
     /// Entries from this index on are being replaced or dropped.
     replaced: Option<Index>,
     /// The newest generation of segments in a log that a leader's snapshot replaced.
     discarded: Option<u64>,
-    /// The node is opening. It knows that what it deletes then is dead.
+    /// The node is in recovery, whose deletions are not checked against `log`.
     is_opening: bool,
     /// The last file that got its final name, as long as the directory is not synced.
     unsynced_name: Option<String>,
@@ -87,7 +87,7 @@ struct Files {
 
 #[derive(Default)]
 struct File {
-    /// The events include the file's creation.
+    /// Whether the file's creation is in the trace.
     is_new: bool,
     /// It had a final name. A file that never had one may hold zeros, which may be overwritten.
     had_name: bool,
@@ -163,7 +163,7 @@ impl Files {
         self.discarded = segments.map(|(_, generation)| generation).max();
     }
 
-    /// The rule that an operation breaks, and what the operation does.
+    /// The rule that `op` breaks, if any, and a description of the operation for the story.
     fn broken_by(&self, op: &OpRecord) -> Option<(Rule, String)> {
         let is_broken_off = matches!(op.outcome, OpOutcome::Crash(CrashPoint::Mid));
         if !is_done(op) && !is_broken_off {
@@ -200,7 +200,7 @@ impl Files {
                 Rule::AppendOnly,
                 format!("cuts `{name}` to {} bytes", op.len),
             )),
-            // Its data is written again before another sync.
+            // The hard state is rewritten after a failed sync, so a second sync is safe.
             OpKind::Sync if name == "hardstate" => None,
             OpKind::Sync if file.has_failed_sync => Some((
                 Rule::NoSecondSync,
@@ -281,7 +281,7 @@ impl Files {
             (OpKind::Create, OpOutcome::Ok) => file.is_new = true,
             (OpKind::Write, OpOutcome::Ok | OpOutcome::Injected(FaultKind::Short)) => {
                 if op.offset == 0 {
-                    // What comes after the new beginning no longer belongs to the file.
+                    // A write at offset 0 starts the content anew, as in a zero-filled file.
                     (file.written, file.synced) = (0, 0);
                 }
                 file.written = file.written.max(op.offset + op.len);
@@ -325,13 +325,13 @@ fn is_done(op: &OpRecord) -> bool {
     [OpOutcome::Ok, OpOutcome::Crash(CrashPoint::After)].contains(&op.outcome)
 }
 
-/// `log-2.3`: first index and generation.
+/// Parses a segment's short name: `log-2.3` has first index 2 and generation 3.
 fn segment(name: &str) -> Option<(Index, u64)> {
     let (base, generation) = name.strip_prefix("log-")?.split_once('.')?;
     Some((Index(base.parse().ok()?), generation.parse().ok()?))
 }
 
-/// Whether what a node promises is in files with this name.
+/// Whether this is the final name of a file that holds acknowledged data.
 fn is_final(name: &str) -> bool {
     segment(name).is_some() || ["snapshot", "hardstate"].contains(&name)
 }
@@ -344,7 +344,7 @@ mod tests {
     use crate::run::{Detail, RunOptions, run_fresh};
     use crate::verdict::Verdict;
 
-    /// The engine keeps the rules, so these checks must not report it.
+    /// No false alarms: the engine without planted bugs keeps all the rules.
     #[test]
     fn no_run_that_passes_has_a_breach() {
         let mut operations = 0;

@@ -1,5 +1,6 @@
-//! Tells how an entry was committed. Explains a leader that committed too early, and two nodes that
-//! applied different entries. `mod.rs` explains the terms.
+//! The parts of a failure's explanation (its *story*) that concern commits. `finding.rs` tries the
+//! `explain_..` methods, which return `None` if the failure is of another kind. Events are indexes
+//! into the trace; `self.end` is the violation. `say` adds an event to the story, with a sentence.
 
 use afterimage_engine::{Event, Index, NodeId};
 
@@ -11,7 +12,7 @@ use crate::trace::{Operation, TraceEvent};
 use crate::walkthrough::data::answered_value;
 
 impl Teller<'_> {
-    /// A leader that commits what it must not.
+    /// Explains a leader that commits an entry of an older term, or one not durable on a majority.
     pub(super) fn explain_commit_of_leader(
         &mut self,
         node: NodeId,
@@ -99,8 +100,8 @@ impl Teller<'_> {
         ))
     }
 
-    /// Tells how an entry was committed: which leader appended it, whose disks had it, and who was
-    /// told. Returns the event of its commit.
+    /// Adds to the story how an entry was committed: the leader's append, the disks that had it,
+    /// and the reply to the client. Returns the event of its commit.
     pub(super) fn tell_commit(&mut self, entry: EntryName, before: usize) -> Option<usize> {
         let appended_at = self.history.appended(entry, None)?;
         let node = self.history.node(appended_at)?;
@@ -152,8 +153,7 @@ impl Teller<'_> {
         commit
     }
 
-    /// The answer to the write that this entry holds: the events of the answer and of the request,
-    /// the client, and the key.
+    /// Finds the client's put in this entry. Returns (reply event, request event, client, key).
     fn answer_to_write(&self, entry: EntryName, before: usize) -> Option<(usize, usize, u64, u32)> {
         self.history.events(0..before).find_map(|(at, what)| {
             let TraceEvent::Reply {
@@ -164,6 +164,7 @@ impl Teller<'_> {
             else {
                 return None;
             };
+            // The reply to a put has the entry's index as its version, and no value.
             if answered_value(reply) != (Some(entry.index.0), None) {
                 return None;
             }

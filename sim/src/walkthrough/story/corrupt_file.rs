@@ -1,6 +1,6 @@
-//! Explains why a node finds one of its files corrupt, from the writes, syncs and renames of that
-//! file. A file is given by its number, which a rename does not change. `mod.rs` explains the
-//! terms.
+//! Explains a failed run in which a node finds a file corrupt, from that file's writes, syncs and
+//! renames. `file` is its number, which a rename does not change. `say` adds an event (an index) to
+//! the story, and `self.end` is the event that broke the rule. See also `mod.rs`.
 
 use afterimage_engine::{Event, NodeId};
 
@@ -15,7 +15,7 @@ use crate::trace::names::{EntryName, short};
 const FILE_STEPS_MAX: usize = 6;
 
 impl Teller<'_> {
-    /// A node finds a file corrupt. Returns the cause, if the file's operations show it.
+    /// Returns the cause of the corruption, or an empty string if the operations don't show one.
     pub(super) fn explain_corrupt_file(&mut self, node: NodeId, path: &str) -> String {
         self.on_disk = true;
         let named = |op: &OpRecord| op.to.as_deref() == Some(path);
@@ -52,7 +52,7 @@ impl Teller<'_> {
         reason.unwrap_or_default()
     }
 
-    /// The writes to a file after its last sync.
+    /// The events that wrote to the file and were not yet synced at the event `before`.
     fn unsynced_writes(&self, node: NodeId, file: u64, before: usize) -> Vec<usize> {
         let mut unsynced = Vec::new();
         for (at, op) in self.history.operations(node, 0..before) {
@@ -65,6 +65,7 @@ impl Teller<'_> {
         unsynced
     }
 
+    /// The file was renamed into place before it was synced. `first`: its first unsynced write.
     fn explain_early_name(
         &mut self,
         node: NodeId,

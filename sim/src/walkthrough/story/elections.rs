@@ -1,5 +1,8 @@
-//! Tells how a node became leader, and explains elections that went wrong: two leaders of one term,
-//! a leader without a committed entry, a second vote. `mod.rs` explains the terms.
+//! The election part of a failure's *story*, the few events that explain it: how a node became
+//! leader, two leaders of one term, a leader without a committed entry, a second vote.
+//!
+//! A `usize` is an event's index in the run; `self.end` is the failing event. `say` adds an event
+//! with its text and related events to the story, `self.told`. `mod.rs` has the other conventions.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +14,14 @@ use crate::member::Claim;
 use crate::trace::TraceEvent;
 use crate::trace::names::EntryName;
 
-/// If a former leader hears of its successor within this time, the story leaves out that it did not
-/// know at first.
+/// If a former leader learns of its successor within this time, the story omits the overlap.
 const SOON_MS: u64 = 50;
 
 /// The event in which a node won, and the term that it leads.
 type Election = (usize, Term);
 
 impl Teller<'_> {
-    /// A leader that should not be one.
+    /// Explains why `node` must not lead: its term has a leader, or it lacks a committed entry.
     pub(super) fn explain_leader(&mut self, node: NodeId) -> Option<FindingAndReason> {
         let end = self.end;
         let term = self.what(end).leads()?;
@@ -70,22 +72,22 @@ impl Teller<'_> {
     ) -> FindingAndReason {
         self.tell_election(first, won + 1);
         self.tell_election(second, end + 1);
-        let mut twice = None;
+        let mut double_voter = None;
         for voter in self.history.nodes().collect::<Vec<_>>() {
             if self.tell_double_vote(voter, term).is_some() {
-                twice = Some(voter);
+                double_voter = Some(voter);
             }
         }
         let text = format!("n{second} leads term {term}, which n{first} leads already.");
         self.say(end, Tone::End, text, [won]);
-        let reason = twice.map(|voter| format!("n{voter} had voted for both."));
+        let reason = double_voter.map(|voter| format!("n{voter} had voted for both."));
         (
             format!("n{first} and n{second} are both leaders of term {term}."),
             reason.unwrap_or_default(),
         )
     }
 
-    /// A node that changes its vote.
+    /// Explains that `node` voted for two candidates in `term`. `None` if it did not.
     pub(super) fn explain_double_vote(
         &mut self,
         node: NodeId,
@@ -98,7 +100,7 @@ impl Teller<'_> {
         ))
     }
 
-    /// The two candidates for which a node voted in one term.
+    /// If `voter` voted for two candidates in `term`, adds both votes, and returns the candidates.
     fn tell_double_vote(&mut self, voter: NodeId, term: Term) -> Option<[NodeId; 2]> {
         let votes: Vec<(usize, NodeId)> = (self.history.events_of(voter, 0..self.end + 1))
             .filter_map(|(at, what)| match what {
@@ -154,7 +156,7 @@ impl Teller<'_> {
         let Some(leader) = self.history.node(appended_at) else {
             return;
         };
-        // The first message that shows the log up to this entry is the one that carries it.
+        // Find the first append to `node` that reaches this entry's index.
         let carries = |what: &TraceEvent| match what {
             TraceEvent::Sent(sent) if sent.to == node => {
                 matches!(sent.claim, Claim::Leads(_, Some(last)) if last >= entry.index)
@@ -185,7 +187,7 @@ impl Teller<'_> {
         }
     }
 
-    /// Tells how `node` won its last election before the event `before`.
+    /// Adds to the story how `node` won its last election before the event `before`.
     pub(super) fn tell_election(&mut self, node: NodeId, before: usize) -> Option<Election> {
         let (won, term) = self.history.elected(node, before)?;
         if !self.told_elections.insert(won) {
@@ -202,21 +204,21 @@ impl Teller<'_> {
                 self.tell_wrong_vote(*voter, (node, asked), term, *reply);
             }
         }
-        let still = self.tell_former_leader(node, won);
+        let stale_leader = self.tell_former_leader(node, won);
         if self.history.nodes().count() > 1 {
             let votes = if granted.is_empty() {
                 String::new()
             } else {
                 format!(" with the vote of {}", names(granted.keys()))
             };
-            let text = format!("n{node} becomes leader of term {term}{votes}.{still}");
+            let text = format!("n{node} becomes leader of term {term}{votes}.{stale_leader}");
             self.say(won, Tone::Plain, text, granted.into_values());
         }
         Some((won, term))
     }
 
-    /// Tells a vote that breaks a rule of Raft: a node does not vote for a candidate whose log ends
-    /// before its own.
+    /// Adds the vote to the story if Raft forbids it, because the candidate `node` has a less
+    /// up-to-date log than `voter`. `asked` is the event that began the candidacy.
     fn tell_wrong_vote(
         &mut self,
         voter: NodeId,
@@ -252,7 +254,8 @@ impl Teller<'_> {
             .find_map(|(at, what)| comes(what).then_some(at))
     }
 
-    /// Tells that the previous leader stepped down. If it did not, returns a sentence that says so.
+    /// Adds that the previous leader stepped down, if it did so within its term. Returns a sentence
+    /// for the election's text if that node still believes that it leads, else an empty string.
     fn tell_former_leader(&mut self, node: NodeId, won: usize) -> String {
         let former = self.history.events(0..won).rev().find_map(|(at, what)| {
             let (term, id) = (what.leads()?, self.history.node(at)?);
@@ -279,7 +282,7 @@ impl Teller<'_> {
                 " n{former} does not know, and still takes itself for the leader of term {term}."
             ),
             Some((
-                fell,
+                stepped_down,
                 TraceEvent::Engine(Event::RoleChanged {
                     term: then, why, ..
                 }),
@@ -290,7 +293,7 @@ impl Teller<'_> {
                     _ => "",
                 };
                 let text = format!("n{former} {why}steps down as the leader of term {term}.");
-                self.say(fell, Tone::Plain, text, []);
+                self.say(stepped_down, Tone::Plain, text, []);
                 String::new()
             }
             Some(_) => String::new(),

@@ -1,5 +1,6 @@
-//! Tells the faults: the steps of the plan, and what each did. In a shrunk plan every step is
-//! needed. `mod.rs` explains the terms.
+//! Adds the injected faults to the story of a failed run: the steps of the plan, and their effects.
+//! In a shrunk plan, all of them are needed for the failure. `say` adds one event, given by its
+//! index `at`; `self.end` is the event that broke the rule. See also `mod.rs`.
 
 use afterimage_engine::NodeId;
 
@@ -24,9 +25,9 @@ impl Teller<'_> {
         }
         self.tell_cut_on_copy();
         for (place, (at, id, note)) in steps.iter().enumerate() {
-            // A store's step may be recorded again, together with what it hit.
-            let is_it = |(_, later, _): &(usize, u32, String)| later == id;
-            if self.plan.scenario == STORE && steps[place + 1..].iter().any(is_it) {
+            // A single-store step may be recorded again, with its effect. Use the last record.
+            let is_same_step = |(_, later, _): &(usize, u32, String)| later == id;
+            if self.plan.scenario == STORE && steps[place + 1..].iter().any(is_same_step) {
                 continue;
             }
             let plan = self.plan;
@@ -110,8 +111,7 @@ impl Teller<'_> {
         self.say(at, Tone::Fault, text, []);
     }
 
-    /// Tells a power cut on a copy of the disk. It is not a step of the plan: recovery is also
-    /// tried on copies.
+    /// Adds the power cut of a trial recovery on a copy of the disk. That is no step of the plan.
     fn tell_cut_on_copy(&mut self) {
         let cut = (self.history.events(0..self.end)).find_map(|(at, what)| match what {
             TraceEvent::PowerCut(report) if self.history.is_on_copy(at) => {
@@ -127,7 +127,8 @@ impl Teller<'_> {
         }
     }
 
-    /// Tells a power cut, which comes at once or at the operation that the step waits for.
+    /// Adds the power cut of the step in the event `step`. An immediate cut is recorded just before
+    /// that event. A cut that waits for a file operation comes later.
     fn tell_power_cut(&mut self, node: NodeId, step: usize) {
         let cut = |what: &TraceEvent| matches!(what, TraceEvent::PowerCut(_));
         let time_us = self.history.time_us(step);
@@ -166,7 +167,7 @@ impl Teller<'_> {
     }
 }
 
-/// The result of an operator's request to change the members, in whole sentences.
+/// Turns a trace note of `world/operator.rs` into a sentence. It depends on the notes' wording.
 fn request_in_words(note: &str) -> String {
     let said = |end: &str| note.strip_suffix(end);
     if let Some(node) = said(": to be added") {

@@ -1,5 +1,6 @@
-//! Chooses the explanation that fits the event that broke a rule. If none fits, the story has the
-//! words of the checker and the last events of the node. `mod.rs` explains the terms.
+//! The first step in explaining a failed run: dispatches on `self.end`, the event that violated an
+//! invariant. Each `explain_..` method adds events to the *story* that the user reads, or returns
+//! `None` if it does not apply.
 
 use afterimage_engine::Event;
 
@@ -9,12 +10,12 @@ use crate::trace::names::{EntryName, short_all};
 use crate::verdict::{Invariant, Violation};
 
 impl Teller<'_> {
-    /// Tells the story, and returns its first two sentences.
+    /// Builds the story, and returns its first two sentences: what broke, and why.
     pub(super) fn explain(&mut self, violation: &Violation) -> FindingAndReason {
         let node = self.history.node(self.end);
         let is_about_members = violation.invariant == Invariant::MembershipSafety;
         let found = match (self.what(self.end).clone(), node) {
-            // A panic need not have to do with the last event.
+            // A panic may be unrelated to the last event.
             _ if violation.invariant == Invariant::NoPanic => None,
             (TraceEvent::Reply { .. }, _) => self.explain_stale_read(),
             (TraceEvent::Sent(sent), _) if violation.invariant == Invariant::HardStateMonotonic => {
@@ -71,7 +72,7 @@ impl Teller<'_> {
         found.unwrap_or_else(|| self.explain_in_checkers_words(violation))
     }
 
-    /// Explains a failure of which nothing special is known.
+    /// The fallback: the checker's own message, and the last events of the node.
     fn explain_in_checkers_words(&mut self, violation: &Violation) -> FindingAndReason {
         let seen = format!("{}.", short_all(&violation.detail).trim_end_matches('.'));
         let named = violation.about.node.or(self.history.node(self.end));

@@ -1,5 +1,6 @@
-//! Explains a follower that committed an entry which its leader had not compared with its own log.
-//! `mod.rs` explains the terms.
+//! Explains a failure in which a follower committed an entry that differs from its leader's.
+//! Events are indexes into the trace; `self.end` is the violation. `say` adds an event to the
+//! explanation, with a sentence and related events.
 
 use afterimage_engine::{Index, NodeId, Term};
 
@@ -9,6 +10,7 @@ use crate::trace::TraceEvent;
 use crate::trace::names::EntryName;
 
 impl Teller<'_> {
+    /// Called by `finding.rs`. Returns what broke and why; `None` for another kind of failure.
     pub(super) fn explain_commit_of_follower(
         &mut self,
         node: NodeId,
@@ -50,8 +52,8 @@ impl Teller<'_> {
         ))
     }
 
-    /// The leader counted an answer to a message that it had sent in an earlier term. The
-    /// follower's log may have changed since.
+    /// The case in which the leader is to blame: it counted an acknowledgement from an earlier
+    /// term. `entry` is the follower's entry, `right` the leader's at the same index.
     fn explain_late_answer(
         &mut self,
         (leader, led_term): (NodeId, Term),
@@ -92,8 +94,7 @@ impl Teller<'_> {
         ))
     }
 
-    /// The last leader whose message reached the node: when it arrived, from whom, and in which
-    /// term.
+    /// The last message from a leader that reached the node: (its event, (leader, term)).
     fn last_leader(&self, node: NodeId) -> Option<(usize, (NodeId, Term))> {
         self.history.latest(node, self.end, |what| match what {
             TraceEvent::Delivered {

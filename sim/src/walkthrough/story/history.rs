@@ -1,4 +1,5 @@
-//! Answers questions about the events of a run: which events a node had, or what its log held.
+//! Read-only queries over the trace of a run, such as which events a node had, or what its log
+//! held. The other files of `story` use them to find the events that explain a failure.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,12 +24,12 @@ pub(super) struct History<'a> {
 
 /// Events in their order, each with its index in the run.
 pub(super) trait Events<T>: DoubleEndedIterator<Item = (usize, T)> + Sized {
-    /// The index of the first event that fits.
+    /// The index of the first event for which `fits` is true.
     fn first_that(mut self, fits: impl Fn(T) -> bool) -> Option<usize> {
         self.find_map(|(at, what)| fits(what).then_some(at))
     }
 
-    /// The index of the last event that fits.
+    /// The index of the last such event.
     fn last_that(self, fits: impl Fn(T) -> bool) -> Option<usize> {
         self.rev().first_that(fits)
     }
@@ -45,7 +46,7 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// The last entry; `0/0` if the log is empty.
+    /// The last entry, or the snapshot's if that is later. Term and index are 0 without either.
     pub fn last(&self) -> EntryName {
         let last = self
             .entries
@@ -173,7 +174,7 @@ impl<'a> History<'a> {
         (places[begin..end].iter()).map(move |at| (*at, &events[*at].record.what))
     }
 
-    /// The node's last event before the event `before` from which `pick` takes a value.
+    /// The node's last event before `before` for which `pick` is `Some`: its index, and that value.
     pub fn latest<T>(
         &self,
         node: NodeId,
@@ -212,7 +213,7 @@ impl<'a> History<'a> {
         self.latest(node, before, TraceEvent::leads)
     }
 
-    /// The event in which this entry was first given to a store, of one node or of any.
+    /// The first event that appends this entry at `node`; with `None`, at any node.
     pub fn appended(&self, entry: EntryName, node: Option<NodeId>) -> Option<usize> {
         let is_it = |e: &EntryId| name(e.term, e.index) == entry;
         let holds = |what: &TraceEvent| match what {

@@ -14,13 +14,13 @@ impl Teller<'_> {
     /// operations.
     pub(super) fn tell_last_events(&mut self, node: NodeId) {
         let is_message = |what: &TraceEvent| matches!(what, TraceEvent::Delivered { .. });
-        let is_event = |what: &TraceEvent| matches!(what, TraceEvent::Engine(_));
+        let is_engine_event = |what: &TraceEvent| matches!(what, TraceEvent::Engine(_));
         let is_write =
             |what: &TraceEvent| matches!(what, TraceEvent::Disk(op) if op.kind == OpKind::Write);
-        let is_other =
+        let is_other_file_op =
             |what: &TraceEvent| matches!(what, TraceEvent::Disk(op) if op.kind != OpKind::Write);
         let kinds: [&dyn Fn(&TraceEvent) -> bool; 4] =
-            [&is_message, &is_event, &is_write, &is_other];
+            [&is_message, &is_engine_event, &is_write, &is_other_file_op];
         for is_of_kind in kinds {
             let last = (self.history.events_of(node, 0..self.end + 1).rev())
                 .filter(|(_, what)| is_of_kind(what))
@@ -81,7 +81,7 @@ fn operation_in_words(op: &OpRecord) -> Option<String> {
     };
     Some(match op.outcome {
         OpOutcome::Injected(FaultKind::Enospc) => format!("{did}, and there is no space"),
-        // These report success.
+        // A short operation reports success, and so does a latent fault, which shows only later.
         OpOutcome::Injected(fault) if fault == FaultKind::Short || fault.is_latent() => did,
         OpOutcome::Injected(_) | OpOutcome::Refused(_) => format!("{did}, which fails"),
         OpOutcome::Ok | OpOutcome::Crash(_) | OpOutcome::Fenced => did,

@@ -1,5 +1,6 @@
-//! Explains why a node lost what it had promised to keep. A promise depends on writes, on syncs,
-//! and on the names of files: this finds the one that was missing. `mod.rs` explains the terms.
+//! The part of a failure report that explains why a node lost data that it had reported as durable
+//! (a *promise*). It looks for the missing write, file sync or directory sync. Events are indexes
+//! into the run; `self.end` is the failing one. `say` and `tell_..` add events to the report.
 
 use afterimage_engine::{Event, Index, NodeId};
 
@@ -11,16 +12,16 @@ use crate::trace::{Contents, TraceEvent};
 
 /// What a node promised to keep.
 pub(super) struct Promise {
-    /// The request to store it, or another event before which it can't have been written.
+    /// The event from which to search for the write: the request to store it, or an earlier one.
     pub asked: usize,
     /// The event in which the node reported it as durable.
     pub said: usize,
-    /// `entry 66`, `term 5`.
+    /// The promised data in words, such as `term 5`.
     pub what: String,
 }
 
 impl Teller<'_> {
-    /// A node has less than it had promised. Returns the finding and the reason.
+    /// `contents` is what was read back from the node. `None` if no broken promise is found.
     pub(super) fn explain_loss(
         &mut self,
         node: NodeId,
@@ -42,7 +43,7 @@ impl Teller<'_> {
         Some((finding, reason))
     }
 
-    /// The promise that was broken, and the finding. The same goes for the other searches.
+    /// Like the other `find_lost_..` methods, returns the broken promise and a sentence about it.
     fn find_lost_hard_state(&self, node: NodeId, contents: &Contents) -> Option<(Promise, String)> {
         let found = contents.hard_state;
         let (said, kept) = self.history.latest(node, self.end, |what| match what {
@@ -131,7 +132,7 @@ impl Teller<'_> {
     fn explain_promise(&mut self, node: NodeId, promise: &Promise) -> String {
         let Promise { asked, said, what } = promise;
         let reports = self.reports(node, *said, what);
-        // The operations of one moment come after its events.
+        // File operations are recorded after the events of the same instant, so compare times.
         let time_us = self.history.time_us(*said);
         let operations: Vec<(usize, &OpRecord)> = (self.history.operations(node, *asked..self.end))
             .take_while(|(at, _)| self.history.time_us(*at) <= time_us)
@@ -167,7 +168,7 @@ impl Teller<'_> {
         reason.unwrap_or_default()
     }
 
-    /// Tells that the promise rested on the write in the event `written`, which was not synced.
+    /// Reports that the promise depended on the unsynced write in the event `written`.
     pub(super) fn tell_unsynced_write(
         &mut self,
         node: NodeId,
@@ -197,7 +198,7 @@ impl Teller<'_> {
         }
     }
 
-    /// The event in which a file got its name, if the name was not synced by then.
+    /// The file's last create or rename event, unless a directory sync followed it by `by_us`.
     fn unsynced_name(&self, node: NodeId, file: u64, by_us: u64) -> Option<usize> {
         let gives_name = |op: &OpRecord| {
             matches!(op.kind, OpKind::Create | OpKind::Rename) && op.file == Some(file)
@@ -214,7 +215,7 @@ impl Teller<'_> {
         (!synced).then_some(named)
     }
 
-    /// The last file that got its name before `said`, if the name was not synced by then.
+    /// If the last rename before the event `said` was unsynced, reports it and returns the name.
     pub(super) fn tell_last_unsynced_name(&mut self, node: NodeId, said: usize) -> Option<String> {
         let (named, op) =
             (self.history.operations(node, 0..said)).rfind(|(_, op)| op.kind == OpKind::Rename)?;

@@ -1,5 +1,6 @@
-//! Explains failures in which a leader or a snapshot has the wrong membership. `mod.rs` explains
-//! the terms.
+//! Explains failures in which a leader or a snapshot has the wrong membership. An `explain_..` adds
+//! sentences about events to the report (`say`), sets the advice (`fix`), and returns (what broke,
+//! why), or `None` if its case does not apply. `self.end` is the index of the violating event.
 
 use std::collections::BTreeSet;
 
@@ -81,7 +82,7 @@ impl Teller<'_> {
         ))
     }
 
-    /// The membership that the node itself uses, and the entry from which on it counts.
+    /// The membership that the node itself uses at the failure, with the log index that set it.
     fn members_of(&self, node: NodeId) -> (Index, Membership) {
         let changed = self.history.events_of(node, 0..self.end + 1).rev();
         let own = changed.into_iter().find_map(|(_, what)| match what {

@@ -1,5 +1,6 @@
-//! Explains a message that must not have been sent: it comes from a deposed leader, or promises
-//! what is not on the disk yet. `mod.rs` explains the terms.
+//! Explains a failed run in which a node sent a forbidden message: as a deposed leader, or claiming
+//! state that is not durable yet. `say` adds an event to the failure's story. `self.end` is the
+//! event that broke the rule, and `self.fix` the advice. See also `mod.rs`.
 
 use afterimage_engine::{Event, Role};
 
@@ -8,7 +9,7 @@ use crate::member::{Claim, Sent};
 use crate::trace::TraceEvent;
 
 impl Teller<'_> {
-    /// A node that was told of a newer term must not act as the leader of an old one.
+    /// Explains a message from a leader that had already heard of a newer term.
     pub(super) fn explain_ignored_term(&mut self, sent: &Sent) -> Option<FindingAndReason> {
         let (from, own) = (sent.from, sent.claim.term()?);
         let (heard, informant, newer) =
@@ -40,12 +41,13 @@ impl Teller<'_> {
         ))
     }
 
-    /// A message that claims more than the sender's disk holds.
+    /// Explains a message that claims more than the sender's disk holds.
     pub(super) fn explain_early_message(&mut self, sent: &Sent) -> Option<FindingAndReason> {
         let Sent {
             from, to, claim, ..
         } = *sent;
         let end = self.end;
+        // The claimed term (`None` for entries), then the claim and the unsynced change in words.
         let (wanted, said, done) = match claim {
             Claim::Votes(term, candidate) if candidate != from => (
                 Some(term),
@@ -70,6 +72,7 @@ impl Teller<'_> {
                 )
             }
         };
+        // The event in which the sender made that change in memory.
         let begun =
             (self.history.events_of(from, 0..end)).rfind(|(_, what)| match (what, wanted, claim) {
                 (

@@ -1,15 +1,14 @@
-//! Finds the few events that explain a failure: its story.
+//! Selects the few events of a failed run that explain the failure: its *story*. The entry point is
+//! `tell`. To *tell* an event is to add it to the story, with a sentence for the reader.
 //!
-//! The search begins at the event that broke a rule. That event names things: a node that leads, an
-//! entry, a read, a file. Each kind of thing has a search of its own, for the events that led to it
-//! and the other things that it depends on. The faults of the plan are told too. On the way, local
-//! checks mark the event that broke the protocol. All of this uses only the records and the plan:
-//! nothing here knows the planted bugs.
+//! The search goes backwards from the event that violated an invariant. That event refers to a
+//! leader, an entry, a read or a file, and each of these has its own search for the events that led
+//! to it. The plan's faults are added too. On the way, the earlier event at which a node departed
+//! from the protocol is marked as the cause. Nothing here knows which bug was planted.
 //!
-//! Most files add methods to the [`Teller`]. Those named `tell_..` add events to the story. Those
-//! named `explain_..` do that too, and return what broke, why, or both
-//! ([`FindingAndReason`]). `None` means that the failure is of another
-//! kind. An event is given by its index in the run, often called `at`; `what` is the event itself.
+//! Most submodules add methods to [`Teller`]. `tell_..` adds events. `explain_..` also returns what
+//! broke, why, or both ([`FindingAndReason`]), or `None` if the failure is of another kind. An
+//! event is given by its index in the run, often called `at`; `what` is the event itself.
 
 mod breaches;
 mod commits;
@@ -52,7 +51,7 @@ pub struct Story {
     pub finding: String,
     /// Why, in another sentence; empty if only the events explain it.
     pub reason: String,
-    /// What to do about it; empty if only a person can tell.
+    /// What to do about it; empty if there is no standard advice.
     pub fix: &'static str,
     /// The events in their order.
     pub told: Vec<Told>,
@@ -119,6 +118,7 @@ pub struct Told {
     pub also: Vec<usize>,
 }
 
+/// The role of an event in the story.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tone {
     Plain,
@@ -128,7 +128,7 @@ pub enum Tone {
     Promise,
     /// The step that broke the protocol: the cause.
     Wrong,
-    /// The event that broke the rule.
+    /// The event at which the violation was detected: the symptom.
     End,
 }
 
@@ -196,8 +196,8 @@ struct Teller<'a> {
 }
 
 impl Teller<'_> {
-    /// Adds the event `at` to the story. `also`: events that are related to it. A text with a
-    /// stronger tone replaces another one, but not the other way round.
+    /// Adds the event `at` to the story. `also`: related events. This replaces an earlier text for
+    /// the event, unless that has a stronger tone (`End`, then `Wrong`, then all others).
     fn say(&mut self, at: usize, tone: Tone, text: String, also: impl IntoIterator<Item = usize>) {
         let weight = |tone| match tone {
             Tone::End => 2,
@@ -259,7 +259,7 @@ impl Teller<'_> {
             .map(|(place, told)| (place, weight(told)))
             .min_by_key(|(_, weight)| *weight)
         {
-            // In a plan that was not shrunk, unlikely faults go even if there is room for them.
+            // In an unshrunk plan, faults up to this weight are dropped even if there is room.
             let unlikely = if told.len() > 10 { 2 } else { 1 };
             let may_be_dropped = never_shrunk && lowest_weight <= unlikely;
             if told.len() <= EVENTS_MAX && !may_be_dropped {

@@ -1,5 +1,5 @@
-//! Explains a read that returned an old value. The version of a value is the log index of its
-//! write. `mod.rs` explains the terms.
+//! Explains a stale read in a failure report. A value's *version* is the log index of its write.
+//! Events are indexes into the run, and `self.end` is the failing one. `say` reports an event.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use crate::trace::{Operation, TraceEvent};
 use crate::walkthrough::data::answered_value;
 
 impl Teller<'_> {
-    /// A read that returns less than was shown before it began. Returns the finding and the reason.
+    /// Applies if the failing event answers a read with an older version than some client had seen
+    /// before the read began. Returns what broke and why; `None` for other failures.
     pub(super) fn explain_stale_read(&mut self) -> Option<FindingAndReason> {
         let end = self.end;
         let TraceEvent::Reply {
@@ -91,7 +92,7 @@ impl Teller<'_> {
             })
     }
 
-    /// The newest version of a key that an answer had shown by then, and the event of that answer.
+    /// The newest version of `key` in any reply before the event `before`, and that reply's event.
     fn newest_shown(&self, key: u32, before: usize) -> Option<(u64, usize)> {
         let mut asked = BTreeMap::new();
         let mut newest = None;

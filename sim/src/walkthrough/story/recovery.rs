@@ -1,5 +1,6 @@
-//! Explains what an open did with the files that it found: it lost something, brought something
-//! back, or refused to open. `mod.rs` explains the terms.
+//! Explains a failed run in which a node's recovery (an *open* of its store) lost data, brought a
+//! dropped entry back, or refused a file. `say` and `tell_..` add events to the failure's story.
+//! `self.end` is the event that broke the rule, and `self.fix` the advice. See also `mod.rs`.
 
 use afterimage_engine::{Event, NodeId};
 
@@ -10,11 +11,11 @@ use crate::trace::{Blamed, Complaint, Contents, TraceEvent};
 use crate::verdict::{Invariant, Violation};
 use crate::walkthrough::fate::Fate;
 
-/// At most this many decisions of an open are told, and at most this many deletions.
+/// The story shows at most this many decisions of an open, and at most this many deletions.
 const DECISIONS_MAX: usize = 3;
 
 impl Teller<'_> {
-    /// The node opened, but does not have what it should.
+    /// Explains why the node's store opened with the wrong contents.
     pub(super) fn explain_contents(
         &mut self,
         node: NodeId,
@@ -50,13 +51,13 @@ impl Teller<'_> {
         recovered.is_some_and(|(_, report)| report.torn_tail.is_some())
     }
 
-    /// An entry is there that was dropped, or that was never written in this form.
+    /// Explains a recovered entry that the node had dropped, or had written with other bytes.
     fn explain_entry_that_came_back(
         &mut self,
         node: NodeId,
         violation: &Violation,
     ) -> Option<FindingAndReason> {
-        // If there are several entries, the checker names the one that can't be there.
+        // Several entries may have come back. Explain the one that the checker reported.
         let entry = violation.about.entry?;
         let had = self.history.log(node, self.end);
         self.on_disk = true;
@@ -147,7 +148,8 @@ impl Teller<'_> {
         Some(fates.find(lost)?.file)
     }
 
-    /// Tells the deletions of segments. A deleted segment may have hidden an older one.
+    /// Adds the latest deletions of segments. Deleting one may expose an older one that it
+    /// replaced.
     fn tell_deletions(&mut self, node: NodeId, since: usize) {
         let deleted: Vec<(usize, String)> = (self.history.operations(node, since..self.end))
             .filter(|(_, op)| op.kind == OpKind::Unlink && op.path.contains("log-"))
@@ -158,7 +160,7 @@ impl Teller<'_> {
         }
     }
 
-    /// A node does not open, or stops, because of a file.
+    /// Explains why a node fails to open, or stops, with an error about a file.
     pub(super) fn explain_refused_file(
         &mut self,
         node: NodeId,
@@ -167,7 +169,7 @@ impl Teller<'_> {
         let Blamed { path, problem } = complaint.blamed.as_ref()?;
         let name = short(path);
         let problem = short_all(problem);
-        let reason = (self.explain_early_note(node, path))
+        let reason = (self.explain_early_commit_hint(node, path))
             .unwrap_or_else(|| self.explain_corrupt_file(node, path));
         let refuses = match self.what(self.end) {
             TraceEvent::Reopened { .. } => format!(
@@ -196,8 +198,8 @@ impl Teller<'_> {
         Some((finding, reason))
     }
 
-    /// The node noted how far the log is committed before its log had these entries.
-    fn explain_early_note(&mut self, node: NodeId, path: &str) -> Option<String> {
+    /// Explains a refused commit hint (the file `commit`) that names entries not yet durable.
+    fn explain_early_commit_hint(&mut self, node: NodeId, path: &str) -> Option<String> {
         if short(path) != "commit" {
             return None;
         }
@@ -224,7 +226,7 @@ impl Teller<'_> {
         Some("It had noted entries as committed that were not on its disk yet.".to_owned())
     }
 
-    /// Tells the decisions of the last open.
+    /// Adds the first decisions of the node's latest recovery to the story.
     pub(super) fn tell_decisions(&mut self, node: NodeId) {
         let boot = (self.history.events_of(node, 0..self.end))
             .rfind(|(_, what)| matches!(what, TraceEvent::Boot { .. }));

@@ -1,4 +1,6 @@
-//! Tells the steps of a plan for a single store. `mod.rs` explains the terms.
+//! Describes the steps of a single-store plan in a failure's *story*, the few events that explain
+//! it. `at` is an event's index in the run, and `say` adds a sentence for it. The sentences call
+//! the store `n1`, until `without_node` rewrites them.
 
 use super::{Teller, Tone, faults::losses};
 use crate::plan::StoreOp;
@@ -42,14 +44,14 @@ impl Teller<'_> {
             }
             StoreOp::Damage(_) => format!("A sector goes bad: {}.", short_all(note)),
             StoreOp::Fail(_) => return self.tell_failed_operation(NODE, at),
-            // These are told where they happen, in `tell_stops`.
+            // `tell_stops` adds these at the event where they take effect.
             StoreOp::Crash { .. }
             | StoreOp::Cut { .. }
             | StoreOp::Kill
             | StoreOp::KillAt { .. } => {
                 return;
             }
-            // These promise nothing and lose nothing.
+            // Left out of the story: these neither acknowledge nor lose data.
             StoreOp::Read { .. }
             | StoreOp::Commit { .. }
             | StoreOp::Prepare { .. }
@@ -67,14 +69,14 @@ impl Teller<'_> {
         self.say(at, tone, text, []);
     }
 
-    /// Whether the step at this place restarts a store that is running.
+    /// Whether event `at` is a `restart` step that first has to kill a running store.
     fn is_restart_of_running(&self, at: usize) -> bool {
         let next = self.history.events(at + 1..at + 2).next();
         matches!(self.what(at), TraceEvent::Step { note, .. } if note == "restart")
             && matches!(next, Some((_, TraceEvent::Killed)))
     }
 
-    /// Tells where the power was cut, and where the process was killed.
+    /// Adds the power cuts and kills, except those of trial recoveries on a copy of the disk.
     pub(super) fn tell_stops(&mut self) {
         let stops: Vec<(usize, String)> = (self.history.events(0..self.end + 1))
             .filter(|(at, _)| !self.history.is_on_copy(*at))
@@ -96,7 +98,7 @@ impl Teller<'_> {
     }
 }
 
-/// Leaves out the name of the node, which a single store does not need.
+/// Replaces `n1` with "the store", since there is only one node.
 pub(super) fn without_node(text: &str) -> String {
     let text = text.strip_prefix("n1: ").unwrap_or(text);
     let mut text = text.replace("n1's", "the store's");

@@ -1,5 +1,6 @@
-//! Explains why a cluster did not converge, although the faults were over: which member lags, and
-//! what it waits for, or what the leader sends it again and again. `mod.rs` explains the terms.
+//! Explains why a cluster did not converge after its faults ended (event `healed`): which member
+//! lags, and what it waits for, or what the leader keeps sending it. `finding.rs` calls this.
+//! Events are indexes into the run; `say` adds one to the story (`told`), with a sentence.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use super::history::Events;
 use super::{FindingAndReason, Teller, Tone};
 use crate::trace::TraceEvent;
 
-/// An event that comes this many times shows that nothing changes any more.
+/// A stall or a message that occurs at least this often counts as stuck.
 const TIMES_STUCK: usize = 4;
 
 /// The message that one node sent another most often.
@@ -47,15 +48,16 @@ impl Teller<'_> {
             return self.explain_missing_leader(healed);
         }
         let since = healed.max(won);
-        let own = self.history.log(leader, end).last();
-        let (its, behind) = (self.history.nodes())
+        let leader_last = self.history.log(leader, end).last();
+        let (last, behind) = (self.history.nodes())
             .filter(|id| *id != leader)
             .map(|id| (self.history.log(id, end).last(), id))
-            .filter(|(its, id)| *its < own && self.most_repeated(leader, *id, since).is_some())
+            .filter(|(last, _)| *last < leader_last)
+            .filter(|(_, id)| self.most_repeated(leader, *id, since).is_some())
             .min()?;
         self.tell_election(leader, won + 1);
         let repeated = self.most_repeated(leader, behind, since)?;
-        // The faults are over. Faults of other members have no part in this.
+        // The faults of other members are irrelevant here.
         self.keep_last_faults_of(behind);
         let text = format!(
             "n{leader} sends n{behind} the same for the {} time: `{}`.",
@@ -67,14 +69,15 @@ impl Teller<'_> {
             Some(_) => String::new(),
             None => format!(" n{behind} gets it, and does not answer."),
         };
-        // The trace does not show which of the two is wrong, so neither is marked.
+        // The trace does not show which of the two nodes is wrong, so neither is blamed.
         self.say(repeated.at, Tone::Plain, text + &silent, []);
         let answers = answer.is_some();
         if let Some(answer) = answer {
             let text = format!("n{behind} answers the same each time: `{}`.", answer.text);
             self.say(answer.at, Tone::Plain, text, []);
         }
-        let text = format!("n{behind}'s log still ends at {its}, that of n{leader} at {own}.");
+        let text =
+            format!("n{behind}'s log still ends at {last}, that of n{leader} at {leader_last}.");
         self.say(end, Tone::End, text, []);
         Some((
             format!(
@@ -118,8 +121,8 @@ impl Teller<'_> {
             } => Some(*from),
             _ => None,
         });
-        let is_news = |at: &usize| *at > began;
-        if let Some((at, leader)) = piece.filter(|(at, _)| is_news(at)) {
+        let is_after_stall = |at: &usize| *at > began;
+        if let Some((at, leader)) = piece.filter(|(at, _)| is_after_stall(at)) {
             let text =
                 format!("n{node} gets a piece of n{leader}'s snapshot. No other piece comes.");
             self.say(at, Tone::Plain, text, []);
@@ -133,7 +136,7 @@ impl Teller<'_> {
         ))
     }
 
-    /// Drops all faults except the last two of this node.
+    /// Removes all faults from the story, except the last two of this node.
     fn keep_last_faults_of(&mut self, node: NodeId) {
         let faults = (self.told.values()).filter(|told| told.tone == Tone::Fault);
         let (own, others): (Vec<usize>, Vec<usize>) =
@@ -167,7 +170,7 @@ impl Teller<'_> {
         ))
     }
 
-    /// Finds the message that was sent most often, without heartbeats, which are sent all the time.
+    /// The message that was sent most often, if at least `TIMES_STUCK` times. Ignores heartbeats.
     fn most_repeated(&self, from: NodeId, to: NodeId, since: usize) -> Option<Repeated> {
         let mut sent: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
         for (at, what) in self.history.events_of(from, since..self.end) {

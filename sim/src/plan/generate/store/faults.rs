@@ -1,5 +1,8 @@
-//! Draws the faults in a plan for one store. Most take several steps: one arms the fault, the next
-//! is the work that it interrupts, and then the store is opened again.
+//! Generates the fault steps of a plan for one store; nothing is run here. Most faults take several
+//! steps: one arms the fault, the next is the work that it interrupts, then the store reopens.
+//!
+//! An `Aim` is a pattern of file operations that a fault can hit. After interrupted work,
+//! `apply_uncertain` keeps later steps valid whether or not the work took effect.
 
 use super::work::{Effect, StoreGenerator};
 use crate::disk::{CrashPoint, DamageKind, FailTrigger, FaultKind, OpKind, Pattern};
@@ -21,6 +24,7 @@ pub(super) enum Fault {
     FailedSync,
     /// Another operation fails, or is only partly done.
     FailedOp,
+    /// The disk fills up, and later has space again.
     Full,
 }
 
@@ -48,7 +52,7 @@ impl StoreGenerator {
             }
             Fault::Cut => {
                 if self.unsynced_rng.is_some() {
-                    // There are several segments, and the power cut loses some of them.
+                    // With unsynced appends enabled, give the power cut several segments to lose.
                     self.appends(2, 5);
                 }
                 self.push(StoreOp::Cut { keep: None });
@@ -120,13 +124,13 @@ impl StoreGenerator {
             self.push(StoreOp::Cut { keep: None });
         }
         self.reopen();
-        // The failure may have waited for that open, and prevented it.
+        // If the fault had not fired yet, it may have made that open fail.
         self.push(StoreOp::Restart);
         self.sometimes_cut();
         self.apply_uncertain(op, effect);
     }
 
-    /// The disk goes bad, and the store reads the damaged part.
+    /// Adds silent corruption of durable data, and then steps that read it back from the disk.
     pub(super) fn decay(&mut self) {
         // Damage in the middle of the log must be reported. At its end, it looks like a torn write.
         self.appends(0, 4);
@@ -181,7 +185,7 @@ impl StoreGenerator {
         self.push(StoreOp::Full { bytes });
         for _ in 0..self.rng.between(1, 4) {
             let (op, effect) = self.draw_work();
-            // After an uncertain install, the next steps need it to be repeated. That would fail too.
+            // An interrupted install would have to be repeated, which fails while the disk is full.
             if !matches!(op, StoreOp::Install { .. }) {
                 self.push(op.clone());
                 self.apply_uncertain(op, effect);
@@ -199,6 +203,7 @@ impl StoreGenerator {
         }
     }
 
+    /// Picks one of `aims`. Returns its pattern, and at which matching operation the fault fires.
     fn aim(&mut self, aims: &[Aim]) -> (Pattern, u64) {
         let aim = self.rng.pick(aims);
         (aim.pattern(), aim.nth(&mut self.rng))
@@ -217,7 +222,7 @@ impl StoreGenerator {
         self.push(StoreOp::KillAt { pattern, nth });
     }
 
-    /// Opens the store. Sometimes the power is cut during the open, and again during the next one.
+    /// Opens the store, sometimes after opens that a kill or a power cut interrupts.
     pub(super) fn reopen(&mut self) {
         self.forget_unsynced();
         while self.rng.chance(ratio(1, 4)) {

@@ -1,8 +1,9 @@
-//! Draws the work in a plan for one store: what a replica would append, truncate, save and install.
+//! Generates the random workload of a plan for one store: the appends, truncations, snapshot saves
+//! and installs of a replica. `faults.rs` adds the faults that interrupt them.
 //!
-//! The generator keeps track of what the store must hold, so that its steps apply. After a fault
-//! there may be two possibilities. Then it draws steps that apply to both: for example, a new
-//! leader replaces entries that may or may not be there.
+//! The generator models the store's contents, so that each step is valid when it runs. After a
+//! fault, the interrupted step may or may not have happened. The next steps are then valid in both
+//! cases: for example, a new leader replaces the entries in doubt.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ pub(super) struct StoreGenerator {
     pub steps: Vec<StoreOp>,
     /// The maximum size of an entry's data.
     bytes_max: u64,
-    /// The cleaner runs at one opportunity in this many.
+    /// Only one in this many drawn `Clean` steps is kept.
     clean_every: u64,
     /// The term of the leader whose entries come next. There is a new one whenever it is uncertain
     /// what the log holds, so that different entries never have the same index and term.
@@ -37,7 +38,8 @@ pub(super) struct StoreGenerator {
     applied: u64,
     /// The term of the last hard state.
     vote_term: u64,
-    // The options of a seed have streams of their own, so that they do not change the other steps.
+    // Each optional feature has its own random stream, so that it does not change the other steps.
+    // `None`: the feature is off for this seed.
     /// For a store that saves the committed index.
     commit_rng: Option<SimRng>,
     /// For a plan that reads the log.
@@ -133,8 +135,8 @@ impl StoreGenerator {
         }
     }
 
-    /// Reads around the entries that the next purge removes. If they are purged already, the step
-    /// does not apply.
+    /// Sometimes adds a read near the entries that the next purge removes. If they are purged
+    /// already, the run skips the step.
     fn read(&mut self) {
         if let Some(rng) = &mut self.read_rng
             && self.last > 0
@@ -147,7 +149,7 @@ impl StoreGenerator {
         }
     }
 
-    /// Entries that are certainly there may be committed, and are then applied.
+    /// Sometimes adds a commit of synced entries, which then count as applied.
     fn commit(&mut self) {
         if let Some(rng) = &mut self.commit_rng
             && self.synced > self.applied
@@ -220,7 +222,7 @@ impl StoreGenerator {
         self.new_term();
     }
 
-    /// Draws the next work. The caller adds the step, and applies its effect.
+    /// Draws the next step of the workload. The caller pushes it, and applies its effect.
     pub(super) fn draw_work(&mut self) -> (StoreOp, Effect) {
         assert!(self.applied <= self.last, "an applied entry is missing");
         match self.rng.below(32) {
@@ -270,9 +272,9 @@ impl StoreGenerator {
         }
     }
 
-    /// A new leader replaces the end of the log, by entries of its own term or of an earlier leader.
-    /// Those can be of an older term than the entries that they replace, if these were never on a
-    /// quorum.
+    /// A new leader replaces the end of the log, with entries of its own term or of an earlier one.
+    /// Raft allows the new entries an older term than the replaced ones, if those never reached a
+    /// quorum. The odd terms are for this case.
     fn replace(&mut self) -> (StoreOp, Effect) {
         self.new_term();
         let depth = self.rng.between(0, (self.last - self.applied).min(12));
@@ -328,7 +330,7 @@ impl StoreGenerator {
         self.last > self.applied && !self.terms.is_empty()
     }
 
-    /// A purge, after or during the save of the snapshot that it waits for.
+    /// Pushes a snapshot save, and returns the purge that depends on it, as `draw_work` would.
     pub(super) fn save_and_clean(&mut self) -> (StoreOp, Effect) {
         let (save, effect) = self.save();
         self.push(save);
@@ -348,11 +350,11 @@ impl StoreGenerator {
     }
 
     fn install(&mut self) -> (StoreOp, Effect) {
-        let inside = self.last > self.applied && self.rng.chance(ratio(2, 3));
-        if inside {
+        let ends_in_log = self.last > self.applied && self.rng.chance(ratio(2, 3));
+        if ends_in_log {
             self.sync_all();
         }
-        let last = if inside {
+        let last = if ends_in_log {
             self.rng.between(self.applied + 1, self.last)
         } else {
             // After the end of the log, with a gap or without.
