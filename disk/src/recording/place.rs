@@ -80,7 +80,6 @@ pub fn is_runtime(module: &str) -> bool {
         "libc++",
         "libgcc_s",
         "libuv",
-        "node",
         "libnode",
         "libjava",
         "libjli",
