@@ -70,7 +70,7 @@ pub fn kill_at(
     std::thread::scope(|scope| {
         // The tracer has a thread of its own: only the thread that started a process may follow it,
         // and it must not wait for other children of this process.
-        let tracer = scope.spawn(move || tracer::run(program, &watched, at));
+        let tracer = scope.spawn(move || tracer::run(program, &command[0], &watched, at));
         let mut bytes = [0; 4096];
         // An error means the end: all processes have closed the terminal.
         while let Ok(len @ 1..) = output.read(&mut bytes) {

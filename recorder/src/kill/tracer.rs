@@ -2,6 +2,7 @@
 //! calls, counts the file operations in the watched directory, and kills it before the chosen one.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ffi::OsStr;
 use std::io;
 use std::num::NonZero;
 use std::process::Command;
@@ -18,12 +19,13 @@ use crate::recording::End;
 /// Starts the program and follows it to its end.
 pub(super) fn run(
     mut command: Command,
+    name: &OsStr,
     watched: &Watched,
     kill_at: u32,
 ) -> Result<Killed, KillError> {
     ptrace::stop_at_start(&mut command);
     let child = command.spawn().map_err(|source| KillError::Start {
-        program: command.get_program().to_string_lossy().into_owned(),
+        program: name.to_string_lossy().into_owned(),
         source,
     })?;
     // Close our copy of the program's end of the terminal, so that the reader of its output sees
