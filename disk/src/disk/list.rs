@@ -95,7 +95,7 @@ impl<T> Index<usize> for List<T> {
     fn index(&self, index: usize) -> &T {
         match self.parts.get(index / PART_LEN) {
             Some(part) => &part[index % PART_LEN],
-            None => &self.last[index % PART_LEN],
+            None => &self.last[index - self.parts.len() * PART_LEN],
         }
     }
 }

@@ -177,7 +177,7 @@ pub(crate) fn bytes_of(runs: &str) -> Option<Vec<u8>> {
     for run in runs.split_whitespace() {
         let letter = run.chars().next()?;
         let len: u64 = run[letter.len_utf8()..].parse().ok()?;
-        if bytes.len() as u64 + len > LEN_MAX {
+        if len > LEN_MAX - bytes.len() as u64 {
             return None;
         }
         bytes.resize(bytes.len() + len as usize, byte_of(letter)?);
@@ -204,6 +204,7 @@ mod tests {
         }
         check("", Some(b""));
         check("A3 .2 B1", Some(b"AAA\0\0B"));
+        check("A1 A18446744073709551615", None);
         for wrong in ["A", "3", "A-1", "A3B", "€3", "A99999999999"] {
             check(wrong, None);
         }
