@@ -36,6 +36,8 @@ impl Outline {
                 _ => format!("allocating {path}{number}"),
             },
             (Op::Link { .. }, _) => format!("linking {path}{number}"),
+            (Op::Mode { .. }, _) => format!("changing the permissions of {path}"),
+            (Op::SyncRange { .. }, _) => format!("sync_file_range of {path}{number}"),
             _ => format!("creating {path}{number}"),
         }
     }

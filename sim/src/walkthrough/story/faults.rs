@@ -189,6 +189,9 @@ fn request_in_words(note: &str) -> String {
 
 /// What a power cut lost, in a few words.
 pub(super) fn losses(report: &CrashReport) -> String {
+    if report.lost == 0 && report.kept > 0 {
+        return "All unsynced writes reached the disk, so that alone lost nothing.".to_owned();
+    }
     if report.lost == 0 {
         return "Nothing was waiting to be written, so that alone lost nothing.".to_owned();
     }
