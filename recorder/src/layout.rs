@@ -85,9 +85,9 @@ pub(crate) fn lay_out_with(
                     Kind::Fifo => FileType::Fifo,
                     _ => FileType::Socket,
                 };
-                let mode = Mode::from_raw_mode(mode.unwrap_or(0o644));
-                mknodat(CWD, &to, kind, mode, 0)?;
+                mknodat(CWD, &to, kind, Mode::empty(), 0)?;
                 set_owner(&path, &to)?;
+                fs::set_permissions(&to, Permissions::from_mode(mode.unwrap_or(0o644)))?;
             }
         }
     }
