@@ -142,7 +142,8 @@ fn from_log(log: &str, args: &KeepArgs) -> Option<KeepArgs> {
     let commands = log.lines().filter_map(|line| line.split_once(" replay "));
     commands
         .filter_map(|(_, rest)| {
-            Line::try_parse_from(["keep"].into_iter().chain(rest.split_whitespace())).ok()
+            let words = rest.split_whitespace().filter(|word| *word != "--trace");
+            Line::try_parse_from(["keep"].into_iter().chain(words)).ok()
         })
         .map(|line| line.args)
         .find(|found| {
