@@ -54,10 +54,14 @@ impl SnapshotData {
         SnapshotData(Data::Initial)
     }
 
-    /// Appends the next piece. After an error this value is empty: begin again with `receive`.
+    /// Appends the next piece. If that fails, the pieces so far are gone: begin again with `receive`.
     pub async fn push<C: Config>(&mut self, piece: Vec<u8>) -> io::Result<()> {
-        let Data::Arriving(install) = std::mem::replace(&mut self.0, Data::Initial) else {
-            return Err(invalid_input("this snapshot is not being received".into()));
+        let install = match std::mem::replace(&mut self.0, Data::Initial) {
+            Data::Arriving(install) => install,
+            other => {
+                self.0 = other;
+                return Err(invalid_input("this snapshot is not being received".into()));
+            }
         };
         let pushed = C::spawn_blocking(move || {
             push(&mut lock(&install), piece)?;
