@@ -160,7 +160,7 @@ impl Lost {
         let mut taken = 0;
         for (at, before, now) in &self.pages {
             let len = PAGE.min(bytes.len().saturating_sub(*at));
-            if bytes[*at..*at + len] == now[..len] {
+            if len > 0 && bytes[*at..*at + len] == now[..len] {
                 bytes[*at..*at + len].copy_from_slice(&before[..len]);
                 taken += 1;
             }

@@ -109,7 +109,6 @@ impl Log for RaftEngine {
 /// okaywal, with checkpoints turned off so that it keeps its entries.
 pub struct OkayWal {
     log: okaywal::WriteAheadLog,
-    positions: Mutex<Vec<okaywal::LogPosition>>,
 }
 
 /// Collects the data of the entries that okaywal recovers.
@@ -139,12 +138,11 @@ impl okaywal::LogManager for Recovered {
 
 impl OkayWal {
     pub fn open(dir: &Path) -> Result<Self> {
-        let positions = Mutex::default();
         let log = okaywal::Configuration::default_for(dir)
             .checkpoint_after_bytes(u64::MAX)
             .preallocate_bytes(64 << 20)
             .open(Recovered::default())?;
-        Ok(OkayWal { log, positions })
+        Ok(OkayWal { log })
     }
 }
 
@@ -152,9 +150,7 @@ impl Log for OkayWal {
     fn append_durable(&self, _writer: usize, entries: &[Payload]) -> Result<()> {
         let mut writing = self.log.begin_entry()?;
         for entry in entries {
-            let record = writing.write_chunk(entry)?;
-            let mut positions = lock(&self.positions);
-            positions.push(record.position);
+            writing.write_chunk(entry)?;
         }
         writing.commit()?;
         Ok(())

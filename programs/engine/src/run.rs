@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use afterimage_engine::store::{Batch, SnapshotSource};
+use afterimage_engine::store::Batch;
 use afterimage_engine::threads::Threads;
 use afterimage_engine::{Entry, HardState, Index};
 
