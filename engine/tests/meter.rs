@@ -115,6 +115,7 @@ fn entries_are_named_only_for_those_who_listen() {
         };
         let (fs, env) = (Arc::new(OsFs), Arc::new(env.unwrap()));
         let host = Arc::new(Meter::default()).host(Host { fs, env });
+        assert_eq!(host.env.wants_entries(), listens);
         let (store, _) = Store::open(host, dir.path(), Options::default())
             .run()
             .unwrap();

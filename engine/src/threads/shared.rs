@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_wakes_all_waiting_callers() {
+    fn a_panic_poisons_the_store_and_the_first_failure_is_kept() {
         let shared = Shared::default();
         let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             let _guard = PanicGuard(&shared);

@@ -51,11 +51,12 @@ impl Fs for Memory {
         Ok(Box::new(MemoryFile(self.file(path)?)))
     }
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        let file = Content::default();
-        match lock(&self.0).insert(path.to_owned(), file.clone()) {
-            Some(_) => Err(ErrorKind::AlreadyExists.into()),
-            None => Ok(Box::new(MemoryFile(file))),
+        let mut files = lock(&self.0);
+        if files.contains_key(path) {
+            return Err(ErrorKind::AlreadyExists.into());
         }
+        let file = files.entry(path.to_owned()).or_default();
+        Ok(Box::new(MemoryFile(file.clone())))
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut files = lock(&self.0);

@@ -21,12 +21,17 @@ use crate::{append, open, start};
 fn check(op: Op, name: &'static str) {
     let dir = tempfile::tempdir().unwrap();
     let fails = Switch::default();
-    let will_fail = fails.clone();
+    let retried = Switch::default();
+    let (will_fail, was_retried) = (fails.clone(), retried.clone());
     let fs = hooked(Arc::new(OsFs), move |call| {
         let is_background = std::thread::current().name() == Some("afterimage-background");
         let matches = is_background && call.op == op && call.name_starts_with(name);
         // `set` returns the previous value, so this fails only once.
-        if matches && will_fail.set(false) {
+        let fails_now = matches && will_fail.set(false);
+        if matches {
+            was_retried.set(!fails_now);
+        }
+        if fails_now {
             Err(io::Error::other("injected"))
         } else {
             Ok(())
@@ -47,12 +52,12 @@ fn check(op: Op, name: &'static str) {
         }
     }
     append(&threads, last + 1..=last + 100, 1000);
-    // Wait until cleaning and preallocation have caught up. If they never do, the test hangs.
+    // Wait until the background work has caught up. If it never does, the test hangs.
     let covered = threads.store().snapshot().map_or(0, |s| s.last_index.0);
     loop {
         let status = threads.store().status();
         let purged = covered == 0 || status.first_index.0 + 20 > covered;
-        if status.garbage == 0 && status.is_prepared && purged {
+        if status.garbage == 0 && status.is_prepared && purged && retried.is_on() {
             break;
         }
         std::thread::yield_now();

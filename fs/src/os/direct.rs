@@ -247,6 +247,18 @@ mod tests {
         assert_eq!(OsFs.list(dir.path()).unwrap(), ["f"]);
     }
 
+    /// The other tests would also pass if every write went through the page cache.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_write_is_direct_wherever_the_filesystem_supports_it() {
+        use rustix::fs::{Mode, OFlags, open};
+        with_file(|path, file| {
+            file.write_all_at(&[0; BLOCK], 0).unwrap();
+            let is_supported = open(path, OFlags::RDWR | OFlags::DIRECT, Mode::empty()).is_ok();
+            assert_eq!(file.write_through(&[1; 8], 0).is_some(), is_supported);
+        });
+    }
+
     #[test]
     fn a_file_is_never_extended() {
         with_file(|path, file| {

@@ -156,7 +156,8 @@ fn act_on_file(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Re
             String::new()
         }
         Step::LinkOpen(n, name) => {
-            let own = format!("/proc/self/fd/{}", file(files, *n)?.as_raw_fd());
+            let file = file(files, *n)?;
+            let own = format!("/proc/self/fd/{}", file.as_raw_fd());
             format!(
                 "{:?}",
                 rustix::fs::linkat(CWD, own, CWD, path(name), AtFlags::SYMLINK_FOLLOW)?

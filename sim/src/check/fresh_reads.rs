@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_answer_is_the_first_one() {
+    fn a_repeated_answer_passes_and_a_malformed_one_does_not() {
         start().wrote(1, 2, 7).passes();
         start().get(2, 1, 1).answer(2, 1, vec![0; 9]).breaks(RULE);
     }

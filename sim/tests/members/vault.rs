@@ -59,7 +59,7 @@ impl Member for Server {
         let (mut end, mut commands) = (0, 0);
         let bytes = old.clone().unwrap_or_default();
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let Ok(command) = serde_json::from_slice(line) else {
+            let Some(Ok(command)) = line.strip_suffix(b"\n").map(serde_json::from_slice) else {
                 break;
             };
             commands += 1;

@@ -174,7 +174,12 @@ fn the_directories_hold_each_kind_of_leftover() {
             (report.bad_hard_state_slot, "bad slot"),
             (report.commit_hint > Index(0), "commit hint"),
             (report.snapshot.is_some(), "snapshot"),
-            (report.first_index < Index(16), "trail"),
+            (
+                store
+                    .snapshot()
+                    .is_some_and(|s| report.first_index <= s.last_index),
+                "trail",
+            ),
         ];
         kinds.extend(seen.iter().filter(|(is, _)| *is).map(|(_, kind)| kind));
         let said = report.decisions.join("\n");

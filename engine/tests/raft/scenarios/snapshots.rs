@@ -58,16 +58,17 @@ fn a_transfer_survives_a_restart_and_a_newer_snapshot() {
     while pieces_requested(&lab) == 0 {
         lab.deliver(|_| true);
     }
-    // The receiver restarts in mid-transfer. Later the leader saves a newer snapshot.
+    // The receiver restarts in mid-transfer. While it is down, the leader saves a newer snapshot.
     lab.crash(3);
-    lab.start(3);
     lab.settle();
     lab.propose(1, 4);
     lab.settle();
     lab.save_snapshot(1);
+    lab.start(3);
     for _ in 0..ELECTION_TICKS {
         lab.beat(1);
     }
+    assert_eq!(lab.member(3).view.snapshot, lab.member(1).view.snapshot);
     assert_eq!(lab.oracle.installs, 1);
     assert!(is_up_to_date(&lab, 3));
 }

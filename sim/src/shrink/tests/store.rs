@@ -38,7 +38,9 @@ fn bugs() -> impl Iterator<Item = &'static MutantInfo> {
         "ack-before-sync",
         "segment-renamed-before-sync",
     ];
-    names.into_iter().filter_map(mutants::find)
+    names
+        .into_iter()
+        .map(|name| mutants::find(name).expect(name))
 }
 
 #[test]
