@@ -71,7 +71,7 @@ pub enum Trouble {
     #[error(
         "the check's answers differ from run to run: it failed ({0}), and passed on the same files"
     )]
-    Fickle(String),
+    Flaky(String),
     #[error("the server answers with more than one line; behind the first comes: {0}")]
     Surplus(String),
     #[error("the recording can't be played: {0}")]

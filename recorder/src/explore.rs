@@ -114,8 +114,8 @@ pub fn explore(
     let explained = explain(recording, options, &checker).map_err(Trouble::Play)?;
     checker.trouble()?;
     // A flaky check: it failed and then passed on the same state.
-    if let Some(message) = explained.fickle {
-        return Err(Trouble::Fickle(message));
+    if let Some(message) = explained.flaky {
+        return Err(Trouble::Flaky(message));
     }
     *lock(&limit) = explore.time;
     checker.resume();

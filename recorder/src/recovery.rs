@@ -153,8 +153,8 @@ pub(crate) fn crash_recoveries(
         };
         let explained = explain(&recovery, options, &second_check).map_err(Trouble::Play)?;
         checker.trouble()?;
-        if let Some(message) = explained.fickle {
-            return Err(Trouble::Fickle(message));
+        if let Some(message) = explained.flaky {
+            return Err(Trouble::Flaky(message));
         }
         if !explained.findings.is_empty() {
             second.failed = Some(Recovery {

@@ -47,10 +47,10 @@ pub fn hex(digest: u64) -> String {
 
 pub fn seconds(time: Duration) -> f64 {
     // Microseconds are exact in a float for 285 years.
-    micros(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
+    us_to_seconds(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 
 /// Converts microseconds to seconds.
-pub fn micros(us: u64) -> f64 {
+pub fn us_to_seconds(us: u64) -> f64 {
     us as f64 / 1e6
 }

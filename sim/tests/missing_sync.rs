@@ -40,8 +40,8 @@ fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
         // Some bugs need a kill before the power cut. The exploration finds such a plan.
         let explored = explore(&plan, Some(planted), bounds, &mut |_| true);
         let found = explored.violations.first().expect("it is found");
-        // `unbroken` is the failing plan without its last crash.
-        let plan = found.unbroken.as_ref().expect("one power cut");
+        // `plan_before_crash` is the failing plan without its last crash.
+        let plan = found.plan_before_crash.as_ref().expect("one power cut");
         let (recording, explained) = explained(plan, Some(planted), Level::TwoFlips, 1).unwrap();
         let findings = explained.findings.iter();
         let syncs = findings.filter(|found| found.kind == Kind::MissingSync);

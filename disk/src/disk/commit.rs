@@ -141,7 +141,7 @@ impl State {
                 return None;
             }
             let stages: Vec<(Part, u64, bool)> = length.stages(file, &frees, &self.profile);
-            let logged = stages.iter().rfind(|(.., is_logged)| *is_logged);
+            let logged = stages.iter().rfind(|(.., is_journaled)| *is_journaled);
             logged.map(|(_, len, _)| (index, *len))
         })
     }

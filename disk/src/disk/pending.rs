@@ -152,10 +152,10 @@ impl FilePending {
             if length.grew_from < length.len {
                 growing_writes.push(op);
             }
-            for (part, len, is_logged) in length.stages(file, &frees, &state.profile) {
+            for (part, len, is_journaled) in length.stages(file, &frees, &state.profile) {
                 lengths.push(Effect::new(Unit { op, part }, false));
                 lens.push(len);
-                length_is_logged.push(is_logged);
+                length_is_logged.push(is_journaled);
             }
         }
         let pending: Vec<&Version> = file.pending.iter().collect();
@@ -315,11 +315,11 @@ impl Length {
     /// If the file grew, the shortest comes first.
     pub fn stages(&self, file: &Inode, frees: &Frees, profile: &Profile) -> Vec<(Part, u64, bool)> {
         let was_set = self.grew_from == self.len;
-        let last = |is_logged| (Part::Size, self.len, is_logged);
-        let all = |is_logged| {
+        let last = |is_journaled| (Part::Size, self.len, is_journaled);
+        let all = |is_journaled| {
             let partial = (0..).zip(self.partial());
-            let partial = partial.map(|(index, len)| (Part::PartialSize(index), len, is_logged));
-            partial.chain([last(is_logged)]).collect()
+            let partial = partial.map(|(index, len)| (Part::PartialSize(index), len, is_journaled));
+            partial.chain([last(is_journaled)]).collect()
         };
         match profile.growth {
             // Only blocks were freed, and each persists by itself.
@@ -333,12 +333,12 @@ impl Length {
                 let block_end = (u64::from(old_block) + 1) * BLOCK;
                 let starts_in_block = !self.grew_from.is_multiple_of(BLOCK)
                     && file.was_mapped(old_block, self.op, frees);
-                let is_logged = growth == Growth::InBlock && starts_in_block;
+                let is_journaled = growth == Growth::InBlock && starts_in_block;
                 let mut stages = Vec::new();
                 if starts_in_block && profile.tear == Tear::Block && block_end < self.len {
-                    stages.push((Part::PartialSize(0), block_end, is_logged));
+                    stages.push((Part::PartialSize(0), block_end, is_journaled));
                 }
-                stages.push(last(is_logged && self.len <= block_end));
+                stages.push(last(is_journaled && self.len <= block_end));
                 stages
             }
         }

@@ -117,8 +117,8 @@ impl<'a> PowerCut<'a> {
             self.pending.names.iter().map(|name| name.unit.op).collect();
         let mut written_blocks: BTreeSet<(OpId, u32)> = BTreeSet::new();
         for file in &self.pending.files {
-            for (length, is_logged) in file.lengths.iter().zip(&file.length_is_logged) {
-                if *is_logged {
+            for (length, is_journaled) in file.lengths.iter().zip(&file.length_is_logged) {
+                if *is_journaled {
                     logged_ops.insert(length.unit.op);
                 }
             }

@@ -182,7 +182,7 @@ impl FilePending {
             outcome.picks.push(Some(pick));
             let Pick::Version(index) = pick else { continue };
             let version = chain.range().start + index;
-            if self.is_logged(profile, version) && !frontier.loses(self.op(version)) {
+            if self.is_journaled(profile, version) && !frontier.loses(self.op(version)) {
                 frontier.extend_to(self.op(version));
             }
         }
@@ -201,7 +201,7 @@ impl FilePending {
         let start = chain.range().start;
         let is_lost = |index: &usize| {
             let version = start + index;
-            self.is_logged(profile, version) && frontier.loses(self.op(version))
+            self.is_journaled(profile, version) && frontier.loses(self.op(version))
         };
         match (0..=chosen).find(is_lost) {
             None => Pick::Version(chosen),
@@ -211,7 +211,7 @@ impl FilePending {
     }
 
     /// Whether the version at this index of `sectors` persists through the log.
-    fn is_logged(&self, profile: &Profile, version: usize) -> bool {
+    fn is_journaled(&self, profile: &Profile, version: usize) -> bool {
         match (profile.tear, self.facts[version].block) {
             (Tear::Journal, _) | (_, BlockChange::Added | BlockChange::Freed) => true,
             (_, BlockChange::InPlace) => profile.log == Log::File,

@@ -134,7 +134,7 @@ pub struct Explained {
     /// Whether all states of the chosen level were checked, on the chosen profile.
     pub complete: bool,
     /// Set if the check is flaky: the message for a state that failed once and then passed.
-    pub fickle: Option<String>,
+    pub flaky: Option<String>,
     /// States that passed the check, each with the number of promises made before its crash.
     pub sound: Vec<(Crash, usize)>,
     /// The passes that were begun, each with how much of it was searched.

@@ -47,7 +47,7 @@ pub fn explain(
         timelines: Timelines { chosen, unordered },
         causes: Vec::new(),
         passes: Vec::new(),
-        fickle: None,
+        flaky: None,
     };
     let all = recording.events.len();
     let level = States::Level(options.level);
@@ -77,11 +77,11 @@ pub fn explain(
         }
     }
     run.move_deadlines()?;
-    complete &= run.fickle.is_none();
+    complete &= run.flaky.is_none();
     Ok(Explained {
         findings: run.search.findings(&run.timelines, run.causes)?,
         proof,
-        fickle: run.fickle,
+        flaky: run.flaky,
         sound: run.search.sound,
         progress: run.search.progress,
         complete,
@@ -96,7 +96,7 @@ pub(super) struct Run<'a> {
     pub causes: Vec<Cause>,
     pub passes: Vec<Pass>,
     /// The message of a failure that did not repeat on the same state: the check is flaky.
-    fickle: Option<String>,
+    flaky: Option<String>,
 }
 
 enum PassResult {
@@ -206,7 +206,7 @@ impl Run<'_> {
                 failure = earlier.failure.unwrap_or(failure);
             }
             if !self.fails_again(&failure, &needed_syncs)? {
-                self.fickle = Some(failure.message);
+                self.flaky = Some(failure.message);
                 return Ok((PassResult::Stopped, from));
             }
             let search = &mut self.search;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::pool::{Pool, Pooled};
-use super::{FREED, error};
+use super::{FREE_AT_ONCE, error};
 use crate::bytes::VERSION;
 use crate::error::{Corruption, Error, Op, Result};
 use crate::fs::{Advice, File, SyncMode};
@@ -221,10 +221,10 @@ impl Handle {
         self.end_step(Op::Sync, result).await
     }
 
-    /// Shrinks a durably unlinked, otherwise unused file in steps of `FREED` bytes. Just closing it
+    /// Shrinks a durably unlinked, otherwise unused file in steps of `FREE_AT_ONCE` bytes. Just closing it
     /// would free all space at once, and delay every sync. `bytes` is its approximate length.
     pub async fn free(self, bytes: u64) {
-        if bytes <= FREED {
+        if bytes <= FREE_AT_ONCE {
             return;
         }
         if let Source::Pooled(file) = &self.file
@@ -239,8 +239,8 @@ impl Handle {
         let Ok(mut len) = file.len() else {
             return;
         };
-        while len > FREED {
-            len -= FREED;
+        while len > FREE_AT_ONCE {
+            len -= FREE_AT_ONCE;
             let result = file.set_len(len);
             yield_now().await;
             if result.is_err() {
@@ -253,18 +253,18 @@ impl Handle {
 /// Starts write-back while more data is still to come, so that the final sync has little left to
 /// do. (It has nothing to do with a write-ahead log.)
 #[derive(Debug)]
-pub(crate) struct WriteAhead {
+pub(crate) struct EarlyWriteback {
     /// Write-back was requested up to this offset.
     begun: u64,
     /// The minimum number of bytes for one request.
     every: u64,
 }
 
-impl WriteAhead {
+impl EarlyWriteback {
     const PAGE: u64 = 4 << 10;
 
     pub fn new(start: u64, every: u64) -> Self {
-        WriteAhead {
+        EarlyWriteback {
             begun: start / Self::PAGE * Self::PAGE,
             every,
         }

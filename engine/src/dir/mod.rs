@@ -14,12 +14,12 @@ use crate::job::yield_now;
 mod handle;
 mod pool;
 
-pub(crate) use handle::{Handle, WriteAhead};
+pub(crate) use handle::{EarlyWriteback, Handle};
 pub(crate) use pool::Pool;
 
 /// A large file is freed this many bytes at a time, so that concurrent syncs are not held up for
 /// long. With half this size, a purge takes more than twice the time that the filesystem needs.
-pub(crate) const FREED: u64 = 512 << 10;
+pub(crate) const FREE_AT_ONCE: u64 = 512 << 10;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Dir {

@@ -206,7 +206,7 @@ impl Inspector {
         if goes_on {
             return Ok(None);
         }
-        let behind = run_now(scan::look_behind(&file, end, len))?;
+        let behind = run_now(scan::scan_past_end(&file, end, len))?;
         found.is_clean = next.is_none() && behind.is_clean;
         part.read = Some(found);
         let ends_well = found.is_clean && examined.torn.is_empty();

@@ -7,7 +7,7 @@
 
 use super::notes::Notes;
 use super::{Found, copy};
-use crate::dir::{FREED, Pool};
+use crate::dir::{FREE_AT_ONCE, Pool};
 use crate::error::Result;
 use crate::fs::Lock;
 use crate::hard_state;
@@ -83,7 +83,7 @@ pub(super) async fn apply(
 /// the *reserve* (the file that holds space back for a full disk) if the disk has little room: its
 /// space is needed again during this open.
 async fn remove(shared: &Shared, name: &str) -> Result<()> {
-    if shared.options.segment_bytes > FREED
+    if shared.options.segment_bytes > FREE_AT_ONCE
         && (name != reserve::NAME || reserve::has_spare(shared))
         && let Ok(file) = shared.dir.open(name).await
     {

@@ -293,7 +293,7 @@ async fn find_end(
     // The log ends in this segment: those after it are torn off.
     torn.splice(..0, live.drain(at + 1..));
     let (last, end) = (&live[at], records.end);
-    let after_end = scan::look_behind(last, end, records.len).await?;
+    let after_end = scan::scan_past_end(last, end, records.len).await?;
     let known_durable = after_end.floor.max(floor).max(floor_in(&torn).await?);
     let is_clean = after_end.is_clean && torn.is_empty();
     let name = last.header.file_name();

@@ -240,7 +240,7 @@ pub(crate) async fn read_records(
 }
 
 /// What was found after the last good record of a segment.
-pub(crate) struct Behind {
+pub(crate) struct PastEnd {
     /// There are only zeros.
     pub is_clean: bool,
     /// The highest sync floor of any record there that is valid by itself.
@@ -249,8 +249,8 @@ pub(crate) struct Behind {
 
 /// Looks for valid records after `end` in a file of `len` bytes. Their sync floors show whether a
 /// bad record at `end` had been durable (corruption), or may be a torn write.
-pub(crate) async fn look_behind(segment: &Segment, end: Mark, len: u64) -> Result<Behind> {
-    let mut behind = Behind {
+pub(crate) async fn scan_past_end(segment: &Segment, end: Mark, len: u64) -> Result<PastEnd> {
+    let mut behind = PastEnd {
         is_clean: true,
         floor: Index(0),
     };
@@ -309,7 +309,7 @@ pub(crate) async fn look_behind(segment: &Segment, end: Mark, len: u64) -> Resul
 /// The highest sync floor among the segment's valid records, whether they form a chain or not.
 pub(crate) async fn find_floor(segment: &Segment) -> Result<Index> {
     let len = segment.file.len().await?;
-    let found = look_behind(segment, start_mark(&segment.header), len).await?;
+    let found = scan_past_end(segment, start_mark(&segment.header), len).await?;
     Ok(found.floor)
 }
 

@@ -106,7 +106,7 @@ impl Shared {
 
     /// Handles the result of work that no acknowledgement depends on. An error becomes
     /// `Step::Stalled`, which means "retry later". It is returned only if the store is poisoned.
-    pub fn or_later(&self, result: Result<()>) -> Result<Step> {
+    pub fn or_stall(&self, result: Result<()>) -> Result<Step> {
         match result {
             Ok(()) => Ok(Step::Ran),
             Err(error) if self.state().is_poisoned => Err(error),

@@ -156,7 +156,7 @@ async fn hold(shared: &Shared) -> Result<()> {
         Err(e) => {
             // No acknowledged entry depends on the reserve. The next open tries again.
             shared.state().reserve.size = 0;
-            shared.or_later(Err(e)).map(drop)
+            shared.or_stall(Err(e)).map(drop)
         }
     }
 }

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use super::step_running;
-use crate::dir::FREED;
+use crate::dir::FREE_AT_ONCE;
 use crate::entry::Entry;
 use crate::error::Result;
 use crate::event::{Event, Phase};
@@ -95,8 +95,8 @@ impl Cleaner {
             let shared = self.shared.clone();
             self.running = Some(Job::new(async move { clean(&shared).await }));
         }
-        // `or_later` turns an error into `Stalled`, unless the store is poisoned.
-        step_running(&mut self.running).map_or(Ok(Step::Ran), |done| self.shared.or_later(done))
+        // `or_stall` turns an error into `Stalled`, unless the store is poisoned.
+        step_running(&mut self.running).map_or(Ok(Step::Ran), |done| self.shared.or_stall(done))
     }
 }
 
@@ -201,7 +201,7 @@ async fn clean(shared: &Shared) -> Result<()> {
 /// Opens the files that are needed after their names are removed, and keeps them open: those that
 /// a reader uses, and those whose space is freed in pieces (as many as may be open).
 fn keep_open(shared: &Shared, segments: &[SharedSegment]) -> Result<()> {
-    let freed_in_pieces = if shared.options.segment_bytes > FREED {
+    let freed_in_pieces = if shared.options.segment_bytes > FREE_AT_ONCE {
         shared.files.max()
     } else {
         0

@@ -2,7 +2,7 @@
 //! record, with its header, checksum and padding. `writer.rs` and `new_segment.rs` call `encode`,
 //! and then `flush` or `write_through` for the frames that are still buffered.
 
-use crate::dir::{Handle, WriteAhead};
+use crate::dir::{EarlyWriteback, Handle};
 use crate::entry::Entry;
 use crate::error::Result;
 use crate::ids::Index;
@@ -28,7 +28,7 @@ pub(super) struct Frames<'a> {
     /// Encoded frames, up to `end`, that are not written yet.
     pub buf: &'a mut Vec<u8>,
     /// Starts write-back early. `None` if no sync is going to follow.
-    pub ahead: Option<WriteAhead>,
+    pub ahead: Option<EarlyWriteback>,
 }
 
 impl Frames<'_> {

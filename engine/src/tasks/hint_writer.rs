@@ -49,8 +49,8 @@ impl CommitHintWriter {
             let shared = self.shared.clone();
             self.running = Some(Job::new(async move { write(&shared).await }));
         }
-        // `or_later` turns a failed write into `Step::Stalled`.
-        step_running(&mut self.running).map_or(Ok(Step::Ran), |done| self.shared.or_later(done))
+        // `or_stall` turns a failed write into `Step::Stalled`.
+        step_running(&mut self.running).map_or(Ok(Step::Ran), |done| self.shared.or_stall(done))
     }
 }
 

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use super::frames::{Frames, WRITE_BACK};
-use crate::dir::{Handle, WriteAhead};
+use crate::dir::{EarlyWriteback, Handle};
 use crate::entry::Entry;
 use crate::error::Result;
 use crate::event::Event;
@@ -95,7 +95,7 @@ impl<'a> NewSegment<'a> {
                 end: start,
                 marks: Vec::new(),
                 buf,
-                ahead: Some(WriteAhead::new(start.offset, WRITE_BACK)),
+                ahead: Some(EarlyWriteback::new(start.offset, WRITE_BACK)),
             },
             places: Places::new(start),
         })

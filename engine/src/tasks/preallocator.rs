@@ -78,7 +78,7 @@ impl Preallocator {
             return Ok(Step::Ran);
         };
         self.was_full = result.as_ref().is_err_and(Error::is_no_space);
-        self.shared.or_later(result)
+        self.shared.or_stall(result)
     }
 }
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::dir::{Handle, WriteAhead};
+use crate::dir::{EarlyWriteback, Handle};
 use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
 use crate::fs::SyncMode;
@@ -52,7 +52,7 @@ pub(crate) struct SnapshotWriter {
     chunks_written: u64,
     /// The data of the current chunk.
     pending: Vec<u8>,
-    ahead: WriteAhead,
+    ahead: EarlyWriteback,
     /// Takes space from the store's emergency reserve if the disk is full.
     loan: Loan,
     data_len: u64,
@@ -84,7 +84,7 @@ impl SnapshotWriter {
             membership,
             chunks_written: 0,
             pending: Vec::new(),
-            ahead: WriteAhead::new(0, WRITE_BACK),
+            ahead: EarlyWriteback::new(0, WRITE_BACK),
             loan,
             data_len: 0,
             data_crc: crc32fast::Hasher::new(),

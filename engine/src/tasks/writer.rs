@@ -23,7 +23,7 @@ use std::sync::Arc;
 use super::frames::{Frames, PIECE, WRITE_BACK};
 use super::new_segment::{NewSegment, link_before, publish_segment};
 use super::sync::{sync_data, sync_unsynced};
-use crate::dir::WriteAhead;
+use crate::dir::EarlyWriteback;
 use crate::entry::{Entry, HardState};
 use crate::error::{Error, Result};
 use crate::event::{Event, Phase};
@@ -403,7 +403,7 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
         marks: Vec::with_capacity(entries.len()),
         buf: &mut group.frames,
         // If no caller waits, the kernel decides when to write.
-        ahead: (group.needs_sync).then(|| WriteAhead::new(start.offset, WRITE_BACK)),
+        ahead: (group.needs_sync).then(|| EarlyWriteback::new(start.offset, WRITE_BACK)),
     };
     frames.encode(&segment.file, entries).await?;
     // Write-through makes only its own write durable. So it is not used if earlier writes are

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 
 use crate::machine::{Map, Put};
-use crate::wire::{Line, Reply, Request};
+use crate::wire::{Connection, Reply, Request};
 
 const NODES: u64 = 3;
 const WRITERS: u64 = 4;
@@ -175,7 +175,7 @@ impl Cluster {
 
     /// Sends the request again and again, until the node accepts it.
     fn call(&self, id: u64, request: &Request) -> Fallible<Reply> {
-        let mut line = Line::to(&self.addresses[id as usize - 1]);
+        let mut line = Connection::to(&self.addresses[id as usize - 1]);
         let began = Instant::now();
         loop {
             match self.runtime.block_on(line.call(request, CALL_TIMEOUT)) {
@@ -210,7 +210,7 @@ impl Cluster {
     fn read(&self) -> Fallible<(Map, u64)> {
         let began = Instant::now();
         loop {
-            let mut line = Line::to(&self.addresses[self.leader()? as usize - 1]);
+            let mut line = Connection::to(&self.addresses[self.leader()? as usize - 1]);
             match self
                 .runtime
                 .block_on(line.call(&Request::Read, CALL_TIMEOUT))
@@ -263,7 +263,7 @@ impl Load {
             load.writers
                 .push(std::thread::Builder::new().spawn(move || {
                     let runtime = runtime().map_err(|e| e.to_string())?;
-                    let mut lines: Vec<_> = addresses.iter().map(|a| Line::to(a)).collect();
+                    let mut lines: Vec<_> = addresses.iter().map(|a| Connection::to(a)).collect();
                     let mut at = writer as usize % lines.len();
                     for n in 0..share {
                         let put = Put {

@@ -15,7 +15,7 @@ use openraft::raft::{
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory};
 
 use crate::Types;
-use crate::wire::{Line, Reply, Request};
+use crate::wire::{Connection, Reply, Request};
 
 #[derive(Clone)]
 pub struct Network;
@@ -24,12 +24,12 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, _: u64, node: &BasicNode) -> Peer {
-        Peer(Line::to(&node.addr))
+        Peer(Connection::to(&node.addr))
     }
 }
 
-/// The client for another node. A `Line` is a connection.
-pub struct Peer(Line);
+/// The client for another node. A `Connection` is a connection.
+pub struct Peer(Connection);
 
 fn to_unreachable(error: io::Error) -> Unreachable<Types> {
     Unreachable::new(&error)

@@ -56,14 +56,14 @@ pub enum Reply {
 }
 
 /// A connection, made when it is needed and made again after a failure.
-pub struct Line {
+pub struct Connection {
     address: String,
     stream: Option<BufReader<TcpStream>>,
 }
 
-impl Line {
+impl Connection {
     pub fn to(address: &str) -> Self {
-        Line {
+        Connection {
             address: address.to_owned(),
             stream: None,
         }

@@ -99,7 +99,7 @@ impl<'a> Checker<'a> {
         match (first, again) {
             (Ok(()), Ok(())) => (),
             (Ok(()), Err(message)) | (Err(message), Ok(())) => {
-                return Err(Trouble::Fickle(message));
+                return Err(Trouble::Flaky(message));
             }
             (Err(message), Err(_)) => {
                 return Err(match self.explore.check {

@@ -91,7 +91,7 @@ impl Totals {
             passed: (run.verdict() == Verdict::Pass).into(),
             vacuous: (run.verdict() == Verdict::Vacuous).into(),
             nondeterministic: (run.verdict() == Verdict::Nondeterministic).into(),
-            simulated_s: json::micros(report.simulated_us),
+            simulated_s: json::us_to_seconds(report.simulated_us),
             activity: report.activity,
             faults: named(&report.faults),
             sometimes: named(&report.sometimes),
@@ -103,7 +103,7 @@ impl Totals {
 
     pub fn add(&mut self, other: Totals) {
         // Whole microseconds are added, so that no rounding error builds up.
-        self.simulated_s = json::micros(self.simulated_us() + other.simulated_us());
+        self.simulated_s = json::us_to_seconds(self.simulated_us() + other.simulated_us());
         // Shards run at the same time.
         self.wall_s = self.wall_s.max(other.wall_s);
         self.seeds += other.seeds;

@@ -108,9 +108,12 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
         };
         progress.aside(|| entry.print(&mut out, width))?;
         // Look for the missing sync. That needs a failure with only one power cut, for which
-        // `unbroken` is the plan without that cut.
-        let mut unbroken = explored.violations.iter().flat_map(|found| &found.unbroken);
-        if let Some(plan) = unbroken.next() {
+        // `plan_before_crash` is the plan without that cut.
+        let mut plan_before_crash = explored
+            .violations
+            .iter()
+            .flat_map(|found| &found.plan_before_crash);
+        if let Some(plan) = plan_before_crash.next() {
             let (recording, explained) =
                 explore::explained(plan, mutant, bounds.level, bounds.jobs)?;
             let findings = &explained.findings;

@@ -75,7 +75,7 @@ fn causes(
     mutant: &'static MutantInfo,
     bounds: Bounds,
 ) -> Result<Vec<Cause>, Error> {
-    let Some(plan) = &found.unbroken else {
+    let Some(plan) = &found.plan_before_crash else {
         return Ok(Vec::new());
     };
     let (recording, explained) = explained(plan, Some(mutant), bounds.level, bounds.jobs)?;

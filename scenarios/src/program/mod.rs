@@ -185,7 +185,7 @@ fn search_and_report(
     drop(progress);
     let found = match found {
         Ok(found) => found,
-        Err(trouble @ Trouble::Fickle(_)) => {
+        Err(trouble @ Trouble::Flaky(_)) => {
             crate::error::complain(&trouble.to_string());
             return Ok(Status::Unproven);
         }

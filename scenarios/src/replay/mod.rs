@@ -122,7 +122,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         file: file.map(|file| file.to_string_lossy().into_owned()),
         detail: invariant.map(|_| report.detail()),
         mutant: mutant_name,
-        simulated_s: json::micros(report.simulated_us),
+        simulated_s: json::us_to_seconds(report.simulated_us),
         wall_s: json::seconds(wall),
     };
     json::write(json, &json_report)?;

@@ -44,7 +44,7 @@ pub struct Counterexample {
     pub replayed: Verdict,
     /// The plan without its last crash, to be [`explained`]. `None` if the power was also cut
     /// before that crash, because a recording does not contain what an earlier cut left.
-    pub unbroken: Option<Plan>,
+    pub plan_before_crash: Option<Plan>,
 }
 
 impl Counterexample {
@@ -166,17 +166,17 @@ fn counterexample(
 ) -> Counterexample {
     let plan = replay::plan_of(workload, &crashes, appended);
     let report = single::run(&plan, options);
-    let mut unbroken = None;
+    let mut plan_before_crash = None;
     if let Some((_, before)) = crashes.split_last()
         && before.iter().all(|(_, end)| *end == End::Kill)
     {
-        unbroken = Some(replay::plan_of(workload, before, &appended[..before.len()]));
+        plan_before_crash = Some(replay::plan_of(workload, before, &appended[..before.len()]));
     }
     Counterexample {
         violation: violation.clone(),
         crashes,
         replayed: report.verdict,
         plan: report.resolved,
-        unbroken,
+        plan_before_crash,
     }
 }

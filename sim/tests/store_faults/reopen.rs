@@ -1,7 +1,7 @@
 //! Opens directories that a crash left, with an I/O error or a full disk at each operation of the
 //! open. A failed open must not change what the next one recovers.
 //!
-//! A `Rig` is the fixture with the simulated disk. `told_faults` are those that return an error.
+//! A `Rig` is the fixture with the simulated disk. `reported_faults` are those that return an error.
 //! `check_works` checks that a store has all acknowledged data, and can still be written.
 
 use afterimage_engine::raft::LogView;
@@ -10,7 +10,7 @@ use afterimage_engine::{Error, HardState, Index, SnapshotMeta, Term};
 use afterimage_sim::disk::FaultKind;
 
 use crate::crashed::crashed_dirs;
-use crate::rig::{Acked, Rig, check_works, drain, entry, submit, terms, told_faults, write};
+use crate::rig::{Acked, Rig, check_works, drain, entry, reported_faults, submit, terms, write};
 
 /// The state that an open recovered.
 #[derive(Debug, PartialEq)]
@@ -98,7 +98,7 @@ fn a_fault_at_any_operation_of_an_open_changes_nothing_for_the_next() {
         let before = fault_free.disk.op_count();
         let expected = found(&fault_free.opening().run().unwrap());
         let ops = fault_free.disk.op_count() - before;
-        for fault in told_faults() {
+        for fault in reported_faults() {
             for nth in 1..=ops {
                 for evicts in [false, true] {
                     let what = format!("{}, {fault} at {nth}", crashed.name);

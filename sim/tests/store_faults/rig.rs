@@ -123,7 +123,7 @@ impl Rig {
 }
 
 /// The faults that an operation reports, unlike those that show only later.
-pub fn told_faults() -> impl Iterator<Item = FaultKind> {
+pub fn reported_faults() -> impl Iterator<Item = FaultKind> {
     let all = FaultKind::ALL.iter().copied();
     all.filter(|fault| !fault.is_latent())
 }

@@ -12,7 +12,7 @@ use afterimage_engine::{HardState, Index, Step};
 use afterimage_sim::disk::{CrashPoint, Fates, FaultKind, OpOutcome, SimFs};
 use afterimage_testing::vote;
 
-use crate::rig::{Acked, Rig, check_works, drain, install, save, submit, terms, told_faults};
+use crate::rig::{Acked, Rig, check_works, drain, install, reported_faults, save, submit, terms};
 
 /// One store at work, and what it acknowledged.
 struct Workload<'a> {
@@ -179,7 +179,7 @@ fn a_fault_at_any_single_operation_breaks_no_promise() {
     for (i, setup) in setups().iter().enumerate() {
         let ops = operations(setup);
         assert!(ops >= 80, "{ops}");
-        for fault in told_faults() {
+        for fault in reported_faults() {
             let mut fired = 0;
             for nth in 1..=ops {
                 for evicts in [false, true] {
