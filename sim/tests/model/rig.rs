@@ -293,11 +293,11 @@ impl Rig {
 impl Rig {
     /// Steps the task that the random number `draw` selects. Returns whether anything happened.
     fn step(&mut self, draw: u64) -> Result<bool, String> {
+        const SAVE: u64 = 3;
+        const INSTALL: u64 = 4;
         let Some(up) = &mut self.up else {
             return Ok(false);
         };
-        const SAVE: u64 = 3;
-        const INSTALL: u64 = 4;
         let mut installed = false;
         let mut saved = None;
         let result = match draw % 5 {
