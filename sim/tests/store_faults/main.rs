@@ -15,7 +15,7 @@ use std::path::Path;
 use afterimage_engine::store::{Options, Store};
 use afterimage_engine::{Corruption, Error, Index, Step};
 use afterimage_sim::disk::{Fates, FaultKind};
-use afterimage_testing::{StoreExt, meta};
+use afterimage_testing::{StoreExt, meta, source};
 
 use rig::{Rig, drain, install, submit, terms, write};
 
@@ -56,6 +56,26 @@ fn a_directory_that_has_no_space_for_a_snapshots_name_poisons() {
         }
         drop(install);
         check_next_append(&rig, store, fault.as_str());
+    }
+}
+
+/// The log's sync fails after each step of a save in turn, up to the save's rename.
+#[test]
+fn a_poisoned_store_publishes_no_snapshot() {
+    for steps in 0.. {
+        let rig = Rig::new();
+        let has_snapshot = || rig.disk.cached_files().contains_key("raft/snapshot");
+        let store = rig.open().unwrap();
+        write(&store, &[(1, 1)]);
+        let mut save = store.save_snapshot(meta(1, 1), source(vec![9]));
+        (0..steps).for_each(|_| drop(save.step()));
+        if has_snapshot() {
+            break;
+        }
+        rig.fail("sync:log-*", 1, FaultKind::Eio);
+        submit(&store, &[(1, 2)]).unwrap();
+        assert!(drain(&mut store.writer()).is_err());
+        assert!(save.run().is_err() && !has_snapshot(), "after {steps}");
     }
 }
 
