@@ -28,6 +28,8 @@ pub(super) fn is_news(shared: &Shared, last_index: Index) -> bool {
 /// Renames the file over the current snapshot. This is durable on return. An error poisons the
 /// store.
 pub(super) async fn publish(shared: &Shared, finished: Finished) -> Result<SnapshotReader> {
+    // A sync may have failed while the file was written. It must not be followed by another.
+    shared.state().check_open()?;
     let Finished {
         tmp,
         file,
