@@ -138,9 +138,9 @@ fn library_file(file: &str) -> Option<String> {
 fn go_library(file: &str) -> Option<&str> {
     let (root, rest) = file.split_once("/src/")?;
     let package = rest.split('/').next()?;
-    let is_go = root
-        .split('/')
-        .any(|dir| dir == "go" || dir.starts_with("go-"));
+    let is_version = |rest: &str| rest.is_empty() || rest.starts_with("-1");
+    let mut dirs = root.split('/');
+    let is_go = dirs.any(|dir| dir.strip_prefix("go").is_some_and(is_version));
     (is_go && !package.contains('.')).then_some(rest)
 }
 
@@ -178,7 +178,10 @@ fn short_name(name: &str) -> Option<String> {
 
 /// The same for Go: `Save` for `example.com/kv.(*Store).Save.func1`.
 fn short_go_name(name: &str) -> Option<String> {
-    let name = name.rsplit('/').next().unwrap_or(name);
+    // Type parameters are in square brackets, and have dots and slashes of their own.
+    let (before, rest) = name.split_once('[').unwrap_or((name, ""));
+    let name = format!("{before}{}", rest.rsplit(']').next()?);
+    let name = name.rsplit('/').next()?;
     let is_closure = |part: &str| {
         let number = part.strip_prefix("func").unwrap_or(part);
         number.bytes().all(|byte| byte.is_ascii_digit())
@@ -210,6 +213,8 @@ mod tests {
         let check =
             |name: &str, short: &str| assert_eq!(short_go_name(name).as_deref(), Some(short));
         check("example.com/kv.(*Store).Save.func1", "Save");
+        check("kv.(*Store[go.shape.int]).Save", "Save");
+        check("main.Save[...]", "Save");
         check("main.main.func1.2", "main");
     }
 
@@ -246,6 +251,7 @@ mod tests {
             "go.etcd.io/bbolt@v1.3.6/db.go",
             true,
         );
+        check("/go-kv/src/db/db.go", "/go-kv/src/db/db.go", false);
         check("/usr/lib/go-1.19/src/os/file.go", "os/file.go", true);
         check(
             "/home/me/go/src/example.com/kv/kv.go",
@@ -265,6 +271,7 @@ mod tests {
         ] {
             assert!(is_runtime(module), "{module}");
         }
+        // Many programs of users are called `node`, too.
         for module in ["perlin", "libcdb.so.1", "kv", "node"] {
             assert!(!is_runtime(module), "{module}");
         }
