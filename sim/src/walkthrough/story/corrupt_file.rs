@@ -13,30 +13,36 @@ use crate::trace::names::{EntryName, short};
 
 /// At most this many steps in the history of a file are told.
 const FILE_STEPS_MAX: usize = 6;
+/// A line of the story points to at most this many related writes.
+const WRITES_MAX: usize = 8;
 
 impl Teller<'_> {
     /// Returns the cause of the corruption, or an empty string if the operations don't show one.
+    /// Tries in turn: the file was renamed before its sync; its entries were acknowledged before
+    /// their sync; the node committed a *breach* of another rule for log files (`tell_breach`).
     pub(super) fn explain_corrupt_file(&mut self, node: NodeId, path: &str) -> String {
         self.on_disk = true;
-        let named = |op: &OpRecord| op.to.as_deref() == Some(path);
+        let renames_to_path = |op: &OpRecord| op.to.as_deref() == Some(path);
         let operations = || self.history.operations(node, 0..self.end);
-        let found =
-            operations().rfind(|(_, op)| op.file.is_some() && (named(op) || op.path == path));
+        let found = operations()
+            .rfind(|(_, op)| op.file.is_some() && (renames_to_path(op) || op.path == path));
         let Some(file) = found.and_then(|(_, op)| op.file) else {
-            let is_copy = matches!(self.what(self.end), TraceEvent::Reopened { .. });
+            // The simulator repeats each recovery on a copy of the disk. A segment that was created
+            // only on that copy has no operations here.
+            let is_second_open = matches!(self.what(self.end), TraceEvent::Reopened { .. });
             return match self.tell_breach(node, None) {
                 Some(reason) => reason,
-                None if is_copy && path.contains("log-") => {
+                None if is_second_open && path.contains("log-") => {
                     "The open before had made that file, and the power was cut again.".to_owned()
                 }
                 None => String::new(),
             };
         };
-        let renamed = operations().rfind(|(_, op)| op.file == Some(file) && named(op));
+        let renamed = operations().rfind(|(_, op)| op.file == Some(file) && renames_to_path(op));
         if let Some((renamed, _)) = renamed {
             let unsynced = self.unsynced_writes(node, file, renamed);
             if let Some(first) = unsynced.first().copied() {
-                return self.explain_early_name(node, path, (first, renamed), unsynced);
+                return self.explain_early_rename(node, (file, path), (first, renamed), unsynced);
             }
         }
         let unsynced = self.unsynced_writes(node, file, self.end);
@@ -66,23 +72,29 @@ impl Teller<'_> {
     }
 
     /// The file was renamed into place before it was synced. `first`: its first unsynced write.
-    fn explain_early_name(
+    fn explain_early_rename(
         &mut self,
         node: NodeId,
-        path: &str,
+        (file, path): (u64, &str),
         (first, renamed): (usize, usize),
         unsynced: Vec<usize>,
     ) -> String {
         let name = short(path);
         let text =
             format!("n{node} writes `{name}` under another name. The bytes are in the cache only.");
-        self.say(first, Tone::Plain, text, unsynced.iter().copied().take(8));
+        self.say(
+            first,
+            Tone::Plain,
+            text,
+            unsynced.iter().copied().take(WRITES_MAX),
+        );
         let text = format!(
             "n{node} gives the file its final name, `{name}`, and has not synced it. The name can now \
              reach the disk before the bytes do."
         );
         self.say(renamed, Tone::Wrong, text, [first]);
         let synced = (self.history.operations(node, renamed..self.end))
+            .take_while(|(_, op)| !syncs(op, file))
             .find(|(_, op)| op.kind == OpKind::SyncDir);
         if let Some((synced, _)) = synced {
             let text =
@@ -131,7 +143,7 @@ impl Teller<'_> {
                 *last,
                 Tone::Plain,
                 text,
-                unsynced.iter().rev().copied().take(8),
+                unsynced.iter().rev().copied().take(WRITES_MAX),
             );
         }
         Some("Entries had been reported as durable while they were only in the cache.".to_owned())
@@ -166,7 +178,12 @@ impl Teller<'_> {
         }
         let skipped = steps.len().saturating_sub(FILE_STEPS_MAX);
         for (at, text, also) in steps.into_iter().skip(skipped) {
-            self.say(at, Tone::Plain, text, also.into_iter().rev().take(8));
+            self.say(
+                at,
+                Tone::Plain,
+                text,
+                also.into_iter().rev().take(WRITES_MAX),
+            );
         }
     }
 }

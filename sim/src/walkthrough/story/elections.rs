@@ -43,6 +43,7 @@ impl Teller<'_> {
         self.say(end, Tone::End, text, []);
         let finding =
             format!("n{node} became leader without entry {entry}, which had been committed.");
+        // `tell_election` has marked each forbidden vote as a wrong step.
         let voters: Vec<NodeId> = self
             .told
             .values()
@@ -74,7 +75,8 @@ impl Teller<'_> {
         self.tell_election(second, end + 1);
         let mut double_voter = None;
         for voter in self.history.nodes().collect::<Vec<_>>() {
-            if self.tell_double_vote(voter, term).is_some() {
+            let candidates = self.tell_double_vote(voter, term);
+            if candidates == Some([first, second]) || candidates == Some([second, first]) {
                 double_voter = Some(voter);
             }
         }
@@ -148,7 +150,7 @@ impl Teller<'_> {
             })
     }
 
-    /// Explains why a candidate never got an entry. This is added to the text about its campaign.
+    /// Explains why a candidate never got an entry. It extends the line that `tell_wrong_vote` wrote.
     fn tell_missed_entry(&mut self, node: NodeId, entry: EntryName) {
         let Some(appended_at) = self.history.appended(entry, None) else {
             return;
@@ -178,12 +180,12 @@ impl Teller<'_> {
             (Some(_), Some(_)) => format!(" What carried {entry} to it was lost."),
             (Some(_), None) => return,
         };
-        let campaign = self.told.values_mut().rfind(|told| {
+        let candidacy = self.told.values_mut().rfind(|told| {
             told.tone == Tone::Plain && told.text.starts_with(&format!("n{node} asks for votes"))
         });
-        if let Some(campaign) = campaign {
-            campaign.text += &why;
-            campaign.also.extend(lost);
+        if let Some(candidacy) = candidacy {
+            candidacy.text += &why;
+            candidacy.also.extend(lost);
         }
     }
 
@@ -230,18 +232,20 @@ impl Teller<'_> {
         let Some(voted) = self.history.events_of(voter, asked..reply).last_that(votes) else {
             return;
         };
-        let own = self.history.log(voter, voted).last();
-        let its = self.history.log(node, asked).last();
-        if own <= its {
+        let voter_last = self.history.log(voter, voted).last();
+        let candidate_last = self.history.log(node, asked).last();
+        // Entries compare by term first, as in Raft's rule.
+        if voter_last <= candidate_last {
             return;
         }
         let request = self.message_before(voter, node, voted);
         let text = format!(
-            "n{voter} votes for n{node} all the same. Its own log reaches {own}, n{node}'s only \
-             {its}: by Raft's rule it had to refuse."
+            "n{voter} votes for n{node} all the same. Its own log reaches {voter_last}, \
+             n{node}'s only {candidate_last}: by Raft's rule it had to refuse."
         );
         self.say(voted, Tone::Wrong, text, request.into_iter().chain([reply]));
-        let text = format!("n{node} asks for votes in term {term}. Its log ends at {its}.");
+        let text =
+            format!("n{node} asks for votes in term {term}. Its log ends at {candidate_last}.");
         self.say(asked, Tone::Plain, text, []);
     }
 
