@@ -38,7 +38,7 @@ fn the_smallest_plan_of_a_seed_replays_and_is_the_same_for_any_number_of_jobs() 
     );
     assert_eq!(one["minimal"], true);
     assert_eq!(one["file"], "one.toml");
-    assert!(one["steps"].as_u64() <= Some(10), "{one}");
+    assert!(one["steps"].as_u64().unwrap() <= 10, "{one}");
     assert!(
         one["steps"].as_u64() < one["steps_before"].as_u64(),
         "{one}"
@@ -49,7 +49,7 @@ fn the_smallest_plan_of_a_seed_replays_and_is_the_same_for_any_number_of_jobs() 
     assert_eq!(replayed["invariant"], failure["invariant"]);
     assert_eq!(replayed["detail"], one["detail"]);
     let regress = shell.json("regress .", 0);
-    assert_eq!(regress["passed"], 2, "both files expect what they show");
+    assert_eq!(regress["passed"], 2, "both seed files still fail");
 
     let little = shell.json(&format!("{shrink} --budget 3"), 0);
     assert_eq!(little["minimal"], false);
@@ -60,7 +60,7 @@ fn the_smallest_plan_of_a_seed_replays_and_is_the_same_for_any_number_of_jobs() 
 }
 
 #[test]
-fn a_seed_file_keeps_what_it_says_and_all_that_it_expects() {
+fn a_seed_file_keeps_its_description_and_its_expected_verdicts() {
     let shell = Shell::new();
     let original = root().join("seeds/clean-too-much-store.toml");
     let line = format!("shrink {} -o small.toml", original.display());
@@ -84,7 +84,7 @@ fn a_campaign_shrinks_what_it_finds() {
     assert_eq!(one["failures"], more["failures"]);
     let failure = &one["failures"][0];
     let shrunk = &failure["shrunk"];
-    assert!(shrunk["steps"].as_u64() <= Some(10), "{failure}");
+    assert!(shrunk["steps"].as_u64().unwrap() <= 10, "{failure}");
     assert!(shrunk["steps"].as_u64() < shrunk["steps_before"].as_u64());
     let file = failure["file"].as_str().expect("a path");
     assert!(file.ends_with("-shrunk.toml"), "{file}");

@@ -1,22 +1,23 @@
 //! Finds out which sync a recorded program is missing.
 //!
-//! The recording is replayed on a simulated disk. The power is cut after each event, once for each
-//! choice of what persists. If a check fails on what is left, the failure is explained:
+//! The recording is replayed on a simulated disk. The power is cut after each event, with many
+//! choices of what persists. If a check fails on what is left, the failure is explained:
 //!
 //! 1. The *loss* (the unsynced changes that did not persist) is reduced as far as the check still
 //!    fails (`shrink`). The crash is moved to the first moment at which this loss does harm.
 //! 2. The last event before that moment is the *fatal* one: an operation that persisted too early,
 //!    or a printed line, which promises something. A sync of what was lost has to come before it.
-//! 3. That sync is added to the recording, wherever the program does the same, and the search is
-//!    repeated there (`missing_sync`). It is called missing only if the loss does no more harm.
-//! 4. With that sync in place the search goes on. So one run finds all causes, each once.
+//! 3. That sync is added to the recording, wherever the program repeats the step (`places`), and
+//!    those crashes are tried again. It is called missing only if they pass now (`missing_sync`).
+//! 4. With that sync in place the search goes on. So one run finds several causes, each once.
 //!
 //! If no sync helps, that is the result: the write was torn, or the file was changed in place, or
 //! the order of the operations is wrong.
 //!
 //! `run` is the whole search, `search` finds the next failure, and `cause` explains it. `refine`
 //! drops the syncs that are not needed, and `merge` makes one `finding` of all causes that are
-//! alike. `text`, `headline` and `data` put a finding into words and into JSON.
+//! alike. `text`, `headline` and `data` put a finding into words and into JSON. `pages` deals with
+//! memory maps, and `excused` skips repeats of a failure that no sync prevents.
 
 mod cause;
 mod crash;
@@ -88,6 +89,7 @@ pub struct Options {
     /// The search ends after this many causes.
     pub findings_max: usize,
     /// At most this many *sound* states, which pass the check, are returned in `Explained::sound`.
+    /// The caller may cut the power again in their recoveries.
     pub sound_max: usize,
     /// No crash comes before this many events.
     pub safe_events: usize,
@@ -169,7 +171,8 @@ pub enum States {
     /// The likely losses right after something was promised. If time is short, most bugs are found
     /// there.
     Promised,
-    /// The losses that find most bugs: each operation, each suffix, and parts of the latest write.
+    /// The losses that find most bugs: one unsynced operation, all from one on, or a part of the
+    /// latest write.
     Likely,
     /// All choices of a level.
     Level(Level),

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
-use super::publish::{Publishing, is_news, publish};
+use super::publish::{Publishing, is_newer, publish};
 use super::snapshot_writer::{SnapshotWriter, Tmp};
 use super::step_running;
 use crate::entry::SnapshotMeta;
@@ -196,7 +196,7 @@ async fn make_current(
     }
     lock(inbox).waits_for_writer = false;
     let _publishing = Publishing::begin(shared).await;
-    if !is_news(shared, last_index) {
+    if !is_newer(shared, last_index) {
         return Ok(Installed {
             taken: false,
             kept_suffix: true,

@@ -16,7 +16,7 @@ use crate::shared::Shared;
 use crate::snapshot::{self, SnapshotReader};
 
 /// Whether a snapshot up to `last_index` is newer than the current one.
-pub(super) fn is_news(shared: &Shared, last_index: Index) -> bool {
+pub(super) fn is_newer(shared: &Shared, last_index: Index) -> bool {
     let current = shared.state().snapshot_end().0;
     if rule!(SnapshotsAreOrderedByIndex) {
         last_index > current
@@ -64,7 +64,7 @@ impl Drop for PoisonOnDrop<'_> {
     }
 }
 
-/// An async lock, held from the check that a snapshot is newer (`is_news`) until it is durable.
+/// An async lock, held from the check that a snapshot is newer (`is_newer`) until it is durable.
 /// Saves and installs both take it, so that an older snapshot can't replace a newer one.
 pub(super) struct Publishing<'a> {
     shared: &'a Shared,

@@ -1,11 +1,12 @@
 //! Saves a snapshot of the local state machine.
 //!
 //! The data is streamed into a temporary file, which then replaces the current snapshot, unless a
-//! newer one came meanwhile. A `rule!` is always true in production: see `rule.rs`.
+//! newer one came meanwhile. In production `rule!` is `true` and `sometimes!` does nothing. The
+//! simulator uses the first to plant a bug, and the second to count a rare case.
 
 use std::sync::Arc;
 
-use super::publish::{Publishing, is_news, publish};
+use super::publish::{Publishing, is_newer, publish};
 use super::snapshot_writer::{SnapshotSource, SnapshotWriter, Tmp};
 use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
@@ -15,8 +16,8 @@ use crate::rule::rule;
 use crate::shared::Shared;
 use crate::sometimes::sometimes;
 
-/// The job of [`crate::store::Store::save_snapshot`]. `Ok(false)`: the snapshot was discarded,
-/// because the current one covers at least as much.
+/// The job of [`crate::store::Store::save_snapshot`]. `Ok(true)`: the snapshot is durable.
+/// `Ok(false)`: it was discarded, because the current one covers at least as much.
 pub(crate) fn save(
     shared: Arc<Shared>,
     meta: SnapshotMeta,
@@ -26,7 +27,7 @@ pub(crate) fn save(
         {
             let state = shared.state();
             state.check_open()?;
-            // If the log ended before the snapshot, no entry could be appended to it any more.
+            // A crash could leave a log that ends before the snapshot, and takes no more entries.
             if meta.last_index > state.durable_index {
                 return Err(Error::Misuse("the snapshot covers what is not durable"));
             }
@@ -35,11 +36,11 @@ pub(crate) fn save(
         let mut writer = SnapshotWriter::create(&shared, meta).await?;
         let mut tmp = Tmp::new(&shared, &writer);
         let saved = match stream(&shared, &mut source, &mut writer).await {
-            Ok(()) => finish(&shared, writer).await,
+            Ok(()) => sync_and_rename(&shared, writer).await,
             Err(e) => Err(e),
         };
         if matches!(saved, Ok(true)) {
-            tmp.keep();
+            tmp.keep(); // It was renamed, so the cleaner has nothing to remove.
         }
         drop(tmp);
         shared.observe(Event::End(Phase::SnapshotSave));
@@ -58,13 +59,16 @@ async fn stream(
     writer.finish_data().await
 }
 
-async fn finish(shared: &Shared, writer: SnapshotWriter) -> Result<bool> {
+async fn sync_and_rename(shared: &Shared, writer: SnapshotWriter) -> Result<bool> {
     let last_index = writer.meta.last_index;
+    // A lock against other saves and installs.
     let _publishing = Publishing::begin(shared).await;
-    if !is_news(shared, last_index) && rule!(SnapshotsNeverGoBack) {
+    if !is_newer(shared, last_index) && rule!(SnapshotsNeverGoBack) {
         sometimes!(SaveOvertaken);
         return Ok(false);
     }
+    // The header says from which segment on the log counts. Segments that an earlier install has
+    // discarded must stay discarded.
     let min_generation = shared.state().min_generation();
     let finished = writer.finish(shared, min_generation).await?;
     let reader = publish(shared, finished).await?;
