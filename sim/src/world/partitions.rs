@@ -132,7 +132,9 @@ fn cuts_for_ring(ids: &[NodeId]) -> BTreeSet<Link> {
 
 /// The links to cut so that two halves of the members hear each other only through `bridge`.
 fn cuts_for_bridge(ids: &[NodeId], bridge: NodeId) -> BTreeSet<Link> {
-    let in_first_half = |position: usize| position < ids.len() / 2;
+    // The first half needs a member besides the bridge, or no link would be cut.
+    let len_min = if ids.first() == Some(&bridge) { 2 } else { 1 };
+    let in_first_half = |position: usize| position < (ids.len() / 2).max(len_min);
     cuts_between(ids, |a, b| {
         in_first_half(a) != in_first_half(b) && ids[a] != bridge && ids[b] != bridge
     })
@@ -177,6 +179,6 @@ mod tests {
             cuts_for_bridge(&ids(5), NodeId(3)),
             &[(1, 4), (1, 5), (2, 4), (2, 5)],
         );
-        check(cuts_for_bridge(&ids(3), NodeId(1)), &[]);
+        check(cuts_for_bridge(&ids(3), NodeId(1)), &[(2, 3)]);
     }
 }
