@@ -42,7 +42,6 @@ use std::thread::JoinHandle;
 use fuser::{Config, MountOption, SessionACL};
 
 use crate::recording::{Event, Existing, FileId, Owner};
-use crate::run::Show;
 use inode::Inode;
 use keeper::{Job, Keeper};
 use point::MountPoint;
@@ -54,6 +53,7 @@ use trees::owner;
 
 pub use error::MountError;
 pub use tree::TreeError;
+pub use trees::Show;
 
 /// Recorded directories, mounted side by side. The filesystem is unmounted when this is dropped,
 /// and also if the process is killed.

@@ -16,7 +16,7 @@ use crate::recording::{End, Recording};
 use crate::source::Sampler;
 use supervisor::Supervised;
 
-pub use program::{Program, Show, name_of};
+pub use program::{Program, name_of};
 
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {

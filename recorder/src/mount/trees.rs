@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::sync::Arc;
 
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 
@@ -13,7 +14,9 @@ use super::log::Caller;
 use super::node::{Dir, Kind, Node};
 use super::tree::{Change, New, Result, Tree};
 use crate::recording::{Op, Owner};
-use crate::run::Show;
+
+/// Gets a program's output while it runs, to show it to the user.
+pub type Show = Arc<dyn Fn(&[u8]) + Send + Sync>;
 
 pub struct Trees {
     /// The directories by number.

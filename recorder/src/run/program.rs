@@ -7,10 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::mount::variable;
-
-/// Gets a program's output while it runs, to show it to the user.
-pub type Show = Arc<dyn Fn(&[u8]) + Send + Sync>;
+use crate::mount::{Show, variable};
 
 /// What to run, and where.
 #[derive(Clone)]
