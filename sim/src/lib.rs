@@ -18,6 +18,7 @@ mod recorder;
 mod recovery_probe;
 pub mod report;
 pub mod run;
+mod run_options;
 mod scenario;
 pub mod shrink;
 pub mod single;

@@ -3,29 +3,17 @@
 
 use std::sync::OnceLock;
 
-use crate::member::Member;
 use crate::mutants::MutantInfo;
-use crate::watchdog::Run;
-use crate::world;
 
-/// An implementation of [`Member`] with its type erased, so that a `static` can hold it.
+/// The constants of an implementation of `Member`, as a value that a `static` can hold.
 #[derive(Debug, Clone, Copy)]
 pub struct Protocol {
     pub name: &'static str,
     /// Bugs that can be planted in it.
     pub mutants: &'static [MutantInfo],
-    pub(crate) run: Run,
 }
 
 impl Protocol {
-    pub const fn of<M: Member>() -> Self {
-        Protocol {
-            name: M::NAME,
-            mutants: M::MUTANTS,
-            run: world::run::<M>,
-        }
-    }
-
     /// The cluster size in a scenario name such as `raft-3`. `None` if the name is not this
     /// protocol's, or the size is out of range.
     pub fn members(&self, scenario: &str) -> Option<u32> {
@@ -38,21 +26,9 @@ impl Protocol {
 }
 
 /// The protocol that this program tests instead of the engine.
-static CUSTOM: OnceLock<Protocol> = OnceLock::new();
+pub(crate) static CUSTOM: OnceLock<Protocol> = OnceLock::new();
 
-/// Makes this program test the members of another protocol instead of the engine. All names of
-/// scenarios and planted bugs are then those of that protocol. Must be called before any of them is
-/// used: see `afterimage::main_of`.
-///
-/// # Panics
-///
-/// If it is called twice.
-pub fn set_protocol<M: Member>() {
-    let first = CUSTOM.set(Protocol::of::<M>()).is_ok();
-    assert!(first, "a program is about one protocol");
-}
-
-/// The protocol that [`set_protocol`] has set; `None`: the engine is tested.
+/// The protocol that `run::set_protocol` has set; `None`: the engine is tested.
 pub(crate) fn custom() -> Option<&'static Protocol> {
     CUSTOM.get()
 }
@@ -60,11 +36,11 @@ pub(crate) fn custom() -> Option<&'static Protocol> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::Engine;
 
     #[test]
     fn a_scenario_has_as_many_members_as_a_plan_can_have() {
-        let members = |scenario| Protocol::of::<Engine>().members(scenario);
+        let (name, mutants) = ("raft", &[]);
+        let members = |scenario| Protocol { name, mutants }.members(scenario);
         assert_eq!(members("raft-1"), Some(1));
         assert_eq!(members("raft-0"), None);
         assert_eq!(members("raft-8"), None);

@@ -8,7 +8,7 @@ use crate::check::{Checkers, Model};
 use crate::disk::OpOutcome;
 use crate::plan::{Plan, STORE, Step};
 use crate::report::{Activity, RunReport};
-use crate::run::{Detail, RunOptions};
+use crate::run_options::{Detail, RunOptions};
 use crate::trace::text::line;
 use crate::trace::{Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
 use crate::verdict::{Invariant, Verdict, Violation};

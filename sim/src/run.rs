@@ -1,90 +1,43 @@
 //! The simulator's entry point for the command line and the tests: runs one *plan* (settings and a
 //! schedule of faults), and returns a report with the verdict.
 
-use crate::mutants::MutantInfo;
+use std::sync::OnceLock;
+
+use crate::member::Member;
 use crate::plan::{Plan, STORE};
-pub use crate::protocol::set_protocol;
+use crate::protocol::Protocol;
 use crate::report::RunReport;
+pub use crate::run_options::{Detail, Mercy, RunOptions};
 pub use crate::scenario::{ENOUGH_SEEDS, SCENARIOS, Scenario, is_known};
 pub use crate::watchdog::RUN_MAX as WATCHDOG;
 use crate::{protocol, watchdog};
 
-#[derive(Debug, Clone, Copy, Default)]
-pub struct RunOptions {
-    /// The bug to plant.
-    pub mutant: Option<&'static MutantInfo>,
-    /// How much of the trace to keep as text.
-    pub trace: Option<Detail>,
-    /// Whether to keep the history of the clients.
-    pub history: bool,
-    /// A hazard to switch off, for diagnosis.
-    pub mercy: Option<Mercy>,
-}
+/// Runs a cluster of the user's own protocol, if one was set.
+static CUSTOM_RUN: OnceLock<watchdog::Run> = OnceLock::new();
 
-/// Switches off one hazard in a rerun of a failed plan. If the failure goes away, that hazard is
-/// its likely cause, and the report prints the `hint`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mercy {
-    /// A process that starts after a failed sync sees the contents of the disk, not of the cache.
-    HonestCache,
-    /// No message reaches a member that was restarted after the sender last heard of it.
-    NoOldAnswers,
-    /// A power cut loses nothing that was written.
-    NothingLost,
-}
-
-impl Mercy {
-    pub const ALL: [Mercy; 3] = [Mercy::HonestCache, Mercy::NoOldAnswers, Mercy::NothingLost];
-
-    /// The advice for a failure that goes away with this mercy.
-    pub fn hint(self) -> &'static str {
-        match self {
-            Mercy::HonestCache => {
-                "After a failed sync, a member takes for durable what it reads. That comes from \
-                 the cache: it must be written anew, and synced, before anything rests on it."
-            }
-            Mercy::NoOldAnswers => {
-                "A member takes an answer to an earlier life of its own for one to this life. \
-                 Only what says which question it answers can be told from that."
-            }
-            Mercy::NothingLost => {
-                "A member answers, or sends, before it has synced what that rests on: nothing \
-                 breaks if the power cuts lose nothing."
-            }
-        }
-    }
-}
-
-/// How much of the trace to keep.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Detail {
-    /// The normal trace, without successful reads and the engine's phases.
-    Story,
-    /// Also reads and phases, to find the place where two runs begin to differ.
-    Everything,
-}
-
-impl RunOptions {
-    /// The default options, with this bug planted.
-    pub fn with_mutant(mutant: Option<&'static MutantInfo>) -> Self {
-        RunOptions {
-            mutant,
-            ..RunOptions::default()
-        }
-    }
-
-    /// These options, and the trace is kept as text.
-    pub fn traced(mut self, detail: Detail) -> Self {
-        self.trace = Some(detail);
-        self
-    }
+/// Makes this program test the members of another protocol instead of the engine. All names of
+/// scenarios and planted bugs are then those of that protocol. Must be called before any of them is
+/// used: see `afterimage::main_of`.
+///
+/// # Panics
+///
+/// If it is called twice.
+pub fn set_protocol<M: Member>() {
+    let first = protocol::CUSTOM
+        .set(Protocol {
+            name: M::NAME,
+            mutants: M::MUTANTS,
+        })
+        .is_ok();
+    assert!(first, "a program is about one protocol");
+    CUSTOM_RUN.get_or_init(|| crate::world::run::<M>);
 }
 
 /// Carries out `plan` on this thread. The run is reproducible only on a new thread, because std
 /// seeds its hash maps once per thread: see [`run_fresh`].
 pub fn run(plan: &Plan, options: &RunOptions) -> RunReport {
-    if let Some(protocol) = protocol::custom() {
-        (protocol.run)(plan, options)
+    if let Some(run) = CUSTOM_RUN.get() {
+        run(plan, options)
     } else if plan.scenario == STORE {
         crate::single::run(plan, options)
     } else {

@@ -13,7 +13,7 @@ use crate::ambient::Ambient;
 use crate::panics;
 use crate::plan::Plan;
 use crate::report::RunReport;
-use crate::run::RunOptions;
+use crate::run_options::RunOptions;
 use crate::verdict::{Invariant, Verdict, Violation};
 
 /// A run that takes longer than this in real time must be in an endless loop.

@@ -15,7 +15,7 @@ use crate::explore::{End, Level};
 use crate::mutants::MutantInfo;
 use crate::plan::Plan;
 use crate::recording::{Event, Op, Recording};
-use crate::run::RunOptions;
+use crate::run_options::RunOptions;
 use crate::single;
 
 /// The search stops after this many causes.

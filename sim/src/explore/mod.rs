@@ -15,7 +15,7 @@ use afterimage_engine::store::Options;
 use crate::disk::SimFs;
 use crate::mutants::MutantInfo;
 use crate::plan::{Plan, StoreEntry};
-use crate::run::RunOptions;
+use crate::run_options::RunOptions;
 use crate::single;
 use crate::verdict::{Verdict, Violation};
 pub use afterimage_disk::explore::{Bounds, Counts, End, Level, Op, Place};

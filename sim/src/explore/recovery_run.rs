@@ -19,9 +19,10 @@ use crate::env::SimEnv;
 use crate::explore::{End, Place, Point, RecoveryRun};
 use crate::mutants::wrap;
 use crate::panics;
+use crate::plan::NODE;
 use crate::plan::StoreEntry;
 use crate::rng::hash;
-use crate::single::{NODE, STEPS_MAX, entry};
+use crate::single::{STEPS_MAX, entry};
 use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::{Invariant, Violation};
 

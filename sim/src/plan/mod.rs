@@ -48,6 +48,8 @@ const VERSION: u32 = 1;
 /// The scenario whose steps drive one store directly: all of them are
 /// [`Action::Store`], and no other scenario has such steps.
 pub const STORE: &str = "store";
+/// The node to which the events of that scenario belong.
+pub(crate) const NODE: NodeId = NodeId(1);
 
 /// A run, fully described: replaying it draws no fault from a random stream.
 /// Latencies and the faults of single messages follow from `seed` by hashing.

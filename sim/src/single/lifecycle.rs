@@ -13,7 +13,7 @@ use crate::disk::{OpRecord, Pattern};
 use crate::engine::recover;
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
-use crate::run::Detail;
+use crate::run_options::Detail;
 use crate::trace::{Contents, TraceEvent};
 
 /// A kill that comes after a certain file operation.

@@ -14,28 +14,27 @@ mod tasks;
 
 use std::sync::Arc;
 
+use afterimage_engine::Index;
 use afterimage_engine::fs::Fs;
 use afterimage_engine::rule::Broken;
 use afterimage_engine::store::Options;
-use afterimage_engine::{Index, NodeId};
 
 use crate::check::Checkers;
 use crate::disk::{CrashTrigger, SimFs};
 use crate::engine::{self, DIR};
 use crate::env::SimEnv;
 use crate::panics;
-use crate::plan::{Action, Plan, StoreOp};
+use crate::plan::{Action, NODE, Plan, StoreOp};
 use crate::recorder::Recorder;
 use crate::recording::Tape;
 use crate::report::RunReport;
-use crate::run::RunOptions;
+use crate::run_options::RunOptions;
 use crate::trace::{Record, Style, TraceEvent};
 pub(crate) use data::entry;
 use lifecycle::ArmedKill;
 pub(crate) use moment::{Moment, moments, recorded_moments};
 use open_store::OpenStore;
 
-pub(crate) const NODE: NodeId = NodeId(1);
 /// The number of bytes that are read at once: so few that most reads return part of the log.
 const READ_BYTES: usize = 700;
 /// A task that still has work after this many steps is in an endless loop.

@@ -9,7 +9,7 @@ use crate::disk::{Capture, SimFs};
 use crate::plan::Plan;
 use crate::recording::Recording;
 use crate::report::RunReport;
-use crate::run::RunOptions;
+use crate::run_options::RunOptions;
 
 /// The disk before a mutating file operation, and what the store had promised by then.
 pub(crate) struct Moment {

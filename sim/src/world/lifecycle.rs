@@ -11,7 +11,7 @@ use crate::blame::{self, Blame};
 use crate::member::{Error, Member, Start};
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
-use crate::run::Mercy;
+use crate::run_options::Mercy;
 use crate::trace::TraceEvent;
 
 /// The time from the end of a process that died by itself to its next start.

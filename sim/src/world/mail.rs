@@ -8,7 +8,7 @@ use afterimage_engine::NodeId;
 use super::net::Link;
 use super::{SimEvent, World};
 use crate::member::{Claim, Input, Member, Sent, Wire};
-use crate::run::Mercy;
+use crate::run_options::Mercy;
 use crate::trace::TraceEvent;
 use crate::walkthrough::About;
 

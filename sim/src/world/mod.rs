@@ -44,7 +44,7 @@ use crate::member::Member;
 use crate::plan::Plan;
 use crate::recorder::Recorder;
 use crate::report::RunReport;
-use crate::run::RunOptions;
+use crate::run_options::RunOptions;
 use crate::trace::{Record, Style, TraceEvent};
 
 /// After this many events, a run must be in an endless loop, and is stopped.

@@ -10,7 +10,7 @@ use crate::disk::{CrashTrigger, Fates};
 use crate::member::Member;
 use crate::plan::{Action, Moment};
 use crate::rng::hash;
-use crate::run::Mercy;
+use crate::run_options::Mercy;
 use crate::trace::TraceEvent;
 
 /// The downtime after a power cut that no step of the plan asked for.

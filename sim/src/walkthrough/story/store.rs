@@ -3,8 +3,7 @@
 //! the store `n1`, until `without_node` rewrites them.
 
 use super::{Teller, Tone, faults::losses};
-use crate::plan::StoreOp;
-use crate::single::NODE;
+use crate::plan::{NODE, StoreOp};
 use crate::trace::TraceEvent;
 use crate::trace::names::{entry_names, short_all};
 

@@ -1,0 +1,74 @@
+//! What the caller of a simulated run chooses besides the plan: a bug to plant, and what to keep.
+
+use crate::mutants::MutantInfo;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RunOptions {
+    /// The bug to plant.
+    pub mutant: Option<&'static MutantInfo>,
+    /// How much of the trace to keep as text.
+    pub trace: Option<Detail>,
+    /// Whether to keep the history of the clients.
+    pub history: bool,
+    /// A hazard to switch off, for diagnosis.
+    pub mercy: Option<Mercy>,
+}
+
+/// Switches off one hazard in a rerun of a failed plan. If the failure goes away, that hazard is
+/// its likely cause, and the report prints the `hint`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mercy {
+    /// A process that starts after a failed sync sees the contents of the disk, not of the cache.
+    HonestCache,
+    /// No message reaches a member that was restarted after the sender last heard of it.
+    NoOldAnswers,
+    /// A power cut loses nothing that was written.
+    NothingLost,
+}
+
+impl Mercy {
+    pub const ALL: [Mercy; 3] = [Mercy::HonestCache, Mercy::NoOldAnswers, Mercy::NothingLost];
+
+    /// The advice for a failure that goes away with this mercy.
+    pub fn hint(self) -> &'static str {
+        match self {
+            Mercy::HonestCache => {
+                "After a failed sync, a member takes for durable what it reads. That comes from \
+                 the cache: it must be written anew, and synced, before anything rests on it."
+            }
+            Mercy::NoOldAnswers => {
+                "A member takes an answer to an earlier life of its own for one to this life. \
+                 Only what says which question it answers can be told from that."
+            }
+            Mercy::NothingLost => {
+                "A member answers, or sends, before it has synced what that rests on: nothing \
+                 breaks if the power cuts lose nothing."
+            }
+        }
+    }
+}
+
+/// How much of the trace to keep.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    /// The normal trace, without successful reads and the engine's phases.
+    Story,
+    /// Also reads and phases, to find the place where two runs begin to differ.
+    Everything,
+}
+
+impl RunOptions {
+    /// The default options, with this bug planted.
+    pub fn with_mutant(mutant: Option<&'static MutantInfo>) -> Self {
+        RunOptions {
+            mutant,
+            ..RunOptions::default()
+        }
+    }
+
+    /// These options, and the trace is kept as text.
+    pub fn traced(mut self, detail: Detail) -> Self {
+        self.trace = Some(detail);
+        self
+    }
+}
