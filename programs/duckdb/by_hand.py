@@ -65,4 +65,12 @@ def empty_file():
     expect("Killed while the database is created:", python(connect), "not a valid DuckDB database")
 
 
-main(torn_log, torn_checkpoint, empty_file)
+def torn_header():
+    """Power fails before a new file's first sync: its third page is there, but has zeros."""
+    connect = "import duckdb; duckdb.connect('db')"
+    kill_at("fsync,fdatasync", "db", python(connect))
+    zero("db", 8192, 12288)
+    expect("The last header of a new database is zeros:", python(connect), "stored checksum 0")
+
+
+main(torn_log, torn_checkpoint, empty_file, torn_header)
