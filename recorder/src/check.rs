@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub(crate) use checker::Checker;
+pub use process::kill_checks_and_exit;
 pub(crate) use runner::CheckRunner;
 
 /// How to check the files that a crash left in `DIR`. `ACKS` is a file with the lines that the

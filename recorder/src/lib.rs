@@ -22,7 +22,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use afterimage_disk::recording;
 
-pub use check::{Check, Function, Trouble};
+pub use check::{Check, Function, Trouble, kill_checks_and_exit};
 pub use explore::{Explore, Found, explore};
 pub use layout::lay_out;
 pub use mount::{Changes, Dir, Mount, MountError, TreeError};

@@ -22,7 +22,7 @@ pub fn flag() -> &'static AtomicBool {
 pub fn install() -> Result<(), Error> {
     ctrlc::set_handler(|| {
         if REQUESTED.swap(true, Ordering::Relaxed) {
-            std::process::exit(Status::Interrupted.code().into());
+            afterimage_recorder::kill_checks_and_exit(Status::Interrupted.code().into());
         }
         out::note("\nstopping after the runs under way; Ctrl-C again stops at once");
     })?;

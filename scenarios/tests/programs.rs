@@ -259,6 +259,15 @@ fn a_server_that_hangs_in_its_answer_is_killed_with_its_children() {
 }
 
 #[test]
+fn a_second_ctrl_c_leaves_no_server_running() {
+    let shell = Shell::new();
+    let serve = "#!/bin/sh\nexec 9> lock\nflock 9\nwhile kill -INT $PPID; do :; done\nsleep 30\n";
+    shell.script("serve", serve);
+    shell.refuses("test --server ./serve -- ./save : :", 130, "Ctrl-C again");
+    assert!(shell.run("flock -w 10 lock true").status.success());
+}
+
+#[test]
 fn a_server_that_dies_says_why() {
     let shell = Shell::new();
     shell.script("serve", "#!/bin/sh\necho 'no module kv' >&2\nexit 1\n");

@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -14,10 +15,24 @@ use rustix::process::{
 };
 
 use super::Verdict;
+use crate::lock;
 use crate::sys::now;
 
 /// Only this many bytes are read of a check's output, those at its end.
 const OUTPUT_MAX: u64 = 1 << 16;
+
+/// The leaders of the groups that were not killed yet.
+static RUNNING: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
+
+/// Ends this process in the middle of a search. A plain exit would leave a hanging check running.
+pub fn kill_checks_and_exit(status: i32) -> ! {
+    // The lock is kept, so that no check starts, and no killed one is reported as a failure.
+    let running = lock(&RUNNING);
+    for leader in running.iter() {
+        let _ = kill_process_group(*leader, Signal::KILL);
+    }
+    std::process::exit(status)
+}
 
 /// A started check, with all processes that it starts. They are killed when this is dropped.
 pub(super) struct ProcessGroup {
@@ -44,8 +59,11 @@ impl ProcessGroup {
     /// Starts a new process group, which Ctrl-C does not reach: an interrupted check would look
     /// like a failed one.
     pub fn start(command: &mut Command) -> io::Result<Self> {
+        let mut running = lock(&RUNNING);
+        let leader = command.process_group(0).spawn()?;
+        running.push(Pid::from_child(&leader));
         Ok(ProcessGroup {
-            leader: command.process_group(0).spawn()?,
+            leader,
             status: None,
         })
     }
@@ -79,6 +97,7 @@ impl ProcessGroup {
         }
         // The group may be empty.
         let _ = kill_process_group(Pid::from_child(&self.leader), Signal::KILL);
+        lock(&RUNNING).retain(|leader| *leader != Pid::from_child(&self.leader));
         Ok(*self.status.insert(self.leader.wait()?))
     }
 }
