@@ -291,6 +291,21 @@ fn is_running(process: &str) -> bool {
 }
 
 #[test]
+fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
+    let recording = run(&shell("echo 1 > a; echo 2 > b"));
+    let check = Check::Command("touch \"$1/opened\" #".into());
+    let explore = Explore {
+        depth: 2,
+        ..Explore::new(check)
+    };
+    let was_told = AtomicBool::new(false);
+    let found = afterimage_recorder::explore(&recording, &explore, &|progress| {
+        progress.pass < 3 || was_told.swap(true, Ordering::Relaxed)
+    });
+    assert_eq!(found.unwrap().second.recoveries, 0);
+}
+
+#[test]
 fn without_a_check_only_the_restart_is_called_sound() {
     let (sound, output) = Test::new(["sh", "-c", "echo 1 > a"]).run().unwrap();
     let headline = "NOTHING FOUND: whatever a power cut leaves on ext4-ordered, the program starts \
