@@ -2,6 +2,7 @@
 //! the user's check fails, and explains them.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use afterimage_disk::explain::{Explained, Options, Progress, explain};
@@ -95,13 +96,18 @@ pub fn explore(
         Duration::ZERO
     };
     let limit = Mutex::new(explore.time - kept_for_second);
+    let is_cancelled = AtomicBool::new(false);
     let go_on = |progress: &Progress| {
+        if !watch(progress) {
+            is_cancelled.store(true, Ordering::Relaxed);
+            return false;
+        }
         let grace = if progress.explaining {
             GRACE
         } else {
             Duration::ZERO
         };
-        watch(progress) && began.elapsed().saturating_sub(grace) < *lock(&limit)
+        began.elapsed().saturating_sub(grace) < *lock(&limit)
     };
     let mut checker = Checker::new(explore, recording, &go_on).map_err(no_scratch)?;
     let before = prepare(recording, profile).map_err(Trouble::Play)?;
@@ -117,8 +123,11 @@ pub fn explore(
     if let Some(message) = explained.flaky {
         return Err(Trouble::Flaky(message));
     }
-    *lock(&limit) = explore.time;
-    checker.resume();
+    // Second crashes get their share of the time even if the first search used up its own.
+    if !is_cancelled.load(Ordering::Relaxed) {
+        *lock(&limit) = explore.time;
+        checker.resume();
+    }
     let mut second = crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     checker.trouble()?;
