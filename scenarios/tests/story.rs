@@ -9,7 +9,7 @@ use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::plan::seed_file::SeedFile;
 use afterimage_sim::plan::{Plan, STORE, generate};
 use afterimage_sim::run::{Detail, RunOptions, run_fresh};
-use afterimage_sim::walkthrough::{Told, Tone};
+use afterimage_sim::walkthrough::{Note, Tone};
 
 /// Plans that fail with a planted bug: name, plan and bug. They come from `seeds/`. For a bug
 /// without a file there, the plan is generated from the seed that finds it, if one is known.
@@ -57,16 +57,16 @@ fn nearly_every_story_contains_the_cause() {
         let report = run_fresh(&plan, options);
         let events = report.walkthrough.as_ref().expect("comes with the trace");
         let story = events.story(&report).expect("it fails");
-        assert!(story.told.len() <= 16, "{name}: {}", story.told.len());
+        assert!(story.notes.len() <= 16, "{name}: {}", story.notes.len());
         // A line of the story is about one event, and may stand for others too.
-        let is_cause = |told: &&Told| {
-            let mut places = told.also.iter().chain([&told.at]);
+        let is_cause = |note: &&Note| {
+            let mut places = note.related.iter().chain([&note.at]);
             places.any(|at| events.events[*at].text.contains(mutant.cause))
         };
-        let causes: Vec<&Told> = story.told.iter().filter(is_cause).collect();
+        let causes: Vec<&Note> = story.notes.iter().filter(is_cause).collect();
         if causes.is_empty() {
             missed.push(name);
-        } else if !causes.iter().any(|told| told.tone == Tone::Wrong) {
+        } else if !causes.iter().any(|note| note.tone == Tone::Mistake) {
             unmarked.push(name);
         }
     }

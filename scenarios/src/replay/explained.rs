@@ -51,11 +51,11 @@ impl Explained {
             return Vec::new();
         };
         let mut lines = Vec::new();
-        for (number, told) in (1..).zip(&story.told) {
-            let time_us = events.events[told.at].record.time_us;
-            let mark = match told.tone {
-                Tone::Wrong => '!',
-                Tone::End => 'x',
+        for (number, note) in (1..).zip(&story.notes) {
+            let time_us = events.events[note.at].record.time_us;
+            let mark = match note.tone {
+                Tone::Mistake => '!',
+                Tone::Symptom => 'x',
                 _ => ' ',
             };
             let mut first = format!("{mark}{number:>2}  ");
@@ -63,10 +63,10 @@ impl Explained {
                 first += &format!("{:>6}.{:03} ms  ", time_us / 1000, time_us % 1000);
             }
             let next = " ".repeat(first.len());
-            lines.extend(wrapped(&first, &next, &plain(&told.text)));
+            lines.extend(wrapped(&first, &next, &plain(&note.text)));
         }
-        let has = |tone| story.told.iter().any(|told| told.tone == tone);
-        let marks = match (has(Tone::Wrong), has(Tone::End)) {
+        let has = |tone| story.notes.iter().any(|note| note.tone == tone);
+        let marks = match (has(Tone::Mistake), has(Tone::Symptom)) {
             (true, true) => "! is the mistake, x where it showed.",
             (true, false) => "! is the mistake.",
             (false, _) => "x is where it showed.",

@@ -44,10 +44,10 @@ impl Walkthrough {
             .filter_map(|event| Some(event.record.node?.0))
             .collect();
         let clients: BTreeSet<u64> = links.asked.keys().map(|(client, _)| *client).collect();
-        let told = story.map_or(&[][..], |story| &story.told[..]);
-        let told: Vec<Value> = (told.iter())
-            .map(|told| {
-                json!({"i": told.at, "text": told.text, "tone": told.tone.name(), "also": told.also})
+        let notes = story.map_or(&[][..], |story| &story.notes[..]);
+        let notes: Vec<Value> = (notes.iter())
+            .map(|note| {
+                json!({"i": note.at, "text": note.text, "tone": note.tone.name(), "also": note.related})
             })
             .collect();
         let title = match story {
@@ -80,7 +80,7 @@ impl Walkthrough {
                 "fix": story.map(|story| story.fix).filter(|fix| !fix.is_empty()),
                 "notation": story.map(Story::notation).filter(|notation| !notation.is_empty()),
                 "beside": beside.map(PassingRun::data),
-                "story": told,
+                "story": notes,
                 "spans": spans(&self.events, &report.resolved),
             },
             "events": events,

@@ -11,7 +11,7 @@ mod spans;
 mod story;
 
 pub use passing_run::PassingRun;
-pub use story::{Story, Told, Tone};
+pub use story::{Note, Story, Tone};
 
 use afterimage_engine::NodeId;
 

@@ -1,189 +1,205 @@
-//! Explains a failed run in which a node finds a file corrupt, from that file's writes, syncs and
-//! renames. `file` is its number, which a rename does not change. `say` adds an event (an index) to
-//! the story, and `self.end` is the event that broke the rule. See also `mod.rs`.
+//! Explains a failed run in which a node refuses one of its own files as corrupt. It looks for the
+//! cause among that file's writes, syncs and renames.
 
 use afterimage_engine::{Event, NodeId};
 
-use super::history::syncs;
+use super::background::{WRITES_MAX, file_notes, occasion};
+use super::explanation::{Cause, Explanation};
+use super::history::{EventIndex, Events, FileNumber, History, appended, syncs};
 use super::loss::Promise;
-use super::{Teller, Tone};
-use crate::disk::{OpKind, OpRecord};
-use crate::trace::TraceEvent;
-use crate::trace::names::{EntryName, short};
+use super::misuse::last_misuse;
+use super::note::{Note, Tone};
+use super::rules::Rule;
+use crate::disk::OpKind;
+use crate::trace::names::{short, short_all};
+use crate::trace::{Blamed, Complaint, TraceEvent};
 
-/// At most this many steps in the history of a file are told.
-const FILE_STEPS_MAX: usize = 6;
-/// A line of the story points to at most this many related writes.
-const WRITES_MAX: usize = 8;
+/// The node failed to open, or stopped, with this error. `None` if the error names no file.
+pub(super) fn explain_refusal(
+    run: &History,
+    node: NodeId,
+    error: &Complaint,
+) -> Option<Explanation> {
+    let Blamed { path, problem } = error.blamed.as_ref()?;
+    let (name, problem) = (short(path), short_all(problem));
+    let mut cause = find_cause(run, node, path);
+    if cause.reason.is_empty() {
+        cause.reason = format!("It says \"{problem}\", and no damage to its disk explains that.");
+    }
+    let who = match run.event(run.failed_at) {
+        TraceEvent::Reopened { .. } => {
+            format!("The simulator cuts the power on a copy of n{node}'s disk, and opens it. It")
+        }
+        _ => format!("n{node}"),
+    };
+    let text = format!("{who} refuses the file `{name}`: \"{problem}\".");
+    let symptom = Note::new(run.failed_at, Tone::Symptom, text);
+    let is_directory = (run.operations(node, 0..run.failed_at))
+        .any(|(_, op)| matches!(op.kind, OpKind::SyncDir | OpKind::CreateDir) && op.path == *path);
+    let occasion = occasion(run, node);
+    let finding = match run.event(run.failed_at) {
+        TraceEvent::Died { .. } => format!("n{node} found its own file `{name}` corrupt."),
+        _ if is_directory => format!("{occasion}, n{node} would not open again: {problem}."),
+        _ => format!("{occasion}, n{node} would not open again: `{name}` is corrupt."),
+    };
+    Some(Explanation::on_disk(finding, cause, symptom))
+}
 
-impl Teller<'_> {
-    /// Returns the cause of the corruption, or an empty string if the operations don't show one.
-    /// Tries in turn: the file was renamed before its sync; its entries were acknowledged before
-    /// their sync; the node committed a *breach* of another rule for log files (`tell_breach`).
-    pub(super) fn explain_corrupt_file(&mut self, node: NodeId, path: &str) -> String {
-        self.on_disk = true;
-        let renames_to_path = |op: &OpRecord| op.to.as_deref() == Some(path);
-        let operations = || self.history.operations(node, 0..self.end);
-        let found = operations()
-            .rfind(|(_, op)| op.file.is_some() && (renames_to_path(op) || op.path == path));
-        let Some(file) = found.and_then(|(_, op)| op.file) else {
-            // The simulator repeats each recovery on a copy of the disk. A segment that was created
-            // only on that copy has no operations here.
-            let is_second_open = matches!(self.what(self.end), TraceEvent::Reopened { .. });
-            return match self.tell_breach(node, None) {
-                Some(reason) => reason,
-                None if is_second_open && path.contains("log-") => {
-                    "The open before had made that file, and the power was cut again.".to_owned()
-                }
-                None => String::new(),
-            };
+fn find_cause(run: &History, node: NodeId, path: &str) -> Cause {
+    let number = (run.operations(node, 0..run.failed_at).rev())
+        .filter(|(_, op)| op.path == path || op.to.as_deref() == Some(path))
+        .find_map(|(_, op)| op.file);
+    if let Some(number) = number {
+        let file = CorruptFile {
+            run,
+            node,
+            path,
+            number,
         };
-        let renamed = operations().rfind(|(_, op)| op.file == Some(file) && renames_to_path(op));
-        if let Some((renamed, _)) = renamed {
-            let unsynced = self.unsynced_writes(node, file, renamed);
-            if let Some(first) = unsynced.first().copied() {
-                return self.explain_early_rename(node, (file, path), (first, renamed), unsynced);
-            }
-        }
-        let unsynced = self.unsynced_writes(node, file, self.end);
-        if let Some(reason) = self.explain_early_promise(node, path, &unsynced) {
-            return reason;
-        }
-        let reason = self.tell_breach(node, Some(file));
-        if reason.is_none() && !unsynced.is_empty() {
-            self.fix = "An incomplete record at the end, which no sync has covered, is no damage: \
-                        cut it off, and open.";
-        }
-        self.tell_file_history(node, file);
-        reason.unwrap_or_default()
+        return (file.early_commit_hint())
+            .or_else(|| file.early_rename())
+            .or_else(|| file.early_promise())
+            .unwrap_or_else(|| file.other_cause());
     }
-
-    /// The events that wrote to the file and were not yet synced at the event `before`.
-    fn unsynced_writes(&self, node: NodeId, file: u64, before: usize) -> Vec<usize> {
-        let mut unsynced = Vec::new();
-        for (at, op) in self.history.operations(node, 0..before) {
-            if syncs(op, file) {
-                unsynced.clear();
-            } else if op.kind == OpKind::Write && op.file == Some(file) {
-                unsynced.push(at);
-            }
-        }
-        unsynced
+    if let Some(cause) = last_misuse(run, node, None) {
+        return cause;
     }
-
-    /// The file was renamed into place before it was synced. `first`: its first unsynced write.
-    fn explain_early_rename(
-        &mut self,
-        node: NodeId,
-        (file, path): (u64, &str),
-        (first, renamed): (usize, usize),
-        unsynced: Vec<usize>,
-    ) -> String {
-        let name = short(path);
-        let text =
-            format!("n{node} writes `{name}` under another name. The bytes are in the cache only.");
-        self.say(
-            first,
-            Tone::Plain,
-            text,
-            unsynced.iter().copied().take(WRITES_MAX),
-        );
-        let text = format!(
-            "n{node} gives the file its final name, `{name}`, and has not synced it. The name can now \
-             reach the disk before the bytes do."
-        );
-        self.say(renamed, Tone::Wrong, text, [first]);
-        let synced = (self.history.operations(node, renamed..self.end))
-            .take_while(|(_, op)| !syncs(op, file))
-            .find(|(_, op)| op.kind == OpKind::SyncDir);
-        if let Some((synced, _)) = synced {
-            let text =
-                "The directory is synced: the name is durable, the bytes are not.".to_owned();
-            self.say(synced, Tone::Plain, text, [renamed]);
-        }
-        let saved =
-            (self.history.events_of(node, renamed..self.end)).find_map(|(at, what)| match what {
-                TraceEvent::Engine(Event::SnapshotSaved { meta }) => Some((at, meta.last_index)),
-                _ => None,
-            });
-        if let Some((saved, last)) = saved {
-            let text = format!("n{node} counts the snapshot up to {last} as saved.");
-            self.say(saved, Tone::Promise, text, []);
-        }
-        self.fix = "Sync the file, then rename it, then sync the directory.";
-        "The file had been given its name before its bytes were synced.".to_owned()
+    // The simulator repeats each recovery on a copy of the disk. A segment that was created only
+    // on that copy has no operations in the trace.
+    let mut cause = Cause::default();
+    if matches!(run.event(run.failed_at), TraceEvent::Reopened { .. }) && path.contains("log-") {
+        cause.reason = "The open before had made that file, and the power was cut again.".into();
     }
+    cause
+}
 
-    /// Entries were reported as durable, although no sync followed their write.
-    fn explain_early_promise(
-        &mut self,
-        node: NodeId,
-        path: &str,
-        unsynced: &[usize],
-    ) -> Option<String> {
-        let first = *unsynced.first()?;
-        let (asked, entry) = self.history.latest(node, first, |what| match what {
-            TraceEvent::Engine(Event::Appended { entries }) => Some(entries.first()?),
+struct CorruptFile<'a> {
+    run: &'a History<'a>,
+    node: NodeId,
+    path: &'a str,
+    number: FileNumber,
+}
+
+impl CorruptFile<'_> {
+    /// The file is the commit hint, and names entries that were not durable when it was written.
+    fn early_commit_hint(&self) -> Option<Cause> {
+        let CorruptFile { run, node, .. } = *self;
+        if short(self.path) != "commit" {
+            return None;
+        }
+        let written_at = (run.operations(node, 0..run.failed_at))
+            .last_that(|op| op.kind == OpKind::Write && op.path == self.path)?;
+        let (_, committed) = run.latest(node, written_at, |event| match event {
+            TraceEvent::Engine(Event::Committed { index, .. }) => Some(*index),
             _ => None,
         })?;
-        let entry = EntryName::from(entry);
-        let said = self
-            .history
-            .durable_at(entry, node, self.end)
-            .filter(|said| *said > first)?;
-        let name = short(path);
-        let what = entry.to_string();
-        self.tell_unsynced_write(node, &Promise { asked, said, what }, first, &name);
-        if let [_, .., last] = unsynced {
-            let text = format!(
-                "The last of {} such writes to `{name}`. No sync has followed them.",
-                unsynced.len()
-            );
-            self.say(
-                *last,
-                Tone::Plain,
-                text,
-                unsynced.iter().rev().copied().take(WRITES_MAX),
-            );
-        }
-        Some("Entries had been reported as durable while they were only in the cache.".to_owned())
+        let (_, durable) = run.latest(node, written_at, |event| match event {
+            TraceEvent::Engine(Event::Durable { index }) => Some(*index),
+            TraceEvent::Up(contents) => Some(contents.last_index),
+            _ => None,
+        })?;
+        let text = format!(
+            "n{node} notes that its log is committed up to entry {committed}. Its disk has it up \
+             to {durable}."
+        );
+        (committed > durable).then(|| Cause {
+            reason: "It had noted entries as committed that were not on its disk yet.".to_owned(),
+            fix: "Note only what is committed and durable in the node's own log.",
+            notes: vec![Note::new(written_at, Tone::Mistake, text)],
+        })
     }
 
-    /// Tells the last steps in the history of a file: its writes, syncs and names.
-    pub(super) fn tell_file_history(&mut self, node: NodeId, file: u64) {
-        let mut steps: Vec<(usize, String, Vec<usize>)> = Vec::new();
-        let mut writes: Vec<usize> = Vec::new();
-        let mut bytes = 0;
-        for (at, op) in self.history.operations(node, 0..self.end) {
-            let name = short(&op.path);
-            if op.kind == OpKind::Write && op.file == Some(file) {
-                writes.push(at);
-                bytes += op.len;
-            } else if syncs(op, file) && !writes.is_empty() {
-                let text =
-                    format!("n{node} has written {bytes} bytes to `{name}`, and syncs them.");
-                steps.push((at, text, std::mem::take(&mut writes)));
-                bytes = 0;
-            } else if op.file == Some(file) && op.kind == OpKind::Rename {
-                let to = op.to.as_deref().map(short).unwrap_or_default();
-                steps.push((at, format!("n{node} names `{name}` `{to}`."), Vec::new()));
-            } else if op.file == Some(file) && op.kind == OpKind::Unlink {
-                steps.push((at, format!("n{node} deletes `{name}`."), Vec::new()));
-            }
+    /// The file was renamed into place before it was synced.
+    fn early_rename(&self) -> Option<Cause> {
+        let CorruptFile { run, node, .. } = *self;
+        let renamed_at = (run.operations(node, 0..run.failed_at))
+            .last_that(|op| op.file == Some(self.number) && op.to.as_deref() == Some(self.path))?;
+        let mut unsynced = self.unsynced_writes(renamed_at);
+        unsynced.truncate(WRITES_MAX);
+        let written_at = *unsynced.first()?;
+        let name = short(self.path);
+        let text =
+            format!("n{node} writes `{name}` under another name. The bytes are in the cache only.");
+        let mut notes = vec![Note::new(written_at, Tone::Plain, text).related_to(unsynced)];
+        let text = format!(
+            "n{node} gives the file its final name, `{name}`, and has not synced it. The name can \
+             now reach the disk before the bytes do."
+        );
+        notes.push(Note::new(renamed_at, Tone::Mistake, text).related_to([written_at]));
+        let directory_sync = (run.operations(node, renamed_at..run.failed_at))
+            .take_while(|(_, op)| !syncs(op, self.number))
+            .find(|(_, op)| op.kind == OpKind::SyncDir);
+        if let Some((at, _)) = directory_sync {
+            let text = "The directory is synced: the name is durable, the bytes are not.";
+            notes.push(Note::new(at, Tone::Plain, text).related_to([renamed_at]));
         }
-        if let Some(last) = writes.last().copied() {
+        let later = run.events_of(node, renamed_at..run.failed_at);
+        let mut saves = later.pick(|event| match event {
+            TraceEvent::Engine(Event::SnapshotSaved { meta }) => Some(meta.last_index),
+            _ => None,
+        });
+        if let Some((at, last)) = saves.next() {
+            let text = format!("n{node} counts the snapshot up to {last} as saved.");
+            notes.push(Note::new(at, Tone::Promise, text));
+        }
+        Some(Cause {
+            reason: Rule::NamedLast.reason().to_owned(),
+            fix: "Sync the file, then rename it, then sync the directory.",
+            notes,
+        })
+    }
+
+    /// Entries in the file were reported as durable, although no sync followed their write.
+    fn early_promise(&self) -> Option<Cause> {
+        let CorruptFile { run, node, .. } = *self;
+        let unsynced = self.unsynced_writes(run.failed_at);
+        let written_at = *unsynced.first()?;
+        let (requested_at, entry) = run.latest(node, written_at, |event| appended(event).next())?;
+        let reported_at = run.durable_at(entry, node, run.failed_at);
+        let promise = Promise {
+            node,
+            data: entry.to_string(),
+            requested_at,
+            reported_at: reported_at.filter(|at| *at > written_at)?,
+        };
+        let name = short(self.path);
+        let mut cause = promise.unsynced_write(run, written_at, &name);
+        cause.reason =
+            "Entries had been reported as durable while they were only in the cache.".into();
+        if let [_, .., last_at] = unsynced[..] {
+            let count = unsynced.len();
             let text =
-                format!("n{node} writes {bytes} bytes to the file. They are in the cache only.");
-            steps.push((last, text, writes));
+                format!("The last of {count} such writes to `{name}`. No sync has followed them.");
+            let writes = unsynced.into_iter().rev().take(WRITES_MAX);
+            cause
+                .notes
+                .push(Note::new(last_at, Tone::Plain, text).related_to(writes));
         }
-        let skipped = steps.len().saturating_sub(FILE_STEPS_MAX);
-        for (at, text, also) in steps.into_iter().skip(skipped) {
-            self.say(
-                at,
-                Tone::Plain,
-                text,
-                also.into_iter().rev().take(WRITES_MAX),
-            );
-        }
+        Some(cause)
+    }
+
+    /// The node broke another rule for a log's files, or it mistakes a torn tail for damage.
+    fn other_cause(&self) -> Cause {
+        let CorruptFile { run, node, .. } = *self;
+        let cause = match last_misuse(run, node, Some(self.number)) {
+            Some(cause) => cause,
+            None if self.unsynced_writes(run.failed_at).is_empty() => Cause::default(),
+            None => Cause {
+                fix: "An incomplete record at the end, which no sync has covered, is no damage: \
+                      cut it off, and open.",
+                ..Cause::default()
+            },
+        };
+        cause.with_notes(file_notes(run, node, self.number))
+    }
+
+    /// The writes to the file that were not yet synced at the event `before`.
+    fn unsynced_writes(&self, before: EventIndex) -> Vec<EventIndex> {
+        let since = |start| self.run.operations(self.node, start..before);
+        let synced_at = since(0).last_that(|op| syncs(op, self.number));
+        since(synced_at.unwrap_or(0))
+            .filter(|(_, op)| op.kind == OpKind::Write && op.file == Some(self.number))
+            .map(|(at, _)| at)
+            .collect()
     }
 }

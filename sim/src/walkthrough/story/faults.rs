@@ -1,170 +1,154 @@
-//! Adds the injected faults to the story of a failed run: the steps of the plan, and their effects.
-//! In a shrunk plan, all of them are needed for the failure. `say` adds one event, given by its
-//! index `at`; `self.end` is the event that broke the rule. See also `mod.rs`.
+//! Describes the faults that a failed run's plan injected into a cluster, and their effects. In a
+//! shrunk plan, all of them are needed for the failure. `store.rs` does the same for a single store.
 
 use afterimage_engine::NodeId;
 
-use super::{Teller, Tone, names};
+use super::history::{EventIndex, Events, History, power_cut};
+use super::note::{Note, Tone};
+use super::words::names;
 use crate::disk::{CrashReport, FaultKind, OpOutcome};
 use crate::plan::{Action, STORE, Side, Target};
 use crate::trace::TraceEvent;
+use crate::trace::names::short;
 use crate::walkthrough::fate::Fate;
 
-impl Teller<'_> {
-    pub(super) fn tell_faults(&mut self) {
-        let steps: Vec<(usize, u32, String)> = (self.history.events(0..self.end + 1))
-            .filter_map(|(at, what)| match what {
-                TraceEvent::Step { id, note } if !note.starts_with("skip") => {
-                    Some((at, *id, note.clone()))
-                }
-                _ => None,
-            })
-            .collect();
-        if self.plan.scenario == STORE {
-            self.tell_stops();
+/// A node that dies within this many of its events after a failed operation has died of it.
+const EVENTS_UNTIL_DEATH: usize = 40;
+
+/// A step of the plan that was not skipped.
+pub(super) struct Executed<'a> {
+    pub id: u32,
+    pub action: &'a Action,
+    /// What the trace says about it.
+    pub text: &'a str,
+}
+
+pub(super) fn executed_steps<'a>(run: &History<'a>) -> impl Events<Executed<'a>> {
+    run.events(0..run.failed_at + 1).pick(|event| match event {
+        TraceEvent::Step { id, note } if !note.starts_with("skip") => Some(Executed {
+            id: *id,
+            action: &run.plan.steps.iter().find(|step| step.id == *id)?.action,
+            text: note,
+        }),
+        _ => None,
+    })
+}
+
+pub(super) fn step_notes(run: &History) -> Vec<Note> {
+    let notes = executed_steps(run).filter_map(|(at, step)| step_note(run, at, &step));
+    notes.collect()
+}
+
+fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
+    let text = match step.action {
+        Action::Partition {
+            side: Side::Nodes(nodes),
+            one_way,
+            for_ms,
+            ..
+        } => {
+            let (who, long) = (names(nodes), seconds(*for_ms));
+            if *one_way {
+                format!("For {long}, nothing arrives that {who} sends. What others send does.")
+            } else {
+                format!("The network cuts {who} off from the others for {long}.")
+            }
         }
-        self.tell_cut_on_copy();
-        for (place, (at, id, note)) in steps.iter().enumerate() {
-            // A single-store step may be recorded again, with its effect. Use the last record.
-            let is_same_step = |(_, later, _): &(usize, u32, String)| later == id;
-            if self.plan.scenario == STORE && steps[place + 1..].iter().any(is_same_step) {
-                continue;
-            }
-            let plan = self.plan;
-            if let Some(step) = plan.steps.iter().find(|step| step.id == *id) {
-                self.tell_step(*at, &step.action, note);
-            }
+        Action::Crash {
+            target: Target::Node(node),
+            ..
+        } => return power_cut_note(run, *node, at),
+        Action::Kill {
+            target: Target::Node(node),
+            ..
+        } => {
+            let earlier = run.events_of(*node, 0..at);
+            let killed_at = earlier.last_that(|event| matches!(event, TraceEvent::Killed));
+            let text =
+                format!("n{node}'s process is killed. What it wrote stays in its system's cache.");
+            return Some(Note::new(killed_at.unwrap_or(at), Tone::Fault, text).related_to([at]));
         }
-    }
-
-    fn tell_step(&mut self, at: usize, action: &Action, note: &str) {
-        let text = match action {
-            Action::Partition {
-                side: Side::Nodes(nodes),
-                one_way,
-                for_ms,
-                ..
-            } => {
-                let (who, long) = (names(nodes), seconds(*for_ms));
-                if *one_way {
-                    format!("For {long}, nothing arrives that {who} sends. What others send does.")
-                } else {
-                    format!("The network cuts {who} off from the others for {long}.")
-                }
-            }
-            Action::Crash {
-                target: Target::Node(node),
-                ..
-            } => return self.tell_power_cut(*node, at),
-            Action::Kill {
-                target: Target::Node(node),
-                ..
-            } => {
-                let killed = (self.history.events_of(*node, 0..at))
-                    .rfind(|(_, what)| matches!(what, TraceEvent::Killed));
-                let text = format!(
-                    "n{node}'s process is killed. What it wrote stays in its system's cache."
-                );
-                return self.say(killed.map_or(at, |(at, _)| at), Tone::Fault, text, [at]);
-            }
-            Action::Fail {
-                target: Target::Node(node),
-                ..
-            } => return self.tell_failed_operation(*node, at),
-            Action::Full {
-                target: Target::Node(node),
-                bytes,
-                for_ms,
-            } => {
-                format!(
-                    "n{node}'s disk has room for {bytes} more bytes, for {}.",
-                    seconds(*for_ms)
-                )
-            }
-            Action::Evict {
-                target: Target::Node(node),
-            } => {
-                format!("n{node}'s cache is dropped: from now on it reads what its disk has.")
-            }
-            Action::Slow {
-                target: Target::Node(node),
-                factor,
-                for_ms,
-            } => {
-                format!(
-                    "n{node}'s disk takes {factor} times as long, for {}.",
-                    seconds(*for_ms)
-                )
-            }
-            Action::Pause {
-                target: Target::Node(node),
-                for_ms,
-            } => {
-                format!("n{node} stands still for {}.", seconds(*for_ms))
-            }
-            Action::Store(op) => return self.tell_store_step(at, op, note),
-            // These decide when something happens, not what.
-            Action::Await { .. } | Action::Mend { .. } | Action::Heal => return,
-            Action::Ask { .. } => request_in_words(note),
-            _ => format!("{note}."),
-        };
-        self.say(at, Tone::Fault, text, []);
-    }
-
-    /// Adds the power cut of a trial recovery on a copy of the disk. That is no step of the plan.
-    fn tell_cut_on_copy(&mut self) {
-        let cut = (self.history.events(0..self.end)).find_map(|(at, what)| match what {
-            TraceEvent::PowerCut(report) if self.history.is_on_copy(at) => {
-                Some((at, self.history.node(at)?, losses(report)))
-            }
-            _ => None,
-        });
-        if let Some((at, node, lost)) = cut {
-            let text = format!(
-                "The simulator tries the same open on a copy of n{node}'s disk, and cuts the power there. {lost}"
-            );
-            self.say(at, Tone::Fault, text, []);
+        Action::Fail {
+            target: Target::Node(node),
+            ..
+        } => return io_error_note(run, *node, at),
+        Action::Full {
+            target: Target::Node(node),
+            bytes,
+            for_ms,
+        } => {
+            format!(
+                "n{node}'s disk has room for {bytes} more bytes, for {}.",
+                seconds(*for_ms)
+            )
         }
-    }
+        Action::Evict {
+            target: Target::Node(node),
+        } => {
+            format!("n{node}'s cache is dropped: from now on it reads what its disk has.")
+        }
+        Action::Slow {
+            target: Target::Node(node),
+            factor,
+            for_ms,
+        } => {
+            format!(
+                "n{node}'s disk takes {factor} times as long, for {}.",
+                seconds(*for_ms)
+            )
+        }
+        Action::Pause {
+            target: Target::Node(node),
+            for_ms,
+        } => {
+            format!("n{node} stands still for {}.", seconds(*for_ms))
+        }
+        // These decide when something happens, not what.
+        Action::Await { .. } | Action::Mend { .. } | Action::Heal => return None,
+        Action::Ask { .. } => request_in_words(step.text),
+        _ => format!("{}.", step.text),
+    };
+    Some(Note::new(at, Tone::Fault, text))
+}
 
-    /// Adds the power cut of the step in the event `step`. An immediate cut is recorded just before
-    /// that event. A cut that waits for a file operation comes later.
-    fn tell_power_cut(&mut self, node: NodeId, step: usize) {
-        let cut = |what: &TraceEvent| matches!(what, TraceEvent::PowerCut(_));
-        let time_us = self.history.time_us(step);
-        let now = (self.history.events_of(node, 0..step).rev())
-            .take_while(|(at, _)| self.history.time_us(*at) == time_us)
-            .find(|(_, what)| cut(what));
-        let found = now.or_else(|| {
-            self.history
-                .events_of(node, step..self.end + 1)
-                .find(|(_, what)| cut(what))
-        });
-        let Some((at, TraceEvent::PowerCut(report))) = found else {
-            return;
-        };
-        let text = format!("The power of n{node} is cut. {}", losses(report));
-        self.say(at, Tone::Fault, text, [step]);
-    }
+/// The power cut in a trial recovery on a copy of the disk. That is no step of the plan.
+pub(super) fn power_cut_on_copy(run: &History) -> Option<Note> {
+    let mut cuts = run.events(0..run.failed_at).pick(power_cut);
+    let (at, report) = cuts.find(|(at, _)| run.is_on_copy(*at))?;
+    let (node, losses) = (run.node(at)?, losses(report));
+    let text = format!(
+        "The simulator tries the same open on a copy of n{node}'s disk, and cuts the power there. \
+         {losses}"
+    );
+    Some(Note::new(at, Tone::Fault, text))
+}
 
-    pub(super) fn tell_failed_operation(&mut self, node: NodeId, step: usize) {
-        let failed = (self.history.operations(node, step..self.end + 1)).find(
-            |(_, op)| matches!(op.outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short),
-        );
-        let Some((at, op)) = failed else {
-            return;
-        };
-        let file = crate::trace::names::short(&op.path);
-        let died = (self.history.events_of(node, at..self.end + 1).take(40))
-            .any(|(_, what)| matches!(what, TraceEvent::Died { .. }));
-        let then = if died { " It stops, as it must." } else { "" };
-        let on = match self.plan.scenario.as_str() {
-            STORE => String::new(),
-            _ => format!(" on n{node}"),
-        };
-        let text = format!("A {} of `{file}` fails{on}.{then}", op.kind);
-        self.say(at, Tone::Fault, text, [step]);
+/// An immediate cut is recorded just before its step. A cut that waits for a file operation comes
+/// later.
+fn power_cut_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<Note> {
+    let previous = run.latest(node, step_at, power_cut);
+    let immediate = previous.filter(|(at, _)| run.time_us(*at) == run.time_us(step_at));
+    let later = run.events_of(node, step_at..run.failed_at + 1);
+    let (at, report) = immediate.or_else(|| later.pick(power_cut).next())?;
+    let text = format!("The power of n{node} is cut. {}", losses(report));
+    Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
+}
+
+/// The first file operation after the step that fails by an injected fault.
+pub(super) fn io_error_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<Note> {
+    let is_error =
+        |outcome| matches!(outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short);
+    let mut later = run.operations(node, step_at..run.failed_at + 1);
+    let (at, op) = later.find(|(_, op)| is_error(op.outcome))?;
+    let mut text = format!("A {} of `{}` fails", op.kind, short(&op.path));
+    if run.plan.scenario != STORE {
+        text += &format!(" on n{node}");
     }
+    let dies = (run.events_of(node, at..run.failed_at + 1))
+        .take(EVENTS_UNTIL_DEATH)
+        .any(|(_, event)| matches!(event, TraceEvent::Died { .. }));
+    text += if dies { ". It stops, as it must." } else { "." };
+    Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
 }
 
 /// Turns a trace note of `world/operator.rs` into a sentence. It depends on the notes' wording.

@@ -4,109 +4,77 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
+use afterimage_engine::{Event, Index, NodeId, Term};
 
-use crate::disk::{OpKind, OpOutcome, OpRecord};
+use super::log::Log;
+use crate::disk::{CrashReport, OpKind, OpOutcome, OpRecord};
 use crate::member::Claim;
+use crate::plan::Plan;
 use crate::trace::names::EntryName;
-use crate::trace::{Contents, TraceEvent};
+use crate::trace::{Operation, TraceEvent};
+use crate::walkthrough::data::answered_value;
 use crate::walkthrough::{About, TraceLine};
 
-/// The events of a run. An event is given by its index in the run, called `at`; `what` is the event
-/// itself.
+/// The position of an event in the run.
+pub(super) type EventIndex = usize;
+/// Identifies a file, like an inode number: a rename does not change it.
+pub(super) type FileNumber = u64;
+
+/// The events of a failed run.
 pub(super) struct History<'a> {
+    /// The event that violated an invariant.
+    pub failed_at: EventIndex,
+    pub plan: &'a Plan,
     events: &'a [TraceLine],
     /// The events of each node.
-    by_node: BTreeMap<NodeId, Vec<usize>>,
+    by_node: BTreeMap<NodeId, Vec<EventIndex>>,
     /// The event in which each message was sent, by the message's number.
-    sent: BTreeMap<u64, usize>,
+    sent: BTreeMap<u64, EventIndex>,
 }
 
 /// Events in their order, each with its index in the run.
-pub(super) trait Events<T>: DoubleEndedIterator<Item = (usize, T)> + Sized {
+pub(super) trait Events<T>: DoubleEndedIterator<Item = (EventIndex, T)> + Sized {
     /// The index of the first event for which `fits` is true.
-    fn first_that(mut self, fits: impl Fn(T) -> bool) -> Option<usize> {
-        self.find_map(|(at, what)| fits(what).then_some(at))
+    fn first_that(mut self, fits: impl Fn(T) -> bool) -> Option<EventIndex> {
+        self.find_map(|(at, event)| fits(event).then_some(at))
     }
 
     /// The index of the last such event.
-    fn last_that(self, fits: impl Fn(T) -> bool) -> Option<usize> {
+    fn last_that(self, fits: impl Fn(T) -> bool) -> Option<EventIndex> {
         self.rev().first_that(fits)
     }
-}
 
-impl<T, I: DoubleEndedIterator<Item = (usize, T)>> Events<T> for I {}
-
-/// The contents of a node's log at one moment.
-#[derive(Debug, Default)]
-pub(super) struct Log {
-    pub entries: BTreeMap<Index, Term>,
-    /// The last entry that the snapshot covers.
-    pub snapshot: Option<EntryName>,
-}
-
-impl Log {
-    /// The last entry, or the snapshot's if that is later. Term and index are 0 without either.
-    pub fn last(&self) -> EntryName {
-        let last = self
-            .entries
-            .last_key_value()
-            .map(|(index, term)| name(*term, *index));
-        let covered = self.snapshot.unwrap_or_default();
-        last.filter(|last| last.index >= covered.index)
-            .unwrap_or(covered)
-    }
-
-    pub fn entry(&self, index: Index) -> Option<EntryName> {
-        Some(name(*self.entries.get(&index)?, index))
-    }
-
-    /// Applies the next event of the log's node.
-    pub fn follow(&mut self, what: &TraceEvent) {
-        match what {
-            TraceEvent::Engine(Event::Appended { entries }) => self.append(entries),
-            TraceEvent::Engine(Event::TruncateRequested { from }) => {
-                self.entries.split_off(from);
-            }
-            TraceEvent::Engine(Event::SnapshotSaved { meta }) => {
-                self.snapshot = Some(name(meta.last_term, meta.last_index));
-            }
-            TraceEvent::Engine(Event::SnapshotInstalled { meta, kept_suffix }) => {
-                self.snapshot = Some(name(meta.last_term, meta.last_index));
-                if !kept_suffix {
-                    self.entries.clear();
-                }
-            }
-            TraceEvent::Up(contents) => *self = Log::read(contents),
-            _ => {}
-        }
-    }
-
-    fn append(&mut self, entries: &[EntryId]) {
-        if let Some(first) = entries.first() {
-            self.entries.split_off(&first.index);
-        }
-        self.entries
-            .extend(entries.iter().map(|e| (e.index, e.term)));
-    }
-
-    fn read(contents: &Contents) -> Log {
-        let mut log = Log {
-            snapshot: contents.snapshot.map(|(index, term, _)| name(term, index)),
-            ..Log::default()
-        };
-        log.append(&contents.entries);
-        log
+    /// Like `filter_map`, but each value keeps the index of its event.
+    fn pick<U>(self, value: impl Fn(T) -> Option<U>) -> impl Events<U> {
+        self.filter_map(move |(at, event)| Some((at, value(event)?)))
     }
 }
 
-fn name(term: Term, index: Index) -> EntryName {
-    EntryName { term, index }
+impl<T, I: DoubleEndedIterator<Item = (EventIndex, T)>> Events<T> for I {}
+
+/// A message that has reached a node.
+pub(super) struct Received {
+    pub from: NodeId,
+    pub kind: &'static str,
+    pub claim: Claim,
+}
+
+/// A put or a get of a client that has succeeded.
+pub(super) struct Request {
+    pub client: u64,
+    pub key: u32,
+    pub is_put: bool,
+    /// The log index of the value that it wrote or read.
+    pub version: Index,
+    pub invoked_at: EventIndex,
+    pub answered_at: EventIndex,
 }
 
 impl<'a> History<'a> {
-    pub fn new(events: &'a [TraceLine]) -> Self {
+    pub fn new(events: &'a [TraceLine], failed_at: EventIndex, plan: &'a Plan) -> Self {
         let mut history = History {
+            failed_at,
+            plan,
             events,
             by_node: BTreeMap::new(),
             sent: BTreeMap::new(),
@@ -122,34 +90,34 @@ impl<'a> History<'a> {
         history
     }
 
-    pub fn what(&self, at: usize) -> &'a TraceEvent {
+    pub fn event(&self, at: EventIndex) -> &'a TraceEvent {
         &self.events[at].record.what
     }
 
     /// The event's line in the trace.
-    pub fn text(&self, at: usize) -> &'a str {
+    pub fn text(&self, at: EventIndex) -> &'a str {
         &self.events[at].text
     }
 
-    pub fn node(&self, at: usize) -> Option<NodeId> {
+    pub fn node(&self, at: EventIndex) -> Option<NodeId> {
         self.events[at].record.node
     }
 
     /// Whether the event happened on a copy of a disk, on which recovery was tried again.
-    pub fn is_on_copy(&self, at: usize) -> bool {
+    pub fn is_on_copy(&self, at: EventIndex) -> bool {
         self.events[at].about == Some(About::Copy)
     }
 
-    pub fn answered_by(&self, at: usize) -> Option<NodeId> {
+    pub fn answered_by(&self, at: EventIndex) -> Option<NodeId> {
         self.events[at].answered_by()
     }
 
-    pub fn time_us(&self, at: usize) -> u64 {
+    pub fn time_us(&self, at: EventIndex) -> u64 {
         self.events[at].record.time_us
     }
 
     /// Milliseconds from one event to another.
-    pub fn ms_between(&self, from: usize, to: usize) -> u64 {
+    pub fn ms_between(&self, from: EventIndex, to: EventIndex) -> u64 {
         self.time_us(to)
             .saturating_sub(self.time_us(from))
             .div_ceil(1000)
@@ -160,13 +128,13 @@ impl<'a> History<'a> {
     }
 
     /// The events in this part of the run.
-    pub fn events(&self, range: Range<usize>) -> impl Events<&'a TraceEvent> {
+    pub fn events(&self, range: Range<EventIndex>) -> impl Events<&'a TraceEvent> {
         let events = self.events;
         (range.start..range.end.min(events.len())).map(|at| (at, &events[at].record.what))
     }
 
     /// The events of one node in this part of the run.
-    pub fn events_of(&self, node: NodeId, range: Range<usize>) -> impl Events<&'a TraceEvent> {
+    pub fn events_of(&self, node: NodeId, range: Range<EventIndex>) -> impl Events<&'a TraceEvent> {
         let events = self.events;
         let places = self.by_node.get(&node).map_or(&[][..], Vec::as_slice);
         let begin = places.partition_point(|at| *at < range.start);
@@ -174,94 +142,175 @@ impl<'a> History<'a> {
         (places[begin..end].iter()).map(move |at| (*at, &events[*at].record.what))
     }
 
-    /// The node's last event before `before` for which `pick` is `Some`: its index, and that value.
+    /// The node's last event before `before` that has a `value`: its index, and that value.
     pub fn latest<T>(
         &self,
         node: NodeId,
-        before: usize,
-        pick: impl Fn(&'a TraceEvent) -> Option<T>,
-    ) -> Option<(usize, T)> {
-        let mut newest_first = self.events_of(node, 0..before).rev();
-        newest_first.find_map(|(at, what)| Some((at, pick(what)?)))
+        before: EventIndex,
+        value: impl Fn(&'a TraceEvent) -> Option<T>,
+    ) -> Option<(EventIndex, T)> {
+        self.events_of(node, 0..before).pick(value).next_back()
     }
 
     /// The file operations of one node in this part of the run.
-    pub fn operations(&self, node: NodeId, range: Range<usize>) -> impl Events<&'a OpRecord> {
-        self.events_of(node, range)
-            .filter_map(|(at, what)| match what {
-                TraceEvent::Disk(op) => Some((at, op)),
-                _ => None,
-            })
+    pub fn operations(&self, node: NodeId, range: Range<EventIndex>) -> impl Events<&'a OpRecord> {
+        self.events_of(node, range).pick(|event| match event {
+            TraceEvent::Disk(op) => Some(op),
+            _ => None,
+        })
+    }
+
+    /// The messages that reached one node in this part of the run.
+    pub fn received(&self, node: NodeId, range: Range<EventIndex>) -> impl Events<Received> {
+        self.events_of(node, range).pick(|event| match *event {
+            TraceEvent::Delivered {
+                from, kind, claim, ..
+            } => Some(Received { from, kind, claim }),
+            _ => None,
+        })
     }
 
     /// The event in which the message of event `at` was sent, if that event is about one.
-    pub fn sent(&self, at: usize) -> Option<usize> {
+    pub fn sent_at(&self, at: EventIndex) -> Option<EventIndex> {
         self.sent.get(&self.events[at].message()?).copied()
     }
 
     /// The node's log right before the event `before`.
-    pub fn log(&self, node: NodeId, before: usize) -> Log {
+    pub fn log(&self, node: NodeId, before: EventIndex) -> Log {
         let mut log = Log::default();
-        for (_, what) in self.events_of(node, 0..before) {
-            log.follow(what);
+        for (_, event) in self.events_of(node, 0..before) {
+            log.follow(event);
         }
         log
     }
 
     /// The last election that a node won before the event `before`, and its term.
-    pub fn elected(&self, node: NodeId, before: usize) -> Option<(usize, Term)> {
+    pub fn elected(&self, node: NodeId, before: EventIndex) -> Option<(EventIndex, Term)> {
         self.latest(node, before, TraceEvent::leads)
     }
 
-    /// The first event that appends this entry at `node`; with `None`, at any node.
-    pub fn appended(&self, entry: EntryName, node: Option<NodeId>) -> Option<usize> {
-        let is_it = |e: &EntryId| name(e.term, e.index) == entry;
-        let holds = |what: &TraceEvent| match what {
-            TraceEvent::Engine(Event::Appended { entries }) => entries.iter().any(is_it),
-            _ => false,
-        };
-        match node {
-            Some(node) => self.events_of(node, 0..usize::MAX).first_that(holds),
-            None => self.events(0..usize::MAX).first_that(holds),
-        }
+    /// The first event in which a leader changes its role or stops.
+    pub fn leadership_end(&self, leader: NodeId, range: Range<EventIndex>) -> Option<EventIndex> {
+        self.events_of(leader, range)
+            .first_that(|event| match event {
+                TraceEvent::Engine(Event::RoleChanged { .. }) | TraceEvent::Boot { .. } => true,
+                other => stops_process(other),
+            })
+    }
+
+    /// The first event that appends this entry at `node`.
+    pub fn appended_at(&self, entry: EntryName, node: NodeId) -> Option<EventIndex> {
+        let events = self.events_of(node, 0..usize::MAX);
+        events.first_that(|event| appended(event).any(|new| new == entry))
+    }
+
+    /// When an entry was created, and by which leader.
+    pub fn first_append(&self, entry: EntryName) -> Option<(EventIndex, NodeId)> {
+        let append = |node| Some((self.appended_at(entry, node)?, node));
+        self.nodes().filter_map(append).min()
     }
 
     /// The event in which an entry became durable at a node, if that was before `before`.
-    pub fn durable_at(&self, entry: EntryName, node: NodeId, before: usize) -> Option<usize> {
-        let appended = self.appended(entry, Some(node))?;
-        let covers = |what: &TraceEvent| match what {
+    pub fn durable_at(
+        &self,
+        entry: EntryName,
+        node: NodeId,
+        before: EventIndex,
+    ) -> Option<EventIndex> {
+        let appended_at = self.appended_at(entry, node)?;
+        let covers = |event: &TraceEvent| match event {
             TraceEvent::Engine(Event::Durable { index }) => *index >= entry.index,
             TraceEvent::Up(contents) => (contents.entries.iter())
                 .any(|found| (found.term, found.index) == (entry.term, entry.index)),
             _ => false,
         };
-        (self.events_of(node, appended..before)).first_that(covers)
+        (self.events_of(node, appended_at..before)).first_that(covers)
     }
 
     /// The nodes at which an entry became durable before the event `before`.
-    pub fn disks_with(&self, entry: EntryName, before: usize) -> Vec<NodeId> {
+    pub fn disks_with(&self, entry: EntryName, before: EventIndex) -> Vec<NodeId> {
         let has_it = |node: &NodeId| self.durable_at(entry, *node, before).is_some();
         self.nodes().filter(has_it).collect()
     }
 
     /// The votes of this term that reach a candidate, each with its voter.
-    pub fn votes_for(&self, node: NodeId, term: Term, range: Range<usize>) -> impl Events<NodeId> {
+    pub fn votes_for(
+        &self,
+        node: NodeId,
+        term: Term,
+        range: Range<EventIndex>,
+    ) -> impl Events<NodeId> {
         let vote = Claim::Votes(term, node);
-        self.events_of(node, range)
-            .filter_map(move |(at, what)| match what {
-                TraceEvent::Delivered { from, claim, .. } if *claim == vote => Some((at, *from)),
-                _ => None,
-            })
+        let messages = self.received(node, range);
+        messages.pick(move |message| (message.claim == vote).then_some(message.from))
+    }
+
+    /// The requests that had succeeded before the event `before`, in the order of their replies.
+    pub fn answered_requests(&self, before: EventIndex) -> Vec<Request> {
+        let mut invoked = BTreeMap::new();
+        let mut answered = Vec::new();
+        for (at, event) in self.events(0..before) {
+            if let TraceEvent::Invoke {
+                client,
+                sequence,
+                operation,
+                ..
+            } = event
+            {
+                invoked.entry((client, sequence)).or_insert((at, operation));
+            } else if let TraceEvent::Reply {
+                client,
+                sequence,
+                reply,
+            } = event
+                && let Some(&(invoked_at, operation)) = invoked.get(&(client, sequence))
+                && let (Some(version), _) = answered_value(reply)
+            {
+                let (Operation::Put { key, .. } | Operation::Get { key }) = *operation;
+                answered.push(Request {
+                    client: *client,
+                    key,
+                    is_put: matches!(operation, Operation::Put { .. }),
+                    version: Index(version),
+                    invoked_at,
+                    answered_at: at,
+                });
+            }
+        }
+        answered
     }
 }
 
+/// The entries that the event appends, if any.
+pub(super) fn appended(event: &TraceEvent) -> impl Iterator<Item = EntryName> {
+    let entries = match event {
+        TraceEvent::Engine(Event::Appended { entries }) => &entries[..],
+        _ => &[],
+    };
+    entries.iter().map(EntryName::from)
+}
+
+pub(super) fn power_cut(event: &TraceEvent) -> Option<&CrashReport> {
+    match event {
+        TraceEvent::PowerCut(report) => Some(report),
+        _ => None,
+    }
+}
+
+pub(super) fn stops_process(event: &TraceEvent) -> bool {
+    matches!(
+        event,
+        TraceEvent::PowerCut(_) | TraceEvent::Killed | TraceEvent::Died { .. }
+    )
+}
+
 /// Whether the event commits the entry with this index, or a later one.
-pub(super) fn commits(what: &TraceEvent, entry: Index) -> bool {
-    matches!(what, TraceEvent::Engine(Event::Committed { index, .. }) if *index >= entry)
+pub(super) fn commits(event: &TraceEvent, entry: Index) -> bool {
+    matches!(event, TraceEvent::Engine(Event::Committed { index, .. }) if *index >= entry)
 }
 
 /// Whether this is a successful sync of the file.
-pub(super) fn syncs(op: &OpRecord, file: u64) -> bool {
+pub(super) fn syncs(op: &OpRecord, file: FileNumber) -> bool {
     let this = op.kind == OpKind::Sync && op.file == Some(file) || op.kind == OpKind::SyncAll;
     this && op.outcome == OpOutcome::Ok
 }

@@ -1,116 +1,102 @@
-//! Explains a failed run in which a node sent a forbidden message: as a deposed leader, or claiming
-//! state that is not durable yet. `say` adds an event to the failure's story. `self.end` is the
-//! event that broke the rule, and `self.fix` the advice. See also `mod.rs`.
+//! Explains a failed run in which a node sent a forbidden message. Messages of all protocols are
+//! seen as their [`Claim`]: what they say about the sender's term, vote or log.
 
 use afterimage_engine::{Event, Role};
 
-use super::{FindingAndReason, Teller, Tone};
+use super::election::election_notes;
+use super::explanation::Explanation;
+use super::history::{Events, History};
+use super::note::{Note, Tone};
 use crate::member::{Claim, Sent};
 use crate::trace::TraceEvent;
 
-impl Teller<'_> {
-    /// Explains a message from a leader that had already heard of a newer term.
-    pub(super) fn explain_ignored_term(&mut self, sent: &Sent) -> Option<FindingAndReason> {
-        let (from, own) = (sent.from, sent.claim.term()?);
-        let (heard, informant, newer) =
-            (self.history.events_of(from, 0..self.end)).find_map(|(at, what)| match what {
-                TraceEvent::Delivered {
-                    from: informant,
-                    claim,
-                    ..
-                } => {
-                    let newer = claim.term().filter(|term| *term > own)?;
-                    Some((at, *informant, newer))
-                }
-                _ => None,
-            })?;
-        self.tell_election(from, heard);
-        let text =
-            format!("n{informant} tells n{from}, the leader of term {own}, of term {newer}.");
-        self.say(heard, Tone::Promise, text, self.history.sent(heard));
-        let to = sent.to;
-        let text = format!("n{from} still speaks to n{to} as the leader of term {own}.");
-        self.say(self.end, Tone::Wrong, text, [heard]);
-        self.fix = "Step down on any message of a newer term, an answer as well.";
-        Some((
-            format!(
-                "n{from} went on as the leader of term {own} after it had heard of term {newer}."
-            ),
-            "Others may have a new leader by then, and what it takes from clients is lost."
-                .to_owned(),
-        ))
-    }
+/// A leader sent a message after it had heard of a newer term.
+pub(super) fn explain_ignored_term(run: &History, sent: &Sent) -> Option<Explanation> {
+    let (from, to, term) = (sent.from, sent.to, sent.claim.term()?);
+    let mut received = run.received(from, 0..run.failed_at);
+    let (heard_at, news) = received.find(|(_, message)| message.claim.term() > Some(term))?;
+    let (informant, newer) = (news.from, news.claim.term()?);
+    let mut notes = election_notes(run, from, heard_at);
+    let text = format!("n{informant} tells n{from}, the leader of term {term}, of term {newer}.");
+    notes.push(Note::new(heard_at, Tone::Promise, text).related_to(run.sent_at(heard_at)));
+    let text = format!("n{from} still speaks to n{to} as the leader of term {term}.");
+    notes.push(Note::new(run.failed_at, Tone::Mistake, text).related_to([heard_at]));
+    Some(Explanation {
+        finding: format!(
+            "n{from} went on as the leader of term {term} after it had heard of term {newer}."
+        ),
+        reason: "Others may have a new leader by then, and what it takes from clients is lost."
+            .to_owned(),
+        fix: "Step down on any message of a newer term, an answer as well.",
+        notes,
+        ..Explanation::default()
+    })
+}
 
-    /// Explains a message that claims more than the sender's disk holds.
-    pub(super) fn explain_early_message(&mut self, sent: &Sent) -> Option<FindingAndReason> {
-        let Sent {
-            from, to, claim, ..
-        } = *sent;
-        let end = self.end;
-        // The claimed term (`None` for entries), then the claim and the unsynced change in words.
-        let (wanted, said, done) = match claim {
-            Claim::Votes(term, candidate) if candidate != from => (
-                Some(term),
-                format!("its vote for n{candidate} in term {term}"),
-                format!(
-                    "n{from} votes for n{candidate} in term {term}. The vote is not on its disk yet."
-                ),
-            ),
-            Claim::Accepts(_, index) => (
-                None,
-                format!("that it has the log up to {index}"),
-                format!(
-                    "n{from} receives the entries up to {index}. They are not on its disk yet."
-                ),
-            ),
-            _ => {
-                let term = claim.term()?;
-                (
-                    Some(term),
-                    format!("that it is in term {term}"),
-                    format!("n{from} enters term {term}. That is not on its disk yet."),
-                )
-            }
-        };
-        // The event in which the sender made that change in memory.
-        let begun =
-            (self.history.events_of(from, 0..end)).rfind(|(_, what)| match (what, wanted, claim) {
-                (
-                    TraceEvent::Engine(Event::Appended { entries }),
-                    None,
-                    Claim::Accepts(_, index),
-                ) => entries.iter().any(|entry| entry.index == index),
-                (TraceEvent::Engine(Event::Voted { term, .. }), Some(wanted), _) => *term == wanted,
-                (TraceEvent::Engine(Event::RoleChanged { term, role, .. }), Some(wanted), _) => {
-                    *term == wanted && *role != Role::PreCandidate
-                }
-                _ => false,
-            });
-        self.fix = "Sync first, then send.";
-        if let Some((begun, _)) = begun {
-            self.say(begun, Tone::Plain, done, []);
-            let synced =
-                (self.history.events_of(from, begun..end).rev()).find_map(
-                    |(at, what)| match what {
-                        TraceEvent::Engine(Event::Durable { index }) => Some((at, *index)),
-                        _ => None,
-                    },
-                );
-            if let (Some((at, covered)), Claim::Accepts(..)) = (synced, claim) {
-                let text =
-                    format!("A sync of n{from} ends. It covers the entries up to {covered}.");
-                self.say(at, Tone::Plain, text, []);
-                self.fix =
-                    "Acknowledge what a sync covers, and nothing that was written after it began.";
-            }
+/// A message claimed more than the sender's disk held.
+pub(super) fn explain_early_message(run: &History, sent: &Sent) -> Option<Explanation> {
+    let (from, to, claim) = (sent.from, sent.to, sent.claim);
+    let term = claim.term()?;
+    let (claim_in_words, change_in_words) = match claim {
+        Claim::Votes(_, candidate) if candidate != from => (
+            format!("its vote for n{candidate} in term {term}"),
+            format!("votes for n{candidate} in term {term}. The vote is not on its disk yet"),
+        ),
+        Claim::Accepts(_, index) => (
+            format!("that it has the log up to {index}"),
+            format!("receives the entries up to {index}. They are not on its disk yet"),
+        ),
+        _ => (
+            format!("that it is in term {term}"),
+            format!("enters term {term}. That is not on its disk yet"),
+        ),
+    };
+    let earlier = run.events_of(from, 0..run.failed_at);
+    let changed_at = earlier.last_that(|event| makes_true_in_memory(event, claim));
+    let text = format!(
+        "n{from} tells n{to} {claim_in_words}, before the disk has it. A power cut could undo it, \
+         and n{to} relies on it."
+    );
+    let mut notes = vec![Note::new(run.failed_at, Tone::Mistake, text).related_to(changed_at)];
+    let mut fix = "Sync first, then send.";
+    if let Some(changed_at) = changed_at {
+        let text = format!("n{from} {change_in_words}.");
+        notes.push(Note::new(changed_at, Tone::Plain, text));
+        let last_sync = run.latest(from, run.failed_at, |event| match event {
+            TraceEvent::Engine(Event::Durable { index }) => Some(*index),
+            _ => None,
+        });
+        if let (Claim::Accepts(..), Some((synced_at, durable))) = (claim, last_sync)
+            && synced_at > changed_at
+        {
+            let text = format!("A sync of n{from} ends. It covers the entries up to {durable}.");
+            notes.push(Note::new(synced_at, Tone::Plain, text));
+            fix = "Acknowledge what a sync covers, and nothing that was written after it began.";
         }
-        let text = format!(
-            "n{from} tells n{to} {said}, before the disk has it. A power cut could undo it, and n{to} relies on it."
-        );
-        self.say(end, Tone::Wrong, text, begun.map(|(at, _)| at));
-        Some((
-            format!("n{from} told n{to} {said} before that was on its disk."),
-            "A power cut could undo it, and others rely on it already.".to_owned(),
-        ))
+    }
+    Some(Explanation {
+        finding: format!("n{from} told n{to} {claim_in_words} before that was on its disk."),
+        reason: "A power cut could undo it, and others rely on it already.".to_owned(),
+        fix,
+        notes,
+        ..Explanation::default()
+    })
+}
+
+/// Whether this event of the sender is the append, the vote or the new term that `claim` reports.
+fn makes_true_in_memory(event: &TraceEvent, claim: Claim) -> bool {
+    let TraceEvent::Engine(event) = event else {
+        return false;
+    };
+    match (claim, event) {
+        (Claim::Accepts(_, index), Event::Appended { entries }) => {
+            entries.iter().any(|entry| entry.index == index)
+        }
+        (Claim::Accepts(..), _) => false,
+        (_, Event::RoleChanged { role, .. }) if *role == Role::PreCandidate => false,
+        (_, Event::RoleChanged { term, .. } | Event::Voted { term, .. }) => {
+            claim.term() == Some(*term)
+        }
+        _ => false,
     }
 }

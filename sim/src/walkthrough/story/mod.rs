@@ -1,48 +1,48 @@
-//! Selects the few events of a failed run that explain the failure: its *story*. The entry point is
-//! `tell`. To *tell* an event is to add it to the story, with a sentence for the reader.
+//! Selects the few events of a failed run that explain the failure, and gives each a sentence: the
+//! *story* that the user reads.
 //!
-//! The search goes backwards from the event that violated an invariant. That event refers to a
-//! leader, an entry, a read or a file, and each of these has its own search for the events that led
-//! to it. The plan's faults are added too. On the way, the earlier event at which a node departed
-//! from the protocol is marked as the cause. Nothing here knows which bug was planted.
-//!
-//! Most submodules add methods to [`Teller`]. `tell_..` adds events. `explain_..` also returns what
-//! broke, why, or both ([`FindingAndReason`]), or `None` if the failure is of another kind. An
-//! event is given by its index in the run, often called `at`; `what` is the event itself.
+//! The search goes backwards from the event that violated an invariant. `explain` chooses by that
+//! event among the `explain_..` functions of the submodules. Each of them reads the run's
+//! [`History`], and returns an [`Explanation`], or `None` if the failure is of another kind. Then
+//! the injected faults are added, and `selection.rs` cuts the story down. Nothing here knows which
+//! bug was planted.
 
-mod breaches;
+mod background;
 mod commits;
 mod corrupt_file;
-mod elections;
+mod election;
+mod explanation;
+mod fallback;
 mod faults;
-mod finding;
 mod follower;
 mod history;
-mod last_events;
+mod leaders;
+mod log;
 mod loss;
 mod members;
 mod messages;
+mod misuse;
+mod note;
 mod reads;
 mod recovery;
 mod rules;
+mod selection;
 mod store;
 mod stuck;
+mod words;
 
-use std::collections::{BTreeMap, BTreeSet};
+use afterimage_engine::{Event, NodeId, Role};
 
-use afterimage_engine::NodeId;
+pub use self::note::{Note, Tone};
 
-use self::history::History;
+use self::explanation::Explanation;
+use self::history::{EventIndex, History};
+use self::words::{capital, ordinal};
 use super::TraceLine;
 use crate::plan::{Plan, STORE};
 use crate::trace::TraceEvent;
-use crate::trace::names::{EntryName, node_names};
-use crate::verdict::Violation;
-
-/// The maximum number of events that a reader can take in.
-const EVENTS_MAX: usize = 16;
-/// A plan with more steps was probably not shrunk: some faults may have had no part in the failure.
-const STEPS_SHRUNK: usize = 8;
+use crate::trace::names::EntryName;
+use crate::verdict::{Invariant, Violation};
 
 /// Why a run failed, for human readers. File names and similar words are in backticks.
 #[derive(Debug, Clone)]
@@ -54,7 +54,7 @@ pub struct Story {
     /// What to do about it; empty if there is no standard advice.
     pub fix: &'static str,
     /// The events in their order.
-    pub told: Vec<Told>,
+    pub notes: Vec<Note>,
     /// The entry that the failure is about.
     pub entry: Option<EntryName>,
     /// The failure is about the contents of a disk, not about what the logs say.
@@ -67,9 +67,9 @@ impl Story {
     /// Explains the names of entries and segments in the story; empty if it has none.
     pub fn notation(&self) -> String {
         // The first name of each kind is explained. Finding, reason and mistake are searched first.
-        let (wrong, others): (Vec<&Told>, Vec<&Told>) =
-            (self.told.iter()).partition(|told| matches!(told.tone, Tone::Wrong | Tone::End));
-        let texts = wrong.iter().chain(&others).map(|told| &told.text);
+        let (wrong, others): (Vec<&Note>, Vec<&Note>) = (self.notes.iter())
+            .partition(|note| matches!(note.tone, Tone::Mistake | Tone::Symptom));
+        let texts = wrong.iter().chain(&others).map(|note| &note.text);
         let texts: Vec<&str> = ([&self.finding, &self.reason].into_iter().chain(texts))
             .flat_map(|text| text.split(|c: char| c.is_whitespace() || "`,:;".contains(c)))
             .map(|word| word.trim_end_matches('.'))
@@ -96,80 +96,33 @@ impl Story {
     }
 }
 
-fn ordinal(number: u64) -> String {
-    let end = match (number % 10, number % 100) {
-        (1, 11) | (2, 12) | (3, 13) => "th",
-        (1, _) => "st",
-        (2, _) => "nd",
-        (3, _) => "rd",
-        _ => "th",
+/// Explains the failure that the event `failed_at` shows.
+pub(super) fn tell(
+    events: &[TraceLine],
+    failed_at: EventIndex,
+    violation: &Violation,
+    plan: &Plan,
+) -> Story {
+    let run = &History::new(events, failed_at, plan);
+    let explanation = explain(run, violation).unwrap_or_else(|| fallback::explain(run, violation));
+    let is_single_store = plan.scenario == STORE;
+    let mut faults = if is_single_store {
+        store::step_notes(run)
+    } else {
+        faults::step_notes(run)
     };
-    format!("{number}{end}")
-}
-
-/// One event of a story.
-#[derive(Debug, Clone)]
-pub struct Told {
-    /// Its index in the run.
-    pub at: usize,
-    pub text: String,
-    pub tone: Tone,
-    /// Related events, for example the messages that led to it.
-    pub also: Vec<usize>,
-}
-
-/// The role of an event in the story.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Tone {
-    Plain,
-    /// A fault of the plan.
-    Fault,
-    /// Something that others rely on from here on.
-    Promise,
-    /// The step that broke the protocol: the cause.
-    Wrong,
-    /// The event at which the violation was detected: the symptom.
-    End,
-}
-
-impl Tone {
-    pub fn name(self) -> &'static str {
-        match self {
-            Tone::Plain => "",
-            Tone::Fault => "fault",
-            Tone::Promise => "promise",
-            Tone::Wrong => "wrong",
-            Tone::End => "end",
-        }
-    }
-}
-
-/// Explains the failure that the event `end` shows.
-pub(super) fn tell(events: &[TraceLine], end: usize, violation: &Violation, plan: &Plan) -> Story {
-    let mut teller = Teller {
-        history: History::new(events),
-        plan,
-        end,
-        told: BTreeMap::new(),
-        told_elections: BTreeSet::new(),
-        entry: None,
-        on_disk: false,
-        fix: "",
-    };
-    teller.tell_faults();
-    let (finding, reason) = teller.explain(violation);
-    let told = teller.choose_events();
+    faults.extend(faults::power_cut_on_copy(run));
     let mut story = Story {
-        finding,
-        reason,
-        fix: teller.fix,
-        told,
-        entry: teller.entry,
-        on_disk: teller.on_disk,
-        end: teller.end,
+        notes: selection::select(run, faults, &explanation),
+        finding: explanation.finding,
+        reason: explanation.reason,
+        fix: explanation.fix,
+        entry: explanation.entry,
+        on_disk: explanation.on_disk,
+        end: failed_at,
     };
-    if plan.scenario == STORE {
-        let texts = story.told.iter_mut().map(|told| &mut told.text);
+    if is_single_store {
+        let texts = story.notes.iter_mut().map(|note| &mut note.text);
         for text in texts.chain([&mut story.finding, &mut story.reason]) {
             *text = capital(store::without_node(text));
         }
@@ -177,119 +130,62 @@ pub(super) fn tell(events: &[TraceLine], end: usize, violation: &Violation, plan
     story
 }
 
-/// The first two sentences of a story: what broke, and why.
-type FindingAndReason = (String, String);
-
-/// The story so far, and what it is made from.
-struct Teller<'a> {
-    history: History<'a>,
-    plan: &'a Plan,
-    /// The event that broke the rule.
-    end: usize,
-    told: BTreeMap<usize, Told>,
-    /// Elections that have been told already, by the event in which they were won.
-    told_elections: BTreeSet<usize>,
-    // These become the fields of the `Story`.
-    entry: Option<EntryName>,
-    on_disk: bool,
-    fix: &'static str,
-}
-
-impl Teller<'_> {
-    /// Adds the event `at` to the story. `also`: related events. This replaces an earlier text for
-    /// the event, unless that has a stronger tone (`End`, then `Wrong`, then all others).
-    fn say(&mut self, at: usize, tone: Tone, text: String, also: impl IntoIterator<Item = usize>) {
-        let weight = |tone| match tone {
-            Tone::End => 2,
-            Tone::Wrong => 1,
-            _ => 0,
-        };
-        let old = self.told.get(&at);
-        if old.is_some_and(|old| weight(old.tone) > weight(tone)) {
-            return;
+fn explain(run: &History, violation: &Violation) -> Option<Explanation> {
+    let node = run.node(run.failed_at);
+    let explain_refusal = |error| corrupt_file::explain_refusal(run, node?, error);
+    let explain_contents = |found| recovery::explain_contents(run, node?, found, violation);
+    match run.event(run.failed_at) {
+        // A panic may be unrelated to the last event.
+        _ if violation.invariant == Invariant::NoPanic => None,
+        TraceEvent::Reply { .. } => reads::explain_stale_read(run, violation),
+        TraceEvent::Sent(sent) if violation.invariant == Invariant::HardStateMonotonic => {
+            messages::explain_ignored_term(run, sent)
         }
-        let mut also: Vec<usize> = also.into_iter().filter(|other| *other != at).collect();
-        also.sort_unstable();
-        also.dedup();
-        let told = Told {
-            at,
-            text,
-            tone,
-            also,
-        };
-        self.told.insert(at, told);
-    }
-
-    /// Takes at most [`EVENTS_MAX`] events. Those that are least likely to matter are dropped
-    /// first.
-    fn choose_events(&mut self) -> Vec<Told> {
-        let mut told: Vec<Told> = std::mem::take(&mut self.told).into_values().collect();
-        told.retain(|told| told.at <= self.end);
-        // Faults before this event have probably no part in the failure.
-        let began = (told.iter())
-            .filter(|told| matches!(told.tone, Tone::Wrong | Tone::Promise))
-            .map(|told| told.at)
-            .min()
-            .unwrap_or(0);
-        let nodes: BTreeSet<NodeId> = (told.iter())
-            .filter(|told| told.tone != Tone::Fault)
-            .filter_map(|told| self.history.node(told.at))
-            .collect();
-        let never_shrunk = self.plan.steps.len() > STEPS_SHRUNK;
-        // How likely an event is to matter.
-        let weight = |told: &Told| match told.tone {
-            Tone::End => 9,
-            Tone::Wrong => 8,
-            Tone::Promise => 6,
-            Tone::Plain => 4,
-            Tone::Fault => {
-                let node = self.history.node(told.at);
-                let hits_story = node.is_none_or(|id| nodes.contains(&id));
-                match (hits_story, told.at < began) {
-                    // The faults of other nodes do not damage this disk.
-                    (false, _) if self.on_disk => 0,
-                    (false, true) => 1,
-                    (true, true) => 2,
-                    (_, false) if never_shrunk => 3,
-                    (_, false) => 5,
-                }
-            }
-        };
-        while let Some((place, lowest_weight)) = (told.iter().enumerate())
-            .map(|(place, told)| (place, weight(told)))
-            .min_by_key(|(_, weight)| *weight)
-        {
-            // In an unshrunk plan, faults up to this weight are dropped even if there is room.
-            let unlikely = if told.len() > 10 { 2 } else { 1 };
-            let may_be_dropped = never_shrunk && lowest_weight <= unlikely;
-            if told.len() <= EVENTS_MAX && !may_be_dropped {
-                break;
-            }
-            told.remove(place);
+        TraceEvent::Sent(sent) => messages::explain_early_message(run, sent),
+        TraceEvent::Converged { within_us: None } => stuck::explain_no_convergence(run),
+        TraceEvent::Up(found) | TraceEvent::Read(found) => {
+            let refusal = found.unreadable.as_ref().and_then(explain_refusal);
+            refusal.or_else(|| explain_contents(found))
         }
-        told
-    }
-
-    fn what(&self, at: usize) -> &TraceEvent {
-        self.history.what(at)
-    }
-}
-
-/// The text with a capital letter at its beginning.
-fn capital(text: String) -> String {
-    let mut rest = text.chars();
-    match rest.next() {
-        Some(first) => first.to_uppercase().chain(rest).collect(),
-        None => text,
+        TraceEvent::Reopened { contents } => match contents {
+            Ok(found) => explain_contents(found),
+            Err(error) => explain_refusal(error),
+        },
+        TraceEvent::OpenFailed { error, .. } | TraceEvent::Died { error, .. } => {
+            explain_refusal(error)
+        }
+        TraceEvent::Engine(event) if violation.invariant == Invariant::MembershipSafety => {
+            explain_membership(run, node?, event).or_else(|| explain_consensus(run, node?, event))
+        }
+        TraceEvent::Engine(event) => explain_consensus(run, node?, event),
+        _ => None,
     }
 }
 
-/// `n1, n2 and n3`.
-fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
-    let mut words = node_names(nodes);
-    match words.pop() {
-        None => String::new(),
-        Some(last) if words.is_empty() => last,
-        Some(last) => format!("{} and {last}", words.join(", ")),
+fn explain_membership(run: &History, node: NodeId, event: &Event) -> Option<Explanation> {
+    match event {
+        Event::RoleChanged { .. } => members::explain_wrong_leader(run, node),
+        Event::Committed { index, .. } => members::explain_wrong_leader(run, node)
+            .or_else(|| members::explain_minority_commit(run, node, *index)),
+        Event::SnapshotInstalled { meta, .. } => members::explain_install(run, node, meta),
+        _ => None,
+    }
+}
+
+fn explain_consensus(run: &History, node: NodeId, event: &Event) -> Option<Explanation> {
+    match event {
+        Event::Committed { index, .. } => commits::explain_early_commit(run, node, *index)
+            .or_else(|| follower::explain_wrong_commit(run, node, *index)),
+        Event::Applied { entry } => commits::explain_divergence(run, node, entry.into()),
+        Event::SnapshotSaved { meta } => members::explain_save(run, node, meta),
+        Event::Voted { term, .. } => leaders::explain_double_vote(run, node, *term),
+        Event::HardStateDurable { hard_state } => {
+            leaders::explain_double_vote(run, node, hard_state.term)
+        }
+        Event::RoleChanged { role, term, .. } if *role == Role::Leader => {
+            leaders::explain_two_leaders(run, node, *term)
+                .or_else(|| leaders::explain_incomplete_leader(run, node))
+        }
+        _ => None,
     }
 }

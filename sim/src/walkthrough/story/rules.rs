@@ -1,5 +1,5 @@
 //! Rules for the files of any log, such as "sync a file before it gets its final name".
-//! `breaches.rs` finds the rule that a failed run broke. This file has the cause and the advice
+//! `misuse.rs` finds the rule that a failed run broke. This file has the cause and the advice
 //! that the explanation of the failure then prints.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

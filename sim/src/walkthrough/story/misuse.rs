@@ -1,84 +1,66 @@
-//! Finds *breaches* in a node's trace: file operations that break a crash-safety rule of
-//! `rules.rs`. The explanation of a data loss blames the last breach if it has no more direct
-//! cause. The engine writes a new file under a temporary name, then gives it its *final* name.
+//! Replays a node's file operations from a trace, and finds those that break a crash-safety rule of
+//! `rules.rs`. The explanation of a data loss blames the last one if it has no more direct cause.
+//!
+//! The engine writes a new file under a temporary name, then gives it its *final* name.
 
 use std::collections::BTreeMap;
 
 use afterimage_engine::{Event, Index, NodeId};
 
-use super::history::{History, Log};
+use super::explanation::Cause;
+use super::history::{EventIndex, FileNumber, History};
+use super::log::Log;
+use super::note::{Note, Tone};
 use super::rules::Rule;
-use super::{Teller, Tone};
 use crate::disk::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::trace::TraceEvent;
 use crate::trace::names::short;
 
-/// The event with index `at` broke a rule. After it, data can be lost.
-struct Breach {
-    at: usize,
-    rule: Rule,
-    /// What the node did.
-    text: String,
-    /// The event of an earlier write that failed.
-    after: Option<usize>,
-    /// The file's number, which does not depend on its name.
-    file: Option<u64>,
-}
-
-impl Teller<'_> {
-    /// Adds a node's last breach to the story, preferring one in `file`. Returns why it loses data.
-    pub(super) fn tell_breach(&mut self, node: NodeId, file: Option<u64>) -> Option<String> {
-        let all = breaches(&self.history, node, self.end);
-        let last = |file: Option<u64>| {
-            all.iter()
-                .rfind(|breach| file.is_none() || breach.file == file)
-        };
-        let breach = last(file).or_else(|| last(None))?;
-        let text = format!("n{node} {}.", breach.text);
-        self.say(breach.at, Tone::Wrong, text, breach.after);
-        if let Some(after) = breach.after {
-            self.say(after, Tone::Fault, format!("A write of n{node} fails."), []);
-        }
-        self.fix = breach.rule.fix();
-        Some(breach.rule.reason().to_owned())
-    }
-}
-
-/// All breaches of a node, in order.
-fn breaches(history: &History<'_>, node: NodeId, end: usize) -> Vec<Breach> {
+/// Blames the node's last operation that broke a rule: one on the `preferred` file, else any.
+pub(super) fn last_misuse(
+    run: &History,
+    node: NodeId,
+    preferred: Option<FileNumber>,
+) -> Option<Cause> {
     let mut files = Files::default();
-    let mut all = Vec::new();
-    for (at, what) in history.events_of(node, 0..end) {
-        let TraceEvent::Disk(op) = what else {
-            files.follow_event(what);
+    let (mut on_preferred, mut on_other) = (None, None);
+    for (at, event) in run.events_of(node, 0..run.failed_at) {
+        let TraceEvent::Disk(op) = event else {
+            files.follow_event(event);
             continue;
         };
-        if let Some((rule, text)) = files.broken_by(op) {
-            let failed = (op.file).and_then(|file| files.known.get(&file)?.failed_write);
-            all.push(Breach {
-                at,
-                rule,
-                text,
-                after: failed.map(|(at, _)| at).filter(|_| rule == Rule::NoHole),
-                file: op.file,
-            });
+        if let Some((rule, action)) = files.broken_by(op) {
+            let failed_write = (op.file).and_then(|file| files.by_number.get(&file)?.failed_write);
+            let hole_at = failed_write
+                .filter(|_| rule == Rule::NoHole)
+                .map(|write| write.at);
+            let mistake = Note::new(at, Tone::Mistake, format!("n{node} {action}."));
+            let mut notes = vec![mistake.related_to(hole_at)];
+            let text = format!("A write of n{node} fails.");
+            notes.extend(hole_at.map(|at| Note::new(at, Tone::Fault, text)));
+            let (reason, fix) = (rule.reason().to_owned(), rule.fix());
+            let cause = Some(Cause { reason, fix, notes });
+            if preferred.is_some() && op.file == preferred {
+                on_preferred = cause;
+            } else {
+                on_other = cause;
+            }
         }
         files.follow_operation(at, op);
     }
-    all
+    on_preferred.or(on_other)
 }
 
 /// The files of a node, updated with each of its events.
 #[derive(Default)]
 struct Files {
-    known: BTreeMap<u64, File>,
-    /// The number of the file at each path: its key in `known`.
-    named: BTreeMap<String, u64>,
+    by_number: BTreeMap<FileNumber, File>,
+    by_path: BTreeMap<String, FileNumber>,
     log: Log,
     /// Entries from this index on are being replaced or dropped.
-    replaced: Option<Index>,
+    replacing_from: Option<Index>,
     /// The newest generation of segments in a log that a leader's snapshot replaced.
-    discarded: Option<u64>,
+    discarded_generation: Option<u64>,
     /// The node is in recovery, whose deletions are not checked against `log`.
     is_opening: bool,
     /// The last file that got its final name, as long as the directory is not synced.
@@ -90,25 +72,30 @@ struct File {
     /// Whether the file's creation is in the trace.
     is_new: bool,
     /// It had a final name. A file that never had one may hold zeros, which may be overwritten.
-    had_name: bool,
+    had_final_name: bool,
     /// The end of the written bytes. `synced` is the end of the part that was synced, or that an
     /// earlier process left.
     written: u64,
     synced: u64,
-    /// The event of the write that failed, and its offset.
-    failed_write: Option<(usize, u64)>,
+    failed_write: Option<FailedWrite>,
     has_failed_sync: bool,
     /// The offset at which an open found a bad record.
     torn: Option<u64>,
 }
 
+#[derive(Clone, Copy)]
+struct FailedWrite {
+    at: EventIndex,
+    offset: u64,
+}
+
 impl Files {
-    fn follow_event(&mut self, what: &TraceEvent) {
-        match what {
+    fn follow_event(&mut self, event: &TraceEvent) {
+        match event {
             TraceEvent::Boot { .. } => {
                 self.is_opening = true;
-                self.replaced = None;
-                for file in self.known.values_mut() {
+                self.replacing_from = None;
+                for file in self.by_number.values_mut() {
                     (file.failed_write, file.torn) = (None, None);
                     // An open may rely on these bytes, synced or not, so they must not be changed.
                     file.synced = file.written;
@@ -116,7 +103,7 @@ impl Files {
             }
             TraceEvent::PowerCut(_) => {
                 self.unsynced_name = None;
-                for file in self.known.values_mut() {
+                for file in self.by_number.values_mut() {
                     file.has_failed_sync = false;
                     file.written = file.synced;
                 }
@@ -132,35 +119,37 @@ impl Files {
                 let torn = report.torn_tail.as_ref();
                 let torn = torn.and_then(|(path, offset)| {
                     let path = path.to_string_lossy();
-                    Some((*self.named.get(path.trim_start_matches('/'))?, *offset))
+                    Some((*self.by_path.get(path.trim_start_matches('/'))?, *offset))
                 });
                 if let Some((file, offset)) = torn {
-                    self.known.entry(file).or_default().torn = Some(offset);
+                    self.by_number.entry(file).or_default().torn = Some(offset);
                 }
             }
             TraceEvent::Engine(Event::Appended { entries }) => {
                 let first = entries.first().map(|entry| entry.index);
                 if first <= self.log.entries.last_key_value().map(|(last, _)| *last) {
-                    self.replaced = first;
+                    self.replacing_from = first;
                 }
             }
-            TraceEvent::Engine(Event::TruncateRequested { from }) => self.replaced = Some(*from),
-            TraceEvent::Engine(Event::Truncated { .. }) => self.replaced = None,
+            TraceEvent::Engine(Event::TruncateRequested { from }) => {
+                self.replacing_from = Some(*from);
+            }
+            TraceEvent::Engine(Event::Truncated { .. }) => self.replacing_from = None,
             TraceEvent::Engine(Event::SnapshotInstalled { kept_suffix, .. }) => {
-                self.replaced = None;
+                self.replacing_from = None;
                 if !kept_suffix {
                     self.discard_segments();
                 }
             }
             _ => {}
         }
-        self.log.follow(what);
+        self.log.follow(event);
     }
 
     /// Notes that no segment is needed any more, because the log is empty.
     fn discard_segments(&mut self) {
-        let segments = self.named.keys().filter_map(|path| segment(&short(path)));
-        self.discarded = segments.map(|(_, generation)| generation).max();
+        let segments = self.by_path.keys().filter_map(|path| segment(&short(path)));
+        self.discarded_generation = segments.map(|(_, generation)| generation).max();
     }
 
     /// The rule that `op` breaks, if any, and a description of the operation for the story.
@@ -171,7 +160,7 @@ impl Files {
         }
         let name = short(&op.path);
         let unknown = File::default();
-        let file = (op.file).and_then(|file| self.known.get(&file));
+        let file = (op.file).and_then(|file| self.by_number.get(&file));
         let file = file.unwrap_or(&unknown);
         match op.kind {
             // The two slots of this file are written in turn.
@@ -180,7 +169,7 @@ impl Files {
                 Rule::NothingBehindTear,
                 format!("appends to `{name}` behind the torn record"),
             )),
-            OpKind::Write if op.offset == 0 && !file.had_name => None,
+            OpKind::Write if op.offset == 0 && !file.had_final_name => None,
             OpKind::Write if op.offset < file.synced => Some((
                 Rule::AppendOnly,
                 format!(
@@ -189,12 +178,12 @@ impl Files {
                 ),
             )),
             OpKind::Write => {
-                let (_, failed) = (file.failed_write).filter(|(_, failed)| op.offset != *failed)?;
+                let failed = file.failed_write?.offset;
                 let text = format!(
                     "goes on at {} of `{name}`, although the write at {failed} had failed",
                     op.offset
                 );
-                Some((Rule::NoHole, text))
+                (op.offset != failed).then_some((Rule::NoHole, text))
             }
             OpKind::SetLen if op.len < file.synced => Some((
                 Rule::AppendOnly,
@@ -237,10 +226,13 @@ impl Files {
     /// The rule that the deletion of this segment breaks.
     fn broken_by_deletion(&self, name: &str) -> Option<(Rule, String)> {
         let (base, generation) = segment(name)?;
-        if self.discarded.is_some_and(|newest| generation <= newest) {
+        if self
+            .discarded_generation
+            .is_some_and(|newest| generation <= newest)
+        {
             return None;
         }
-        let others = || self.named.keys().filter_map(|path| segment(&short(path)));
+        let others = || self.by_path.keys().filter_map(|path| segment(&short(path)));
         // The segment's entries end where the next segment begins, or where a newer one hides them.
         let next = others().map(|(base, _)| base).filter(|other| *other > base);
         let newer = others().filter(|(_, other)| *other > generation);
@@ -251,7 +243,7 @@ impl Files {
         if first_needed >= end {
             return None;
         }
-        if self.replaced.is_some_and(|from| from <= base) {
+        if self.replacing_from.is_some_and(|from| from <= base) {
             let text = format!("deletes `{name}` before what replaces it has its name");
             return Some((Rule::ReplacedFirst, text));
         }
@@ -266,17 +258,17 @@ impl Files {
         ))
     }
 
-    fn follow_operation(&mut self, at: usize, op: &OpRecord) {
+    fn follow_operation(&mut self, at: EventIndex, op: &OpRecord) {
         if matches!(op.kind, OpKind::SyncDir | OpKind::SyncAll) && op.outcome == OpOutcome::Ok {
             self.unsynced_name = None;
         }
         let Some(number) = op.file else {
             if op.kind == OpKind::SyncAll && op.outcome == OpOutcome::Ok {
-                (self.known.values_mut()).for_each(|file| file.synced = file.written);
+                (self.by_number.values_mut()).for_each(|file| file.synced = file.written);
             }
             return;
         };
-        let file = self.known.entry(number).or_default();
+        let file = self.by_number.entry(number).or_default();
         match (op.kind, op.outcome) {
             (OpKind::Create, OpOutcome::Ok) => file.is_new = true,
             (OpKind::Write, OpOutcome::Ok | OpOutcome::Injected(FaultKind::Short)) => {
@@ -288,7 +280,8 @@ impl Files {
                 file.failed_write = None;
             }
             (OpKind::Write, OpOutcome::Injected(_)) => {
-                file.failed_write.get_or_insert((at, op.offset));
+                let offset = op.offset;
+                file.failed_write.get_or_insert(FailedWrite { at, offset });
             }
             (OpKind::Sync, OpOutcome::Ok) => file.synced = file.written,
             (OpKind::Sync, OpOutcome::Injected(fault)) => {
@@ -302,19 +295,19 @@ impl Files {
         if let Some(to) = op.to.as_deref().map(short)
             && is_final(&to)
         {
-            file.had_name = true;
+            file.had_final_name = true;
             self.unsynced_name = Some(to.into_owned());
         }
         match (op.kind, &op.to) {
             (OpKind::Unlink, _) => {
-                self.named.remove(&op.path);
+                self.by_path.remove(&op.path);
             }
             (OpKind::Rename, Some(to)) => {
-                self.named.remove(&op.path);
-                self.named.insert(to.clone(), number);
+                self.by_path.remove(&op.path);
+                self.by_path.insert(to.clone(), number);
             }
             _ => {
-                self.named.insert(op.path.clone(), number);
+                self.by_path.insert(op.path.clone(), number);
             }
         }
     }
@@ -346,7 +339,7 @@ mod tests {
 
     /// No false alarms: the engine without planted bugs keeps all the rules.
     #[test]
-    fn no_run_that_passes_has_a_breach() {
+    fn no_run_that_passes_breaks_a_rule() {
         let mut operations = 0;
         let mut accused = Vec::new();
         for (scenario, seeds) in [(STORE, 1..=30), ("raft-3", 1..=4)] {
@@ -359,13 +352,11 @@ mod tests {
                 let report = run_fresh(&plan, options);
                 assert_eq!(report.verdict, Verdict::Pass, "{scenario} {seed}");
                 let events = report.walkthrough.expect("comes with the trace").events;
-                let history = History::new(&events);
+                let history = History::new(&events, events.len(), &plan);
                 for node in history.nodes() {
                     operations += history.operations(node, 0..usize::MAX).count();
-                    let all = breaches(&history, node, usize::MAX);
-                    let tell =
-                        |breach: Breach| format!("{scenario} {seed} n{node} {}", breach.text);
-                    accused.extend(all.into_iter().map(tell));
+                    let misuse = last_misuse(&history, node, None);
+                    accused.extend(misuse.map(|cause| (scenario, seed, cause.notes)));
                 }
             }
         }

@@ -1,0 +1,113 @@
+//! The explanation of a failed run that nothing else explains, such as a panic: the checker's own
+//! message, and the last things that the node did.
+
+use afterimage_engine::{Event, NodeId};
+
+use super::background::recovery_notes;
+use super::election::election_notes;
+use super::explanation::Explanation;
+use super::history::History;
+use super::misuse::last_misuse;
+use super::note::{Note, Tone};
+use crate::disk::{FaultKind, OpKind, OpOutcome, OpRecord};
+use crate::trace::TraceEvent;
+use crate::trace::names::{short, short_all};
+use crate::trace::shown::Shown;
+use crate::verdict::Violation;
+
+pub(super) fn explain(run: &History, violation: &Violation) -> Explanation {
+    let finding = format!("{}.", short_all(&violation.detail).trim_end_matches('.'));
+    let mut explanation = Explanation {
+        notes: vec![Note::new(run.failed_at, Tone::Symptom, &finding)],
+        finding,
+        ..Explanation::default()
+    };
+    let Some(node) = violation.about.node.or(run.node(run.failed_at)) else {
+        return explanation;
+    };
+    let notes = &mut explanation.notes;
+    notes.extend(last_actions(run, node));
+    notes.extend(election_notes(run, node, run.failed_at + 1));
+    if let Some(cause) = last_misuse(run, node, None) {
+        notes.extend(cause.notes);
+        explanation.reason = cause.reason;
+        explanation.fix = cause.fix;
+    } else if let TraceEvent::Up(_) = run.event(run.failed_at) {
+        notes.extend(recovery_notes(run, node));
+    }
+    explanation
+}
+
+/// The node's last message received, change of its log, write, and other file operation.
+fn last_actions(run: &History, node: NodeId) -> Vec<Note> {
+    let kinds: [fn(&TraceEvent) -> bool; 4] = [
+        |event| matches!(event, TraceEvent::Delivered { .. }),
+        |event| matches!(event, TraceEvent::Engine(_)),
+        |event| matches!(event, TraceEvent::Disk(op) if op.kind == OpKind::Write),
+        |event| matches!(event, TraceEvent::Disk(op) if op.kind != OpKind::Write),
+    ];
+    let last_of_each = kinds.into_iter().filter_map(|is_of_kind| {
+        (run.events_of(node, 0..run.failed_at + 1).rev())
+            .filter(|(_, event)| is_of_kind(event))
+            .find_map(|(at, event)| Some((at, in_words(event)?)))
+    });
+    let note = |(at, action)| Note::new(at, Tone::Plain, format!("n{node} {action}."));
+    last_of_each.map(note).collect()
+}
+
+/// What the node did, or `None` if that explains nothing.
+fn in_words(event: &TraceEvent) -> Option<String> {
+    let text = match event {
+        TraceEvent::Delivered { from, kind, .. } => format!("receives `{kind}` from n{from}"),
+        TraceEvent::Disk(op) => return operation_in_words(op),
+        TraceEvent::Engine(event) => match event {
+            Event::Appended { entries } => format!("begins to append {}", Shown(&entries[..])),
+            Event::TruncateRequested { from } => format!("drops everything from entry {from} on"),
+            Event::SnapshotSaved { meta } => {
+                format!(
+                    "has saved a snapshot up to {}/{}",
+                    meta.last_term, meta.last_index
+                )
+            }
+            Event::SnapshotInstalled { meta, kept_suffix } => {
+                let log = if *kept_suffix {
+                    "keeps what follows it in its log"
+                } else {
+                    "has dropped its log for it"
+                };
+                format!(
+                    "has the leader's snapshot up to {}/{}, and {log}",
+                    meta.last_term, meta.last_index
+                )
+            }
+            Event::Committed { index, .. } => {
+                format!("counts everything up to entry {index} as committed")
+            }
+            _ => return None,
+        },
+        _ => return None,
+    };
+    Some(text)
+}
+
+fn operation_in_words(op: &OpRecord) -> Option<String> {
+    let name = short(&op.path);
+    let did = match op.kind {
+        OpKind::Write => format!("writes {} bytes to `{name}`", op.len),
+        OpKind::Sync => format!("syncs `{name}`"),
+        OpKind::Unlink => format!("deletes `{name}`"),
+        OpKind::Rename => {
+            let to = op.to.as_deref().map(short).unwrap_or_default();
+            format!("renames `{name}` to `{to}`")
+        }
+        OpKind::SyncDir => "syncs the directory".to_owned(),
+        _ => return None,
+    };
+    Some(match op.outcome {
+        OpOutcome::Injected(FaultKind::Enospc) => format!("{did}, and there is no space"),
+        // A short operation reports success, and so does a latent fault, which shows only later.
+        OpOutcome::Injected(fault) if fault == FaultKind::Short || fault.is_latent() => did,
+        OpOutcome::Injected(_) | OpOutcome::Refused(_) => format!("{did}, which fails"),
+        OpOutcome::Ok | OpOutcome::Crash(_) | OpOutcome::Fenced => did,
+    })
+}

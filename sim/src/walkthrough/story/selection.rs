@@ -1,0 +1,86 @@
+//! Cuts the notes about a failed run down to the few that a reader can take in.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use afterimage_engine::NodeId;
+
+use super::explanation::Explanation;
+use super::history::{EventIndex, History};
+use super::note::{Note, Tone};
+
+const NOTES_MAX: usize = 16;
+/// A longer story has no room for faults that came before anything else happened.
+const NOTES_SHORT: usize = 10;
+/// A plan with more steps was probably not shrunk: some faults may have had no part in the failure.
+const STEPS_SHRUNK: usize = 8;
+
+/// How likely a note is to matter, the least likely first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Relevance {
+    FaultOfOtherDisk,
+    /// *Early*: before the first promise or mistake.
+    EarlyFaultOfOtherNode,
+    EarlyFault,
+    FaultOfUnshrunkPlan,
+    Plain,
+    Fault,
+    Promise,
+    Mistake,
+    Symptom,
+}
+
+/// At most [`NOTES_MAX`] of the faults and of the explanation's notes, in the order of their events.
+pub(super) fn select(run: &History, faults: Vec<Note>, explanation: &Explanation) -> Vec<Note> {
+    let mut notes = one_per_event(faults.iter().chain(&explanation.notes));
+    notes.retain(|note| note.at <= run.failed_at);
+    if let Some(node) = explanation.only_faults_of {
+        let faults = notes.iter().filter(|note| note.tone == Tone::Fault);
+        let own = faults.filter(|note| run.node(note.at) == Some(node));
+        let last_two: Vec<EventIndex> = own.rev().take(2).map(|note| note.at).collect();
+        notes.retain(|note| note.tone != Tone::Fault || last_two.contains(&note.at));
+    }
+    let early_until = (notes.iter())
+        .find(|note| matches!(note.tone, Tone::Mistake | Tone::Promise))
+        .map_or(0, |note| note.at);
+    let involved: BTreeSet<NodeId> = (notes.iter())
+        .filter(|note| note.tone != Tone::Fault)
+        .filter_map(|note| run.node(note.at))
+        .collect();
+    let is_shrunk = run.plan.steps.len() <= STEPS_SHRUNK;
+    let relevance = |note: &Note| {
+        let is_elsewhere = run.node(note.at).is_some_and(|id| !involved.contains(&id));
+        let is_early = note.at < early_until;
+        match note.tone {
+            Tone::Fault if is_elsewhere && explanation.on_disk => Relevance::FaultOfOtherDisk,
+            Tone::Fault if is_elsewhere && is_early => Relevance::EarlyFaultOfOtherNode,
+            Tone::Fault if is_early => Relevance::EarlyFault,
+            Tone::Fault if !is_shrunk => Relevance::FaultOfUnshrunkPlan,
+            Tone::Fault => Relevance::Fault,
+            Tone::Plain => Relevance::Plain,
+            Tone::Promise => Relevance::Promise,
+            Tone::Mistake => Relevance::Mistake,
+            Tone::Symptom => Relevance::Symptom,
+        }
+    };
+    while let Some((lowest, position)) = notes.iter().map(relevance).zip(0..).min() {
+        let is_unlikely = lowest < Relevance::EarlyFault
+            || (lowest == Relevance::EarlyFault && notes.len() > NOTES_SHORT);
+        // Each fault of a shrunk plan is needed for the failure, however unlikely it looks.
+        if notes.len() <= NOTES_MAX && (is_shrunk || !is_unlikely) {
+            break;
+        }
+        notes.remove(position);
+    }
+    notes
+}
+
+/// Of several notes about one event, a symptom stays, else a mistake, else the last one.
+fn one_per_event<'a>(notes: impl Iterator<Item = &'a Note>) -> Vec<Note> {
+    let mut notes: Vec<&Note> = notes.collect();
+    notes.sort_by_key(|note| (note.tone == Tone::Symptom, note.tone == Tone::Mistake));
+    let mut by_event = BTreeMap::new();
+    for note in notes {
+        by_event.insert(note.at, note.clone());
+    }
+    by_event.into_values().collect()
+}

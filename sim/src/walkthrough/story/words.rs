@@ -1,0 +1,36 @@
+//! Small helpers for the English sentences of a story.
+
+use afterimage_engine::NodeId;
+
+use crate::trace::names::node_names;
+
+/// The text with a capital letter at its beginning.
+pub(super) fn capital(text: String) -> String {
+    let mut rest = text.chars();
+    match rest.next() {
+        Some(first) => first.to_uppercase().chain(rest).collect(),
+        None => text,
+    }
+}
+
+/// `n1, n2 and n3`.
+pub(super) fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    let mut words = node_names(nodes);
+    match words.pop() {
+        None => String::new(),
+        Some(last) if words.is_empty() => last,
+        Some(last) => format!("{} and {last}", words.join(", ")),
+    }
+}
+
+/// `1st`, `2nd`, `11th`.
+pub(super) fn ordinal(number: u64) -> String {
+    let end = match (number % 10, number % 100) {
+        (1, 11) | (2, 12) | (3, 13) => "th",
+        (1, _) => "st",
+        (2, _) => "nd",
+        (3, _) => "rd",
+        _ => "th",
+    };
+    format!("{number}{end}")
+}
