@@ -48,7 +48,7 @@ pub(crate) fn resume_in_place(end: Mark, len: u64) -> Option<Mark> {
         end.offset
     } else if !rule!(RecordsAreNeverOverwritten) {
         segment::RECORDS
-    } else if !rule!(NothingStandsBehindATornRecord) {
+    } else if !rule!(NothingFollowsATornRecord) {
         len.next_multiple_of(8).max(end.offset)
     } else {
         return None;

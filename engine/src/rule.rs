@@ -30,7 +30,7 @@ pub enum Rule {
     /// A segment is written once, from start to end.
     RecordsAreNeverOverwritten,
     /// Nothing is appended after a bad record, because it would never be read.
-    NothingStandsBehindATornRecord,
+    NothingFollowsATornRecord,
     /// A failed write leaves the end of the log where it was.
     FailedWritesDoNotMoveTheEnd,
     /// Records of a removed segment are not valid in any other segment.
@@ -87,7 +87,7 @@ pub enum Rule {
     /// Any other gap is corruption.
     OtherGapsAreCorruption,
     /// A log that ends before the snapshot does begins anew after it.
-    LogsBeginBehindTheSnapshot,
+    LogsBeginAfterTheSnapshot,
     /// Garbage is removed once the names of the files that replaced it are durable.
     OpensSyncBeforeTheyRemove,
 

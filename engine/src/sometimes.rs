@@ -101,7 +101,7 @@ spots! {
     /// A snapshot was given the reserve's space.
     ReserveLent "reserve-lent"
     /// A segment was begun right after the snapshot, although the reserve was not complete.
-    BegunBehindSnapshot "begun-behind-snapshot"
+    BegunAfterSnapshot "begun-behind-snapshot"
     /// A segment could not be finished, and its file was left to the cleaner.
     SegmentGivenUp "segment-given-up"
     // --- cleaner, readers

@@ -49,12 +49,12 @@ pub(crate) fn wait_at_most<'a, T>(
 
 /// A deadline.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Moment(Instant);
+pub(crate) struct Deadline(Instant);
 
 #[allow(clippy::disallowed_methods, reason = "the production host's clock")]
-impl Moment {
+impl Deadline {
     pub fn after(time: Duration) -> Self {
-        Moment(Instant::now() + time)
+        Deadline(Instant::now() + time)
     }
 
     /// The time left until then; zero if the moment has passed.

@@ -3,7 +3,7 @@
 use std::fmt::{self, Write};
 
 use afterimage_disk::disk::Profile;
-use afterimage_disk::explain::{Finding, Kind, Proof, Report, States};
+use afterimage_disk::explain::{Finding, Kind, Proof, Report, Strategy};
 use afterimage_disk::lines::{printable, wrapped};
 use afterimage_disk::numbers::{grouped, plural, seconds};
 use afterimage_disk::shard::Shard;
@@ -151,7 +151,7 @@ impl ProgramReport<'_> {
         if self.posix_is_missing() {
             writeln!(f, "There was no time to try all that only POSIX permits.")?;
         }
-        if complete && self.reached(self.profile, States::Pairs) < self.recording.events.len() {
+        if complete && self.reached(self.profile, Strategy::Pairs) < self.recording.events.len() {
             writeln!(f, "There was no time to try all losses two at a time.")?;
         }
         if self.found.as_before > 0 {
@@ -211,11 +211,11 @@ impl ProgramReport<'_> {
     /// Whether the search for what only POSIX permits was requested, but not finished in time.
     fn posix_is_missing(&self) -> bool {
         let events = self.recording.events.len();
-        self.then_posix && self.reached(Profile::POSIX_WORST, States::Likely) < events
+        self.then_posix && self.reached(Profile::POSIX_WORST, Strategy::Likely) < events
     }
 
     /// The number of events that were searched for these states.
-    fn reached(&self, profile: Profile, states: States) -> usize {
+    fn reached(&self, profile: Profile, states: Strategy) -> usize {
         let mut passes = self.found.explained.passes.iter();
         let pass = passes.find(|pass| (pass.profile, pass.states) == (profile, states));
         pass.map_or(0, |pass| pass.events)
@@ -227,7 +227,7 @@ impl ProgramReport<'_> {
         let reached = |states| self.reached(self.profile, states);
         let mut levels = self.found.explained.passes.iter();
         let level = levels.find_map(|pass| match pass.states {
-            States::Level(_) if pass.profile == self.profile => Some(pass.events),
+            Strategy::Level(_) if pass.profile == self.profile => Some(pass.events),
             _ => None,
         });
         let level = level.unwrap_or(0);
@@ -246,8 +246,8 @@ impl ProgramReport<'_> {
              {:>9} by power cuts with all others.\n\
              More --time finds more.",
             grouped(events as u64),
-            grouped(reached(States::Whole) as u64),
-            grouped(reached(States::Likely) as u64),
+            grouped(reached(Strategy::Whole) as u64),
+            grouped(reached(Strategy::Likely) as u64),
             grouped(level as u64),
         )
     }

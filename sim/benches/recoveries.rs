@@ -130,7 +130,7 @@ fn accept_all(checkers: &mut Checkers, records: impl IntoIterator<Item = TraceEv
         let record = Record {
             time_us: 0,
             node: Some(NODE),
-            what,
+            event: what,
         };
         checkers.record(&record).is_none()
     })

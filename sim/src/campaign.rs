@@ -13,7 +13,7 @@ use crate::member::Member;
 use crate::parallel;
 use crate::plan::{Plan, generate::generate_for};
 use crate::report::RunReport;
-use crate::run::{Detail, Mercy, RunOptions};
+use crate::run::{Detail, RunOptions, Safeguard};
 use crate::shrink::{Tried, shrink};
 use crate::trace::first_difference;
 use crate::verdict::Verdict;
@@ -236,17 +236,20 @@ impl Runner {
         }
     }
 
-    /// Reruns the plan with each [`Mercy`], an option that removes one difficulty from the run.
+    /// Reruns the plan with each [`Safeguard`], an option that removes one difficulty from the run.
     /// Returns the hint of the first with which the failure goes away.
     fn hint(&self, failed: &RunReport) -> Option<&'static str> {
-        let passes_with = |mercy: &Mercy| {
+        let passes_with = |safeguard: &Safeguard| {
             let options = RunOptions {
-                mercy: Some(*mercy),
+                safeguard: Some(*safeguard),
                 ..self.options
             };
             !fails(&run_fresh(self.run, &failed.resolved, options))
         };
-        Mercy::ALL.into_iter().find(passes_with).map(Mercy::hint)
+        Safeguard::ALL
+            .into_iter()
+            .find(passes_with)
+            .map(Safeguard::hint)
     }
 
     /// Runs the plan, and prints its whole trace to standard output.

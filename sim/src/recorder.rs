@@ -4,7 +4,7 @@
 
 use afterimage_engine::{Event, NodeId, Role};
 
-use crate::check::{Checkers, Model};
+use crate::check::{Checkers, ClusterModel};
 use crate::disk::OpOutcome;
 use crate::plan::{Plan, STORE, Step};
 use crate::report::{Activity, RunReport};
@@ -56,7 +56,7 @@ impl Recorder {
     pub fn record(&mut self, record: &Record) {
         self.report.events += 1;
         self.digest.record(record);
-        self.count(&record.what);
+        self.count(&record.event);
         self.sometimes.record(record);
         self.watermarks.record(record);
         if let Some(text) = &mut self.text
@@ -101,7 +101,7 @@ impl Recorder {
     }
 
     /// What the run has shown so far, as the checkers see it.
-    pub fn model(&self) -> &Model {
+    pub fn model(&self) -> &ClusterModel {
         self.checkers.model()
     }
 

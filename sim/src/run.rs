@@ -7,7 +7,7 @@ use crate::member::Member;
 use crate::plan::{Plan, STORE};
 use crate::protocol::Protocol;
 use crate::report::RunReport;
-pub use crate::run_options::{Detail, Mercy, RunOptions};
+pub use crate::run_options::{Detail, RunOptions, Safeguard};
 pub use crate::scenario::{ENOUGH_SEEDS, SCENARIOS, Scenario, is_known};
 pub use crate::watchdog::RUN_MAX as WATCHDOG;
 use crate::{protocol, watchdog};

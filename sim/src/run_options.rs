@@ -11,13 +11,13 @@ pub struct RunOptions {
     /// Whether to keep the history of the clients.
     pub history: bool,
     /// A hazard to switch off, for diagnosis.
-    pub mercy: Option<Mercy>,
+    pub safeguard: Option<Safeguard>,
 }
 
 /// Switches off one hazard in a rerun of a failed plan. If the failure goes away, that hazard is
 /// its likely cause, and the report prints the `hint`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mercy {
+pub enum Safeguard {
     /// A process that starts after a failed sync sees the contents of the disk, not of the cache.
     HonestCache,
     /// No message reaches a member that was restarted after the sender last heard of it.
@@ -26,21 +26,25 @@ pub enum Mercy {
     NothingLost,
 }
 
-impl Mercy {
-    pub const ALL: [Mercy; 3] = [Mercy::HonestCache, Mercy::NoOldAnswers, Mercy::NothingLost];
+impl Safeguard {
+    pub const ALL: [Safeguard; 3] = [
+        Safeguard::HonestCache,
+        Safeguard::NoOldAnswers,
+        Safeguard::NothingLost,
+    ];
 
-    /// The advice for a failure that goes away with this mercy.
+    /// The advice for a failure that goes away with this safeguard.
     pub fn hint(self) -> &'static str {
         match self {
-            Mercy::HonestCache => {
+            Safeguard::HonestCache => {
                 "After a failed sync, a member takes for durable what it reads. That comes from \
                  the cache: it must be written anew, and synced, before anything rests on it."
             }
-            Mercy::NoOldAnswers => {
+            Safeguard::NoOldAnswers => {
                 "A member takes an answer to an earlier life of its own for one to this life. \
                  Only what says which question it answers can be told from that."
             }
-            Mercy::NothingLost => {
+            Safeguard::NothingLost => {
                 "A member answers, or sends, before it has synced what that rests on: nothing \
                  breaks if the power cuts lose nothing."
             }

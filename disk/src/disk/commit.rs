@@ -1,6 +1,6 @@
 //! Simulates the side effects of a sync: the changes that become durable besides the file's data.
 //!
-//! The *log* here is the filesystem's journal. If all files share one (`Log::Whole`, as on ext4),
+//! The *log* here is the filesystem's journal. If all files share one (`MetadataLog::Whole`, as on ext4),
 //! committing it also persists earlier names and lengths of other files. With `Tear::Journal`
 //! (`data=journal`), it holds their data, too. A change is *pending* until it is durable.
 
@@ -10,11 +10,11 @@ use super::OpKind;
 use super::keep::{OpId, Part};
 use super::names::NameOp;
 use super::pending::FilePending;
-use super::profile::{Log, Tear};
+use super::profile::{MetadataLog, Tear};
 use super::rules::BlockChange;
 use super::state::State;
 
-/// How much of the log a sync writes. Always `Nothing` without [`Log::Whole`].
+/// How much of the log a sync writes. Always `Nothing` without [`MetadataLog::Whole`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Commit {
     /// None of it: the log has no entry for the file.
@@ -29,7 +29,7 @@ impl State {
     /// How much of the log a sync of the file will write. Must be called before the sync.
     pub fn commit_of_sync(&self, inode: u64, mode: SyncMode) -> Commit {
         let profile = self.profile;
-        if profile.log != Log::Whole {
+        if profile.log != MetadataLog::Whole {
             return Commit::Nothing;
         }
         let file = self.peek(inode);
@@ -68,11 +68,13 @@ impl State {
             return;
         }
         match (self.profile.log, commit) {
-            (Log::Whole, Commit::Nothing) => (),
-            (Log::Whole, Commit::All) if self.profile.tear == Tear::Journal => self.sync_all(),
-            (Log::Whole, Commit::All) => self.write_log(|_| true),
-            (Log::Whole, Commit::Until(last)) => self.write_log(|op| op <= last),
-            (Log::None | Log::File, _) => {
+            (MetadataLog::Whole, Commit::Nothing) => (),
+            (MetadataLog::Whole, Commit::All) if self.profile.tear == Tear::Journal => {
+                self.sync_all();
+            }
+            (MetadataLog::Whole, Commit::All) => self.write_log(|_| true),
+            (MetadataLog::Whole, Commit::Until(last)) => self.write_log(|op| op <= last),
+            (MetadataLog::None | MetadataLog::File, _) => {
                 let above = self.names.cache.up_from(self.peek(inode).name.dir);
                 self.persist_names(None, |NameOp { change, .. }| {
                     change.names(inode) || change.creates(&above)
@@ -87,7 +89,7 @@ impl State {
     ///
     /// [`Namespace::sync`]: super::names::Namespace::sync
     pub fn persist_names(&mut self, dir: Option<u64>, mut chosen: impl FnMut(&NameOp) -> bool) {
-        if self.profile.log != Log::Whole {
+        if self.profile.log != MetadataLog::Whole {
             return self.persist_only_names(dir, chosen);
         }
         let pending = self.names.pending.iter();

@@ -14,7 +14,7 @@ use super::inode::{Inode, Length, Version};
 use super::keep::{OpId, Part, Unit};
 use super::operate::Draw;
 use super::pending::{Chain, FilePending, Pending};
-use super::profile::{FreshBlock, Log};
+use super::profile::{FreshBlock, MetadataLog};
 use super::report::{CrashReport, ReportWriter, SectorFate, shown};
 use super::resolve::{FileOutcome, Outcome};
 use super::state::State;
@@ -203,7 +203,7 @@ impl FileCut<'_> {
         let lost = durable.split_off(durable.partition_point(persists));
         file.free_reserved(&durable);
         // Without a journal, blocks may be free although the truncation that freed them was lost.
-        let has_log = self.state.profile.log != Log::None;
+        let has_log = self.state.profile.log != MetadataLog::None;
         if has_log && lost.iter().any(|length| !length.freed.is_empty()) {
             file.reserved.clone_from(&file.reserved_on_disk);
         }

@@ -7,7 +7,7 @@ use super::OpKind;
 use super::inode::Inode;
 use super::keep::OpId;
 use super::names::{Binding, Change};
-use super::profile::Log;
+use super::profile::MetadataLog;
 use super::state::State;
 use super::tree::{Name, Node};
 
@@ -120,7 +120,7 @@ impl State {
     /// its old content.
     fn unlinked(&mut self, inode: u64) {
         // With a journal, its blocks are free only once the unlink is durable: see `delete_unused`.
-        if self.profile.log == Log::None {
+        if self.profile.log == MetadataLog::None {
             let file = self.inode(inode);
             file.freed = true;
             let image = file.cache.clone();

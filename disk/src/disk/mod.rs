@@ -84,7 +84,7 @@ pub use keep::{Keep, OpId, Part, Unit};
 pub use op::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
 pub use open_file::OpenFile;
 pub use process::Process;
-pub use profile::{FreshBlock, Growth, Log, NameOrder, Profile, Tear};
+pub use profile::{FreshBlock, Growth, MetadataLog, NameOrder, Profile, Tear};
 pub use report::CrashReport;
 pub use text::VERB;
 pub use trigger::{CrashTrigger, FailTrigger, Pattern};

@@ -9,7 +9,7 @@ use afterimage_fs::SyncMode;
 use super::FaultKind;
 use super::image::{Piece, SECTOR, pieces};
 use super::operate::{Attempt, Draw};
-use super::profile::Log;
+use super::profile::MetadataLog;
 use super::state::State;
 use crate::rng::SimRng;
 
@@ -58,7 +58,7 @@ impl State {
         }
         // With a log, the power cut itself decides which sectors of a torn write land, because it
         // applies the rules of the profile.
-        let is_torn = attempt.torn && self.profile.log == Log::None;
+        let is_torn = attempt.torn && self.profile.log == MetadataLog::None;
         let mut coins = is_torn.then(|| SimRng::new(self.draw(Draw::Torn, attempt, 0), "write"));
         let lands = |_| coins.as_mut().is_none_or(|coins| coins.below(2) == 1);
         self.file(inode)
@@ -149,7 +149,7 @@ impl State {
         mode: SyncMode,
         seen: &mut u64,
     ) -> io::Result<()> {
-        if attempt.torn && self.profile.log != Log::None {
+        if attempt.torn && self.profile.log != MetadataLog::None {
             // The power cut itself decides what the sync has written: see `write`.
             return Ok(());
         }

@@ -2,14 +2,14 @@
 //!
 //! A *pending effect* is a change that a process already sees, but that no sync has made durable.
 //! The changes themselves are in `names.rs` and `inode.rs`. A [`Unit`] is the id of an effect. The
-//! *log* is the filesystem's journal ([`Log`]). *Garbage* is the old content that a newly allocated
+//! *log* is the filesystem's journal ([`MetadataLog`]). *Garbage* is the old content that a newly allocated
 //! block shows if the allocation persists and the data does not; that outcome has its own unit.
 
 use super::image::{BLOCK, block_of, start_of};
 use super::inode::{Frees, Inode, Length, Version};
 use super::keep::{OpId, Part, Unit};
 use super::names::NameOp;
-use super::profile::{FreshBlock, Growth, Log, Profile, Tear};
+use super::profile::{FreshBlock, Growth, MetadataLog, Profile, Tear};
 use super::report::shown;
 use super::rules::BlockChange;
 use super::state::State;
@@ -164,7 +164,7 @@ impl FilePending {
         version_indexes.sort_by_key(|index| pending[*index as usize].sector);
         let versions = || version_indexes.iter().map(|index| pending[*index as usize]);
         let facts: Vec<SectorFacts> = match log {
-            Log::None => Vec::new(),
+            MetadataLog::None => Vec::new(),
             _ => versions()
                 .map(|version| version.facts(file, &frees, log))
                 .collect(),
@@ -280,7 +280,7 @@ impl Version {
         }
     }
 
-    fn facts(&self, file: &Inode, frees: &Frees, log: Log) -> SectorFacts {
+    fn facts(&self, file: &Inode, frees: &Frees, log: MetadataLog) -> SectorFacts {
         let block = block_of(self.sector);
         let index = file.lengths.partition_point(|length| length.op < self.op);
         let length = (index < file.lengths.len()).then(|| &file.lengths[index]);
@@ -289,7 +289,7 @@ impl Version {
         let is_freed = length.is_some_and(|length| length.freed.contains(&block));
         let change = match (self.without_write, log) {
             // btrfs writes the block that the file ends in to a new place.
-            (true, Log::File) => BlockChange::Freed,
+            (true, MetadataLog::File) => BlockChange::Freed,
             (true, _) if is_freed => BlockChange::Freed,
             _ if !file.was_mapped(block, self.op, frees) => BlockChange::Added,
             _ => BlockChange::InPlace,

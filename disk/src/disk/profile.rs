@@ -15,7 +15,7 @@ pub struct Profile {
     /// A description in one line.
     pub about: &'static str,
     pub names: NameOrder,
-    pub log: Log,
+    pub log: MetadataLog,
     pub tear: Tear,
     pub growth: Growth,
     pub fresh: FreshBlock,
@@ -35,7 +35,7 @@ impl Profile {
         name: "posix-worst",
         about: "all that POSIX permits; the default",
         names: NameOrder::Free,
-        log: Log::None,
+        log: MetadataLog::None,
         tear: Tear::Sector,
         growth: Growth::Free,
         fresh: FreshBlock::Garbage,
@@ -47,7 +47,7 @@ impl Profile {
         name: "ext4-ordered",
         about: "ext4 as it is mounted by default",
         names: NameOrder::Prefix,
-        log: Log::Whole,
+        log: MetadataLog::Whole,
         tear: Tear::Block,
         growth: Growth::InBlock,
         fresh: FreshBlock::Zeros,
@@ -94,7 +94,7 @@ impl Profile {
         name: "btrfs",
         about: "btrfs as it is mounted by default",
         names: NameOrder::Free,
-        log: Log::File,
+        log: MetadataLog::File,
         tear: Tear::Write,
         growth: Growth::WithData,
         fresh: FreshBlock::Hidden,
@@ -159,7 +159,7 @@ pub enum NameOrder {
 
 /// Which changes the filesystem's journal (its *log*) makes persist in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Log {
+pub enum MetadataLog {
     /// None: each length and sector persists by itself.
     None,
     /// Within each file, an explicit length change persists before data that is written after it.
@@ -188,7 +188,7 @@ pub enum Tear {
     Journal,
 }
 
-/// When the new length persists after a write that extends a file. For `set_len`, see [`Log`].
+/// When the new length persists after a write that extends a file. For `set_len`, see [`MetadataLog`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Growth {
     /// At any time, block by block.

@@ -12,7 +12,7 @@ use super::hash::{entry_hash, file_part};
 use super::image::block_of;
 use super::keep::OpId;
 use super::pending::{FilePending, Pending};
-use super::profile::{Log, Profile, Tear};
+use super::profile::{MetadataLog, Profile, Tear};
 use super::reach_file::{SizedFile, combined};
 use super::rules::{BlockChange, Decided, Frontier};
 use super::state::State;
@@ -72,11 +72,13 @@ impl<'a> PowerCut<'a> {
 
     fn metadata_outcomes(&self) -> Box<dyn Iterator<Item = Metadata> + '_> {
         match self.profile.log {
-            Log::None | Log::File => Box::new(self.name_subsets().map(|names| Metadata {
-                names,
-                frontier: Frontier::default(),
-            })),
-            Log::Whole => Box::new(self.frontiers().into_iter().map(|frontier| {
+            MetadataLog::None | MetadataLog::File => {
+                Box::new(self.name_subsets().map(|names| Metadata {
+                    names,
+                    frontier: Frontier::default(),
+                }))
+            }
+            MetadataLog::Whole => Box::new(self.frontiers().into_iter().map(|frontier| {
                 let names = self.pending.names.iter();
                 Metadata {
                     names: names.map(|name| frontier.keeps(name.unit.op)).collect(),
@@ -225,7 +227,7 @@ impl<'a> PowerCut<'a> {
         let possible = lengths.filter(|length| match *length {
             // The durable log ends before this length. So the length persists only if it needs no
             // entry of the log.
-            Some(index) if self.profile.log == Log::Whole && *length != last_logged => {
+            Some(index) if self.profile.log == MetadataLog::Whole && *length != last_logged => {
                 let op = pending.lengths[index].unit.op;
                 !pending.length_is_logged[index] && !metadata.frontier.loses(op)
             }
@@ -234,8 +236,8 @@ impl<'a> PowerCut<'a> {
         let sized = possible.map(|length| {
             let decided = Decided {
                 frontier: match self.profile.log {
-                    Log::File => pending.frontier_at(length),
-                    Log::None | Log::Whole => metadata.frontier,
+                    MetadataLog::File => pending.frontier_at(length),
+                    MetadataLog::None | MetadataLog::Whole => metadata.frontier,
                 },
                 length_op: length.map(|index| pending.lengths[index].unit.op),
             };

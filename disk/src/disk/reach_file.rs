@@ -21,7 +21,7 @@ use super::freed::Freed;
 use super::image::{SECTOR, SectorData, sector_part, sector_part_within, start_of};
 use super::inode::Inode;
 use super::pending::{Chain, FilePending};
-use super::profile::{Log, Profile};
+use super::profile::{MetadataLog, Profile};
 use super::rules::Decided;
 
 /// A file with one of its possible lengths. What its sectors contain is still open.
@@ -96,7 +96,7 @@ impl SizedFile<'_> {
         let Some((pending, decided)) = self.pending else {
             return Some(raised);
         };
-        if self.profile.log == Log::None {
+        if self.profile.log == MetadataLog::None {
             return Some(raised);
         }
         pending.adjust_levels(self.profile, decided, &mut raised);
@@ -111,8 +111,8 @@ impl SizedFile<'_> {
             let needs_longer = pending.growing_writes.contains(&op) && decided.length_op < Some(op);
             !needs_longer && !decided.frontier.loses(op)
         };
-        let is_possible =
-            self.profile.log != Log::File || pending.chains.iter().zip(&raised).all(fits_length);
+        let is_possible = self.profile.log != MetadataLog::File
+            || pending.chains.iter().zip(&raised).all(fits_length);
         (!is_lowered && is_possible).then_some(raised)
     }
 
@@ -175,7 +175,7 @@ impl SizedFile<'_> {
     fn hashes_at(&self, levels: &[usize], durable: u64, limit: usize) -> Option<BTreeSet<u64>> {
         let mut hashes = BTreeSet::from([durable]);
         for (chain, level) in self.chains().iter().zip(levels) {
-            let levels = if self.profile.log == Log::None {
+            let levels = if self.profile.log == MetadataLog::None {
                 0..=chain.range().len()
             } else {
                 *level..=*level
@@ -202,7 +202,7 @@ impl SizedFile<'_> {
             return Some(BTreeSet::new());
         };
         let mut found = BTreeSet::from([lowest.clone()]);
-        if self.profile.log == Log::None {
+        if self.profile.log == MetadataLog::None {
             return Some(found);
         }
         let mut to_raise = vec![lowest];

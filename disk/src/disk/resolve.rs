@@ -6,14 +6,14 @@
 //! carries it out, or `crash_predictor.rs` only computes its result.
 //!
 //! The *log* is the filesystem's journal, and the [`Frontier`] says how far it is durable. There is
-//! none, one for each file, or one for all (`Log::Whole`). With `Tear::Journal` it also holds data.
+//! none, one for each file, or one for all (`MetadataLog::Whole`). With `Tear::Journal` it also holds data.
 
 use super::fates::{Chooser, Pick, Repair};
 use super::image::{BLOCK, block_of, start_of};
 use super::keep::{OpId, Part};
 use super::names::keep_earlier;
 use super::pending::{Chain, FilePending, Pending};
-use super::profile::{Log, Profile, Tear};
+use super::profile::{MetadataLog, Profile, Tear};
 use super::rules::{BlockChange, Decided, Frontier};
 
 /// What survives. Its lists are in the order of those in the [`Pending`] that it belongs to.
@@ -63,7 +63,7 @@ impl Pending {
             Repair::KeepEarlier => keep_earlier(&self.builds_on, kept),
             Repair::LoseLater => self.lose_later(kept),
         }
-        if profile.log == Log::Whole {
+        if profile.log == MetadataLog::Whole {
             self.resolve_log(profile, repair, chooser, outcome);
         }
     }
@@ -125,11 +125,11 @@ impl Pending {
             if !outcome.has_name {
                 continue;
             }
-            if profile.log == Log::None {
+            if profile.log == MetadataLog::None {
                 file.choose_without_log(chooser, outcome);
                 continue;
             }
-            if profile.log == Log::File {
+            if profile.log == MetadataLog::File {
                 *frontier = Frontier::default();
                 file.choose_with_log(profile, frontier, chooser, outcome);
             }
@@ -214,7 +214,7 @@ impl FilePending {
     fn is_journaled(&self, profile: &Profile, version: usize) -> bool {
         match (profile.tear, self.facts[version].block) {
             (Tear::Journal, _) | (_, BlockChange::Added | BlockChange::Freed) => true,
-            (_, BlockChange::InPlace) => profile.log == Log::File,
+            (_, BlockChange::InPlace) => profile.log == MetadataLog::File,
         }
     }
 
@@ -253,7 +253,7 @@ impl FilePending {
     /// Turns the choice for the file into a possible one.
     fn apply_rules(&self, profile: &Profile, mut frontier: Frontier, outcome: &mut FileOutcome) {
         let mut length = outcome.length;
-        if profile.log == Log::File {
+        if profile.log == MetadataLog::File {
             // A write that made the file longer persists only together with its length.
             for (pick, chain) in outcome.picks.iter().zip(&self.chains) {
                 if let Some(Pick::Version(index)) = pick {
@@ -265,7 +265,7 @@ impl FilePending {
         }
         length = length.max(self.last_logged_length(profile, frontier));
         let length_op = length.map(|index| self.lengths[index].unit.op);
-        if profile.log == Log::File {
+        if profile.log == MetadataLog::File {
             frontier.last_kept = frontier.last_kept.max(length_op);
         }
         let decided = Decided {

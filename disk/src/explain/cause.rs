@@ -8,7 +8,7 @@
 
 use std::io;
 
-use super::States;
+use super::Strategy;
 use super::crash::Effect;
 use super::places::{Need, syncs};
 use super::search::{Failure, Search};
@@ -71,7 +71,7 @@ pub(super) struct Trial<'t, 'a> {
     pub timeline: &'t Timeline<'a>,
     /// The needs of the causes that are already known. Their syncs are in place.
     pub known: &'t [Need],
-    pub states: States,
+    pub states: Strategy,
 }
 
 impl<'a> Search<'a> {
@@ -82,7 +82,7 @@ impl<'a> Search<'a> {
         found: Failure,
         timelines: &Timelines<'a>,
         known: &[Need],
-        states: States,
+        states: Strategy,
     ) -> io::Result<Cause> {
         self.progress.explaining = true;
         let smallest = self.smallest(&found, timelines, &syncs(known))?;

@@ -15,7 +15,7 @@ use super::file_changes::FileChanges;
 use super::finding::{Finding, Loss};
 use super::teller::Teller;
 use super::text::Report;
-use super::timeline::{Moment, Syncs, Timeline};
+use super::timeline::{ReplayedDisk, Syncs, Timeline};
 use crate::disk::{Part, Profile, SimFs};
 use crate::recording::{Op, Recording, named, short};
 
@@ -113,7 +113,7 @@ impl<'a> ShownEvent<'a> {
 }
 
 /// The disk right before each crash. The key: (profile name, number of events before the crash).
-type Moments = BTreeMap<(&'static str, usize), Moment>;
+type Moments = BTreeMap<(&'static str, usize), ReplayedDisk>;
 
 fn moments(recording: &Recording, findings: &[Finding]) -> io::Result<Moments> {
     let mut wanted: BTreeMap<&str, (Profile, BTreeSet<usize>)> = BTreeMap::new();
@@ -139,7 +139,7 @@ fn moments(recording: &Recording, findings: &[Finding]) -> io::Result<Moments> {
 struct Scene<'a> {
     crash: Crash,
     /// The disk right before the crash.
-    moment: &'a Moment,
+    moment: &'a ReplayedDisk,
     /// The disk after the crash.
     after: SimFs,
 }
@@ -213,7 +213,7 @@ fn finding(teller: &Teller<'_>, found: &Finding, scene: &Scene<'_>) -> Value {
 
 /// The *fate* of each event that was not durable at the crash: kept, lost, or kept in part.
 /// Consecutive events with the same fate share a row: (first event, last event, fate).
-fn fates(crash: &Crash, moment: &Moment) -> Vec<(usize, usize, &'static str)> {
+fn fates(crash: &Crash, moment: &ReplayedDisk) -> Vec<(usize, usize, &'static str)> {
     let mut events: BTreeMap<usize, Vec<(Part, bool)>> = BTreeMap::new();
     for effect in moment.pending() {
         let (event, part) = effect;

@@ -158,14 +158,14 @@ pub struct Proof {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pass {
     pub profile: Profile,
-    pub states: States,
+    pub states: Strategy,
     /// The number of events that were searched.
     pub events: usize,
 }
 
 /// Which states are tried at each crash point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum States {
+pub enum Strategy {
     /// Everything persists, as after a kill of the process.
     Whole,
     /// The likely losses right after something was promised. If time is short, most bugs are found

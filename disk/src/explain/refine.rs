@@ -13,8 +13,8 @@ use super::cause::Cause;
 use super::places::{Need, syncs};
 use super::run::Run;
 use super::search::{Failure, Moments, Search};
-use super::timeline::Moment;
-use super::{Pass, States};
+use super::timeline::ReplayedDisk;
+use super::{Pass, Strategy};
 use crate::disk::Profile;
 use crate::recording::{Scope, Step};
 
@@ -27,7 +27,7 @@ const NEEDS_MAX: usize = 64;
 
 impl Run<'_> {
     /// Drops the needs of a cause if the syncs for the other causes are enough.
-    pub fn drop_superfluous(&mut self, states: States) -> io::Result<()> {
+    pub fn drop_superfluous(&mut self, states: Strategy) -> io::Result<()> {
         for index in 0..self.causes.len() {
             let others = self.causes.iter().enumerate();
             let others = others.filter(|(other, cause)| {
@@ -72,7 +72,7 @@ impl Run<'_> {
                 self.causes[index].needs.remove(next);
                 let other_syncs = syncs(&self.needs());
                 let moments = (need.after + 1).max(first)..need.before + HARM_EVENTS_MAX;
-                let result = self.walk(&other_syncs, moments, States::Likely)?;
+                let result = self.walk(&other_syncs, moments, Strategy::Likely)?;
                 let is_harmless = result.failure.is_none() && !result.is_stopped;
                 if is_harmless && !is_explained {
                     continue;
@@ -142,7 +142,7 @@ impl Run<'_> {
         let mut with = syncs(others.flat_map(|(_, cause)| &cause.needs));
         with.extend(tried.iter().map(|need| (need.before, need.scope.clone())));
         with.extend(syncs(untried));
-        for states in [States::Likely, States::Pairs] {
+        for states in [Strategy::Likely, Strategy::Pairs] {
             let result = self
                 .search
                 .walk(timeline, &with, start..end, states, None)?;
@@ -164,7 +164,12 @@ impl Run<'_> {
 impl Search<'_> {
     /// Whether the failure shows that a sync of this cause comes too late. If so, returns the event
     /// before which it must come.
-    fn too_late(&mut self, moment: &Moment, mut failure: Failure, cause: &Cause) -> Option<usize> {
+    fn too_late(
+        &mut self,
+        moment: &ReplayedDisk,
+        mut failure: Failure,
+        cause: &Cause,
+    ) -> Option<usize> {
         self.shrink(moment, &mut failure);
         let fatal = failure.crash.at.checked_sub(1)?;
         let lost = failure.crash.lost.iter().filter(|effect| effect.0 != fatal);

@@ -14,7 +14,7 @@ use super::cause::{Cause, Reason};
 use super::places::{Need, syncs};
 use super::search::{Failure, Moments, Search, WalkResult};
 use super::timeline::{Syncs, Timeline, Timelines};
-use super::{CrashChecker, Explained, Options, Pass, Proof, States};
+use super::{CrashChecker, Explained, Options, Pass, Proof, Strategy};
 use crate::disk::Profile;
 use crate::recording::Recording;
 
@@ -50,7 +50,7 @@ pub fn explain(
         flaky: None,
     };
     let all = recording.events.len();
-    let level = States::Level(options.level);
+    let level = Strategy::Level(options.level);
     let mut complete = run.all_passes()?;
     let is_level_finished = run
         .passes
@@ -58,21 +58,21 @@ pub fn explain(
         .any(|pass| (pass.states, pass.events) == (level, all));
     let mut proof = None;
     if complete {
-        proof = run.prove(&[States::Likely, level])?;
+        proof = run.prove(&[Strategy::Likely, level])?;
         complete = proof.is_some() || run.needs().is_empty();
     }
     if is_level_finished && options.then_posix && options.profile != Profile::POSIX_WORST {
         // Search the unordered disk too, for syncs that only other filesystems would need.
         let chosen = std::mem::replace(&mut run.timelines.chosen, run.timelines.unordered.clone());
-        run.pass(States::Likely, all)?;
+        run.pass(Strategy::Likely, all)?;
         run.retry_on(&chosen)?;
         run.timelines.chosen = chosen;
     }
     if complete {
         let causes = run.causes.len();
-        run.pass(States::Pairs, all)?;
+        run.pass(Strategy::Pairs, all)?;
         if run.causes.len() > causes {
-            proof = run.prove(&[States::Likely, level, States::Pairs])?;
+            proof = run.prove(&[Strategy::Likely, level, Strategy::Pairs])?;
             complete = proof.is_some() || run.needs().is_empty();
         }
     }
@@ -124,14 +124,14 @@ impl Run<'_> {
 
     /// Runs all passes on one profile. Returns whether nothing was left out.
     fn all_passes(&mut self) -> io::Result<bool> {
-        let level = States::Level(self.search.options.level);
+        let level = Strategy::Level(self.search.options.level);
         let all = self.search.recording.events.len();
         let first = self.search.options.safe_events;
         let mut more = FIRST_EVENTS;
         loop {
             let events = (first + more).min(all);
             let mut all_complete = true;
-            for states in [States::Whole, States::Promised, States::Likely, level] {
+            for states in [Strategy::Whole, Strategy::Promised, Strategy::Likely, level] {
                 match self.pass(states, events)? {
                     PassResult::Finished { complete } => all_complete &= complete,
                     PassResult::Stopped => return Ok(false),
@@ -145,7 +145,7 @@ impl Run<'_> {
     }
 
     /// Runs one pass over the first `events` events, and records in `passes` how far it got.
-    fn pass(&mut self, states: States, events: usize) -> io::Result<PassResult> {
+    fn pass(&mut self, states: Strategy, events: usize) -> io::Result<PassResult> {
         self.search.progress.pass += 1;
         let (result, events) = self.search_pass(states, events)?;
         let profile = self.timelines.chosen.profile;
@@ -166,14 +166,14 @@ impl Run<'_> {
         &mut self,
         syncs: &Syncs,
         moments: impl Into<Moments>,
-        states: States,
+        states: Strategy,
     ) -> io::Result<WalkResult> {
         let timeline = &self.timelines.chosen;
         self.search.walk(timeline, syncs, moments, states, None)
     }
 
     /// Finds and explains one failure after another. Also returns how many events were searched.
-    fn search_pass(&mut self, states: States, events: usize) -> io::Result<(PassResult, usize)> {
+    fn search_pass(&mut self, states: Strategy, events: usize) -> io::Result<(PassResult, usize)> {
         let end = events + 1;
         let first = self.search.options.safe_events;
         let mut from = first;
@@ -195,10 +195,10 @@ impl Run<'_> {
             };
             from = failure.crash.at;
             let mut states = states;
-            if states == States::Promised {
+            if states == Strategy::Promised {
                 // This pass has skipped the moments between the last two promises. The loss may
                 // already do harm at one of them.
-                states = States::Likely;
+                states = Strategy::Likely;
                 let mut before = self.search.recording.events[..from.saturating_sub(1)].iter();
                 let promise = before.rposition(|event| event.op.is_print());
                 let skipped = promise.map_or(first, |event| event + 1).max(first)..from;
@@ -283,13 +283,13 @@ impl Run<'_> {
 
     /// Repeats the whole search with all syncs in place. `None`: no sync is missing, or not all
     /// states could be tried.
-    fn prove(&mut self, all_states: &[States]) -> io::Result<Option<Proof>> {
+    fn prove(&mut self, all_states: &[Strategy]) -> io::Result<Option<Proof>> {
         if self.needs().is_empty() {
             return Ok(None);
         }
         let events = self.search.recording.events.len();
         if events <= PRUNE_EVENTS_MAX {
-            self.drop_superfluous(States::Level(self.search.options.level))?;
+            self.drop_superfluous(Strategy::Level(self.search.options.level))?;
             self.drop_harmless()?;
         }
         loop {

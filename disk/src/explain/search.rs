@@ -14,8 +14,8 @@ use std::sync::Arc;
 use super::crash::{Crash, Effect};
 use super::excused::{Excused, KillWindow, StateKey, kind_of};
 use super::states::{Pending, SinceLast, choices};
-use super::timeline::{Moment, Syncs, Timeline};
-use super::{CrashChecker, Options, Progress, States};
+use super::timeline::{ReplayedDisk, Syncs, Timeline};
+use super::{CrashChecker, Options, Progress, Strategy};
 use crate::disk::{Fates, Keep, SimFs};
 use crate::parallel;
 use crate::recording::{Event, Outline, Recording};
@@ -104,7 +104,7 @@ impl<'a> Search<'a> {
         timeline: &Timeline<'a>,
         syncs: &Syncs,
         moments: impl Into<Moments>,
-        states: States,
+        states: Strategy,
         like: Option<&str>,
     ) -> io::Result<WalkResult> {
         let Moments { range, shard } = moments.into();
@@ -139,7 +139,7 @@ impl<'a> Search<'a> {
             if !std::mem::take(&mut is_after_kill_window) && !shard.has(moment.at) {
                 return ControlFlow::Continue(());
             }
-            if states == States::Promised && !since_last.has_promise {
+            if states == Strategy::Promised && !since_last.has_promise {
                 return ControlFlow::Continue(());
             }
             let states = (states, since_last);
@@ -224,9 +224,9 @@ impl<'a> Search<'a> {
     fn queue(
         &mut self,
         timeline: &Timeline<'_>,
-        moment: &Moment,
+        moment: &ReplayedDisk,
         promised: usize,
-        (states, since_last): (States, SinceLast),
+        (states, since_last): (Strategy, SinceLast),
         seen: &mut BTreeSet<StateKey>,
         queue: &mut Vec<Candidate>,
     ) -> bool {
@@ -335,13 +335,18 @@ impl<'a> Search<'a> {
     }
 
     /// The checker's message if this crash fails in the same way as a known failure.
-    pub fn fails_like(&mut self, moment: &Moment, crash: &Crash, like: &Failure) -> Option<String> {
+    pub fn fails_like(
+        &mut self,
+        moment: &ReplayedDisk,
+        crash: &Crash,
+        like: &Failure,
+    ) -> Option<String> {
         let message = self.check_crash(moment, crash)?;
         self.are_alike(&message, &like.message).then_some(message)
     }
 
     /// The checker's message if this crash fails.
-    fn check_crash(&mut self, moment: &Moment, crash: &Crash) -> Option<String> {
+    fn check_crash(&mut self, moment: &ReplayedDisk, crash: &Crash) -> Option<String> {
         let (keep, image) = moment.predict(crash);
         let promised = self.checker.promise(moment.at, moment.promised);
         let key = (image, promised);
@@ -357,7 +362,7 @@ impl<'a> Search<'a> {
     }
 
     /// Like `check_crash`, but bypasses the cached results.
-    pub fn check_crash_again(&mut self, moment: &Moment, crash: &Crash) -> Option<String> {
+    pub fn check_crash_again(&mut self, moment: &ReplayedDisk, crash: &Crash) -> Option<String> {
         self.progress.checks += 1;
         let promised = self.checker.promise(moment.at, moment.promised);
         let disk = moment.crashed(crash);

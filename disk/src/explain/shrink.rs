@@ -2,7 +2,7 @@
 //! first moment of the recording at which it does.
 //!
 //! The *loss* of a crash is the effects that did not persist. An *effect* is a part of what an
-//! event did to the disk: a name, a length, or one sector. A `Moment` is the disk after some number
+//! event did to the disk: a name, a length, or one sector. A `ReplayedDisk` is the disk after some number
 //! of events. `cause.rs` calls `smallest` before it looks for the missing sync.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use std::io;
 
 use super::crash::{Crash, Effect};
 use super::search::{Failure, Search};
-use super::timeline::{Moment, Syncs, Timeline, Timelines};
+use super::timeline::{ReplayedDisk, Syncs, Timeline, Timelines};
 use crate::disk::Class;
 
 /// How many copies of the disk are kept at a time during the search for the first moment.
@@ -45,7 +45,7 @@ impl<'a> Search<'a> {
     }
 
     /// Removes from the loss the effects that are not needed for the check to fail.
-    pub fn shrink(&mut self, moment: &Moment, failure: &mut Failure) {
+    pub fn shrink(&mut self, moment: &ReplayedDisk, failure: &mut Failure) {
         if !failure.crash.garbage.is_empty() && self.checker.go_on(&self.progress) {
             let mut without = failure.crash.clone();
             without.garbage.clear();
@@ -73,7 +73,7 @@ impl<'a> Search<'a> {
     /// Takes these effects out of the loss if the failure stays the same.
     fn try_to_keep(
         &mut self,
-        moment: &Moment,
+        moment: &ReplayedDisk,
         failure: &mut Failure,
         is_kept: impl Fn(Effect) -> bool,
     ) {
@@ -85,7 +85,12 @@ impl<'a> Search<'a> {
     }
 
     /// Replaces the failure's crash by `crash` if that fails in the same way. Returns whether so.
-    fn take_if_alike(&mut self, moment: &Moment, failure: &mut Failure, crash: Crash) -> bool {
+    fn take_if_alike(
+        &mut self,
+        moment: &ReplayedDisk,
+        failure: &mut Failure,
+        crash: Crash,
+    ) -> bool {
         let Some(message) = self.fails_like(moment, &crash, failure) else {
             return false;
         };

@@ -2,11 +2,11 @@
 //!
 //! A *unit* is the smallest thing that a power cut keeps or loses: a name, a length, or one sector.
 //! It is *pending* until it is synced. A *choice* has one `bool` for each pending unit, `true` if
-//! it persists. There are too many choices to try all, so each kind of [`States`] selects some.
+//! it persists. There are too many choices to try all, so each kind of [`Strategy`] selects some.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::States;
+use super::Strategy;
 use super::crash::Effect;
 use crate::disk::{Class, Part, Unit};
 use crate::explore::choices_of;
@@ -15,10 +15,10 @@ use crate::recording::FileId;
 /// If more events are pending than this, only the latest are tried as likely losses.
 const LIKELY_MAX: usize = 200;
 /// A group is the name, the data or the length that one event has changed. If more groups than this
-/// are pending, `States::Level` keeps or loses the oldest ones together: some programs leave
+/// are pending, `Strategy::Level` keeps or loses the oldest ones together: some programs leave
 /// hundreds of writes unsynced, and trying all pairs of them would take too long.
 const GROUPS_MAX: usize = 24;
-/// The most choices of `States::Level` at one crash point. A long write can tear in many places.
+/// The most choices of `Strategy::Level` at one crash point. A long write can tear in many places.
 const CHOICES_MAX: usize = 20_000;
 /// Two losses at once are tried among at most this many events, the latest ones.
 const PAIRS_MAX: usize = 8;
@@ -32,7 +32,7 @@ pub(super) struct Pending {
     pub effects: Vec<Effect>,
     /// The file whose content the unit belongs to.
     pub files: Vec<Option<FileId>>,
-    /// Whether a later unit replaces this one. If so, `States::Level` never keeps it.
+    /// Whether a later unit replaces this one. If so, `Strategy::Level` never keeps it.
     pub superseded: Vec<bool>,
 }
 
@@ -48,14 +48,14 @@ pub(super) struct SinceLast {
 /// Returns `(choices, is_complete)`. The list is incomplete if it was cut off at `CHOICES_MAX`.
 pub(super) fn choices(
     pending: &Pending,
-    states: States,
+    states: Strategy,
     since_last: SinceLast,
 ) -> (Vec<Vec<bool>>, bool) {
     match states {
-        States::Whole => (vec![all_kept(&pending.units)], true),
-        States::Promised | States::Likely => (likely(pending, since_last), true),
-        States::Pairs => (pairs(pending, since_last), true),
-        States::Level(level) => {
+        Strategy::Whole => (vec![all_kept(&pending.units)], true),
+        Strategy::Promised | Strategy::Likely => (likely(pending, since_last), true),
+        Strategy::Pairs => (pairs(pending, since_last), true),
+        Strategy::Level(level) => {
             let superseded = &pending.superseded;
             let current = pending.units.iter().zip(superseded);
             let current = current.filter(|(_, superseded)| !**superseded);

@@ -33,7 +33,7 @@ pub(super) struct Timelines<'a> {
 }
 
 /// The disk after the first `at` events were played. Only a [`WriteBack`] changes their order.
-pub(super) struct Moment {
+pub(super) struct ReplayedDisk {
     pub at: usize,
     /// The number of lines that had been printed.
     pub promised: usize,
@@ -65,12 +65,12 @@ impl<'a> Timeline<'a> {
         &self,
         syncs: &Syncs,
         range: Range<usize>,
-        mut visit: impl FnMut(&Moment) -> ControlFlow<()>,
+        mut visit: impl FnMut(&ReplayedDisk) -> ControlFlow<()>,
     ) -> io::Result<()> {
         let disk = self.start.fork();
         let mut player = Player::new(self.recording, &disk)?;
         disk.record_ops(true);
-        let mut moment = Moment {
+        let mut moment = ReplayedDisk {
             at: 0,
             promised: 0,
             disk,
@@ -121,7 +121,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The moments after these numbers of events, in ascending order. Skips those past the end.
-    pub fn moments(&self, syncs: &Syncs, moments: &[usize]) -> io::Result<Vec<Moment>> {
+    pub fn moments(&self, syncs: &Syncs, moments: &[usize]) -> io::Result<Vec<ReplayedDisk>> {
         let mut wanted = moments.iter().peekable();
         let mut found = Vec::new();
         let end = moments.last().map_or(0, |last| last + 1);
@@ -135,7 +135,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The disk after this many events.
-    pub fn moment(&self, syncs: &Syncs, at: usize) -> io::Result<Moment> {
+    pub fn moment(&self, syncs: &Syncs, at: usize) -> io::Result<ReplayedDisk> {
         self.moments(syncs, &[at])?.pop().ok_or_else(|| {
             let what = format!("no event {at}, it has {}", self.recording.events.len());
             io::Error::new(io::ErrorKind::InvalidInput, what)
@@ -165,10 +165,10 @@ impl CrashState {
     }
 }
 
-impl Moment {
+impl ReplayedDisk {
     /// A copy that later events do not change.
-    fn fork(&self) -> Moment {
-        Moment {
+    fn fork(&self) -> ReplayedDisk {
+        ReplayedDisk {
             disk: self.disk.fork(),
             origins: self.origins.clone(),
             ..*self

@@ -43,11 +43,11 @@ pub(crate) fn wait_at_most<'a, T>(
 
 /// A deadline. Each time it is asked for the time left, chance decides whether it has passed.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Moment;
+pub(crate) struct Deadline;
 
-impl Moment {
+impl Deadline {
     pub fn after(_: Duration) -> Self {
-        Moment
+        Deadline
     }
 
     pub fn left(self) -> Duration {

@@ -147,7 +147,7 @@ impl Log {
     /// after the snapshot.
     fn begin_after(&mut self, snapshot: &SnapshotMeta, notes: &mut Notes) {
         let last = self.end.index.prev();
-        if last >= snapshot.last_index || !rule!(LogsBeginBehindTheSnapshot) {
+        if last >= snapshot.last_index || !rule!(LogsBeginAfterTheSnapshot) {
             return;
         }
         let covered = self.live.drain(..).map(|s| s.header.file_name());

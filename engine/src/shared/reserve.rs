@@ -123,7 +123,7 @@ pub(crate) async fn hold_before(shared: &Shared, base: Index) -> Result<()> {
         let state = shared.state();
         let follows_snapshot = base.prev() <= state.snapshot_end().0;
         if state.active.is_none() && follows_snapshot {
-            sometimes!(BegunBehindSnapshot, !state.reserve.is_whole());
+            sometimes!(BegunAfterSnapshot, !state.reserve.is_whole());
             return Ok(());
         }
     }

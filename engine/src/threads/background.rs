@@ -9,7 +9,7 @@ use super::write_group::offer_writer;
 use crate::error::Result;
 use crate::job::Step;
 use crate::store::{Preallocator, Store};
-use crate::sync::{Moment, wait_at_most};
+use crate::sync::{Deadline, wait_at_most};
 
 /// The first retry delay of a stalled task, as on a full disk. It doubles with each further stall.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
@@ -66,7 +66,7 @@ fn wait_for_work(shared: &Shared, backoffs: [&Backoff; 3]) -> bool {
             return true;
         }
         let ends = backoffs.iter().filter_map(|backoff| backoff.ends);
-        state = match ends.map(Moment::left).min() {
+        state = match ends.map(Deadline::left).min() {
             Some(Duration::ZERO) => return true,
             Some(left) => wait_at_most(&shared.background_has_work, &shared.state, state, left),
             None => wait(&shared.background_has_work, state),
@@ -76,7 +76,7 @@ fn wait_for_work(shared: &Shared, backoffs: [&Backoff; 3]) -> bool {
 
 /// When a stalled task is tried again. The other tasks continue meanwhile.
 struct Backoff {
-    ends: Option<Moment>,
+    ends: Option<Deadline>,
     next: Duration,
 }
 
@@ -98,7 +98,7 @@ impl Backoff {
         self.ends = None;
         let step = step()?;
         if step == Step::Stalled {
-            self.ends = Some(Moment::after(self.next));
+            self.ends = Some(Deadline::after(self.next));
             self.next = (2 * self.next).min(BACKOFF_MAX);
         }
         Ok(step == Step::Ran)

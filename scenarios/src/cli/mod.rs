@@ -9,7 +9,7 @@ mod simulation;
 mod tools;
 
 pub use programs::*;
-pub use shell::{again, called, name, option, quoted, replay_command, shell_word};
+pub use shell::{command_line, name, option, program_name, quoted, replay_command, shell_word};
 pub use simulation::*;
 pub use tools::*;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use afterimage_sim::run::is_known;
 
 /// How this program was started, for the commands that it prints.
-pub fn called() -> String {
+pub fn program_name() -> String {
     match std::env::var_os("CARGO") {
         Some(_) => alias().to_owned(),
         None => std::env::args()
@@ -17,7 +17,7 @@ pub fn called() -> String {
 
 /// `called` without its directory: for the help, and for commands to run on another machine.
 pub fn name() -> String {
-    let called = called();
+    let called = program_name();
     match Path::new(&called).file_name() {
         Some(name) => name.to_string_lossy().into_owned(),
         None => called,
@@ -25,10 +25,10 @@ pub fn name() -> String {
 }
 
 /// The command line of this process, quoted for a shell.
-pub fn again() -> String {
+pub fn command_line() -> String {
     let words = std::env::args_os().skip(1);
     let words = words.map(|word| shell_word(&word.to_string_lossy()));
-    std::iter::once(called())
+    std::iter::once(program_name())
         .chain(words)
         .collect::<Vec<_>>()
         .join(" ")
@@ -47,7 +47,11 @@ fn alias() -> &'static str {
 /// The command that replays a seed file.
 pub fn replay_command(file: &Path, mutant: Option<&str>) -> String {
     let file = quoted(&file.to_string_lossy());
-    format!("{} replay {file}{}", called(), option("mutant", mutant))
+    format!(
+        "{} replay {file}{}",
+        program_name(),
+        option("mutant", mutant)
+    )
 }
 
 /// ` --name value`, or nothing without a value.

@@ -16,7 +16,7 @@ use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::verdict::Verdict;
 
-use self::report::{Explored, Violation, print_total, status};
+use self::report::{Violation, WorkloadReport, print_total, status};
 use crate::causes::Cause;
 use crate::cli::{self, ExploreArgs};
 use crate::clock::Stopwatch;
@@ -49,7 +49,7 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
         .collect();
     let width = chosen.iter().map(|s| s.name.len()).max().unwrap_or(0);
 
-    let mut report: Vec<Explored> = Vec::new();
+    let mut report: Vec<WorkloadReport> = Vec::new();
     let mut progress = Progress::new("recoveries", None);
     let clock = Stopwatch::start();
     for scenario in chosen {
@@ -90,7 +90,7 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
                 replayed: found.replayed.to_string(),
             })
         });
-        let mut entry = Explored {
+        let mut entry = WorkloadReport {
             scenario: scenario.name.to_owned(),
             profile: profile.name.to_owned(),
             mutant: mutant.map(|mutant| mutant.name.to_owned()),

@@ -19,7 +19,7 @@ use crate::status::Status;
 
 /// The result for one workload. `explore --json` writes a list of these; field names are stable.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Explored {
+pub struct WorkloadReport {
     pub scenario: String,
     pub profile: String,
     pub mutant: Option<String>,
@@ -52,7 +52,7 @@ pub struct Violation {
     pub replayed: String,
 }
 
-impl Explored {
+impl WorkloadReport {
     /// Prints the result in one line, and then the first violation of each kind.
     pub fn print(&self, out: &mut Out, width: usize) -> Result<(), Error> {
         let verdict = match (self.violations.len(), self.complete) {
@@ -88,14 +88,14 @@ impl Explored {
     }
 
     /// Whether both reports have the same parameters, so that they can be merged.
-    pub fn is_like(&self, other: &Explored) -> bool {
+    pub fn is_like(&self, other: &WorkloadReport) -> bool {
         (&self.scenario, &self.profile, &self.mutant)
             == (&other.scenario, &other.profile, &other.mutant)
             && (self.level, self.depth) == (other.level, other.depth)
     }
 
     /// Adds what another shard found.
-    pub fn add(&mut self, other: Explored) {
+    pub fn add(&mut self, other: WorkloadReport) {
         self.crash_points += other.crash_points;
         self.states += other.states;
         self.distinct_images += other.distinct_images;
@@ -133,13 +133,13 @@ impl Violation {
 }
 
 /// The exit status. Only violations count: an incomplete search is not a failure.
-pub fn status(report: &[Explored]) -> Status {
+pub fn status(report: &[WorkloadReport]) -> Status {
     Status::broken_if(report.iter().any(|entry| !entry.violations.is_empty()))
 }
 
 /// Prints the last line: the totals over all workloads.
-pub fn print_total(out: &mut Out, all: &[Explored], wall: Duration) -> Result<(), Error> {
-    let sum = |count: fn(&Explored) -> u64| all.iter().map(count).sum::<u64>();
+pub fn print_total(out: &mut Out, all: &[WorkloadReport], wall: Duration) -> Result<(), Error> {
+    let sum = |count: fn(&WorkloadReport) -> u64| all.iter().map(count).sum::<u64>();
     writeln!(
         out,
         "{}: {} at {}, {} images, {} recoveries, {} in {}",

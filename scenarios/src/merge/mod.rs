@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::campaign::report::CampaignReport;
 use crate::cli::MergeArgs;
 use crate::error::Error;
-use crate::explore::report::Explored;
+use crate::explore::report::WorkloadReport;
 use crate::json;
 use crate::out::Out;
 use crate::program::json::Test;
@@ -31,7 +31,7 @@ pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
     let first = reports.first().expect("the parser asks for a file");
     // The JSON's shape shows its source: a search of the engine or of a program, or a campaign.
     if first.is_array() {
-        merge_as::<Vec<Explored>>(args, reports)
+        merge_as::<Vec<WorkloadReport>>(args, reports)
     } else if first.get("checks").is_some() {
         merge_as::<Test>(args, reports)
     } else {

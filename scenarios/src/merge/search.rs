@@ -1,4 +1,4 @@
-//! `afterimage merge` for crash searches: of the engine's workloads (`Explored`), or of a recorded
+//! `afterimage merge` for crash searches: of the engine's workloads (`WorkloadReport`), or of a recorded
 //! program (`Test`). A *shard* is one machine's part of a search. `mod.rs` rejects reports that
 //! have a `difference`, sums the rest with `add`, and prints the total with `conclude`.
 
@@ -12,12 +12,12 @@ use afterimage_recorder::{set_aside, sound_headline};
 use super::{ANOTHER_SEARCH, Report, Shards};
 use crate::causes::Cause;
 use crate::error::Error;
-use crate::explore::report::{Explored, print_total, status};
+use crate::explore::report::{WorkloadReport, print_total, status};
 use crate::out::Out;
 use crate::program::json::Test;
 use crate::status::Status;
 
-impl Report for Vec<Explored> {
+impl Report for Vec<WorkloadReport> {
     fn shard(&self) -> Option<Shard> {
         let shards = self.iter().map(|entry| entry.shard);
         // `None` unless all workloads name the same shard.
@@ -25,7 +25,7 @@ impl Report for Vec<Explored> {
     }
 
     fn difference(&self, other: &Self) -> Option<&'static str> {
-        let conflicts = |entry: &Explored| {
+        let conflicts = |entry: &WorkloadReport| {
             let mut known = self.iter().filter(|known| known.scenario == entry.scenario);
             known.any(|known| !known.is_like(entry))
         };
@@ -35,11 +35,11 @@ impl Report for Vec<Explored> {
     fn add(&mut self, other: Self) {
         // A shard that was stopped may lack a workload that it had not begun.
         for entry in self.iter_mut() {
-            let same_scenario = |other: &Explored| other.scenario == entry.scenario;
+            let same_scenario = |other: &WorkloadReport| other.scenario == entry.scenario;
             entry.complete &= other.iter().any(same_scenario);
         }
         for mut entry in other {
-            let same_scenario = |known: &&mut Explored| known.scenario == entry.scenario;
+            let same_scenario = |known: &&mut WorkloadReport| known.scenario == entry.scenario;
             if let Some(known) = self.iter_mut().find(same_scenario) {
                 known.add(entry);
             } else {
@@ -111,7 +111,7 @@ impl Report for Test {
         if self.set_aside > 0 {
             writeln!(out, "{}", set_aside(self.set_aside))?;
         }
-        let command = crate::cli::called();
+        let command = crate::cli::program_name();
         if !self.causes.is_empty() || !self.posix_only.is_empty() {
             writeln!(out, "The files after one of these crashes:")?;
             writeln!(out, "  {command} replay RECORDING --crash ID --into DIR")?;

@@ -220,7 +220,7 @@ fn search_and_report(
         commands.replay_recovery = Some(replay);
     }
     if let (Some(page), Some(path)) = (outputs.page, &args.html) {
-        commands.again = cli::again();
+        commands.again = cli::command_line();
         page.write(page::of_program(&report, &commands)?.as_bytes())?;
         writeln!(outputs.out, "All of it on one page:\n  {}", path.display())?;
     }
@@ -239,7 +239,7 @@ fn search_and_report(
 /// The start of the `replay` command for a recording. `replay_line` adds `--crash` and `--into`.
 fn replay_command(file: &Path) -> String {
     let file = cli::quoted(&file.to_string_lossy());
-    format!("{} replay {file}", cli::called())
+    format!("{} replay {file}", cli::program_name())
 }
 
 fn replay_line(out: &mut Out, what: &str, replay: &str, crash: &Crash) -> Result<(), Error> {

@@ -155,7 +155,7 @@ fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
     };
     let mutant = cli::option("mutant", args.planted.mutant.map(|mutant| mutant.name));
     let profile = cli::option("profile", args.profile);
-    format!("{} replay {what}{mutant}{profile}", cli::called())
+    format!("{} replay {what}{mutant}{profile}", cli::program_name())
 }
 
 /// Writes all events of the run, in the forms that were asked for.

@@ -81,7 +81,7 @@ pub struct Failure {
     pub plan: Plan,
     /// The trace of the smallest plan, or the first difference between two runs.
     pub trace: String,
-    /// A guess at the bug, given if the plan passes once one difficulty is removed (`Mercy`).
+    /// A guess at the bug, given if the plan passes once one difficulty is removed (`Safeguard`).
     pub hint: Option<&'static str>,
 }
 

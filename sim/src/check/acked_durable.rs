@@ -3,7 +3,7 @@
 
 use afterimage_engine::{Event, Index, NodeId, SnapshotMeta};
 
-use super::{Checked, Checker, DiskDamage, Model, Seen, StoreModel, broken};
+use super::{CheckResult, Checker, ClusterModel, DiskDamage, StoreModel, ViolationDetail, broken};
 use crate::trace::{Contents, TraceEvent};
 
 /// A store acknowledges an entry with its `Durable` event. From then on the entry must exist, until
@@ -13,7 +13,7 @@ use crate::trace::{Contents, TraceEvent};
 pub struct AckedDurable;
 
 impl Checker for AckedDurable {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         match what {
             // Damaged disks are left to the rule `corruption-reported`.
@@ -33,14 +33,14 @@ impl Checker for AckedDurable {
 }
 
 /// Checks that `contents` has everything that `store` acknowledged.
-pub(super) fn check(store: &StoreModel, contents: &Contents) -> Checked {
+pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
     check_hard_state(store, contents)?;
     check_log(store, contents, store.durable_index())
 }
 
 /// Checks that the snapshot is there, and every acknowledged entry after it, up to the index
 /// `upto`.
-pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) -> Checked {
+pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) -> CheckResult {
     check_snapshot(store, contents)?;
     // Installing a leader's snapshot may discard the whole log, leaving no entry to check.
     if store.discarded_by(contents) {
@@ -67,14 +67,14 @@ pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) ->
                     .as_ref()
                     .map_or_else(String::new, |why| format!(" ({why})")),
             );
-            return Err(Seen::of(&expected, what));
+            return Err(ViolationDetail::of(&expected, what));
         }
         needed = needed.next();
     }
     Ok(())
 }
 
-pub(super) fn check_hard_state(store: &StoreModel, contents: &Contents) -> Checked {
+pub(super) fn check_hard_state(store: &StoreModel, contents: &Contents) -> CheckResult {
     let (acked, found) = (store.hard_state(), contents.hard_state);
     if found.term < acked.term {
         return broken(format!(
@@ -88,7 +88,7 @@ pub(super) fn check_hard_state(store: &StoreModel, contents: &Contents) -> Check
     Ok(())
 }
 
-fn check_snapshot(store: &StoreModel, contents: &Contents) -> Checked {
+fn check_snapshot(store: &StoreModel, contents: &Contents) -> CheckResult {
     let Some(acked) = store.snapshot() else {
         return Ok(());
     };
@@ -113,7 +113,7 @@ fn check_snapshot(store: &StoreModel, contents: &Contents) -> Checked {
 
 /// A recovered snapshot that was never acknowledged may stand in for acknowledged entries only if
 /// its last entry matches the log.
-fn check_snapshot_matches_log(store: &StoreModel, contents: &Contents) -> Checked {
+fn check_snapshot_matches_log(store: &StoreModel, contents: &Contents) -> CheckResult {
     let Some((last_index, last_term, _)) = contents.snapshot else {
         return Ok(());
     };
@@ -127,7 +127,7 @@ fn check_snapshot_matches_log(store: &StoreModel, contents: &Contents) -> Checke
     Ok(())
 }
 
-fn check_not_older(store: &StoreModel, meta: &SnapshotMeta) -> Checked {
+fn check_not_older(store: &StoreModel, meta: &SnapshotMeta) -> CheckResult {
     if meta.last_index < store.snapshot_index() {
         return broken(format!(
             "the snapshot up to {} was replaced by one up to {}",
@@ -140,7 +140,7 @@ fn check_not_older(store: &StoreModel, meta: &SnapshotMeta) -> Checked {
 
 /// If the log contains the snapshot's last entry, an install must keep the entries after it: the
 /// cluster may have committed them because this node acknowledged them.
-fn check_install(store: &StoreModel, meta: &SnapshotMeta, kept_suffix: bool) -> Checked {
+fn check_install(store: &StoreModel, meta: &SnapshotMeta, kept_suffix: bool) -> CheckResult {
     let agrees = store.term(meta.last_index) == Some(meta.last_term);
     if !kept_suffix && agrees && store.durable_index() > meta.last_index {
         return broken(format!(

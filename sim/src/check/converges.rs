@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{Index, NodeId, Term};
 
-use super::{Checked, Checker, Model, State, broken};
+use super::{CheckResult, Checker, ClusterModel, NodeState, broken};
 use crate::trace::{Record, TraceEvent};
 
 /// Applies only to runs whose faults ended (were *healed*), and to the nodes that are members at
@@ -30,8 +30,8 @@ struct Final {
 }
 
 impl Checker for Converges {
-    fn record(&mut self, record: &Record, model: &Model) -> Checked {
-        match &record.what {
+    fn record(&mut self, record: &Record, model: &ClusterModel) -> CheckResult {
+        match &record.event {
             TraceEvent::Healed { core } => {
                 self.have_faults_ended = true;
                 if let Some(core) = core
@@ -79,7 +79,7 @@ impl Checker for Converges {
         Ok(())
     }
 
-    fn finish(&mut self, model: &Model) -> Checked {
+    fn finish(&mut self, model: &ClusterModel) -> CheckResult {
         let applies = self.have_faults_ended || self.has_converged;
         if !applies || !model.has_healthy_quorum(None) {
             return Ok(());
@@ -90,17 +90,17 @@ impl Checker for Converges {
 
 impl Converges {
     /// Whether the node must be up at the end, and agree with the others.
-    fn must_converge(&self, model: &Model, id: NodeId) -> bool {
+    fn must_converge(&self, model: &ClusterModel, id: NodeId) -> bool {
         let is_in_core = self.core.as_ref().is_none_or(|core| core.contains(&id));
         is_in_core && model.is_member(id) && model.is_healthy(id)
     }
 
     /// The nodes that should be up but are not, as the end of a sentence.
-    fn nodes_down(&self, model: &Model) -> String {
+    fn nodes_down(&self, model: &ClusterModel) -> String {
         let down: Vec<String> = model
             .nodes
             .iter()
-            .filter(|(id, node)| node.state != State::Up && self.must_converge(model, **id))
+            .filter(|(id, node)| node.state != NodeState::Up && self.must_converge(model, **id))
             .map(|(id, _)| format!("n{id}"))
             .collect();
         if down.is_empty() {
@@ -111,7 +111,7 @@ impl Converges {
     }
 
     /// Checks that there is one leader, and that the nodes ended in the same state.
-    fn check_finals(&self, model: &Model) -> Checked {
+    fn check_finals(&self, model: &ClusterModel) -> CheckResult {
         if !self.has_converged {
             return broken("the run ended before the cluster converged");
         }

@@ -7,8 +7,8 @@ use afterimage_engine::store::Report;
 use afterimage_engine::{Event, Index, NodeId};
 
 use super::{
-    Checked, Checker, DiskDamage, Model, NodeModel, State, StoreModel, acked_durable, broken,
-    no_resurrection,
+    CheckResult, Checker, ClusterModel, DiskDamage, NodeModel, NodeState, StoreModel,
+    acked_durable, broken, no_resurrection,
 };
 use crate::trace::{Contents, TraceEvent};
 
@@ -93,14 +93,14 @@ impl Reported {
 }
 
 impl Checker for CorruptionReported {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         let store = self.nodes.entry(id).or_default();
         store.faults += u32::from(DiskDamage::of(what) != DiskDamage::None);
         match what {
             TraceEvent::Boot { .. } => store.reported = Reported::default(),
             TraceEvent::Engine(Event::Recovered(report)) => store.reported = Reported::by(report),
-            TraceEvent::Engine(event) if node.state == State::Up => {
+            TraceEvent::Engine(event) if node.state == NodeState::Up => {
                 store.proof.apply(event, &node.store);
             }
             _ => {}
@@ -115,7 +115,7 @@ impl Checker for CorruptionReported {
 }
 
 impl Tracked {
-    fn judge(&mut self, what: &TraceEvent, node: &NodeModel) -> Checked {
+    fn judge(&mut self, what: &TraceEvent, node: &NodeModel) -> CheckResult {
         if node.disk_damage == DiskDamage::None {
             return Ok(());
         }
@@ -140,7 +140,12 @@ impl Tracked {
         }
     }
 
-    fn check(&self, store: &StoreModel, contents: &Contents, disk_damage: DiskDamage) -> Checked {
+    fn check(
+        &self,
+        store: &StoreModel,
+        contents: &Contents,
+        disk_damage: DiskDamage,
+    ) -> CheckResult {
         no_resurrection::check(store, contents)?;
         let lost_a_write = disk_damage == DiskDamage::Unseen;
         if !self.reported.bad_slot && !lost_a_write {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{NodeId, Term};
 
-use super::{Checked, Checker, Model, broken};
+use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
 
@@ -16,16 +16,16 @@ pub struct ElectionSafety {
 }
 
 impl Checker for ElectionSafety {
-    fn record(&mut self, record: &Record, _: &Model) -> Checked {
-        match (record.what.leads(), record.node) {
+    fn record(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
+        match (record.event.leads(), record.node) {
             // A protocol without terms reports term 0.
             (Some(term @ Term(1..)), Some(id)) => self.note_leader(term, id),
             _ => Ok(()),
         }
     }
 
-    fn message(&mut self, record: &Record, _: &Model) -> Checked {
-        match &record.what {
+    fn message(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
+        match &record.event {
             TraceEvent::Sent(sent) => match sent.claim {
                 Claim::Leads(term, _) => self.note_leader(term, sent.from),
                 _ => Ok(()),
@@ -36,7 +36,7 @@ impl Checker for ElectionSafety {
 }
 
 impl ElectionSafety {
-    fn note_leader(&mut self, term: Term, node: NodeId) -> Checked {
+    fn note_leader(&mut self, term: Term, node: NodeId) -> CheckResult {
         let leader = *self.leaders.entry(term).or_insert(node);
         if leader != node {
             return broken(format!("n{leader} and n{node} lead in term {term}"));

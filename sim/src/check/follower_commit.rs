@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{Event, Index, NodeId, Role, Term};
 
-use super::{Checked, Checker, Model, broken};
+use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
 
@@ -22,7 +22,7 @@ pub struct FollowerCommit {
 }
 
 impl Checker for FollowerCommit {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         match what {
             TraceEvent::Engine(Event::RoleChanged { term, role, .. }) => {
@@ -51,8 +51,8 @@ impl Checker for FollowerCommit {
         }
     }
 
-    fn message(&mut self, record: &Record, _: &Model) -> Checked {
-        if let TraceEvent::Sent(sent) = &record.what
+    fn message(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
+        if let TraceEvent::Sent(sent) = &record.event
             && let Claim::Leads(term, Some(end)) = sent.claim
         {
             let shown = self.shown.entry((sent.to, term)).or_default();

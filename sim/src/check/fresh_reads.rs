@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::node::Reply;
 
-use super::{Checked, Checker, Model, broken};
+use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::trace::{Answer, Operation, Record, TraceEvent};
 
 /// Each answer contains the version of the value: the log index of its put. So the order of the
@@ -42,8 +42,8 @@ struct Put {
 }
 
 impl Checker for FreshReads {
-    fn record(&mut self, record: &Record, _: &Model) -> Checked {
-        match &record.what {
+    fn record(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
+        match &record.event {
             TraceEvent::Invoke {
                 client,
                 sequence,
@@ -85,7 +85,7 @@ impl FreshReads {
         self.pending.insert(id, pending);
     }
 
-    fn answered(&mut self, id: (u64, u64), body: &[u8]) -> Checked {
+    fn answered(&mut self, id: (u64, u64), body: &[u8]) -> CheckResult {
         // A second answer to the same operation tells nothing new.
         let Some(pending) = self.pending.remove(&id) else {
             return Ok(());
@@ -112,7 +112,7 @@ impl FreshReads {
 
     /// Checks an answer that gives `value` the version `version`, against all answers before it.
     /// `read_from`: the key of a get; `None` for a put.
-    fn check_version(&mut self, version: u64, value: u64, read_from: Option<u32>) -> Checked {
+    fn check_version(&mut self, version: u64, value: u64, read_from: Option<u32>) -> CheckResult {
         let Some(put) = self.puts.get_mut(&value) else {
             return broken(format!("read {value}, which nobody wrote"));
         };

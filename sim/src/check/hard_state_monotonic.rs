@@ -7,7 +7,7 @@ use std::hash::Hash;
 use afterimage_engine::{Event, HardState, NodeId, Role, Term};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Checked, Checker, Model, broken};
+use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::trace::TraceEvent;
 
 /// This holds on the disk over the whole run, and in memory within an incarnation: from the start
@@ -26,7 +26,7 @@ struct Newest {
 }
 
 impl Checker for HardStateMonotonic {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, _: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, _: &ClusterModel) -> CheckResult {
         let newest = self.nodes.entry(id).or_default();
         match what {
             TraceEvent::Boot { .. } => {
@@ -63,7 +63,7 @@ fn in_term(term: Term, vote: Option<NodeId>) -> HardState {
     HardState { term, vote }
 }
 
-fn advance(old: &mut HardState, new: HardState) -> Checked {
+fn advance(old: &mut HardState, new: HardState) -> CheckResult {
     if new.term < old.term {
         return broken(format!(
             "the term went from {} back to {}",

@@ -3,7 +3,7 @@
 
 use afterimage_engine::{Event, Index, NodeId, Role, Term};
 
-use super::{Checked, Checker, Model, NodeModel, Seen};
+use super::{CheckResult, Checker, ClusterModel, NodeModel, ViolationDetail};
 use crate::trace::TraceEvent;
 
 /// This is checked when a node becomes leader. The leader may lack an entry that was committed in a
@@ -16,13 +16,13 @@ use crate::trace::TraceEvent;
 pub struct LeaderCompleteness;
 
 impl Checker for LeaderCompleteness {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         match what {
             TraceEvent::Engine(Event::RoleChanged { term, role, .. }) if *role == Role::Leader => {
                 check_entries(model, node, *term)
             }
-            TraceEvent::Engine(Event::Committed { index, .. }) => match node.leads {
+            TraceEvent::Engine(Event::Committed { index, .. }) => match node.leader_term {
                 Some(term) => check_commit(node, *index, term),
                 None => Ok(()),
             },
@@ -31,19 +31,19 @@ impl Checker for LeaderCompleteness {
     }
 }
 
-fn check_commit(node: &NodeModel, index: Index, term: Term) -> Checked {
+fn check_commit(node: &NodeModel, index: Index, term: Term) -> CheckResult {
     match node.store.entry(index) {
         Some(entry) if entry.term != term => {
             let older = entry.term;
             let what =
                 format!("the leader of term {term} commits by {older}/{index}, of an older term");
-            Err(Seen::of(&entry, what))
+            Err(ViolationDetail::of(&entry, what))
         }
         _ => Ok(()),
     }
 }
 
-fn check_entries(model: &Model, node: &NodeModel, term: Term) -> Checked {
+fn check_entries(model: &ClusterModel, node: &NodeModel, term: Term) -> CheckResult {
     let uncovered = node.store.snapshot_index().next();
     for (index, committed) in model.committed.iter_from(uncovered) {
         if committed.term >= term {
@@ -56,7 +56,7 @@ fn check_entries(model: &Model, node: &NodeModel, term: Term) -> Checked {
         };
         let term = committed.entry.term;
         let what = format!("{term}/{index} was committed, its log {log}");
-        return Err(Seen::of(&committed.entry, what));
+        return Err(ViolationDetail::of(&committed.entry, what));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 use crate::linear::{self, Outcome};
 use crate::trace::{History, Record};
 
-use super::{Checked, Checker, Model, broken};
+use super::{CheckResult, Checker, ClusterModel, broken};
 
 /// The only checker that relies on nothing but what the clients saw. It reports at the end of the
 /// run. `fresh-reads` trusts the versions that the store gives its values, and reports at once. So
@@ -15,12 +15,12 @@ pub struct Linearizable {
 }
 
 impl Checker for Linearizable {
-    fn record(&mut self, record: &Record, _: &Model) -> Checked {
+    fn record(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
         self.history.record(record);
         Ok(())
     }
 
-    fn finish(&mut self, _: &Model) -> Checked {
+    fn finish(&mut self, _: &ClusterModel) -> CheckResult {
         let history = std::mem::take(&mut self.history).finish();
         match linear::check(&history) {
             Outcome::Linearizable => Ok(()),

@@ -1,9 +1,9 @@
 //! Checks the rule `log-contiguous` on the events of a simulated run: indexes have no gap, and
-//! terms never decrease. `Model` is the state that the run's earlier events imply.
+//! terms never decrease. `ClusterModel` is the state that the run's earlier events imply.
 
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
-use super::{Checked, Checker, Model, StoreModel, broken};
+use super::{CheckResult, Checker, ClusterModel, StoreModel, broken};
 use crate::trace::{Contents, TraceEvent};
 
 /// Checks appends, the log that a node recovers (`Up`), and the log when it is read back (`Read`).
@@ -11,7 +11,7 @@ use crate::trace::{Contents, TraceEvent};
 pub struct LogContiguous;
 
 impl Checker for LogContiguous {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         match what {
             TraceEvent::Engine(Event::Appended { entries }) => check_appended(&node.store, entries),
@@ -24,7 +24,7 @@ impl Checker for LogContiguous {
     }
 }
 
-fn check_appended(store: &StoreModel, entries: &[EntryId]) -> Checked {
+fn check_appended(store: &StoreModel, entries: &[EntryId]) -> CheckResult {
     let Some(first) = entries.first() else {
         return Ok(());
     };
@@ -35,7 +35,7 @@ fn check_appended(store: &StoreModel, entries: &[EntryId]) -> Checked {
     check_consecutive(store.term(first.index.prev()), first.index, entries)
 }
 
-fn check_contents(contents: &Contents) -> Checked {
+fn check_contents(contents: &Contents) -> CheckResult {
     let before = contents
         .snapshot
         .filter(|(last, ..)| *last == contents.first_index.prev())
@@ -56,7 +56,7 @@ fn check_contents(contents: &Contents) -> Checked {
 }
 
 /// A running store shows all that was appended.
-fn check_end(store: &StoreModel, contents: &Contents) -> Checked {
+fn check_end(store: &StoreModel, contents: &Contents) -> CheckResult {
     let end = store.last_index().max(store.snapshot_index());
     if contents.last_index != end {
         return broken(format!(
@@ -68,7 +68,7 @@ fn check_end(store: &StoreModel, contents: &Contents) -> Checked {
 }
 
 /// The entries must follow one another from `first` on, after an entry of the term `before`.
-fn check_consecutive(before: Option<Term>, first: Index, entries: &[EntryId]) -> Checked {
+fn check_consecutive(before: Option<Term>, first: Index, entries: &[EntryId]) -> CheckResult {
     let (mut term, mut index) = (before.unwrap_or_default(), first);
     for entry in entries {
         if entry.index != index {

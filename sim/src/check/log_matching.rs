@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
-use super::{Checked, Checker, Model, Seen, StoreModel};
+use super::{CheckResult, Checker, ClusterModel, StoreModel, ViolationDetail};
 use crate::trace::TraceEvent;
 
 /// By induction it is enough that an entry's index and term determine its content and the term of
@@ -24,7 +24,7 @@ struct Known {
 }
 
 impl Checker for LogMatching {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         match what {
             TraceEvent::Engine(Event::Appended { entries }) => {
@@ -41,7 +41,7 @@ impl Checker for LogMatching {
 }
 
 impl LogMatching {
-    fn check_appended(&mut self, store: &StoreModel, entries: &[EntryId]) -> Checked {
+    fn check_appended(&mut self, store: &StoreModel, entries: &[EntryId]) -> CheckResult {
         let first = entries.first().map_or(Index(1), |e| e.index);
         let mut prev_term = store.term(first.prev());
         for entry in entries {
@@ -54,13 +54,13 @@ impl LogMatching {
                 });
             let name = format_args!("{}/{}", entry.term, entry.index);
             if known.fingerprint != entry.fingerprint {
-                return Err(Seen::of(entry, format!("{name} is two entries")));
+                return Err(ViolationDetail::of(entry, format!("{name} is two entries")));
             }
             match (known.prev_term, prev_term) {
                 (Some(one), Some(other)) if one != other => {
                     let what =
                         format!("{name} follows an entry of term {one} and one of term {other}");
-                    return Err(Seen::of(entry, what));
+                    return Err(ViolationDetail::of(entry, what));
                 }
                 (None, Some(_)) => known.prev_term = prev_term,
                 _ => {}

@@ -12,7 +12,7 @@ use afterimage_engine::{
 };
 
 use super::model::is_majority;
-use super::{Checked, Checker, DiskDamage, Model, NodeModel, broken};
+use super::{CheckResult, Checker, ClusterModel, DiskDamage, NodeModel, broken};
 use crate::trace::TraceEvent;
 use crate::trace::names::node_names;
 
@@ -31,7 +31,7 @@ pub struct MembershipSafety {
 }
 
 impl Checker for MembershipSafety {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         if let Some((index, membership)) = &model.members
             && !self.history.contains_key(index)
         {
@@ -48,7 +48,7 @@ impl Checker for MembershipSafety {
 }
 
 impl MembershipSafety {
-    fn check_event(&mut self, id: NodeId, event: &Event, model: &Model) -> Checked {
+    fn check_event(&mut self, id: NodeId, event: &Event, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         match event {
             Event::Appended { entries } => self.note_entries(id, entries),
@@ -62,11 +62,11 @@ impl MembershipSafety {
             }
             Event::MembershipChanged { index, membership } => {
                 self.note_change(id, node, *index, membership);
-                if let (Some(term), Some(former)) = (node.leads, &node.membership) {
+                if let (Some(term), Some(former)) = (node.leader_term, &node.membership) {
                     check_change(node, term, former, membership)?;
                 }
             }
-            Event::Committed { index, .. } if node.leads.is_some() => {
+            Event::Committed { index, .. } if node.leader_term.is_some() => {
                 check_commit(model, node, *index)?;
                 self.check_uses_its_log(node)?;
                 check_not_removed(id, node)?;
@@ -82,7 +82,7 @@ impl MembershipSafety {
         }
     }
 
-    fn check_election(&self, id: NodeId, node: &NodeModel, term: Term) -> Checked {
+    fn check_election(&self, id: NodeId, node: &NodeModel, term: Term) -> CheckResult {
         let votes = self.votes.get(&term);
         let voted = |voter: NodeId| votes.and_then(|votes| votes.get(&voter)) == Some(&id);
         match &node.membership {
@@ -96,7 +96,7 @@ impl MembershipSafety {
     /// Notes a leader's new membership. The leader's own entry at that index holds it, and may not
     /// be in its store yet.
     fn note_change(&mut self, id: NodeId, node: &NodeModel, index: Index, membership: &Membership) {
-        if node.leads.is_none() {
+        if node.leader_term.is_none() {
             return;
         }
         match node.store.entry(index) {
@@ -116,7 +116,7 @@ impl MembershipSafety {
 
     /// A membership counts from the moment its entry is in the log, committed or
     /// not, until it is truncated.
-    fn check_uses_its_log(&self, node: &NodeModel) -> Checked {
+    fn check_uses_its_log(&self, node: &NodeModel) -> CheckResult {
         let Some((_, own)) = &node.membership else {
             return Ok(());
         };
@@ -138,7 +138,7 @@ impl MembershipSafety {
 
     /// A snapshot must hold the membership in force at its last entry. Up to the first change it
     /// may hold none, because a late joiner does not know the initial members (*founders*).
-    fn check_snapshot(&self, meta: &SnapshotMeta) -> Checked {
+    fn check_snapshot(&self, meta: &SnapshotMeta) -> CheckResult {
         let Some((index, membership)) = self.membership_at(meta.last_index) else {
             return Ok(());
         };
@@ -163,7 +163,7 @@ impl MembershipSafety {
 }
 
 /// A leader that is removed leads until its removal is committed, and commits nothing after that.
-fn check_not_removed(id: NodeId, node: &NodeModel) -> Checked {
+fn check_not_removed(id: NodeId, node: &NodeModel) -> CheckResult {
     match &node.membership {
         Some((index, membership)) if *index <= node.commit && !membership.voters.contains(&id) => {
             broken(format!("leads on, though removed with index {index}"))
@@ -187,7 +187,7 @@ fn check_change(
     term: Term,
     (former_at, former): &(Index, Membership),
     next: &Membership,
-) -> Checked {
+) -> CheckResult {
     if !quorums_overlap(&former.voters, &next.voters) {
         return broken("a quorum of the new membership shares nobody with one of the former");
     }
@@ -209,7 +209,7 @@ fn check_change(
 
 /// When a leader commits an entry, a quorum must have it durable. A voter with a bad disk counts,
 /// because it may have had the entry.
-fn check_commit(model: &Model, node: &NodeModel, index: Index) -> Checked {
+fn check_commit(model: &ClusterModel, node: &NodeModel, index: Index) -> CheckResult {
     let Some((_, membership)) = &node.membership else {
         return Ok(());
     };

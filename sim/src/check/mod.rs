@@ -3,11 +3,12 @@
 //! A rule ([`Invariant`]) has a name, such as `acked-durable`, and a file here. A few rules have a
 //! second checker, in a file of its own. [`Checkers`] is the entry point: pass it every [`Record`]
 //! of a run in order, then call [`Checkers::finish`]. What the checkers know of the past is in one
-//! shared [`Model`], built from the same records.
+//! shared [`ClusterModel`], built from the same records.
 
 mod acked_durable;
 mod converges;
 mod corruption_reported;
+mod detail;
 mod election_safety;
 mod follower_commit;
 mod fresh_reads;
@@ -23,7 +24,6 @@ mod no_resurrection;
 mod persist_before_send;
 mod recovery_available;
 mod recovery_idempotent;
-mod seen;
 mod snapshot_covers_log;
 mod span;
 mod state_machine_safety;
@@ -34,14 +34,14 @@ pub(crate) mod testing;
 use std::fmt;
 use std::hash::Hash;
 
-pub use model::{Committed, DISK_LOST, DiskDamage, Model, NodeModel, State};
+pub use model::{ClusterModel, Committed, DISK_LOST, DiskDamage, NodeModel, NodeState};
 pub use span::Span;
 pub use store_model::{Snapshot, StoreModel};
 
 use afterimage_engine::{Event, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
-use self::seen::{Checked, Seen, broken};
+use self::detail::{CheckResult, ViolationDetail, broken};
 use crate::trace::names::short;
 use crate::trace::{Record, TraceEvent};
 use crate::verdict::{Invariant, Particulars, Violation};
@@ -51,21 +51,21 @@ use crate::verdict::{Invariant, Particulars, Violation};
 trait Checker: Fork + Send + Sync {
     /// Judges one record that is not a message. The only file operations passed here are those
     /// that damage the disk silently. The others are judged by what is read back.
-    fn record(&mut self, record: &Record, model: &Model) -> Checked {
+    fn record(&mut self, record: &Record, model: &ClusterModel) -> CheckResult {
         let Some(id) = record.node else { return Ok(()) };
-        let checked = self.on_node(id, &record.what, model);
+        let checked = self.on_node(id, &record.event, model);
         checked.map_err(|seen| seen.prefixed(&format!("n{id}")))
     }
     /// Called by the default [`Checker::record`] for each record that belongs to a node.
-    fn on_node(&mut self, _id: NodeId, _what: &TraceEvent, _model: &Model) -> Checked {
+    fn on_node(&mut self, _id: NodeId, _what: &TraceEvent, _model: &ClusterModel) -> CheckResult {
         Ok(())
     }
     /// Judges a message that was sent, delivered or dropped. Only checkers of a cluster are called.
-    fn message(&mut self, _record: &Record, _model: &Model) -> Checked {
+    fn message(&mut self, _record: &Record, _model: &ClusterModel) -> CheckResult {
         Ok(())
     }
     /// Judges the whole run when it is over. `model` is the state at the end.
-    fn finish(&mut self, _model: &Model) -> Checked {
+    fn finish(&mut self, _model: &ClusterModel) -> CheckResult {
         Ok(())
     }
     /// Adds the checker's own state to [`Checkers::fingerprint`], if it matters for a single store.
@@ -134,7 +134,7 @@ pub struct Checkers {
     checkers: Vec<Rule>,
     /// The index in `checkers` of the first cluster checker.
     cluster_from: usize,
-    model: Model,
+    model: ClusterModel,
     violation: Option<Violation>,
 }
 
@@ -154,7 +154,7 @@ impl Checkers {
         Checkers {
             checkers,
             cluster_from,
-            model: Model::default(),
+            model: ClusterModel::default(),
             violation: None,
         }
     }
@@ -180,12 +180,12 @@ impl Checkers {
         if self.violation.is_none() {
             let model = &self.model;
             // Messages and file operations are most of the records, and few checkers need them.
-            let found = match &record.what {
+            let found = match &record.event {
                 TraceEvent::Sent(_) | TraceEvent::Delivered { .. } | TraceEvent::Dropped { .. } => {
                     let of_a_cluster = &mut self.checkers[self.cluster_from..];
                     first_violation(of_a_cluster, |checker| checker.message(record, model))
                 }
-                TraceEvent::Disk(_) if DiskDamage::of(&record.what) == DiskDamage::None => None,
+                TraceEvent::Disk(_) if DiskDamage::of(&record.event) == DiskDamage::None => None,
                 _ => first_violation(&mut self.checkers, |checker| checker.record(record, model)),
             };
             if let Some(mut violation) = found {
@@ -210,7 +210,7 @@ impl Checkers {
     }
 
     /// The cluster's state as derived from the records, up to but excluding the first violation.
-    pub fn model(&self) -> &Model {
+    pub fn model(&self) -> &ClusterModel {
         &self.model
     }
 
@@ -237,10 +237,10 @@ impl fmt::Debug for Checkers {
 /// Asks the checkers in their order, until one finds its rule broken.
 fn first_violation(
     rules: &mut [Rule],
-    ask: impl Fn(&mut dyn Checker) -> Checked,
+    ask: impl Fn(&mut dyn Checker) -> CheckResult,
 ) -> Option<Violation> {
     rules.iter_mut().find_map(|(invariant, checker)| {
-        let Seen { text, entry } = ask(checker.as_mut()).err()?;
+        let ViolationDetail { text, entry } = ask(checker.as_mut()).err()?;
         let mut violation = Violation::new(*invariant, text);
         violation.about.entry = entry;
         Some(violation)
@@ -253,7 +253,7 @@ fn particulars(record: &Record) -> Particulars {
         node: record.node,
         ..Particulars::default()
     };
-    match &record.what {
+    match &record.event {
         TraceEvent::Sent(sent) => about.message = Some((sent.message.kind(), sent.to)),
         TraceEvent::Reply {
             client, sequence, ..

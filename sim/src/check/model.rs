@@ -13,7 +13,7 @@ use crate::trace::{Record, TraceEvent};
 /// The cluster as its events describe it. A checker sees it as it was *before*
 /// the record at hand.
 #[derive(Debug, Default, Clone)]
-pub struct Model {
+pub struct ClusterModel {
     pub nodes: BTreeMap<NodeId, NodeModel>,
     /// Every committed entry, and the term of the leader that committed it. Entries that every node
     /// has in a snapshot are forgotten.
@@ -38,9 +38,9 @@ pub struct Committed {
 #[derive(Debug, Default, Clone)]
 pub struct NodeModel {
     pub store: StoreModel,
-    pub state: State,
+    pub state: NodeState,
     /// The term in which it leads, if that is the last role that it reported since its boot.
-    pub leads: Option<Term>,
+    pub leader_term: Option<Term>,
     /// Its commit index. A boot resets it.
     pub commit: Index,
     /// The worst damage to its disk so far.
@@ -85,7 +85,7 @@ impl DiskDamage {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum State {
+pub enum NodeState {
     #[default]
     Down,
     /// Between `Boot` and `Up`. The store's events during recovery are ignored: only the recovered
@@ -94,7 +94,7 @@ pub enum State {
     Up,
 }
 
-impl Model {
+impl ClusterModel {
     /// The node with this id; an empty one if no record has mentioned it yet.
     pub fn node(&self, id: NodeId) -> &NodeModel {
         self.nodes.get(&id).unwrap_or(&self.unknown)
@@ -147,17 +147,17 @@ impl Model {
     }
 
     pub fn apply(&mut self, record: &Record) {
-        if let TraceEvent::Members(founders) = &record.what {
+        if let TraceEvent::Members(founders) = &record.event {
             self.founders = Some(founders.clone());
             self.members = Some((Index(0), founders.clone()));
         }
         let Some(id) = record.node else { return };
         let node = self.nodes.entry(id).or_default();
-        node.disk_damage = node.disk_damage.max(DiskDamage::of(&record.what));
-        match &record.what {
+        node.disk_damage = node.disk_damage.max(DiskDamage::of(&record.event));
+        match &record.event {
             TraceEvent::Boot { .. } => {
-                node.state = State::Opening;
-                node.leads = None;
+                node.state = NodeState::Opening;
+                node.leader_term = None;
                 node.commit = Index(0);
                 // Until the node reports the membership in its log, assume the initial one (an
                 // empty one if it joined later). `former` keeps the previous one.
@@ -177,14 +177,14 @@ impl Model {
                 // Forget a membership whose log entry was lost in the crash.
                 let last = node.store.last_index();
                 node.former.take_if(|(at, _)| *at > last);
-                node.state = State::Up;
+                node.state = NodeState::Up;
                 node.commit = node.store.snapshot_index();
             }
             TraceEvent::Killed
             | TraceEvent::Died { .. }
             | TraceEvent::PowerCut(_)
             | TraceEvent::OpenFailed { .. } => {
-                node.state = State::Down;
+                node.state = NodeState::Down;
             }
             TraceEvent::SnapshotGiven {
                 last_index,
@@ -195,8 +195,10 @@ impl Model {
                 node.membership = Some((*index, membership.clone()));
                 node.former = None;
             }
-            TraceEvent::Engine(Event::RoleChanged { .. }) => node.leads = record.what.leads(),
-            TraceEvent::Engine(_) if node.state == State::Opening => {}
+            TraceEvent::Engine(Event::RoleChanged { .. }) => {
+                node.leader_term = record.event.leads();
+            }
+            TraceEvent::Engine(_) if node.state == NodeState::Opening => {}
             TraceEvent::Engine(Event::Committed { index, term }) => {
                 node.commit = node.commit.max(*index);
                 if let (Some(own), Some(newest)) = (&node.membership, &mut self.members)

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{NodeId, Term};
 
-use super::{Checked, Checker, Model, broken};
+use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
 
@@ -19,18 +19,18 @@ pub struct NewerTerm {
 }
 
 impl Checker for NewerTerm {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, _: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, _: &ClusterModel) -> CheckResult {
         if let TraceEvent::Boot { .. } = what {
             self.answered.remove(&id);
         }
         Ok(())
     }
 
-    fn message(&mut self, record: &Record, _: &Model) -> Checked {
+    fn message(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
         let Some(id) = record.node else {
             return Ok(());
         };
-        match &record.what {
+        match &record.event {
             TraceEvent::Delivered { claim, .. } => {
                 if let Some(term) = answer_term(*claim, id) {
                     let newest = self.answered.entry(id).or_default();

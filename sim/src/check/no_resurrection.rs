@@ -4,7 +4,7 @@
 
 use afterimage_engine::{EntryId, Event, Index, NodeId, SnapshotMeta};
 
-use super::{Checked, Checker, Model, Seen, Span, StoreModel, broken};
+use super::{CheckResult, Checker, ClusterModel, Span, StoreModel, ViolationDetail, broken};
 use crate::trace::names::EntryName;
 use crate::trace::{Contents, TraceEvent};
 
@@ -14,7 +14,7 @@ use crate::trace::{Contents, TraceEvent};
 pub struct NoResurrection;
 
 impl Checker for NoResurrection {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         match what {
             TraceEvent::Up(contents) => check(&node.store, contents),
@@ -29,7 +29,7 @@ impl Checker for NoResurrection {
 }
 
 /// Checks the hard state, the snapshot and the entries in `contents` against the model.
-pub(super) fn check(store: &StoreModel, contents: &Contents) -> Checked {
+pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
     let found = contents.hard_state;
     if !store.was_given(found) {
         let vote = (found.vote).map_or("no vote".to_owned(), |id| format!("a vote for n{id}"));
@@ -82,7 +82,7 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> Checked {
 }
 
 /// A running store shows the newest log and nothing of an older one.
-fn check_read(store: &StoreModel, contents: &Contents) -> Checked {
+fn check_read(store: &StoreModel, contents: &Contents) -> CheckResult {
     check(store, contents)?;
     let Some(entry) = first_unexpected(&store.possible_logs()[0], contents) else {
         return Ok(());
@@ -91,9 +91,9 @@ fn check_read(store: &StoreModel, contents: &Contents) -> Checked {
 }
 
 /// A violation with the message "ENTRY `what`".
-fn wrong_entry(entry: &EntryId, what: &str) -> Checked {
+fn wrong_entry(entry: &EntryId, what: &str) -> CheckResult {
     let name = EntryName::from(entry);
-    Err(Seen::of(name, format!("{name} {what}")))
+    Err(ViolationDetail::of(name, format!("{name} {what}")))
 }
 
 /// The first recovered entry that is not in this log.
@@ -106,7 +106,7 @@ fn first_unexpected<'c>(log: &Span<EntryId>, contents: &'c Contents) -> Option<&
 
 /// An install may keep the entries after the snapshot only if the log has the snapshot's last
 /// entry, with the same term. Otherwise they belong to another history.
-fn check_kept_suffix(store: &StoreModel, meta: &SnapshotMeta) -> Checked {
+fn check_kept_suffix(store: &StoreModel, meta: &SnapshotMeta) -> CheckResult {
     let agrees = store.term(meta.last_index) == Some(meta.last_term);
     if store.last_index() > meta.last_index && !agrees {
         return broken(format!(

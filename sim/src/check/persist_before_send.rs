@@ -1,7 +1,7 @@
 //! Checks the rule `persist-before-send`: the term, vote or accepted entries that a message states
 //! (its [`Claim`]) must be durable on the sender's disk before it is sent.
 
-use super::{Checked, Checker, Model, StoreModel, broken};
+use super::{CheckResult, Checker, ClusterModel, StoreModel, broken};
 use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
 
@@ -10,8 +10,8 @@ use crate::trace::{Record, TraceEvent};
 pub struct PersistBeforeSend;
 
 impl Checker for PersistBeforeSend {
-    fn message(&mut self, record: &Record, model: &Model) -> Checked {
-        let TraceEvent::Sent(sent) = &record.what else {
+    fn message(&mut self, record: &Record, model: &ClusterModel) -> CheckResult {
+        let TraceEvent::Sent(sent) = &record.event else {
             return Ok(());
         };
         check(&model.node(sent.from).store, sent.claim).map_err(|seen| {
@@ -22,7 +22,7 @@ impl Checker for PersistBeforeSend {
     }
 }
 
-fn check(store: &StoreModel, claim: Claim) -> Checked {
+fn check(store: &StoreModel, claim: Claim) -> CheckResult {
     let Some(term) = claim.term() else {
         return Ok(());
     };

@@ -2,7 +2,7 @@
 
 use afterimage_engine::NodeId;
 
-use super::{Checked, Checker, Model, broken};
+use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::trace::TraceEvent;
 
 /// An open may fail, or a node stop with an error, only if an injected fault caused it (`excused`).
@@ -11,7 +11,7 @@ use crate::trace::TraceEvent;
 pub struct RecoveryAvailable;
 
 impl Checker for RecoveryAvailable {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         match what {
             // Bad disks are judged by `corruption-reported`.
             TraceEvent::OpenFailed { error, excused, .. }

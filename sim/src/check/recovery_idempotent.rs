@@ -8,7 +8,9 @@ use std::hash::Hash;
 use afterimage_engine::NodeId;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Checked, Checker, DiskDamage, Model, StoreModel, acked_durable, no_resurrection};
+use super::{
+    CheckResult, Checker, ClusterModel, DiskDamage, StoreModel, acked_durable, no_resurrection,
+};
 use crate::trace::{Complaint, Contents, TraceEvent};
 
 /// After a power cut there is no unsynced data, so all opens must agree exactly until the node runs
@@ -33,7 +35,7 @@ struct Boot {
 }
 
 impl Checker for RecoveryIdempotent {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         let boot = self.nodes.entry(id).or_default();
         if DiskDamage::of(what) != DiskDamage::None {
@@ -81,7 +83,7 @@ impl Checker for RecoveryIdempotent {
 }
 
 impl Boot {
-    fn reopened(&mut self, contents: &Result<Contents, Complaint>) -> Checked {
+    fn reopened(&mut self, contents: &Result<Contents, Complaint>) -> CheckResult {
         let contents = contents
             .as_ref()
             .map_err(|why| format!("opening again failed: {why}"))?;
@@ -93,7 +95,7 @@ impl Boot {
             .map_err(|seen| seen.prefixed("opened again"))
     }
 
-    fn compare(&mut self, contents: &Contents) -> Checked {
+    fn compare(&mut self, contents: &Contents) -> CheckResult {
         match &self.first_open {
             Some(first) if first != contents => Err(difference(first, contents).into()),
             Some(_) => Ok(()),

@@ -3,14 +3,14 @@
 
 use afterimage_engine::NodeId;
 
-use super::{Checked, Checker, Model, broken};
+use super::{CheckResult, Checker, ClusterModel, broken};
 use crate::trace::{Contents, TraceEvent};
 
 #[derive(Default, Clone)]
 pub struct SnapshotCoversLog;
 
 impl Checker for SnapshotCoversLog {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         match what.contents() {
             // Corruption on a disk that a fault has damaged is left to `corruption-reported`.
             Some(contents) if !contents.corrupt || model.is_healthy(id) => check(contents),
@@ -19,7 +19,7 @@ impl Checker for SnapshotCoversLog {
     }
 }
 
-fn check(contents: &Contents) -> Checked {
+fn check(contents: &Contents) -> CheckResult {
     if let Some(why) = &contents.unreadable {
         return broken(format!("the store can't be read back: {why}"));
     }

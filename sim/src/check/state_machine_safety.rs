@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{EntryId, Event, Index, NodeId, Term};
 
-use super::{Checked, Checker, Model, NodeModel, Seen, broken};
+use super::{CheckResult, Checker, ClusterModel, NodeModel, ViolationDetail, broken};
 use crate::trace::{Contents, TraceEvent};
 
 /// Nodes must also agree on committed entries and on snapshots, apply entries in order without a
@@ -21,7 +21,7 @@ pub struct StateMachineSafety {
 }
 
 impl Checker for StateMachineSafety {
-    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &Model) -> Checked {
+    fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         match what {
             TraceEvent::Boot { .. } => {
                 self.last_applied.insert(id, Index(0));
@@ -35,7 +35,7 @@ impl Checker for StateMachineSafety {
 }
 
 impl StateMachineSafety {
-    fn check_event(&mut self, id: NodeId, model: &Model, event: &Event) -> Checked {
+    fn check_event(&mut self, id: NodeId, model: &ClusterModel, event: &Event) -> CheckResult {
         let node = model.node(id);
         match event {
             Event::Committed { index, .. } => check_commit(model, node, *index),
@@ -62,7 +62,7 @@ impl StateMachineSafety {
         }
     }
 
-    fn check_applied(&mut self, id: NodeId, model: &Model, entry: EntryId) -> Checked {
+    fn check_applied(&mut self, id: NodeId, model: &ClusterModel, entry: EntryId) -> CheckResult {
         let position = self.last_applied.entry(id).or_default();
         if entry.index != position.next() {
             return broken(format!("applied {} after {position}", entry.index));
@@ -80,7 +80,12 @@ impl StateMachineSafety {
         }
     }
 
-    fn check_recovered(&mut self, id: NodeId, model: &Model, contents: &Contents) -> Checked {
+    fn check_recovered(
+        &mut self,
+        id: NodeId,
+        model: &ClusterModel,
+        contents: &Contents,
+    ) -> CheckResult {
         let Some((last_index, last_term, crc)) = contents.snapshot else {
             return Ok(());
         };
@@ -103,7 +108,7 @@ impl StateMachineSafety {
     }
 }
 
-fn check_commit(model: &Model, node: &NodeModel, index: Index) -> Checked {
+fn check_commit(model: &ClusterModel, node: &NodeModel, index: Index) -> CheckResult {
     let mut position = node.commit.max(node.store.snapshot_index()).next();
     while position <= index {
         let Some(entry) = node.store.entry(position) else {
@@ -117,14 +122,14 @@ fn check_commit(model: &Model, node: &NodeModel, index: Index) -> Checked {
         {
             let others = name_beside(c.entry, entry);
             let what = format!("committed {}, others {others}", name(entry));
-            return Err(Seen::of(&entry, what));
+            return Err(ViolationDetail::of(&entry, what));
         }
         position = position.next();
     }
     Ok(())
 }
 
-fn check_truncation(node: &NodeModel, from: Index) -> Checked {
+fn check_truncation(node: &NodeModel, from: Index) -> CheckResult {
     if from <= node.commit && from <= node.store.last_index() {
         return broken(format!(
             "truncated from {from}, committed up to {}",
@@ -134,7 +139,7 @@ fn check_truncation(node: &NodeModel, from: Index) -> Checked {
     Ok(())
 }
 
-fn check_restored(model: &Model, last_index: Index, last_term: Term) -> Checked {
+fn check_restored(model: &ClusterModel, last_index: Index, last_term: Term) -> CheckResult {
     match model.committed.get(last_index) {
         Some(c) if c.entry.term != last_term => broken(format!(
             "restored {last_term}/{last_index}, committed was {}",

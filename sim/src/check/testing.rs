@@ -12,7 +12,7 @@ use afterimage_engine::{
     EntryId, Event, HardState, Index, Membership, NodeId, Role, SnapshotMeta, Term,
 };
 
-use super::{Checkers, Model};
+use super::{Checkers, ClusterModel};
 use crate::disk::{CrashReport, DamageKind, FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::member::{Claim, Sent};
 use crate::trace::{Contents, Operation, Record, TraceEvent};
@@ -167,8 +167,8 @@ impl Stream {
     }
 
     /// The model after all records of the stream.
-    pub fn model(&self) -> Model {
-        let mut model = Model::default();
+    pub fn model(&self) -> ClusterModel {
+        let mut model = ClusterModel::default();
         self.0.iter().for_each(|record| model.apply(record));
         model
     }
@@ -182,7 +182,7 @@ impl Stream {
         longer.0.push(Record {
             time_us: self.0.len() as u64,
             node: node.map(NodeId),
-            what,
+            event: what,
         });
         longer
     }
@@ -196,7 +196,7 @@ impl Stream {
         self.push(None, TraceEvent::Members(membership(voters)))
     }
     fn founders(&self) -> Membership {
-        let found = self.0.iter().find_map(|record| match &record.what {
+        let found = self.0.iter().find_map(|record| match &record.event {
             TraceEvent::Members(founders) => Some(founders.clone()),
             _ => None,
         });

@@ -62,11 +62,11 @@ struct Promises<'a> {
 
 impl<'a> Promises<'a> {
     /// Inserts the store's promises between the file operations of the recording. There is a
-    /// `Moment` before each mutating operation, with the promises made since the previous one.
+    /// `Checkpoint` before each mutating operation, with the promises made since the previous one.
     fn insert(
         store: &'a StoreUnderTest,
         recording: Recording,
-        moments: Vec<single::Moment>,
+        moments: Vec<single::Checkpoint>,
     ) -> (Recording, Self) {
         let mut operations = recording.events.into_iter();
         let mut taken = 0;

@@ -134,8 +134,8 @@ pub fn explore(
     }
 }
 
-/// A `Moment` is the disk before a file operation, with the store's promises up to then.
-fn crash_points(moments: Vec<single::Moment>) -> Vec<Point<Promised>> {
+/// A `Checkpoint` is the disk before a file operation, with the store's promises up to then.
+fn crash_points(moments: Vec<single::Checkpoint>) -> Vec<Point<Promised>> {
     let mut last_step = 0;
     // Counts the operations within a step.
     let mut nth = 0;

@@ -247,7 +247,7 @@ fn record_of(what: TraceEvent) -> Record {
     Record {
         time_us: 0,
         node: Some(NODE),
-        what,
+        event: what,
     }
 }
 

@@ -24,7 +24,7 @@ pub enum Action {
     /// is 0. The name `?` stands for one kind of file that the members have used so far, drawn by
     /// hash(seed, step id). With `during`, the crash waits for that moment.
     ///
-    /// Crashes with `Moment::Recovery` queue up at their node, and each boot takes the oldest, so
+    /// Crashes with `CountFrom::Recovery` queue up at their node, and each boot takes the oldest, so
     /// the second one interrupts the recovery from the first. Apart from those, a node holds at
     /// most one crash that waits for a moment and one that counts operations; a newer one replaces
     /// it.
@@ -33,7 +33,7 @@ pub enum Action {
         pattern: Pattern,
         nth: u64,
         point: CrashPoint,
-        during: Option<Moment>,
+        during: Option<CountFrom>,
         down_ms: u64,
         /// The unsynced changes that survive; `None`: they are chosen by hash(seed, step id).
         keep: Option<Keep>,
@@ -191,7 +191,7 @@ impl Side {
 
 /// The moment from which [`Action::Crash`] counts operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Moment {
+pub enum CountFrom {
     /// From the next boot on. If the recovery has fewer operations, the crash comes after it.
     Recovery,
     /// The target's term rises, for example when a leader that was cut off hears of its successor.

@@ -26,7 +26,7 @@ mod words;
 #[cfg(test)]
 mod tests;
 
-pub use action::{Action, Ask, Moment, Side, Target};
+pub use action::{Action, Ask, CountFrom, Side, Target};
 pub use generate::{UnknownScenario, generate};
 pub use milestone::{MessageKind, Milestone};
 pub use named::NamedPlan;

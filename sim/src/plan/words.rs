@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use afterimage_engine::{Index, NodeId, Phase, Term};
 
-use super::{Moment, Side, StoreEntry, Target};
+use super::{CountFrom, Side, StoreEntry, Target};
 use crate::disk::{CrashPoint, FaultKind, Keep, Pattern, Profile};
 use crate::rng::Ratio;
 
@@ -171,22 +171,22 @@ impl Word for FaultKind {
     }
 }
 
-impl Word for Moment {
+impl Word for CountFrom {
     fn print(&self) -> String {
         match self {
-            Moment::Recovery => "recovery".to_owned(),
-            Moment::NewTerm => "new-term".to_owned(),
-            Moment::Phase(phase) => phase.name().to_owned(),
+            CountFrom::Recovery => "recovery".to_owned(),
+            CountFrom::NewTerm => "new-term".to_owned(),
+            CountFrom::Phase(phase) => phase.name().to_owned(),
         }
     }
     fn read(text: &str) -> Result<Self, String> {
-        let mut moments = vec![Moment::Recovery, Moment::NewTerm];
-        moments.extend(PHASES.map(Moment::Phase));
+        let mut moments = vec![CountFrom::Recovery, CountFrom::NewTerm];
+        moments.extend(PHASES.map(CountFrom::Phase));
         one_of(&moments, text)
     }
 }
 
-/// The phases of the engine, without the recovery: it is a [`Moment`] of its own, which every
+/// The phases of the engine, without the recovery: it is a [`CountFrom`] of its own, which every
 /// protocol has.
 const PHASES: [Phase; 8] = [
     Phase::Append,

@@ -4,10 +4,10 @@
 //! Each step of such a plan is an operation of the store (append, save a snapshot, ...) or a fault.
 //! The store works only during steps, so that the plan decides the order of its file operations.
 
+mod checkpoint;
 mod data;
 mod expectations;
 mod lifecycle;
-mod moment;
 mod open_store;
 mod operate;
 mod tasks;
@@ -30,9 +30,9 @@ use crate::recording::Tape;
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
 use crate::trace::{Record, Style, TraceEvent};
+pub(crate) use checkpoint::{Checkpoint, moments, recorded_moments};
 pub(crate) use data::entry;
 use lifecycle::ArmedKill;
-pub(crate) use moment::{Moment, moments, recorded_moments};
 use open_store::OpenStore;
 
 /// The number of bytes that are read at once: so few that most reads return part of the log.
@@ -106,7 +106,7 @@ struct Single {
     /// The number of the latest operation within its incarnation, as traces show it.
     last_op: u64,
     /// The crash points so far, if `explore` asked for them.
-    moments: Option<Vec<Moment>>,
+    moments: Option<Vec<Checkpoint>>,
     /// Records the file operations, if a failure is to be explained.
     tape: TapeState,
     /// What the store acknowledged since the last crash point. Collected only while `tape` is on.
@@ -164,12 +164,12 @@ impl Single {
 
     pub(super) fn record(&mut self, what: TraceEvent) {
         if let (TapeState::On(_), TraceEvent::Engine(event)) = (&self.tape, &what) {
-            self.promises.extend(moment::promise(event));
+            self.promises.extend(checkpoint::promise(event));
         }
         self.recorder.record(&Record {
             time_us: self.ops,
             node: Some(NODE),
-            what,
+            event: what,
         });
     }
 

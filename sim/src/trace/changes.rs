@@ -31,7 +31,7 @@ struct Node {
 impl Changes {
     /// Takes the next record of the run. Returns the labels to count for it.
     pub fn record(&mut self, record: &Record) -> Vec<&'static str> {
-        match (&record.what, record.node) {
+        match (&record.event, record.node) {
             (TraceEvent::Members(founders), _) => self.founders = founders.clone(),
             (TraceEvent::Sent(sent), _) => {
                 if let Claim::HandsOver(term) = sent.claim {

@@ -37,7 +37,7 @@ impl History {
     }
 
     pub fn record(&mut self, record: &Record) {
-        match &record.what {
+        match &record.event {
             TraceEvent::Invoke {
                 client,
                 sequence,

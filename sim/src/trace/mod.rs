@@ -36,7 +36,7 @@ pub struct Record {
     pub time_us: u64,
     /// The node it happened at; `None` for clients, lost messages and the run itself.
     pub node: Option<NodeId>,
-    pub what: TraceEvent,
+    pub event: TraceEvent,
 }
 
 /// A store's whole content, read back through its public interface.
@@ -122,7 +122,7 @@ pub enum TraceEvent {
         claim: Claim,
     },
     /// Lost on the way: `loss`, `corrupt` (its checksum is wrong), `queue` (the link had too much
-    /// to carry), `partition`, `down`, or `old` (with `Mercy::NoOldAnswers`).
+    /// to carry), `partition`, `down`, or `old` (with `Safeguard::NoOldAnswers`).
     Dropped {
         from: NodeId,
         to: NodeId,

@@ -112,17 +112,17 @@ impl Sometimes {
     pub fn record(&mut self, record: &Record) {
         if let TraceEvent::Fault {
             kind: "leader-in-minority",
-        } = record.what
+        } = record.event
         {
             self.count("leader-in-minority");
         }
         let mut reached = self.changes.record(record);
         let Some(id) = record.node else { return };
-        if let TraceEvent::Sent(_) | TraceEvent::Delivered { .. } = record.what {
+        if let TraceEvent::Sent(_) | TraceEvent::Delivered { .. } = record.event {
             return;
         }
         let node = self.nodes.entry(id).or_default();
-        match &record.what {
+        match &record.event {
             TraceEvent::Engine(event) => reached.extend(node.event(event)),
             TraceEvent::Disk(op) => reached.extend(node.op(op)),
             TraceEvent::PowerCut(report) => {

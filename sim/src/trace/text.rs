@@ -68,12 +68,12 @@ const NUMBER: usize = 5;
 /// The record as text without a line end, or `None` if the style leaves it out. A power cut takes
 /// several lines: one more for each write or name that was kept or lost.
 pub fn line(record: &Record, style: &Style) -> Option<String> {
-    if is_hidden(&record.what, style) {
+    if is_hidden(&record.event, style) {
         return None;
     }
     let mut out = String::with_capacity(80);
     let written = write_margin(&mut out, record, style).and_then(|margin| {
-        let number = match &record.what {
+        let number = match &record.event {
             TraceEvent::Disk(op) if op.kind.mutates() => format!(".{}", op.n),
             _ => String::new(),
         };
@@ -81,8 +81,8 @@ pub fn line(record: &Record, style: &Style) -> Option<String> {
         if number.len() >= NUMBER {
             out.push(' ');
         }
-        write_event(&mut out, &record.what, margin)?;
-        if !style.node && !matches!(record.what, TraceEvent::Disk(_)) {
+        write_event(&mut out, &record.event, margin)?;
+        if !style.node && !matches!(record.event, TraceEvent::Disk(_)) {
             // There is no number. The verb takes its place, and the text after the verb stays
             // aligned.
             out.replace_range(margin..margin + NUMBER, "");

@@ -36,7 +36,7 @@ impl Watermarks {
     }
 
     pub fn record(&mut self, record: &Record) {
-        match (&record.what, record.node) {
+        match (&record.event, record.node) {
             (TraceEvent::Engine(event), Some(id)) => self.event(id, event),
             (TraceEvent::Up(contents), Some(id)) => {
                 self.move_log_ends(id, Some(contents.first_index), Some(contents.last_index));

@@ -104,7 +104,7 @@ impl Links {
         let mut links = Links::default();
         for (at, event) in events.iter().enumerate() {
             let message = event.message();
-            match event.record.what {
+            match event.record.event {
                 TraceEvent::Sent(_) => links.sent.extend(message.map(|number| (number, at))),
                 // If one copy of a duplicated message arrives and another is lost, show the
                 // arrival.
@@ -137,7 +137,7 @@ impl Links {
 
 fn event(line: &TraceLine, links: &Links) -> Value {
     let (record, message) = (&line.record, line.message());
-    let of_its_kind = match &record.what {
+    let of_its_kind = match &record.event {
         TraceEvent::Engine(event) => engine(event),
         TraceEvent::Disk(op) => file_operation(op),
         TraceEvent::PowerCut(report) => {

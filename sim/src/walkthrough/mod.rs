@@ -81,7 +81,7 @@ impl Walkthrough {
     /// Adds the next record of the run. `broken`: this record or an earlier one broke a rule.
     pub(crate) fn record(&mut self, record: &Record, broken: bool) {
         let about = self.about.take();
-        if matches!(record.what, TraceEvent::Reopened { .. }) {
+        if matches!(record.event, TraceEvent::Reopened { .. }) {
             let copy = std::mem::take(&mut self.copy);
             // The events on a copy are kept only if its recovery broke a rule.
             if broken && self.broken_at.is_none() {
@@ -114,7 +114,7 @@ impl Walkthrough {
             record: Record {
                 time_us,
                 node: Some(node),
-                what,
+                event: what,
             },
             about: None,
             text: format!("step {text}"),
@@ -143,7 +143,7 @@ impl Walkthrough {
 /// The line for an event on a copy. It gets the time and the node of `reopened`.
 fn line_of_copy(reopened: &Record, what: TraceEvent) -> Option<TraceLine> {
     let record = Record {
-        what,
+        event: what,
         ..reopened.clone()
     };
     let line = line(&record, &Style::CLUSTER)?;

@@ -61,7 +61,7 @@ impl PassingRun {
             return None;
         }
         // The steps themselves do not count as a difference: one of them was left out.
-        let happened = |event: &&TraceLine| !matches!(event.record.what, TraceEvent::Step { .. });
+        let happened = |event: &&TraceLine| !matches!(event.record.event, TraceEvent::Step { .. });
         let passing = passed.walkthrough?.events;
         let mut passing = passing.iter().filter(happened);
         let mut failing = (failing.events.iter().enumerate()).filter(|(_, event)| happened(event));

@@ -11,11 +11,11 @@ use crate::trace::TraceEvent;
 pub(super) fn spans(events: &[TraceLine], plan: &Plan) -> Vec<Value> {
     let last_us = events.last().map_or(0, |event| event.record.time_us);
     let healed =
-        (events.iter()).find(|event| matches!(event.record.what, TraceEvent::Healed { .. }));
+        (events.iter()).find(|event| matches!(event.record.event, TraceEvent::Healed { .. }));
     let healed_us = healed.map_or(last_us, |event| event.record.time_us);
     let mut spans = Vec::new();
     for event in events {
-        let TraceEvent::Step { id, note } = &event.record.what else {
+        let TraceEvent::Step { id, note } = &event.record.event else {
             continue;
         };
         let Some(step) = plan.steps.iter().find(|step| step.id == *id) else {
@@ -30,7 +30,7 @@ pub(super) fn spans(events: &[TraceLine], plan: &Plan) -> Vec<Value> {
         let from_us = event.record.time_us;
         let mended = (events.iter())
             .filter(|later| later.record.time_us >= from_us)
-            .find(|later| mends(&later.record.what, plan, *id));
+            .find(|later| mends(&later.record.event, plan, *id));
         let ended_us = mended.map_or(healed_us, |event| event.record.time_us);
         let to_us = (from_us + for_ms * 1000).min(ended_us);
         for node in nodes {

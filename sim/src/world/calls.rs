@@ -9,7 +9,7 @@ use super::World;
 use super::process::{Command, Outcome};
 use crate::disk;
 use crate::member::{Input, Member, Output};
-use crate::plan::Moment;
+use crate::plan::CountFrom;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
 use crate::watchdog::watched;
@@ -99,7 +99,7 @@ impl<M: Member> World<M> {
         let before = mem::replace(&mut self.machine(node).status, status);
         // A rise from 0 is not a new term: after a boot, the member only restores its old one.
         if status.term > before.term && before.term > Term(0) {
-            self.arm_waiting_crash(node, Moment::NewTerm);
+            self.arm_waiting_crash(node, CountFrom::NewTerm);
         }
         // A member that exposes its log to the Raft checkers emits its own role events.
         let led_before = before.leader && before.term == status.term;

@@ -11,7 +11,7 @@ use crate::blame::{self, Blame};
 use crate::member::{Error, Member, Start};
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
-use crate::run_options::Mercy;
+use crate::run_options::Safeguard;
 use crate::trace::TraceEvent;
 
 /// The time from the end of a process that died by itself to its next start.
@@ -35,7 +35,7 @@ impl<M: Member> World<M> {
         let mutant = self.options.mutant;
         let seed = self.plan.seed;
         let now_us = self.now_us;
-        let honest_cache = self.options.mercy == Some(Mercy::HonestCache);
+        let honest_cache = self.options.safeguard == Some(Safeguard::HonestCache);
         let machine = self.machine(node);
         if honest_cache {
             machine.disk.evict();

@@ -11,7 +11,7 @@ use super::process::{Process, TASKS_MAX};
 use crate::disk::SimFs;
 use crate::env::SimEnv;
 use crate::member::Status;
-use crate::plan::{Moment, Plan};
+use crate::plan::{CountFrom, Plan};
 use crate::rng::{Ratio, hash};
 
 pub(super) struct Machine<M> {
@@ -35,7 +35,7 @@ pub(super) struct Machine<M> {
     /// The indexes of plan steps that cut the power during recovery. Each boot arms the next one.
     pub recovery_crashes: VecDeque<usize>,
     /// The index of a plan step whose power cut will be armed when this moment comes.
-    pub waiting_crash: Option<(usize, Moment)>,
+    pub waiting_crash: Option<(usize, CountFrom)>,
     /// The ids of the `full` steps in force. The disk has space again when the last one ends.
     pub full_steps: BTreeSet<u32>,
     /// The `slow` steps in force: each one's id, and how many times slower it makes the disk.

@@ -8,7 +8,7 @@ use afterimage_engine::NodeId;
 use super::net::Link;
 use super::{SimEvent, World};
 use crate::member::{Claim, Input, Member, Sent, Wire};
-use crate::run_options::Mercy;
+use crate::run_options::Safeguard;
 use crate::trace::TraceEvent;
 use crate::walkthrough::About;
 
@@ -92,7 +92,7 @@ impl<M: Member> World<M> {
             Some("partition")
         } else if !self.machine(to).is_up() {
             Some("down")
-        } else if is_stale && self.options.mercy == Some(Mercy::NoOldAnswers) {
+        } else if is_stale && self.options.safeguard == Some(Safeguard::NoOldAnswers) {
             Some("old")
         } else {
             None

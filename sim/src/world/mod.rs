@@ -266,7 +266,7 @@ impl<M: Member> World<M> {
         self.recorder.record(&Record {
             time_us: self.now_us,
             node,
-            what,
+            event: what,
         });
     }
 

@@ -13,7 +13,7 @@ use super::machine::Duty;
 use super::{SimEvent, World};
 use crate::disk::Damage;
 use crate::member::Member;
-use crate::plan::{Action, Heal, Moment, Target};
+use crate::plan::{Action, CountFrom, Heal, Target};
 use crate::trace::TraceEvent;
 
 /// What is to be done some time after a step began.
@@ -194,7 +194,7 @@ impl<M: Member> World<M> {
                 nth,
                 during,
                 ..
-            } => (*during == Some(Moment::Recovery), pattern, nth),
+            } => (*during == Some(CountFrom::Recovery), pattern, nth),
             Action::Fail { trigger, .. } => (false, &mut trigger.pattern, &mut trigger.nth),
             _ => return,
         };

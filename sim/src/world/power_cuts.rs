@@ -8,9 +8,9 @@ use afterimage_engine::{Event, NodeId};
 use super::World;
 use crate::disk::{CrashTrigger, Fates};
 use crate::member::Member;
-use crate::plan::{Action, Moment};
+use crate::plan::{Action, CountFrom};
 use crate::rng::hash;
-use crate::run_options::Mercy;
+use crate::run_options::Safeguard;
 use crate::trace::TraceEvent;
 
 /// The downtime after a power cut that no step of the plan asked for.
@@ -24,18 +24,18 @@ impl<M: Member> World<M> {
         step_index: usize,
         node: NodeId,
         nth: u64,
-        during: Option<Moment>,
+        during: Option<CountFrom>,
     ) -> String {
         let machine = self.machine(node);
         match during {
-            Some(Moment::Recovery) => {
+            Some(CountFrom::Recovery) => {
                 machine.recovery_crashes.push_back(step_index);
                 format!("n{node}: power cut in a recovery")
             }
             Some(moment) => {
                 machine.waiting_crash = Some((step_index, moment));
                 match moment {
-                    Moment::Phase(phase) => format!("n{node}: power cut in a {}", phase.name()),
+                    CountFrom::Phase(phase) => format!("n{node}: power cut in a {}", phase.name()),
                     _ => format!("n{node}: power cut in a new term"),
                 }
             }
@@ -76,10 +76,10 @@ impl<M: Member> World<M> {
     /// ends before the cut.
     pub(super) fn watch_phase(&mut self, node: NodeId, event: &Event) {
         match event {
-            Event::Begin(phase) => self.arm_waiting_crash(node, Moment::Phase(*phase)),
+            Event::Begin(phase) => self.arm_waiting_crash(node, CountFrom::Phase(*phase)),
             Event::End(phase) => {
                 let machine = self.machine(node);
-                if let Some((step_index, Moment::Phase(awaited))) = machine.waiting_crash
+                if let Some((step_index, CountFrom::Phase(awaited))) = machine.waiting_crash
                     && awaited == *phase
                     && machine.armed_crash == Some(step_index)
                     && !machine.disk.crash_fired()
@@ -93,7 +93,7 @@ impl<M: Member> World<M> {
     }
 
     /// Arms the power cut that waits for this moment.
-    pub(super) fn arm_waiting_crash(&mut self, node: NodeId, moment: Moment) {
+    pub(super) fn arm_waiting_crash(&mut self, node: NodeId, moment: CountFrom) {
         let machine = self.machine(node);
         if let Some((step_index, awaited)) = machine.waiting_crash
             && awaited == moment
@@ -108,7 +108,7 @@ impl<M: Member> World<M> {
     pub(super) fn cut_power(&mut self, node: NodeId, step_index: Option<usize>) {
         // The *fates* decide which unsynced writes survive.
         let fates = match step_index {
-            _ if self.options.mercy == Some(Mercy::NothingLost) => Fates::KeepAll,
+            _ if self.options.safeguard == Some(Safeguard::NothingLost) => Fates::KeepAll,
             Some(step_index) => self.plan.fates(step_index),
             None => Fates::Random(hash(&[self.plan.seed, node.0, self.now_us])),
         };

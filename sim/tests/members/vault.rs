@@ -1,5 +1,5 @@
 //! Tests that a campaign diagnoses two common mistakes. It reruns a failure with one hazard turned
-//! off (a `Mercy`), and gives that hazard's hint if the run then passes.
+//! off (a `Safeguard`), and gives that hazard's hint if the run then passes.
 //!
 //! The protocol has two members. The *front* passes the clients' requests on to the *vault*, which
 //! stores them in a file, and passes the answers back. A *life* of a member lasts from one start to
@@ -12,7 +12,7 @@ use std::path::Path;
 use afterimage_sim::Campaign;
 use afterimage_sim::fs::{File, FileExt, FsExt, SyncMode};
 use afterimage_sim::member::*;
-use afterimage_sim::run::Mercy;
+use afterimage_sim::run::Safeguard;
 
 const FRONT: NodeId = NodeId(1);
 const VAULT: NodeId = NodeId(2);
@@ -158,7 +158,11 @@ fn trust_in_the_cache_after_a_failed_sync_is_named() {
     let campaign = Campaign::new().members(2).seeds(1000);
     let failure = campaign.mutant(TRUSTS_CACHE).run::<Server>().failure;
     let failure = failure.expect("its cache lies");
-    assert_eq!(failure.hint, Some(Mercy::HonestCache.hint()), "{failure}");
+    assert_eq!(
+        failure.hint,
+        Some(Safeguard::HonestCache.hint()),
+        "{failure}"
+    );
 }
 
 /// The front is killed so often that each life is about as long as one round trip.
@@ -177,5 +181,9 @@ fn an_answer_to_an_earlier_life_is_named() {
     let campaign = campaign.mutant(NUMBERS_AGAIN);
     let mut failures = (1..=5).filter_map(|seed| campaign.replay::<Server>(&plan(seed)).failure);
     let failure = failures.next().expect("numbers come again");
-    assert_eq!(failure.hint, Some(Mercy::NoOldAnswers.hint()), "{failure}");
+    assert_eq!(
+        failure.hint,
+        Some(Safeguard::NoOldAnswers.hint()),
+        "{failure}"
+    );
 }

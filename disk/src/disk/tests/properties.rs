@@ -193,7 +193,7 @@ proptest! {
         steps in prop::collection::vec(step(), 0..40),
     ) {
         let disk = run_steps(profile, &steps).disk;
-        if profile.log == Log::None {
+        if profile.log == MetadataLog::None {
             prop_assert_eq!(files_after(&disk, &Fates::Lose), disk.durable_files());
         }
         let has_failed_sync = steps.iter().any(|line| line.starts_with("fail_sync"));

@@ -10,7 +10,7 @@ use super::aims::{ANY_OP, Aim, OPENING, RARE, WORK};
 use super::generator::FaultGenerator;
 use super::ratio;
 use crate::disk::CrashPoint;
-use crate::plan::{Action, Moment, Side, Target};
+use crate::plan::{Action, CountFrom, Side, Target};
 
 impl FaultGenerator {
     pub(super) fn single_crash(&mut self, at_ms: u64, aims: &[Aim]) {
@@ -30,7 +30,7 @@ impl FaultGenerator {
     pub(super) fn crash_first_open(&mut self) {
         let target = self.any_machine();
         let down_ms = self.down_ms();
-        self.crash(0, target, OPENING, Some(Moment::Recovery), down_ms);
+        self.crash(0, target, OPENING, Some(CountFrom::Recovery), down_ms);
     }
 
     /// Cuts the power, and then once or twice more during the recovery.
@@ -40,7 +40,7 @@ impl FaultGenerator {
         self.crash(at_ms, target, WORK, None, down_ms);
         for _ in 0..self.rng.between(1, 2) {
             let down_ms = self.rng.between(20, 300);
-            self.crash(at_ms, target, OPENING, Some(Moment::Recovery), down_ms);
+            self.crash(at_ms, target, OPENING, Some(CountFrom::Recovery), down_ms);
         }
     }
 
@@ -65,7 +65,7 @@ impl FaultGenerator {
         let again_ms = self.rng.between(20, 500);
         self.push(at_ms, Action::Kill { target, down_ms });
         if self.rng.chance(ratio(1, 2)) {
-            self.crash(at_ms, target, OPENING, Some(Moment::Recovery), again_ms);
+            self.crash(at_ms, target, OPENING, Some(CountFrom::Recovery), again_ms);
         } else {
             let at_ms = at_ms + down_ms + self.rng.between(5, 150);
             let nth = self.rng.below(6);
@@ -84,7 +84,7 @@ impl FaultGenerator {
         if self.rng.chance(ratio(2, 3)) {
             let trigger = (self.rng.between(1, 10), self.point());
             let down_ms = self.down_ms();
-            let during = Some(Moment::NewTerm);
+            let during = Some(CountFrom::NewTerm);
             self.push(
                 at_ms,
                 crash(Target::Leader, &ANY_OP, trigger, during, down_ms),
@@ -131,7 +131,7 @@ impl FaultGenerator {
         at_ms: u64,
         target: Target,
         aims: &[Aim],
-        during: Option<Moment>,
+        during: Option<CountFrom>,
         down_ms: u64,
     ) {
         let aim = self.rng.pick(aims);
@@ -149,7 +149,7 @@ fn crash(
     target: Target,
     aim: &Aim,
     (nth, point): (u64, CrashPoint),
-    during: Option<Moment>,
+    during: Option<CountFrom>,
     down_ms: u64,
 ) -> Action {
     Action::Crash {

@@ -11,7 +11,7 @@ use super::generator::FaultGenerator;
 use super::ratio;
 use crate::disk::{DamageKind, FaultKind};
 use crate::plan::store_op_text::damage_in;
-use crate::plan::{Action, Moment, Target};
+use crate::plan::{Action, CountFrom, Target};
 
 /// Damage that a store must notice: it can't read these files completely, refuses to open, and its
 /// member stays down.
@@ -49,7 +49,7 @@ impl FaultGenerator {
             3 => self.cut_power(later_ms, target, down_ms),
             // A power cut at a random operation of the recovery. If the recovery is over before
             // that, it comes in the first appends.
-            _ => self.crash(at_ms, target, &[ANY_OP], Some(Moment::Recovery), down_ms),
+            _ => self.crash(at_ms, target, &[ANY_OP], Some(CountFrom::Recovery), down_ms),
         }
     }
 

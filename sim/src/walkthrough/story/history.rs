@@ -83,7 +83,7 @@ impl<'a> History<'a> {
             if let Some(node) = event.record.node {
                 history.by_node.entry(node).or_default().push(at);
             }
-            if let (TraceEvent::Sent(_), Some(number)) = (&event.record.what, event.message()) {
+            if let (TraceEvent::Sent(_), Some(number)) = (&event.record.event, event.message()) {
                 history.sent.insert(number, at);
             }
         }
@@ -91,7 +91,7 @@ impl<'a> History<'a> {
     }
 
     pub fn event(&self, at: EventIndex) -> &'a TraceEvent {
-        &self.events[at].record.what
+        &self.events[at].record.event
     }
 
     /// The event's line in the trace.
@@ -130,7 +130,7 @@ impl<'a> History<'a> {
     /// The events in this part of the run.
     pub fn events(&self, range: Range<EventIndex>) -> impl Events<&'a TraceEvent> {
         let events = self.events;
-        (range.start..range.end.min(events.len())).map(|at| (at, &events[at].record.what))
+        (range.start..range.end.min(events.len())).map(|at| (at, &events[at].record.event))
     }
 
     /// The events of one node in this part of the run.
@@ -139,7 +139,7 @@ impl<'a> History<'a> {
         let places = self.by_node.get(&node).map_or(&[][..], Vec::as_slice);
         let begin = places.partition_point(|at| *at < range.start);
         let end = places.partition_point(|at| *at < range.end).max(begin);
-        (places[begin..end].iter()).map(move |at| (*at, &events[*at].record.what))
+        (places[begin..end].iter()).map(move |at| (*at, &events[*at].record.event))
     }
 
     /// The node's last event before `before` that has a `value`: its index, and that value.

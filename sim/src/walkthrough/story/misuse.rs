@@ -166,7 +166,7 @@ impl Files {
             // The two slots of this file are written in turn.
             OpKind::Write if name == "hardstate" => None,
             OpKind::Write if file.torn.is_some_and(|torn| op.offset > torn) => Some((
-                Rule::NothingBehindTear,
+                Rule::NothingAfterTear,
                 format!("appends to `{name}` behind the torn record"),
             )),
             OpKind::Write if op.offset == 0 && !file.had_final_name => None,

@@ -11,7 +11,7 @@ pub(super) enum Rule {
     /// A failed sync is not repeated.
     NoSecondSync,
     /// Nothing is written after a bad record.
-    NothingBehindTear,
+    NothingAfterTear,
     /// A file gets its final name only when its bytes are on the disk.
     NamedLast,
     /// A segment stays until a durable snapshot covers it.
@@ -34,7 +34,7 @@ impl Rule {
                 "A sync had failed and was tried again. The second one succeeded without the \
                  bytes: the system drops them at the first error."
             }
-            Rule::NothingBehindTear => {
+            Rule::NothingAfterTear => {
                 "It had been written behind a torn record, where no reader comes."
             }
             Rule::NamedLast => "The file had been given its name before its bytes were synced.",
@@ -55,7 +55,7 @@ impl Rule {
                 "After a failed sync, trust nothing that was not synced before: write it again, \
                  into a new file."
             }
-            Rule::NothingBehindTear => {
+            Rule::NothingAfterTear => {
                 "After a torn record, cut it off durably, or go on in a new file."
             }
             Rule::NamedLast => {

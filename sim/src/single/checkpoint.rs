@@ -12,7 +12,7 @@ use crate::report::RunReport;
 use crate::run_options::RunOptions;
 
 /// The disk before a mutating file operation, and what the store had promised by then.
-pub(crate) struct Moment {
+pub(crate) struct Checkpoint {
     /// The number of the plan's step, from 1. 0 is the implicit open before the first step.
     pub step: usize,
     /// The file operation that comes next. `None`: the end of the plan.
@@ -25,7 +25,7 @@ pub(crate) struct Moment {
 }
 
 /// Carries out a plan and returns each moment at which a crash could come.
-pub(crate) fn moments(plan: &Plan, options: &RunOptions) -> (Vec<Moment>, RunReport) {
+pub(crate) fn moments(plan: &Plan, options: &RunOptions) -> (Vec<Checkpoint>, RunReport) {
     let mut single = Single::new(plan, options);
     let moments = single.collect_moments();
     (moments, single.report())
@@ -33,7 +33,7 @@ pub(crate) fn moments(plan: &Plan, options: &RunOptions) -> (Vec<Moment>, RunRep
 
 /// Like [`moments`], with a recording of the file operations. Each capture is marked with the
 /// number of recorded events up to then.
-pub(crate) fn recorded_moments(plan: &Plan, options: &RunOptions) -> (Vec<Moment>, Recording) {
+pub(crate) fn recorded_moments(plan: &Plan, options: &RunOptions) -> (Vec<Checkpoint>, Recording) {
     let mut single = Single::new(plan, options);
     single.tape = TapeState::BeginsWithOpen;
     let moments = single.collect_moments();
@@ -45,13 +45,13 @@ pub(crate) fn recorded_moments(plan: &Plan, options: &RunOptions) -> (Vec<Moment
 }
 
 impl Single {
-    fn collect_moments(&mut self) -> Vec<Moment> {
+    fn collect_moments(&mut self) -> Vec<Checkpoint> {
         self.disk.capture(true);
         self.moments = Some(Vec::new());
         self.carry_out_all();
         self.disk.take_captures();
         let mut moments = self.moments.take().unwrap_or_default();
-        moments.push(Moment {
+        moments.push(Checkpoint {
             step: self.plan.steps.len(),
             capture: None,
             disk: self.disk.fork(),
@@ -67,7 +67,7 @@ impl Single {
             return;
         };
         for capture in self.disk.take_captures() {
-            moments.push(Moment {
+            moments.push(Checkpoint {
                 step: self.step_number,
                 disk: capture.disk.clone(),
                 capture: Some(capture),

@@ -1,26 +1,26 @@
-//! The error type of the checkers: [`Seen`] describes how an invariant was violated.
+//! The error type of the checkers: [`ViolationDetail`] describes how an invariant was violated.
 
 use crate::trace::names::EntryName;
 
 /// The result of a check.
-pub type Checked = Result<(), Seen>;
+pub type CheckResult = Result<(), ViolationDetail>;
 
 /// A violation with this description, which is about no particular log entry.
-pub fn broken(text: impl Into<String>) -> Checked {
-    Err(Seen::from(text.into()))
+pub fn broken(text: impl Into<String>) -> CheckResult {
+    Err(ViolationDetail::from(text.into()))
 }
 
 /// The description of a violation, and the log entry that it is about, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct ViolationDetail {
     pub text: String,
     pub entry: Option<EntryName>,
 }
 
-impl Seen {
+impl ViolationDetail {
     /// `text` is about this entry.
     pub fn of(entry: impl Into<EntryName>, text: String) -> Self {
-        Seen {
+        ViolationDetail {
             text,
             entry: Some(entry.into()),
         }
@@ -28,15 +28,15 @@ impl Seen {
 
     /// Puts `prefix` and a colon before the text.
     pub fn prefixed(self, prefix: &str) -> Self {
-        Seen {
+        ViolationDetail {
             text: format!("{prefix}: {}", self.text),
             ..self
         }
     }
 }
 
-impl From<String> for Seen {
+impl From<String> for ViolationDetail {
     fn from(text: String) -> Self {
-        Seen { text, entry: None }
+        ViolationDetail { text, entry: None }
     }
 }
