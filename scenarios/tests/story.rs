@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::plan::seed_file::SeedFile;
 use afterimage_sim::plan::{Plan, STORE, generate};
+use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions, run_fresh};
-use afterimage_sim::walkthrough::{Note, Tone};
+use afterimage_sim::walkthrough::{Note, Story, Tone};
 
 /// Plans that fail with a planted bug: name, plan and bug. They come from `seeds/`. For a bug
 /// without a file there, the plan is generated from the seed that finds it, if one is known.
@@ -49,12 +50,7 @@ fn nearly_every_story_contains_the_cause() {
     let all = failures.len();
     assert!(all > 90, "only {all} failures");
     for (name, plan, mutant) in failures {
-        let options = RunOptions {
-            mutant: Some(mutant),
-            trace: Some(Detail::Story),
-            ..RunOptions::default()
-        };
-        let report = run_fresh(&plan, options);
+        let report = run_traced(&plan, mutant.name);
         let events = report.walkthrough.as_ref().expect("comes with the trace");
         let story = events.story(&report).expect("it fails");
         assert!(story.notes.len() <= 16, "{name}: {}", story.notes.len());
@@ -81,19 +77,12 @@ fn a_story_is_about_the_entry_that_the_checker_names() {
     let mut stories = 0;
     for seed in 100..=170 {
         let plan = generate(STORE, seed).expect("a known scenario");
-        let options = RunOptions {
-            mutant: mutants::find("accept-torn-record"),
-            trace: Some(Detail::Story),
-            ..RunOptions::default()
-        };
-        let report = run_fresh(&plan, options);
+        let report = run_traced(&plan, "accept-torn-record");
         let detail = report.violation.as_ref().map(|found| &found.detail);
         let Some(detail) = detail.filter(|detail| detail.contains(" came back: ")) else {
             continue;
         };
-        let events = report.walkthrough.as_ref().expect("comes with the trace");
-        let story = events.story(&report).expect("it fails");
-        let entry = story.entry.expect("it is about one");
+        let entry = story_in(&report).entry.expect("it is about one");
         assert!(
             detail.contains(&format!(" {entry} came back")),
             "{seed}: {entry}, but {detail}"
@@ -101,4 +90,53 @@ fn a_story_is_about_the_entry_that_the_checker_names() {
         stories += 1;
     }
     assert!(stories > 3, "{stories} stories");
+}
+
+/// Other files are written at the same time, such as a segment that is filled with zeros in advance.
+#[test]
+fn the_write_of_the_lost_data_is_blamed() {
+    for (scenario, seed) in [("membership-5", 1), ("membership-5", 3), (STORE, 4)] {
+        let reason = story_of("hard-state-not-synced", scenario, seed).reason;
+        let expected = "It was only in the cache: `hardstate` had not been synced.";
+        assert_eq!(reason, expected, "{scenario} {seed}");
+    }
+}
+
+/// A new disk, or a copy of an old one, gives a new file a number that the trace has seen before.
+#[test]
+fn a_new_file_is_not_taken_for_an_overwritten_one() {
+    for (bug, scenario, seed) in [
+        ("identity-reused", "membership-5", 1),
+        ("nothing-hidden", STORE, 8),
+    ] {
+        let reason = story_of(bug, scenario, seed).reason;
+        assert!(!reason.contains("written over"), "{bug}: {reason}");
+    }
+}
+
+/// The plan has armed a power cut on this node, but the run fails before it strikes.
+#[test]
+fn the_power_cut_on_a_copy_is_not_taken_for_one_of_the_plan() {
+    let notes = story_of("ack-before-sync", "raft-3", 5).notes;
+    let cut = notes.iter().rfind(|note| note.tone == Tone::Fault).unwrap();
+    assert!(cut.text.contains("on a copy"), "{}", cut.text);
+}
+
+fn story_of(bug: &str, scenario: &str, seed: u64) -> Story {
+    let plan = generate(scenario, seed).expect("a known scenario");
+    story_in(&run_traced(&plan, bug))
+}
+
+fn run_traced(plan: &Plan, bug: &str) -> RunReport {
+    let options = RunOptions {
+        mutant: Some(mutants::find(bug).expect("a known bug")),
+        trace: Some(Detail::Story),
+        ..RunOptions::default()
+    };
+    run_fresh(plan, options)
+}
+
+fn story_in(report: &RunReport) -> Story {
+    let events = report.walkthrough.as_ref().expect("comes with the trace");
+    events.story(report).expect("it fails")
 }
