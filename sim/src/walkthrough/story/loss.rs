@@ -18,9 +18,17 @@ pub(super) struct Promise {
     pub node: NodeId,
     /// The data in words, such as `term 5`.
     pub data: String,
+    /// How the engine's files for such data are named, such as `log-`.
+    pub file_prefix: &'static str,
     /// The data can't have been written before this event.
     pub requested_at: EventIndex,
     pub reported_at: EventIndex,
+}
+
+struct Write {
+    at: EventIndex,
+    file: FileNumber,
+    name: String,
 }
 
 /// `found` is what was read back from the node's disk.
@@ -52,6 +60,7 @@ fn explain_lost_hard_state(run: &History, node: NodeId, found: &Contents) -> Opt
             Some(vote) => format!("the vote for n{vote} in term {}", durable.term),
             None => format!("term {}", durable.term),
         },
+        file_prefix: "hardstate",
         requested_at: previous_at.map_or(0, |at| at + 1),
         reported_at,
     };
@@ -73,6 +82,7 @@ fn explain_lost_snapshot(run: &History, node: NodeId, found: &Contents) -> Optio
     let promise = Promise {
         node,
         data: format!("the snapshot up to {last}"),
+        file_prefix: "snapshot",
         requested_at: created_at.unwrap_or(0),
         reported_at,
     };
@@ -94,6 +104,7 @@ fn explain_lost_entries(run: &History, node: NodeId, found: &Contents) -> Option
     let promise = Promise {
         node,
         data: format!("entry {first_lost}"),
+        file_prefix: "log-",
         requested_at: run.appended_at(first_lost, node)?,
         reported_at: run.durable_at(first_lost, node, run.failed_at)?,
     };
@@ -126,17 +137,11 @@ impl Promise {
 
     fn cause_of_loss(&self, run: &History) -> Cause {
         let node = self.node;
-        let mut operations = successful_until(run, node, self.reported_at);
-        let write =
-            operations.find(|(at, op)| *at >= self.requested_at && op.kind == OpKind::Write);
-        let Some((
-            written_at,
-            &OpRecord {
-                file: Some(file),
-                ref path,
-                ..
-            },
-        )) = write
+        let Some(Write {
+            at: written_at,
+            file,
+            name,
+        }) = self.find_write(run)
         else {
             let text = format!("{}, and has written nothing.", self.in_words(run));
             return Cause {
@@ -145,14 +150,8 @@ impl Promise {
                 notes: vec![Note::new(self.reported_at, Tone::Mistake, text)],
             };
         };
-        let last_rename = (run.operations(node, 0..run.failed_at))
-            .rfind(|(_, op)| op.file == Some(file) && op.kind == OpKind::Rename);
-        let name = short(
-            last_rename
-                .and_then(|(_, op)| op.to.as_ref())
-                .unwrap_or(path),
-        );
-        if !operations.any(|(_, op)| syncs(op, file)) {
+        let mut operations = successful_until(run, node, self.reported_at);
+        if !operations.any(|(at, op)| at > written_at && syncs(op, file)) {
             return self.unsynced_write(run, written_at, &name);
         }
         let text = format!("{}.", self.in_words(run));
@@ -163,6 +162,29 @@ impl Promise {
                 .with_notes(file_notes(run, node, file))
         });
         cause.with_notes([report])
+    }
+
+    /// The write that carried the data. The trace has no bytes, so it is known by its file's name.
+    fn find_write(&self, run: &History) -> Option<Write> {
+        let operations = || {
+            successful_until(run, self.node, self.reported_at)
+                .filter(|(at, _)| *at >= self.requested_at)
+        };
+        let name_at_report = |write: &OpRecord| {
+            let on_file = operations().filter(|(_, op)| op.file == write.file);
+            let renamed_to = on_file.filter_map(|(_, op)| op.to.as_ref()).last();
+            short(renamed_to.unwrap_or(&write.path)).into_owned()
+        };
+        let writes = || operations().filter(|(_, op)| op.kind == OpKind::Write);
+        let (at, write) = writes()
+            .find(|(_, op)| name_at_report(op).starts_with(self.file_prefix))
+            // Another protocol than the engine's has other names.
+            .or_else(|| writes().next())?;
+        Some(Write {
+            at,
+            file: write.file?,
+            name: name_at_report(write),
+        })
     }
 
     /// Blames the write to the file `name`, which was not synced before the report.

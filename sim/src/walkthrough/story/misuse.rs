@@ -270,7 +270,11 @@ impl Files {
         };
         let file = self.by_number.entry(number).or_default();
         match (op.kind, op.outcome) {
-            (OpKind::Create, OpOutcome::Ok) => file.is_new = true,
+            (OpKind::Create, OpOutcome::Ok) => {
+                // A new disk, or a copy of an old one, uses the numbers of earlier files again.
+                *file = File::default();
+                file.is_new = true;
+            }
             (OpKind::Write, OpOutcome::Ok | OpOutcome::Injected(FaultKind::Short)) => {
                 if op.offset == 0 {
                     // A write at offset 0 starts the content anew, as in a zero-filled file.
