@@ -120,7 +120,7 @@ pub(super) fn explain_incomplete_leader(run: &History, node: NodeId) -> Option<E
         _ => "their own logs were",
     };
     let voters = names(&voters);
-    explanation.reason = format!("{voters} had voted for it, although {logs} longer.");
+    explanation.reason = format!("{voters} had voted for it, although {logs} more up to date.");
     explanation.fix =
         "Vote only for a candidate whose log is at least as up to date as the voter's.";
     explanation
