@@ -30,7 +30,7 @@ fn open(disk: &SimFs) -> Log {
 }
 
 /// Makes only the next sync of a file that matches this pattern fail.
-fn fail(disk: &SimFs, file: &str, fault: FaultKind) {
+pub fn fail(disk: &SimFs, file: &str, fault: FaultKind) {
     disk.arm_fail(FailTrigger {
         pattern: format!("sync:{file}").parse().expect("a pattern"),
         nth: 1,

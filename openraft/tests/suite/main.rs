@@ -2,6 +2,7 @@
 //! modules add tests that the suite lacks, such as reopening after each case and a power cut at
 //! each file operation. They share the helpers in this file.
 
+mod callbacks;
 mod cases;
 mod committed;
 mod crash;
