@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Wake, Waker};
 
-use afterimage_engine::Index;
 use afterimage_engine::fs::{Fs, OsFs};
 use afterimage_engine::store::SnapshotSource;
 use afterimage_engine::threads::Meter;
-use afterimage_testing::{Op, StoreExt, Switch, batch, hooked, host, meta, source};
+use afterimage_engine::{Index, Step};
+use afterimage_testing::{
+    Op, StoreExt, Switch, batch, failing, hooked, host, meta, segments, source,
+};
 
 use crate::{append, open, start};
 
@@ -73,6 +75,26 @@ fn a_commit_hint_that_can_not_be_written_ends_nothing() {
 #[test]
 fn garbage_that_can_not_be_removed_ends_nothing() {
     check(Op::Unlink, "log-");
+}
+
+#[test]
+fn a_purge_that_is_put_off_is_counted_when_it_succeeds() {
+    let dir = tempfile::tempdir().unwrap();
+    let (fails, meter) = (Switch::default(), Arc::new(Meter::default()));
+    let store = open(meter.host(host(failing(Op::Unlink, &fails))), dir.path());
+    (1..=4).for_each(|index| store.write(batch(index, 20_000)));
+    store.save(meta(1, 4), vec![1]);
+    let before = segments(dir.path()).len();
+
+    fails.set(true);
+    let mut cleaner = store.cleaner();
+    while cleaner.step().unwrap() == Step::Ran {}
+    assert_eq!(meter.stats(&store).put_off, 1);
+    fails.set(false);
+    store.clean();
+
+    assert_eq!(before - segments(dir.path()).len(), 3);
+    assert_eq!(meter.stats(&store).segments_purged, 3);
 }
 
 #[test]
