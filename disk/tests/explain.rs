@@ -181,6 +181,25 @@ fn a_new_segment_has_no_durable_name() {
     insta::assert_snapshot!(report_on(program, check, Profile::POSIX_WORST));
 }
 
+/// One sync of a directory serves all its new names, so it is proposed after the last of them.
+#[test]
+fn the_sync_of_a_directory_is_proposed_after_its_new_fifo() {
+    let mut recording = recorded(|tape| {
+        create(tape, "lock")?;
+        create(tape, "pipe")?;
+        tape.print("ready".to_owned());
+        Ok(())
+    });
+    // A tape can't create a FIFO.
+    let (path, mode) = ("pipe".to_owned(), 0o644);
+    recording.events[1].op = Op::Fifo { path, mode };
+    let check = Checked(|fs, promised| {
+        ensure(promised == 0 || fs.open("lock".as_ref()).is_ok(), "no lock")
+    });
+    let explained = explain(&recording, options(Profile::POSIX_WORST), &check).unwrap();
+    assert_eq!(explained.findings[0].missing[0].after, 1);
+}
+
 /// A log whose reader refuses an unfinished record.
 #[test]
 fn a_torn_record_stops_the_recovery() {
