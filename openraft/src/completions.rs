@@ -11,9 +11,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
+use afterimage_engine::Result;
 use afterimage_engine::store::Ticket;
 use afterimage_engine::threads::Threads;
-use afterimage_engine::{Error, Result};
 use openraft::alias::OneshotSenderOf;
 use openraft::async_runtime::OneshotSender;
 use openraft::storage::IOFlushed;
@@ -44,41 +44,65 @@ enum Queue<C: Config> {
 
 struct Ack<C: Config> {
     ticket: Ticket,
-    bytes: usize,
+    in_flight: InFlight<C>,
     done: IOFlushed<C>,
 }
 
+impl<C: Config> Ack<C> {
+    /// Whether its result is known, given the latest durable ticket or the store's failure.
+    fn is_due(&self, persisted: &Result<Ticket>) -> bool {
+        !matches!(persisted, Ok(persisted) if *persisted < self.ticket)
+    }
+
+    fn complete(self, result: io::Result<()>) {
+        drop(self.in_flight);
+        self.done.io_completed(result);
+    }
+}
+
+/// Bytes that count in `Room` until this is dropped. So they are also given back if the thread
+/// ends without calling their callback.
+struct InFlight<C: Config> {
+    bytes: usize,
+    room: Arc<Mutex<Room<C>>>,
+}
+
+impl<C: Config> Drop for InFlight<C> {
+    fn drop(&mut self) {
+        let mut room = lock(&self.room);
+        room.in_flight_bytes -= self.bytes;
+        if room.in_flight_bytes <= IN_FLIGHT_BYTES_MAX
+            && let Some(waiting) = room.waiting.take()
+        {
+            drop(room);
+            // The task that waited may have given up.
+            waiting.send(()).ok();
+        }
+    }
+}
+
 /// Backpressure: the bytes that are not yet durable, and the task that waits for them to shrink.
+#[derive(Default)]
 struct Room<C: Config> {
     in_flight_bytes: usize,
     /// The log has one writer, so at most one task waits.
     waiting: Option<OneshotSenderOf<C, ()>>,
 }
 
-impl<C: Config> Room<C> {
-    fn new() -> Self {
-        Room {
-            in_flight_bytes: 0,
-            waiting: None,
-        }
-    }
-}
-
 impl<C: Config> Completions<C> {
     /// Fails if the system can't start a thread.
     pub fn start(driver: Arc<LogDriver>) -> io::Result<Self> {
         let (queue, completions) = channel();
-        let room = Arc::new(Mutex::new(Room::new()));
-        let (shared, waits_for) = (room.clone(), driver.clone());
+        let waits_for = driver.clone();
         let thread = std::thread::Builder::new()
             .name("afterimage-completions".into())
             .spawn(move || match &*driver {
-                LogDriver::Threads(threads) => call_back(threads, &completions, &shared),
+                LogDriver::Threads(threads) => call_back(threads, &completions),
                 LogDriver::Caller(_) => unreachable!("it calls back itself"),
             })?;
         Ok(Completions {
             queue: Queue::ToThread(queue),
-            room,
+            room: Arc::default(),
             thread: Some((thread, waits_for)),
         })
     }
@@ -87,25 +111,28 @@ impl<C: Config> Completions<C> {
     pub fn without_threads() -> Self {
         Completions {
             queue: Queue::Here(Mutex::default()),
-            room: Arc::new(Mutex::new(Room::new())),
+            room: Arc::default(),
             thread: None,
         }
     }
 
+    /// Whether [`Completions::answer_to`] would call a callback.
+    pub fn has_due(&self, persisted: &Result<Ticket>) -> bool {
+        let Queue::Here(queue) = &self.queue else {
+            return false;
+        };
+        lock(queue).front().is_some_and(|ack| ack.is_due(persisted))
+    }
+
     /// Completes the callbacks up to the ticket `persisted`. An error fails all waiting callbacks.
-    pub fn answer_to(&self, persisted: Result<Ticket, Error>) {
+    pub fn answer_to(&self, persisted: &Result<Ticket>) {
         let Queue::Here(queue) = &self.queue else {
             return;
         };
-        loop {
-            let next = lock(queue).pop_front_if(|ack| match &persisted {
-                Ok(persisted) => ack.ticket <= *persisted,
-                Err(_) => true,
-            });
-            let Some(ack) = next else {
-                return;
-            };
-            complete(ack, persisted.clone().map(drop), &self.room);
+        // The queue is unlocked while a callback runs.
+        let next_due = || lock(queue).pop_front_if(|ack| ack.is_due(persisted));
+        while let Some(ack) = next_due() {
+            ack.complete(persisted.clone().map(drop).map_err(to_io));
         }
     }
 
@@ -121,11 +148,8 @@ impl<C: Config> Completions<C> {
                 room.waiting = Some(sender);
                 freed
             };
-            // An error means that the thread has ended, for example after a panic. The append that
-            // follows then fails.
-            if freed.await.is_err() {
-                return;
-            }
+            // Only the wake-up matters: the loop checks again.
+            freed.await.ok();
         }
     }
 
@@ -133,9 +157,10 @@ impl<C: Config> Completions<C> {
     /// Tickets must come in order.
     pub fn push(&self, ticket: Ticket, bytes: usize, done: IOFlushed<C>) {
         lock(&self.room).in_flight_bytes += bytes;
+        let room = self.room.clone();
         let ack = Ack {
             ticket,
-            bytes,
+            in_flight: InFlight { bytes, room },
             done,
         };
         match &self.queue {
@@ -143,7 +168,7 @@ impl<C: Config> Completions<C> {
                 if let Err(unsent) = queue.send(ack) {
                     // Only a panic of a callback ends the thread early.
                     let gone = io::Error::other("the thread that calls back has ended");
-                    unsent.0.done.io_completed(Err(gone));
+                    unsent.0.complete(Err(gone));
                 }
             }
             Queue::Here(queue) => lock(queue).push_back(ack),
@@ -176,7 +201,7 @@ impl<C: Config> Drop for Completions<C> {
 
 impl<C: Config> fmt::Debug for Completions<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Acks").finish_non_exhaustive()
+        f.debug_struct("Completions").finish_non_exhaustive()
     }
 }
 
@@ -185,25 +210,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn call_back<C: Config>(threads: &Threads, completions: &Receiver<Ack<C>>, room: &Mutex<Room<C>>) {
+fn call_back<C: Config>(threads: &Threads, completions: &Receiver<Ack<C>>) {
     for ack in completions {
         let result = threads.wait(ack.ticket);
-        complete(ack, result, room);
+        ack.complete(result.map_err(to_io));
     }
-}
-
-fn complete<C: Config>(ack: Ack<C>, result: Result<()>, room: &Mutex<Room<C>>) {
-    let waiting = {
-        let mut room = lock(room);
-        room.in_flight_bytes -= ack.bytes;
-        match room.in_flight_bytes <= IN_FLIGHT_BYTES_MAX {
-            true => room.waiting.take(),
-            false => None,
-        }
-    };
-    if let Some(waiting) = waiting {
-        // The task that waited may have given up.
-        waiting.send(()).ok();
-    }
-    ack.done.io_completed(result.map_err(to_io));
 }

@@ -79,31 +79,52 @@ impl LogDriver {
     pub fn save(&self, meta: SnapshotMeta) -> Result<bool> {
         match self {
             LogDriver::Threads(threads) => threads.save_snapshot(meta, Box::new(io::empty())),
-            LogDriver::Caller(caller) => caller
-                .store
-                .save_snapshot(meta, Box::new(io::empty()))
-                .run(),
+            LogDriver::Caller(caller) => {
+                let saved = caller
+                    .store
+                    .save_snapshot(meta, Box::new(io::empty()))
+                    .run();
+                caller.remember_failure(saved)
+            }
         }
     }
 
     /// Installs a snapshot without data, once all submitted changes are durable.
     pub fn install(&self, install: Install) -> Result<Installed> {
-        let caller = match self {
-            LogDriver::Threads(threads) => return threads.install(install),
-            LogDriver::Caller(caller) => caller,
-        };
-        let mut work = caller.work();
-        work.check_not_failed()?;
-        while caller.store.persisted() < work.submitted {
-            if work.tasks.writer.step()? == Step::Stalled {
-                return Err(Error::Misuse("the disk is full, and nobody makes space"));
-            }
+        match self {
+            LogDriver::Threads(threads) => threads.install(install),
+            LogDriver::Caller(caller) => caller.remember_failure(caller.install(install)),
         }
-        install.finish()?.run()
     }
 }
 
 impl Caller {
+    fn install(&self, install: Install) -> Result<Installed> {
+        let mut work = self.work();
+        work.check_not_failed()?;
+        while self.store.persisted() < work.submitted {
+            if work.tasks.writer.step()? == Step::Stalled {
+                return Err(Error::Misuse("the disk is full, and nothing frees space"));
+            }
+        }
+        install.finish()?.run()
+    }
+
+    /// Passes on a result. If its error ended the store, the waiting callbacks will get it, too.
+    fn remember_failure<T>(&self, result: Result<T>) -> Result<T> {
+        result.inspect_err(|error| {
+            if self.store.is_poisoned() {
+                self.work().failure.get_or_insert_with(|| error.clone());
+            }
+        })
+    }
+
+    /// The latest durable ticket, or the error after which nothing becomes durable.
+    pub fn persisted(&self) -> Result<Ticket> {
+        self.work().check_not_failed()?;
+        Ok(self.store.persisted())
+    }
+
     fn work(&self) -> MutexGuard<'_, Work> {
         // No user code runs under the lock.
         self.work.lock().unwrap_or_else(PoisonError::into_inner)

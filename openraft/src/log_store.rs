@@ -146,7 +146,8 @@ impl<C: Config> Stepper<C> {
 
     /// Whether a step would find something to do.
     pub fn has_work(&self) -> bool {
-        self.caller().has_work()
+        // A purge writes queued appends, but leaves their callbacks to the next step.
+        self.caller().has_work() || self.completions.has_due(&self.caller().persisted())
     }
 
     /// Does at most one file operation, then calls the callbacks of the writes that became durable.
@@ -154,11 +155,7 @@ impl<C: Config> Stepper<C> {
     /// the log must then be reopened.
     pub fn step(&self) -> io::Result<Step> {
         let stepped = self.caller().step();
-        let result = match &stepped {
-            Ok(_) => Ok(self.driver.store().persisted()),
-            Err(error) => Err(error.clone()),
-        };
-        self.completions.answer_to(result);
+        self.completions.answer_to(&self.caller().persisted());
         stepped.map_err(to_io)
     }
 
