@@ -12,6 +12,8 @@ use crate::snapshot::SnapshotReader;
 pub(crate) struct Garbage {
     /// Files to unlink, at any time and in any order.
     pub names: Vec<String>,
+    /// How many segments were purged from the log, and not yet reported as removed.
+    pub purged: usize,
     /// No longer in the log. Readers may still use them.
     pub segments: Vec<SharedSegment>,
     /// Durably replaced by a newer snapshot.

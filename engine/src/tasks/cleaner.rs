@@ -142,32 +142,35 @@ fn segments_below(state: &State, end: Index) -> usize {
         .count()
 }
 
+/// Moves the segments that are no longer needed from the log to the garbage.
+fn purge(shared: &Shared, state: &mut State) {
+    let purged = purgeable(shared, state);
+    let (end, _) = state.snapshot_end();
+    let below_trail = || segments_below(state, trail_start(shared, end));
+    sometimes!(PurgeHeldByTrail, below_trail() < segments_below(state, end));
+    sometimes!(PurgeHeldByReader, purged < below_trail());
+    for segment in state.live.drain(..purged) {
+        state.garbage.names.push(segment.header.file_name());
+        state.garbage.segments.push(segment);
+    }
+    state.garbage.purged += purged;
+    if purged > 0
+        && let Some(first) = state.live.first()
+    {
+        // Cached entries below the first segment would leave a gap in the log.
+        state.cache.purge(first.header.base);
+    }
+}
+
+/// Removes the garbage. After an error, what is left of it waits for the next attempt.
 async fn clean(shared: &Shared) -> Result<()> {
     shared.observe(Event::Begin(Phase::Clean));
-    let (names, segments, purged, first) = {
+    let (names, segments, first) = {
         let mut state = shared.state();
-        let mut segments = std::mem::take(&mut state.garbage.segments);
-        let mut names = std::mem::take(&mut state.garbage.names);
-        let purged = purgeable(shared, &state);
-        let end = state.snapshot_end().0;
-        let trail = trail_start(shared, end);
-        sometimes!(
-            PurgeHeldByTrail,
-            segments_below(&state, trail) < segments_below(&state, end)
-        );
-        sometimes!(PurgeHeldByReader, purged < segments_below(&state, trail));
-        for segment in state.live.drain(..purged) {
-            names.push(segment.header.file_name());
-            segments.push(segment);
-        }
-        if purged > 0 {
-            // Cached entries below the first segment would leave a gap in the log.
-            if let Some(first) = state.live.first().map(|first| first.header.base) {
-                state.cache.purge(first);
-            }
-        }
-        let first = state.first_index();
-        (names, segments, purged, first)
+        purge(shared, &mut state);
+        let names = std::mem::take(&mut state.garbage.names);
+        let segments = std::mem::take(&mut state.garbage.segments);
+        (names, segments, state.first_index())
     };
     if let Err(e) = keep_open(shared, &segments) {
         let mut state = shared.state();
@@ -184,6 +187,7 @@ async fn clean(shared: &Shared) -> Result<()> {
         }
     }
     shared.or_poison(shared.dir.sync().await)?;
+    let purged = std::mem::take(&mut shared.state().garbage.purged);
     if purged > 0 {
         shared.observe(Event::Purged {
             first,
