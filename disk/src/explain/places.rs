@@ -118,6 +118,8 @@ impl Search<'_> {
                     Op::Create { .. }
                         | Op::CreateDir { .. }
                         | Op::Symlink { .. }
+                        | Op::Fifo { .. }
+                        | Op::Socket { .. }
                         | Op::Link { .. }
                         | Op::Rename { .. }
                         | Op::Exchange { .. }
