@@ -100,6 +100,13 @@ pub fn jobs(asked: Option<usize>) -> usize {
     asked.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, NonZeroUsize::get))
 }
 
+/// Of these options, each with whether the user gave it, the first that was given.
+pub fn first_given<'a>(options: &[(&'a str, bool)]) -> Option<&'a str> {
+    options
+        .iter()
+        .find_map(|(name, is_given)| is_given.then_some(*name))
+}
+
 /// Parsing gave no command to run: the user asked for help or the version, or made a mistake.
 pub struct Stop(clap::Error);
 

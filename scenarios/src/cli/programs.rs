@@ -64,7 +64,7 @@ pub struct ExploreArgs {
     pub search: SearchArgs,
     #[command(flatten)]
     pub planted: MutantOption,
-    /// Where the plans of violations go
+    /// Where the plans of a workload's violations go
     #[arg(long, value_name = "DIR", default_value = "target/afterimage")]
     pub out: PathBuf,
 }

@@ -75,7 +75,8 @@ pub struct ReplayArgs {
     /// A file if it has a `/` or a `.` in it, else a number, else a string to be hashed
     pub seed_or_file: SeedOrFile,
     /// Of a recorded program: this crash, as a report names it
-    #[arg(long, value_name = "ID", requires = "into")]
+    #[arg(long, value_name = "ID", requires = "into", conflicts_with_all = [
+        "scenario", "profile", "mutant", "trace", "html", "events", "perfetto", "history", "json"])]
     pub crash: Option<Crash>,
     /// Where the files go that the crash leaves: a new directory
     #[arg(long, value_name = "DIR", requires = "crash")]

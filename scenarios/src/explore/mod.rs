@@ -6,13 +6,12 @@
 pub mod report;
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use afterimage_disk::explain::Report;
 use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::explore::{self, Bounds, Counterexample, Level, SCENARIOS, Scenario};
-use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::verdict::Verdict;
 
@@ -29,16 +28,41 @@ use crate::program;
 use crate::status::Status;
 
 pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
-    // An argument that looks like a path is the recording of a user's program.
-    if let Some(file) = args.scenarios.iter().find(|name| name.contains(['/', '.'])) {
-        return program::explore(Path::new(file), args);
+    match recording_in(args).map_err(Error::Other)? {
+        Some(file) => program::explore(file, args),
+        None => explore_workloads(args),
     }
+}
+
+/// The recording of a user's program, if the arguments name one instead of workloads. Refuses a
+/// mix of the two: the user would believe that something was checked that was not.
+fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
+    let Some(file) = args.scenarios.iter().find(|name| name.contains(['/', '.'])) else {
+        let misplaced = cli::first_given(&[
+            ("--check", args.checks.check.is_some()),
+            ("--server", args.checks.server.is_some()),
+            ("--integrity", args.checks.integrity),
+            ("--known", !args.checks.known.is_empty()),
+            ("--html", args.search.html.is_some()),
+        ]);
+        return match misplaced {
+            Some(name) => Err(format!(
+                "{name} is for a recorded program, so give its file"
+            )),
+            None => Ok(None),
+        };
+    };
+    if args.scenarios.len() > 1 {
+        return Err("explore one recording at a time, without workloads".to_owned());
+    }
+    if args.planted.mutant.is_some() {
+        return Err("no bug can be planted in a recording: leave out --mutant".to_owned());
+    }
+    Ok(Some(Path::new(file)))
+}
+
+fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
     let search = &args.search;
-    if search.html.is_some() {
-        return Err(Error::Other(
-            "--html is for a recorded program, so give its file".to_owned(),
-        ));
-    }
     let (json, mut out) = search.json.open()?;
     files::prepare_dir(&args.out)?;
     let mutant = args.planted.mutant;
@@ -79,17 +103,10 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
             !interrupt::requested() && search.time.is_none_or(|time| clock.elapsed() < time)
         });
         let wall = started.elapsed();
-        let violations = explored.violations.iter().enumerate();
-        let violations = violations.map(|(number, found)| {
-            let file = write_plan(args, scenario, mutant, number, found)?;
-            Ok(Violation {
-                invariant: found.violation.invariant.name().to_owned(),
-                crash_point: found.crash_point(),
-                file: file.to_string_lossy().into_owned(),
-                detail: found.violation.detail.clone(),
-                replayed: found.replayed.to_string(),
-            })
-        });
+        let mut violations = Vec::new();
+        for (number, found) in explored.violations.iter().enumerate() {
+            violations.push(save_violation(args, scenario, number, found)?);
+        }
         let mut entry = WorkloadReport {
             scenario: scenario.name.to_owned(),
             profile: profile.name.to_owned(),
@@ -100,7 +117,7 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
             states: explored.counts.states,
             distinct_images: explored.counts.distinct_images,
             recoveries: explored.counts.recoveries,
-            violations: violations.collect::<Result<_, Error>>()?,
+            violations,
             causes: Vec::new(),
             complete: explored.complete,
             wall_s: json::seconds(wall),
@@ -109,11 +126,8 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
         progress.aside(|| entry.print(&mut out, width))?;
         // Look for the missing sync. That needs a failure with only one power cut, for which
         // `plan_before_crash` is the plan without that cut.
-        let mut plan_before_crash = explored
-            .violations
-            .iter()
-            .flat_map(|found| &found.plan_before_crash);
-        if let Some(plan) = plan_before_crash.next() {
+        let mut violations = explored.violations.iter();
+        if let Some(plan) = violations.find_map(|found| found.plan_before_crash.as_ref()) {
             let (recording, explained) =
                 explore::explained(plan, mutant, bounds.level, bounds.jobs)?;
             let findings = &explained.findings;
@@ -135,13 +149,14 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
 }
 
 /// Writes a seed file for `replay`: the plan that shows the violation, and the expected verdict.
-fn write_plan(
+/// Returns the violation as the report has it.
+fn save_violation(
     args: &ExploreArgs,
     scenario: &Scenario,
-    mutant: Option<&MutantInfo>,
     number: usize,
     found: &Counterexample,
-) -> Result<PathBuf, Error> {
+) -> Result<Violation, Error> {
+    let mutant = args.planted.mutant;
     let verdict = Verdict::Fail(found.violation.invariant);
     let file = SeedFile {
         about: format!(
@@ -165,5 +180,11 @@ fn write_plan(
     );
     let path = args.out.join(name);
     files::write(&path, &file)?;
-    Ok(path)
+    Ok(Violation {
+        invariant: found.violation.invariant.name().to_owned(),
+        crash_point: found.crash_point(),
+        file: path.to_string_lossy().into_owned(),
+        detail: found.violation.detail.clone(),
+        replayed: found.replayed.to_string(),
+    })
 }

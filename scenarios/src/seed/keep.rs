@@ -26,6 +26,14 @@ pub fn keep(args: &KeepArgs) -> Result<Status, Error> {
     if args.seed_or_file != "-" {
         return keep_one(args);
     }
+    if let Some(option) = cli::first_given(&[
+        ("--scenario", args.scenario.is_some()),
+        ("--profile", args.profile.is_some()),
+        ("--mutant", args.mutant.is_some()),
+    ]) {
+        let what = format!("the log says what was run: leave out {option}");
+        return Err(Error::Other(what));
+    }
     let log = std::io::read_to_string(std::io::stdin())?;
     let found = from_log(&log, args).ok_or_else(|| {
         let what = "no command in it that replays a failure: `cargo sim replay SEED ...`";
