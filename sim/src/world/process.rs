@@ -61,6 +61,7 @@ pub(super) struct Outcome<M: Member> {
 
 impl<M: Member> Default for Outcome<M> {
     fn default() -> Self {
+        const { assert!(M::TASKS <= TASKS_MAX, "Member::TASKS must be at most 8") };
         Outcome {
             error: None,
             panic: None,
