@@ -241,7 +241,7 @@ impl Single {
         }
         let is_not_newer = |install: &Install| install.meta().last_index <= upto;
         if up.install.as_ref().is_some_and(is_not_newer) {
-            return Err("a newer snapshot is under way");
+            return Err("it would overtake an install");
         }
         if upto > up.store.durable_index() || upto < up.store.first_index() {
             return Err("not in the durable log");
