@@ -217,7 +217,7 @@ impl ProgramReport<'_> {
     /// The number of events that were searched for these states.
     fn reached(&self, profile: Profile, states: Strategy) -> usize {
         let mut passes = self.found.explained.passes.iter();
-        let pass = passes.find(|pass| (pass.profile, pass.states) == (profile, states));
+        let pass = passes.find(|pass| (pass.profile, pass.strategy) == (profile, states));
         pass.map_or(0, |pass| pass.events)
     }
 
@@ -226,7 +226,7 @@ impl ProgramReport<'_> {
         let events = self.recording.events.len();
         let reached = |states| self.reached(self.profile, states);
         let mut levels = self.found.explained.passes.iter();
-        let level = levels.find_map(|pass| match pass.states {
+        let level = levels.find_map(|pass| match pass.strategy {
             Strategy::Level(_) if pass.profile == self.profile => Some(pass.events),
             _ => None,
         });

@@ -71,7 +71,7 @@ pub(super) struct Trial<'t, 'a> {
     pub timeline: &'t Timeline<'a>,
     /// The needs of the causes that are already known. Their syncs are in place.
     pub known: &'t [Need],
-    pub states: Strategy,
+    pub strategy: Strategy,
 }
 
 impl<'a> Search<'a> {
@@ -82,13 +82,13 @@ impl<'a> Search<'a> {
         found: Failure,
         timelines: &Timelines<'a>,
         known: &[Need],
-        states: Strategy,
+        strategy: Strategy,
     ) -> io::Result<Cause> {
         self.progress.explaining = true;
         let smallest = self.smallest(&found, timelines, &syncs(known))?;
         let fatal = smallest.crash.at.checked_sub(1);
         let lost = smallest.crash.lost.iter().copied();
-        let lost_before: Vec<Effect> = lost.filter(|(event, _)| Some(*event) != fatal).collect();
+        let lost_before: Vec<Effect> = lost.filter(|lost| Some(lost.event) != fatal).collect();
         let mut cause = Cause {
             reason: self.reason_without_sync(&smallest, fatal, &lost_before),
             found,
@@ -103,7 +103,7 @@ impl<'a> Search<'a> {
         let trial = Trial {
             timeline: &timelines.chosen,
             known,
-            states,
+            strategy,
         };
         self.look_between_pages(&mut cause, trial)?;
         if let (Reason::NoSyncHelps, Some(fatal)) = (cause.reason, fatal) {
@@ -150,7 +150,7 @@ impl<'a> Search<'a> {
         if self.outline.steps[fatal].in_place {
             return false;
         }
-        lost_before.iter().all(|(event, part)| {
+        lost_before.iter().all(|Effect { event, part }| {
             let is_earlier_part = match &events[*event].op {
                 Op::Write {
                     file: lost_file,
@@ -173,7 +173,7 @@ impl<'a> Search<'a> {
         self.excused.kill_windows.iter().any(|window| {
             let mut lost = crash.lost.iter().chain(&crash.garbage);
             self.are_alike(message, &window.message)
-                && lost.all(|(event, _)| window.moments.contains(event))
+                && lost.all(|effect| window.moments.contains(&effect.event))
         })
     }
 }

@@ -22,8 +22,13 @@ use crate::disk::{Part, Profile, write_ranges};
 /// The most sectors of one write: 2 GiB, which is the kernel's limit.
 const SECTORS_MAX: u32 = 1 << 22;
 
-/// The smallest change that a power cut can lose: an event's index, and one part of that event.
-pub type Effect = (usize, Part);
+/// The smallest change that a power cut can lose: one part of an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Effect {
+    /// An index into the recording's events.
+    pub event: usize,
+    pub part: Part,
+}
 
 /// A moment of a recording, and what a power cut there loses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +56,14 @@ impl Crash {
         }
     }
 
+    /// Makes this effect go wrong: it is lost or, if it is garbage, it shows.
+    pub(super) fn add(&mut self, effect: Effect) {
+        match effect.part {
+            Part::Garbage(_) => self.garbage.insert(effect),
+            _ => self.lost.insert(effect),
+        };
+    }
+
     /// Whether nothing is lost, so that a kill of the process is enough.
     pub fn is_kill(&self) -> bool {
         self.lost.is_empty() && self.lost_events.is_empty() && self.garbage.is_empty()
@@ -59,7 +72,7 @@ impl Crash {
     /// The parts that are lost or show garbage, for each event that has any.
     pub(super) fn parts_by_event(&self) -> BTreeMap<usize, Vec<Part>> {
         let mut events: BTreeMap<usize, Vec<Part>> = BTreeMap::new();
-        for (event, part) in self.lost.iter().chain(&self.garbage) {
+        for Effect { event, part } in self.lost.iter().chain(&self.garbage) {
             events.entry(*event).or_default().push(*part);
         }
         events
@@ -67,9 +80,9 @@ impl Crash {
 
     /// Whether this pending effect persists.
     pub fn keeps(&self, effect: Effect) -> bool {
-        match effect.1 {
+        match effect.part {
             Part::Garbage(_) => self.garbage.contains(&effect),
-            _ => !self.lost.contains(&effect) && !self.lost_events.contains(&effect.0),
+            _ => !self.lost.contains(&effect) && !self.lost_events.contains(&effect.event),
         }
     }
 }
@@ -135,22 +148,25 @@ impl FromStr for Crash {
                 let end = rest.find(|c: char| c.is_ascii_alphabetic());
                 let (indexes, next) = rest.split_at(end.unwrap_or(rest.len()));
                 parts = next;
-                let effects = |kind: fn(u32) -> Part| {
-                    let indexes = ranges(indexes).ok_or_else(bad)?.into_iter();
-                    Ok::<_, String>(indexes.map(move |index| (event, kind(index))))
-                };
-                match letter {
-                    'n' => drop(crash.lost.insert((event, Part::Name))),
-                    's' => drop(crash.lost.insert((event, Part::Size))),
-                    'p' => crash.lost.extend(effects(Part::PartialSize)?),
-                    'd' => crash.lost.extend(effects(Part::Sector)?),
-                    'g' => crash.garbage.extend(effects(Part::Garbage)?),
-                    _ => return Err(bad()),
+                for part in parse_parts(letter, indexes).ok_or_else(bad)? {
+                    crash.add(Effect { event, part });
                 }
             }
         }
         Ok(crash)
     }
+}
+
+fn parse_parts(letter: char, indexes: &str) -> Option<Vec<Part>> {
+    let part = match letter {
+        'n' => return Some(vec![Part::Name]),
+        's' => return Some(vec![Part::Size]),
+        'p' => Part::PartialSize,
+        'd' => Part::Sector,
+        'g' => Part::Garbage,
+        _ => return None,
+    };
+    Some(ranges(indexes)?.into_iter().map(part).collect())
 }
 
 /// Reads indexes: `0.4:7` is 0, 4, 5, 6 and 7.
@@ -182,6 +198,7 @@ mod tests {
             Just(Part::Size),
             index().prop_map(Part::PartialSize),
             index().prop_map(Part::Sector),
+            index().prop_map(Part::Garbage),
         ]
     }
 
@@ -195,11 +212,13 @@ mod tests {
         fn every_crash_survives_its_text_form(
             profile in proptest::sample::select(Profile::ALL.to_vec()),
             at in 0..100usize,
-            lost in btree_set((0..5usize, any_part()), 0..30),
+            effects in btree_set((0..5usize, any_part()), 0..40),
             lost_events in btree_set(0..5usize, 0..3),
-            garbage in btree_set((0..5usize, (0..20u32).prop_map(Part::Garbage)), 0..10),
         ) {
-            let crash = Crash { profile, at, lost, lost_events, garbage };
+            let mut crash = Crash { lost_events, ..Crash::kill(profile, at) };
+            for (event, part) in effects {
+                crash.add(Effect { event, part });
+            }
             prop_assert_eq!(crash.to_string().parse::<Crash>(), Ok(crash));
         }
     }

@@ -10,7 +10,7 @@ use std::io;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::crash::Crash;
+use super::crash::{Crash, Effect};
 use super::file_changes::FileChanges;
 use super::finding::{Finding, Loss};
 use super::teller::Teller;
@@ -113,9 +113,9 @@ impl<'a> ShownEvent<'a> {
 }
 
 /// The disk right before each crash. The key: (profile name, number of events before the crash).
-type Moments = BTreeMap<(&'static str, usize), ReplayedDisk>;
+type DisksBeforeCrashes = BTreeMap<(&'static str, usize), ReplayedDisk>;
 
-fn moments(recording: &Recording, findings: &[Finding]) -> io::Result<Moments> {
+fn moments(recording: &Recording, findings: &[Finding]) -> io::Result<DisksBeforeCrashes> {
     let mut wanted: BTreeMap<&str, (Profile, BTreeSet<usize>)> = BTreeMap::new();
     for found in findings {
         for profile in [found.smallest.profile, found.profile] {
@@ -147,7 +147,7 @@ struct Scene<'a> {
 impl<'a> Scene<'a> {
     /// Shrinking may have moved the crash to a more permissive filesystem profile. Shows it on the
     /// profile of the finding instead, if it leaves the same files there.
-    fn of(found: &Finding, moments: &'a Moments) -> Self {
+    fn of(found: &Finding, moments: &'a DisksBeforeCrashes) -> Self {
         let on = |profile: Profile| {
             let mut crash = found.smallest.clone();
             crash.profile = profile;
@@ -216,7 +216,7 @@ fn finding(teller: &Teller<'_>, found: &Finding, scene: &Scene<'_>) -> Value {
 fn fates(crash: &Crash, moment: &ReplayedDisk) -> Vec<(usize, usize, &'static str)> {
     let mut events: BTreeMap<usize, Vec<(Part, bool)>> = BTreeMap::new();
     for effect in moment.pending() {
-        let (event, part) = effect;
+        let Effect { event, part } = effect;
         let is_kept = crash.keeps(effect);
         let is_garbage = part.is_garbage();
         if is_garbage && !is_kept {

@@ -10,9 +10,14 @@ const REPEATS_MAX: usize = 3;
 /// After this many of one kind on any files, all further ones of that kind are excused.
 const ALL_REPEATS_MAX: usize = 12;
 
-/// Identifies a check: the hash of the disk, and the number of promises (printed lines) that the
-/// program had made before the crash.
-pub(super) type StateKey = (u64, usize);
+/// All that the result of a check depends on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct StateKey {
+    /// The hash of the disk.
+    pub image: u64,
+    /// The number of promises (printed lines) that the program had made before the crash.
+    pub promised: usize,
+}
 
 #[derive(Default)]
 pub(super) struct Excused {
@@ -32,20 +37,20 @@ pub(super) struct KillWindow {
 
 impl Excused {
     /// Adds a failure that was explained. `path`: the file that it is about.
-    pub fn add(&mut self, (image, promised): StateKey, message: &str, path: Arc<str>) {
-        self.states.insert((image, promised));
-        let kind = (kind_of(message), promised > 0);
+    pub fn add(&mut self, state: StateKey, message: &str, path: Arc<str>) {
+        self.states.insert(state);
+        let kind = (kind_of(message), state.promised > 0);
         self.paths.entry(kind).or_default().push(path);
     }
 
     /// Whether this failure is excused.
-    pub fn has(&self, (image, promised): StateKey, message: &str, path: &Arc<str>) -> bool {
-        let paths = self.paths.get(&(kind_of(message), promised > 0));
+    pub fn has(&self, state: StateKey, message: &str, path: &Arc<str>) -> bool {
+        let paths = self.paths.get(&(kind_of(message), state.promised > 0));
         let is_repeated = paths.is_some_and(|paths| {
             let on_path = paths.iter().filter(|other| *other == path);
             paths.len() >= ALL_REPEATS_MAX || on_path.count() >= REPEATS_MAX
         });
-        is_repeated || self.states.contains(&(image, promised))
+        is_repeated || self.states.contains(&state)
     }
 
     pub fn is_in_kill_window(&self, moment: usize) -> bool {

@@ -125,30 +125,6 @@ impl Finding {
         cause: Cause,
         all_syncs: &Syncs,
     ) -> io::Result<Self> {
-        let crash = &cause.smallest.crash;
-        let events = crash.parts_by_event();
-        let names = FileNames::at(search.recording, crash.at);
-        let loses_new_length = |(event, parts): (&usize, &Vec<Part>)| {
-            matches!(search.recording.events[*event].op, Op::Write { .. })
-                && parts.contains(&Part::Size)
-        };
-        let lens = if events.iter().any(loses_new_length) {
-            lens_after(search.recording, crash)?
-        } else {
-            BTreeMap::new()
-        };
-        let lost = events.into_iter().map(|(event, parts)| {
-            if let Some(path) = old_name_back(search, &cause, event) {
-                let state = "is back";
-                return Loss { event, path, state };
-            }
-            let path = match search.recording.events[event].op.file() {
-                Some(file) => names.last(file),
-                None => search.outline.steps[event].path.clone(),
-            };
-            let state = state(search, event, &parts, lens.get(&event).copied());
-            Loss { event, path, state }
-        });
         // A sync that was added for another cause may also meet a need of this one.
         let is_own = |(event, scope): &&(usize, Scope)| {
             let mut needs = cause.needs.iter().filter(|need| need.scope == *scope);
@@ -177,8 +153,8 @@ impl Finding {
                 Reason::InPlace => Kind::InPlace,
                 Reason::NothingLost | Reason::NoSyncHelps | Reason::Unknown => Kind::Logic,
             },
-            lost: lost.collect(),
-            kill: crash.is_kill(),
+            lost: losses(search, &cause)?,
+            kill: cause.smallest.crash.is_kill(),
             places: all_syncs
                 .iter()
                 .filter(is_own)
@@ -201,17 +177,45 @@ impl Finding {
     }
 }
 
+/// What the smallest crash of this cause does to the files.
+fn losses(search: &Search<'_>, cause: &Cause) -> io::Result<Vec<Loss>> {
+    let crash = &cause.smallest.crash;
+    let events = crash.parts_by_event();
+    let names = FileNames::at(search.recording, crash.at);
+    let loses_new_length = |(event, parts): (&usize, &Vec<Part>)| {
+        matches!(search.recording.events[*event].op, Op::Write { .. })
+            && parts.contains(&Part::Size)
+    };
+    let lens = if events.iter().any(loses_new_length) {
+        lens_after(search.recording, crash)?
+    } else {
+        BTreeMap::new()
+    };
+    let lost = events.into_iter().map(|(event, parts)| {
+        if let Some(path) = old_name_back(search, cause, event) {
+            let state = "is back";
+            return Loss { event, path, state };
+        }
+        let path = match search.recording.events[event].op.file() {
+            Some(file) => names.last(file),
+            None => search.outline.steps[event].path.clone(),
+        };
+        let state = state(search, event, &parts, lens.get(&event).copied());
+        Loss { event, path, state }
+    });
+    Ok(lost.collect())
+}
+
 /// Describes the sync of `scope` that must make `event` durable before the event `before`. It has
 /// to come after the last change in between that it covers.
 fn missing_sync(search: &Search<'_>, scope: &Scope, event: usize, before: usize) -> Missing {
     let covers = |event: &usize| search.is_covered(*event, scope);
-    let (path, dir) = match scope {
-        Scope::File(_) | Scope::Pages { .. } => (search.outline.steps[event].path.clone(), false),
-        Scope::Dir(path) => (path.clone(), true),
-    };
     Missing {
-        path,
-        dir,
+        path: match scope {
+            Scope::File(_) | Scope::Pages { .. } => search.outline.steps[event].path.clone(),
+            Scope::Dir(path) => path.clone(),
+        },
+        dir: matches!(scope, Scope::Dir(_)),
         pages: matches!(scope, Scope::Pages { .. }),
         after: (event..before).rfind(covers).unwrap_or(event),
         before,
@@ -234,11 +238,9 @@ fn too_early(search: &Search<'_>, (scope, event): &(Scope, usize)) -> Option<usi
     let Scope::File(lost_file) = scope else {
         return None;
     };
-    let before = search.recording.events[..*event].iter().enumerate().rev();
-    let mut before = before.take_while(|(_, event)| !event.op.is_print());
-    let sync =
-        before.find(|(_, event)| matches!(&event.op, Op::Sync { file, .. } if file == lost_file));
-    sync.map(|(event, _)| event)
+    let op = |event: &usize| &search.recording.events[*event].op;
+    let mut since_promise = (0..*event).rev().take_while(|event| !op(event).is_print());
+    since_promise.find(|event| matches!(op(event), Op::Sync { file, .. } if file == lost_file))
 }
 
 /// The first event after `fatal` that makes all of the loss durable: the program's own sync.
@@ -261,16 +263,15 @@ fn too_late(timelines: &Timelines<'_>, cause: &Cause, fatal: usize) -> io::Resul
 fn lens_after(recording: &Recording, crash: &Crash) -> io::Result<BTreeMap<usize, u64>> {
     let timeline = Timeline::new(recording, crash.profile)?;
     let moment = timeline.moment(&Syncs::new(), crash.at)?;
-    let after = moment.crashed(crash).entries().into_iter();
-    let after = after.filter_map(|entry| match entry.kind {
-        disk::Kind::File { len, .. } => Some((entry.id, len)),
-        _ => None,
-    });
-    let after: BTreeMap<u64, u64> = after.collect();
-    let len = |event| after.get(&moment.file_of(event)?).copied();
-    let lost = crash.lost.iter();
-    let lens = lost.filter_map(|(event, _)| Some((*event, len(*event)?)));
-    Ok(lens.collect())
+    let mut file_lens = BTreeMap::new();
+    for entry in moment.crashed(crash).entries() {
+        if let disk::Kind::File { len, .. } = entry.kind {
+            file_lens.insert(entry.id, len);
+        }
+    }
+    let with_len = |event| Some((event, *file_lens.get(&moment.file_of(event)?)?));
+    let lost_events = crash.lost.iter().map(|effect| effect.event);
+    Ok(lost_events.filter_map(with_len).collect())
 }
 
 /// The state of an event's file after a crash that lost these parts of the event. `len`: the file's

@@ -79,7 +79,7 @@ impl Search<'_> {
             (
                 !is_on_chosen_profile(cause),
                 !crash.garbage.is_empty(),
-                cause.found.promised == 0,
+                cause.found.state.promised == 0,
                 crash.lost.len(),
             )
         };

@@ -17,6 +17,22 @@ use crate::recording::Scope;
 /// How many failures with other causes are set aside while a sync is tried.
 const OTHERS_MAX: usize = 20;
 
+/// A sync that may be the missing one.
+struct Candidate {
+    needs: Vec<Need>,
+    scope: Scope,
+    /// The event that the sync makes durable.
+    event: usize,
+}
+
+#[derive(PartialEq)]
+pub(super) enum Helps {
+    Yes,
+    No,
+    /// The search was stopped before it could tell.
+    Unknown,
+}
+
 impl<'a> Search<'a> {
     /// Tries each sync that would save a lost effect, then all of them together, and stores the
     /// result in `cause`. `lost_before`: the lost effects of the events before `fatal`; not empty.
@@ -27,62 +43,63 @@ impl<'a> Search<'a> {
         lost_before: &[Effect],
         trial: Trial<'_, 'a>,
     ) -> io::Result<()> {
-        struct Candidate {
-            needs: Vec<Need>,
-            scope: Scope,
-            /// The event that the sync makes durable.
-            event: usize,
+        let candidates = self.candidates(fatal, lost_before, trial)?;
+        let from = (lost_before[0].event + 1).max(self.options.safe_events);
+        let to = cause.found.crash.at.max(fatal + 1) + 1;
+        let message = &cause.smallest.message;
+        let mut is_stopped = false;
+        let mut helps = |needs: &[Need]| -> io::Result<bool> {
+            let answer = self.prevents(trial, needs, lost_before, from..to, message)?;
+            is_stopped |= answer == Helps::Unknown;
+            Ok(answer == Helps::Yes)
+        };
+        let mut helpful = Vec::new();
+        for candidate in &candidates {
+            if helps(&candidate.needs)? {
+                helpful.push(candidate);
+            }
         }
+        let sync_of = |candidate: &Candidate| (candidate.scope.clone(), candidate.event);
+        let all_needs: Vec<Need> = candidates.iter().flat_map(|c| c.needs.clone()).collect();
+        if let Some(first) = helpful.first() {
+            cause.reason = Reason::OneSyncMissing;
+            cause.needs.clone_from(&first.needs);
+            cause.syncs = helpful.into_iter().map(sync_of).collect();
+        } else if candidates.len() > 1 && helps(&all_needs)? {
+            cause.reason = Reason::SyncsMissing;
+            cause.needs = all_needs;
+            cause.syncs = candidates.iter().map(sync_of).collect();
+        } else if is_stopped {
+            cause.reason = Reason::Unknown;
+        }
+        Ok(())
+    }
+
+    /// One sync for each file or directory that lost something, the latest loss first.
+    fn candidates(
+        &self,
+        fatal: usize,
+        lost: &[Effect],
+        trial: Trial<'_, 'a>,
+    ) -> io::Result<Vec<Candidate>> {
         let mut candidates: Vec<Candidate> = Vec::new();
-        for effect in lost_before.iter().rev() {
-            let scopes = self.scopes(*effect);
-            for (index, scope) in scopes.into_iter().enumerate() {
+        for effect in lost.iter().rev() {
+            for (index, scope) in self.scopes(*effect).into_iter().enumerate() {
                 if candidates.iter().any(|other| other.scope == scope) {
                     continue;
                 }
-                let mut needs = self.needs_everywhere((*effect, index), fatal);
+                let mut needs = self.needs_everywhere(*effect, index, fatal);
                 // Earlier places have already passed the check without the sync.
                 needs.retain(|need| need.before >= fatal);
                 self.retain_missing(trial, &mut needs)?;
                 candidates.push(Candidate {
                     needs,
                     scope,
-                    event: effect.0,
+                    event: effect.event,
                 });
             }
         }
-        let from = (lost_before[0].0 + 1).max(self.options.safe_events);
-        let to = cause.found.crash.at.max(fatal + 1) + 1;
-        let message = cause.smallest.message.clone();
-        let mut is_stopped = false;
-        let mut helps = |search: &mut Self, extra: &[Need]| -> io::Result<bool> {
-            let helps = search.prevents(trial, extra, lost_before, from..to, &message)?;
-            is_stopped |= helps.is_none();
-            Ok(helps == Some(true))
-        };
-        let mut helpful = Vec::new();
-        for candidate in &candidates {
-            if helps(self, &candidate.needs)? {
-                helpful.push(candidate);
-            }
-        }
-        let syncs = |candidate: &Candidate| (candidate.scope.clone(), candidate.event);
-        if let Some(first) = helpful.first() {
-            cause.reason = Reason::OneSyncMissing;
-            cause.needs.clone_from(&first.needs);
-            cause.syncs = helpful.into_iter().map(syncs).collect();
-            return Ok(());
-        }
-        let all = candidates.iter().flat_map(|one| one.needs.clone());
-        let all: Vec<Need> = all.collect();
-        if candidates.len() > 1 && helps(self, &all)? {
-            cause.reason = Reason::SyncsMissing;
-            cause.needs = all;
-            cause.syncs = candidates.iter().map(syncs).collect();
-        } else if is_stopped {
-            cause.reason = Reason::Unknown;
-        }
-        Ok(())
+        Ok(candidates)
     }
 
     /// Drops the needs whose scope has nothing unsynced at that point of the recording.
@@ -109,7 +126,7 @@ impl<'a> Search<'a> {
 
     /// Whether adding the syncs of `extra` prevents the failure caused by losing `lost`, at the
     /// crash points in `range`. Failures from other losses are ignored, even if they have the same
-    /// `message`. `None`: the search was stopped before it could tell.
+    /// `message`.
     pub fn prevents(
         &mut self,
         trial: Trial<'_, 'a>,
@@ -117,24 +134,34 @@ impl<'a> Search<'a> {
         lost: &[Effect],
         range: Range<usize>,
         message: &str,
-    ) -> io::Result<Option<bool>> {
+    ) -> io::Result<Helps> {
         let syncs = syncs(trial.known.iter().chain(extra));
         let mut set_aside = BTreeSet::new();
         let mut from = range.start;
         let answer = loop {
             let moments = from..range.end;
-            let result = self.walk(trial.timeline, &syncs, moments, trial.states, Some(message))?;
+            let result = self.walk(
+                trial.timeline,
+                &syncs,
+                moments,
+                trial.strategy,
+                Some(message),
+            )?;
             let Some(mut failure) = result.failure else {
-                break if result.is_stopped { None } else { Some(true) };
+                break if result.is_stopped {
+                    Helps::Unknown
+                } else {
+                    Helps::Yes
+                };
             };
-            let state = (failure.image, failure.promised);
+            let state = failure.state;
             let moment = trial.timeline.moment(&syncs, failure.crash.at)?;
             self.shrink(&moment, &mut failure);
-            let mut still_lost = failure.crash.lost.iter();
-            let is_same_loss = still_lost.any(|(event, _)| lost.iter().any(|one| one.0 == *event));
+            let was_lost = |effect: &Effect| lost.iter().any(|one| one.event == effect.event);
+            let is_same_loss = failure.crash.lost.iter().any(was_lost);
             let needs_no_loss = failure.crash.lost.is_empty();
             if needs_no_loss || is_same_loss || set_aside.len() >= OTHERS_MAX {
-                break Some(false);
+                break Helps::No;
             }
             from = failure.crash.at;
             self.excused.states.insert(state);

@@ -158,7 +158,7 @@ pub struct Proof {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pass {
     pub profile: Profile,
-    pub states: Strategy,
+    pub strategy: Strategy,
     /// The number of events that were searched.
     pub events: usize,
 }

@@ -8,6 +8,7 @@ use std::io;
 
 use super::cause::{Cause, Reason, Trial};
 use super::crash::Effect;
+use super::missing_sync::Helps;
 use super::places::{Need, syncs};
 use super::search::Search;
 use crate::recording::{FileId, Recording, Scope};
@@ -26,11 +27,13 @@ impl<'a> Search<'a> {
         let pages = self.recording.written_back_with(fatal);
         let smallest = cause.smallest.clone();
         let lost = smallest.crash.lost.iter().copied();
-        let lost: Vec<Effect> = lost.filter(|effect| pages.contains(&effect.0)).collect();
-        let Some((first_lost, _)) = lost.first() else {
+        let lost: Vec<Effect> = lost
+            .filter(|effect| pages.contains(&effect.event))
+            .collect();
+        let Some(first_lost) = lost.first().map(|effect| effect.event) else {
             return Ok(());
         };
-        let Some((file, _)) = self.recording.events[*first_lost].op.page() else {
+        let Some((file, _)) = self.recording.events[first_lost].op.page() else {
             return Ok(());
         };
         // A page does harm if the check no longer fails when this page is lost, too.
@@ -55,11 +58,11 @@ impl<'a> Search<'a> {
         needs.retain(|need| need.before > fatal);
         let range = (pages.start + 1).max(self.options.safe_events)..pages.end + 1;
         if let Some(need) = needs.first()
-            && self.prevents(trial, &needs, &lost, range, &smallest.message)? == Some(true)
+            && self.prevents(trial, &needs, &lost, range, &smallest.message)? == Helps::Yes
         {
             cause.reason = Reason::OneSyncMissing;
             cause.fatal = Some(first_harmful);
-            cause.syncs = vec![(need.scope.clone(), *first_lost)];
+            cause.syncs = vec![(need.scope.clone(), first_lost)];
             cause.needs = needs;
         }
         Ok(())

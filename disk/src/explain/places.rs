@@ -46,7 +46,7 @@ impl Search<'_> {
     /// The files or directories to sync so that an effect (a name, length or sector that an event
     /// changed) is durable. A move between two directories gives both, the new one first.
     pub fn scopes(&self, effect: Effect) -> Vec<Scope> {
-        let (event, part) = effect;
+        let Effect { event, part } = effect;
         let op = &self.recording.events[event].op;
         if part != Part::Name {
             return op.file().map(Scope::File).into_iter().collect();
@@ -63,20 +63,16 @@ impl Search<'_> {
     /// The effect `cause` must be durable before event `fatal`, which makes its loss harmful. The
     /// same holds for each pair of events of the same *shapes*: the same operations on similar
     /// files. `scope_index` selects one of `self.scopes(cause)`.
-    pub fn needs_everywhere(
-        &self,
-        (cause, scope_index): (Effect, usize),
-        fatal: usize,
-    ) -> Vec<Need> {
+    pub fn needs_everywhere(&self, cause: Effect, scope_index: usize, fatal: usize) -> Vec<Need> {
         let shape = |event: usize| self.outline.steps[event].shape;
-        let (of_cause, of_fatal) = (shape(cause.0), shape(fatal));
+        let (of_cause, of_fatal) = (shape(cause.event), shape(fatal));
         // The syncs that are needed before the next event like `fatal`: for each scope, the event
         // that needs the sync, and the last event that the sync would cover.
         let mut waiting: BTreeMap<Scope, (usize, usize)> = BTreeMap::new();
         let mut needs = Vec::new();
         for event in 0..self.recording.events.len() {
             // The search has found no failure before `fatal`, so similar events there need no sync.
-            let is_harmless = cause.0 < event && event < fatal;
+            let is_harmless = cause.event < event && event < fatal;
             if shape(event) == of_fatal && !is_harmless {
                 let due = std::mem::take(&mut waiting).into_iter();
                 needs.extend(due.map(|(scope, (after, last))| Need {
@@ -92,7 +88,7 @@ impl Search<'_> {
                 }
             }
             if shape(event) == of_cause {
-                let mut scopes = self.scopes((event, cause.1)).into_iter();
+                let mut scopes = self.scopes(Effect { event, ..cause }).into_iter();
                 if let Some(scope) = scopes.nth(scope_index) {
                     waiting.insert(scope, (event, event));
                 }
@@ -112,7 +108,7 @@ impl Search<'_> {
                 );
                 changes_content && op.file() == Some(*file)
             }
-            Scope::Dir(dir) => {
+            Scope::Dir(_) => {
                 let changes_name = matches!(
                     op,
                     Op::Create { .. }
@@ -126,13 +122,8 @@ impl Search<'_> {
                         | Op::Unlink { .. }
                         | Op::RemoveDir { .. }
                 );
-                // A move changes two directories. The path of a step is the new name.
-                let old_dir = match op {
-                    Op::Rename { from, .. } | Op::Exchange { a: from, .. } => Some(parent(from)),
-                    _ => None,
-                };
-                let new_dir = parent(&self.outline.steps[event].path);
-                changes_name && (new_dir == &**dir || old_dir == Some(&**dir))
+                let part = Part::Name;
+                changes_name && self.scopes(Effect { event, part }).contains(scope)
             }
         }
     }

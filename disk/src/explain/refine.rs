@@ -13,7 +13,7 @@ use super::cause::Cause;
 use super::places::{Need, syncs};
 use super::run::Run;
 use super::search::{Failure, Moments, Search};
-use super::timeline::ReplayedDisk;
+use super::timeline::{ReplayedDisk, Syncs};
 use super::{Pass, Strategy};
 use crate::disk::Profile;
 use crate::recording::{Scope, Step};
@@ -27,28 +27,30 @@ const NEEDS_MAX: usize = 64;
 
 impl Run<'_> {
     /// Drops the needs of a cause if the syncs for the other causes are enough.
-    pub fn drop_superfluous(&mut self, states: Strategy) -> io::Result<()> {
+    pub fn drop_superfluous(&mut self, strategy: Strategy) -> io::Result<()> {
         for index in 0..self.causes.len() {
-            let others = self.causes.iter().enumerate();
-            let others = others.filter(|(other, cause)| {
-                *other != index && cause.is_missing_sync() && self.is_on_chosen(cause)
-            });
-            let needs: Vec<Need> = others.flat_map(|(_, cause)| cause.needs.clone()).collect();
-            let cause = &self.causes[index];
-            if needs.is_empty() || !cause.is_missing_sync() || !self.is_on_chosen(cause) {
+            let counts = |cause: &Cause| cause.is_missing_sync() && self.is_on_chosen(cause);
+            let other_syncs = self.syncs_of_others(index, counts);
+            if other_syncs.is_empty() || !counts(&self.causes[index]) {
                 continue;
             }
-            let other_syncs = syncs(&needs);
             let moments = Moments {
                 range: self.search.options.safe_events..self.search.recording.events.len() + 1,
                 shard: self.search.options.shard,
             };
-            let result = self.walk(&other_syncs, moments, states)?;
+            let result = self.walk(&other_syncs, moments, strategy)?;
             if result.failure.is_none() && !result.is_stopped {
                 self.causes[index].needs.clear();
             }
         }
         Ok(())
+    }
+
+    /// The syncs of the causes that count, without the cause that has this index.
+    fn syncs_of_others(&self, index: usize, counts: impl Fn(&Cause) -> bool) -> Syncs {
+        let others = self.causes[..index].iter().chain(&self.causes[index + 1..]);
+        let counting = others.filter(|cause| counts(cause));
+        syncs(counting.flat_map(|cause| &cause.needs))
     }
 
     /// Checks the needs whose deadline is a printed line (a promise). Only the explained need is
@@ -130,26 +132,24 @@ impl Run<'_> {
         } else {
             &self.timelines.chosen
         };
-        let others = self.causes.iter().enumerate();
-        let others = others
-            .filter(|(other, cause)| *other != index && (is_portable || self.is_on_chosen(cause)));
         let (tried, untried) = cause.needs.split_at(cause.needs.len().min(DEADLINES_MAX));
         let (Some(first), Some(last)) = (tried.first(), tried.last()) else {
             return Ok(false);
         };
         let start = (first.after + 1).max(self.search.options.safe_events);
         let end = (last.before + HARM_EVENTS_MAX).min(all) + 1;
-        let mut with = syncs(others.flat_map(|(_, cause)| &cause.needs));
-        with.extend(tried.iter().map(|need| (need.before, need.scope.clone())));
-        with.extend(syncs(untried));
-        for states in [Strategy::Likely, Strategy::Pairs] {
+        let mut added =
+            self.syncs_of_others(index, |cause| is_portable || self.is_on_chosen(cause));
+        added.extend(tried.iter().map(|need| (need.before, need.scope.clone())));
+        added.extend(syncs(untried));
+        for strategy in [Strategy::Likely, Strategy::Pairs] {
             let result = self
                 .search
-                .walk(timeline, &with, start..end, states, None)?;
+                .walk(timeline, &added, start..end, strategy, None)?;
             let Some(failure) = result.failure else {
                 continue;
             };
-            let moment = timeline.moment(&with, failure.crash.at)?;
+            let moment = timeline.moment(&added, failure.crash.at)?;
             let Some(fatal) = self.search.too_late(&moment, failure, cause) else {
                 return Ok(false);
             };
@@ -172,7 +172,11 @@ impl Search<'_> {
     ) -> Option<usize> {
         self.shrink(moment, &mut failure);
         let fatal = failure.crash.at.checked_sub(1)?;
-        let lost = failure.crash.lost.iter().filter(|effect| effect.0 != fatal);
+        let lost = failure
+            .crash
+            .lost
+            .iter()
+            .filter(|effect| effect.event != fatal);
         let lost: BTreeSet<Scope> = lost.flat_map(|effect| self.scopes(*effect)).collect();
         let is_late =
             |need: &Need| need.after < fatal && fatal < need.before && lost.contains(&need.scope);

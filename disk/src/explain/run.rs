@@ -9,6 +9,7 @@
 //! events, and a *promise* is something that the program printed.
 
 use std::io;
+use std::ops::Range;
 
 use super::cause::{Cause, Reason};
 use super::places::{Need, syncs};
@@ -55,7 +56,8 @@ pub fn explain(
     let is_level_finished = run
         .passes
         .iter()
-        .any(|pass| (pass.states, pass.events) == (level, all));
+        .any(|pass| (pass.strategy, pass.events) == (level, all));
+    // Prove the syncs now: the time may be up during the two optional passes below.
     let mut proof = None;
     if complete {
         proof = run.prove(&[Strategy::Likely, level])?;
@@ -69,6 +71,7 @@ pub fn explain(
         run.timelines.chosen = chosen;
     }
     if complete {
+        // Two losses at once may show further causes, and then the proof must be repeated.
         let causes = run.causes.len();
         run.pass(Strategy::Pairs, all)?;
         if run.causes.len() > causes {
@@ -131,8 +134,8 @@ impl Run<'_> {
         loop {
             let events = (first + more).min(all);
             let mut all_complete = true;
-            for states in [Strategy::Whole, Strategy::Promised, Strategy::Likely, level] {
-                match self.pass(states, events)? {
+            for strategy in [Strategy::Whole, Strategy::Promised, Strategy::Likely, level] {
+                match self.pass(strategy, events)? {
                     PassResult::Finished { complete } => all_complete &= complete,
                     PassResult::Stopped => return Ok(false),
                 }
@@ -145,16 +148,16 @@ impl Run<'_> {
     }
 
     /// Runs one pass over the first `events` events, and records in `passes` how far it got.
-    fn pass(&mut self, states: Strategy, events: usize) -> io::Result<PassResult> {
+    fn pass(&mut self, strategy: Strategy, events: usize) -> io::Result<PassResult> {
         self.search.progress.pass += 1;
-        let (result, events) = self.search_pass(states, events)?;
+        let (result, events) = self.search_pass(strategy, events)?;
         let profile = self.timelines.chosen.profile;
         let mut passes = self.passes.iter_mut();
-        match passes.find(|pass| (pass.profile, pass.states) == (profile, states)) {
+        match passes.find(|pass| (pass.profile, pass.strategy) == (profile, strategy)) {
             Some(pass) => pass.events = pass.events.max(events),
             None => self.passes.push(Pass {
                 profile,
-                states,
+                strategy,
                 events,
             }),
         }
@@ -166,14 +169,18 @@ impl Run<'_> {
         &mut self,
         syncs: &Syncs,
         moments: impl Into<Moments>,
-        states: Strategy,
+        strategy: Strategy,
     ) -> io::Result<WalkResult> {
         let timeline = &self.timelines.chosen;
-        self.search.walk(timeline, syncs, moments, states, None)
+        self.search.walk(timeline, syncs, moments, strategy, None)
     }
 
     /// Finds and explains one failure after another. Also returns how many events were searched.
-    fn search_pass(&mut self, states: Strategy, events: usize) -> io::Result<(PassResult, usize)> {
+    fn search_pass(
+        &mut self,
+        strategy: Strategy,
+        events: usize,
+    ) -> io::Result<(PassResult, usize)> {
         let end = events + 1;
         let first = self.search.options.safe_events;
         let mut from = first;
@@ -184,7 +191,7 @@ impl Run<'_> {
                 range: from..end,
                 shard: self.search.options.shard,
             };
-            let result = self.walk(&needed_syncs, moments, states)?;
+            let result = self.walk(&needed_syncs, moments, strategy)?;
             let Some(mut failure) = result.failure else {
                 let complete = result.is_complete;
                 return Ok(if result.is_stopped {
@@ -194,38 +201,20 @@ impl Run<'_> {
                 });
             };
             from = failure.crash.at;
-            let mut states = states;
-            if states == Strategy::Promised {
-                // This pass has skipped the moments between the last two promises. The loss may
-                // already do harm at one of them.
-                states = Strategy::Likely;
-                let mut before = self.search.recording.events[..from.saturating_sub(1)].iter();
-                let promise = before.rposition(|event| event.op.is_print());
-                let skipped = promise.map_or(first, |event| event + 1).max(first)..from;
-                let earlier = self.walk(&needed_syncs, skipped, states)?;
+            let mut strategy = strategy;
+            if strategy == Strategy::Promised {
+                // This pass has skipped moments, and the loss may already do harm at one of them.
+                strategy = Strategy::Likely;
+                let earlier = self.walk(&needed_syncs, self.since_last_promise(from), strategy)?;
                 failure = earlier.failure.unwrap_or(failure);
             }
             if !self.fails_again(&failure, &needed_syncs)? {
                 self.flaky = Some(failure.message);
                 return Ok((PassResult::Stopped, from));
             }
-            let search = &mut self.search;
-            let mut cause = search.explain(failure, &self.timelines, &needs, states)?;
-            if cause.reason == Reason::NothingLost {
-                let timeline = &self.timelines.chosen;
-                let window = search.kill_window(timeline, &needed_syncs, &cause.smallest)?;
-                cause.harmless_after = window.moments.end;
-                self.search.excused.kill_windows.push(window);
-            } else if self.search.is_written_too_late(&cause) {
-                self.excuse(&cause.found);
+            let Some(cause) = self.cause_of(failure, &needs, strategy)? else {
                 continue;
-            }
-            if !cause.needs.is_empty() && cause.needs.iter().all(|need| needs.contains(need)) {
-                // These syncs were in place all the time, and did not prevent the failure.
-                cause.needs.clear();
-                cause.syncs.clear();
-                cause.reason = Reason::NoSyncHelps;
-            }
+            };
             match cause.needs.iter().map(|need| need.after).min() {
                 // The new syncs change the disk states from there on, so search those again.
                 Some(after) => from = from.min(after).max(first),
@@ -237,6 +226,41 @@ impl Run<'_> {
                 return Ok((PassResult::Stopped, from));
             }
         }
+    }
+
+    /// The moments between the promise that was made right before moment `at` and the one before.
+    fn since_last_promise(&self, at: usize) -> Range<usize> {
+        let before = &self.search.recording.events[..at.saturating_sub(1)];
+        let promise = before.iter().rposition(|event| event.op.is_print());
+        let start = promise.map_or(0, |event| event + 1);
+        start.max(self.search.options.safe_events)..at
+    }
+
+    /// Explains a failure that was found with the syncs of `needs` in place. `None`: it only
+    /// repeats what a known kill does, and is ignored from now on.
+    fn cause_of(
+        &mut self,
+        failure: Failure,
+        needs: &[Need],
+        strategy: Strategy,
+    ) -> io::Result<Option<Cause>> {
+        let (search, timelines) = (&mut self.search, &self.timelines);
+        let mut cause = search.explain(failure, timelines, needs, strategy)?;
+        if cause.reason == Reason::NothingLost {
+            let window = search.kill_window(&timelines.chosen, &syncs(needs), &cause.smallest)?;
+            cause.harmless_after = window.moments.end;
+            search.excused.kill_windows.push(window);
+        } else if search.is_written_too_late(&cause) {
+            self.excuse(&cause.found);
+            return Ok(None);
+        }
+        if !cause.needs.is_empty() && cause.needs.iter().all(|need| needs.contains(need)) {
+            // These syncs were in place all the time, and did not prevent the failure.
+            cause.needs.clear();
+            cause.syncs.clear();
+            cause.reason = Reason::NoSyncHelps;
+        }
+        Ok(Some(cause))
     }
 
     /// Tries the causes that were found on the disk without order on the chosen disk, too. They may
@@ -253,8 +277,8 @@ impl Run<'_> {
             let mut smallest = cause.smallest.clone();
             smallest.crash.profile = profile;
             let moment = chosen.moment(&syncs(&needs), smallest.crash.at)?;
-            let message = self.search.fails_like(&moment, &smallest.crash, &smallest);
-            if message.is_some() {
+            let alike = self.search.fails_like(&moment, &smallest.crash, &smallest);
+            if alike.is_some() {
                 cause.found = smallest;
             }
         }
@@ -277,13 +301,12 @@ impl Run<'_> {
     /// reported again at later crash points.
     fn excuse(&mut self, found: &Failure) {
         let path = self.search.path_of(&found.crash);
-        let state = (found.image, found.promised);
-        self.search.excused.add(state, &found.message, path);
+        self.search.excused.add(found.state, &found.message, path);
     }
 
     /// Repeats the whole search with all syncs in place. `None`: no sync is missing, or not all
     /// states could be tried.
-    fn prove(&mut self, all_states: &[Strategy]) -> io::Result<Option<Proof>> {
+    fn prove(&mut self, strategies: &[Strategy]) -> io::Result<Option<Proof>> {
         if self.needs().is_empty() {
             return Ok(None);
         }
@@ -294,8 +317,8 @@ impl Run<'_> {
         }
         loop {
             let (causes, before) = (self.causes.len(), self.search.progress.states);
-            for states in all_states {
-                let PassResult::Finished { complete: true } = self.pass(*states, events)? else {
+            for strategy in strategies {
+                let PassResult::Finished { complete: true } = self.pass(*strategy, events)? else {
                     return Ok(None);
                 };
             }

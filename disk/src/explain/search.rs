@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::crash::{Crash, Effect};
 use super::excused::{Excused, KillWindow, StateKey, kind_of};
-use super::states::{Pending, SinceLast, choices};
+use super::states::{Choices, Pending, SinceLast};
 use super::timeline::{ReplayedDisk, Syncs, Timeline};
 use super::{CrashChecker, Options, Progress, Strategy};
 use crate::disk::{Fates, Keep, SimFs};
@@ -59,8 +59,7 @@ impl From<Range<usize>> for Moments {
 #[derive(Debug, Clone)]
 pub(super) struct Failure {
     pub crash: Crash,
-    pub promised: usize,
-    pub image: u64,
+    pub state: StateKey,
     pub message: String,
 }
 
@@ -70,6 +69,14 @@ struct Candidate {
     crash: Crash,
     disk: SimFs,
     keep: Keep,
+}
+
+/// The states of one walk that wait for the checker.
+#[derive(Default)]
+struct Queue {
+    waiting: Vec<Candidate>,
+    /// All that were ever queued.
+    seen: BTreeSet<StateKey>,
 }
 
 pub(super) struct WalkResult {
@@ -104,7 +111,7 @@ impl<'a> Search<'a> {
         timeline: &Timeline<'a>,
         syncs: &Syncs,
         moments: impl Into<Moments>,
-        states: Strategy,
+        strategy: Strategy,
         like: Option<&str>,
     ) -> io::Result<WalkResult> {
         let Moments { range, shard } = moments.into();
@@ -114,8 +121,7 @@ impl<'a> Search<'a> {
             is_complete: true,
             is_stopped: false,
         };
-        let mut queue = Vec::new();
-        let mut seen = BTreeSet::new();
+        let mut queue = Queue::default();
         let (mut last_promised, mut last_at) = (None, 0);
         let mut is_after_kill_window = false;
         timeline.walk(syncs, range, |moment| {
@@ -139,17 +145,15 @@ impl<'a> Search<'a> {
             if !std::mem::take(&mut is_after_kill_window) && !shard.has(moment.at) {
                 return ControlFlow::Continue(());
             }
-            if states == Strategy::Promised && !since_last.has_promise {
+            if strategy == Strategy::Promised && !since_last.has_promise {
                 return ControlFlow::Continue(());
             }
-            let states = (states, since_last);
-            result.is_complete &=
-                self.queue(timeline, moment, promised, states, &mut seen, &mut queue);
-            self.check_batches(&mut queue, BATCH, like, &mut result)
+            result.is_complete &= self.enqueue(timeline, moment, strategy, since_last, &mut queue);
+            self.check_batches(&mut queue.waiting, BATCH, like, &mut result)
         })?;
-        if result.failure.is_none() && !result.is_stopped && !queue.is_empty() {
+        if result.failure.is_none() && !result.is_stopped && !queue.waiting.is_empty() {
             // Check the last, partial batch. The outcome is in `result`.
-            let _ = self.check_batches(&mut queue, 1, like, &mut result);
+            let _ = self.check_batches(&mut queue.waiting, 1, like, &mut result);
         }
         Ok(result)
     }
@@ -207,62 +211,65 @@ impl<'a> Search<'a> {
     /// SQLite's shared memory is an example: it is written back before each operation, and means
     /// nothing after a crash.
     fn superseded(&self, effects: &[Effect]) -> Vec<bool> {
-        let page = |event: usize| self.recording.events[event].op.page();
-        let mut latest = BTreeMap::new();
-        for (event, _) in effects {
-            if let Some(page) = page(*event) {
-                latest.insert(page, *event);
-            }
-        }
-        let is_superseded = |event: usize| page(event).is_some_and(|page| latest[&page] != event);
-        let effects = effects.iter();
-        effects.map(|(event, _)| is_superseded(*event)).collect()
+        let page = |effect: &Effect| self.recording.events[effect.event].op.page();
+        let latest: BTreeMap<_, usize> = effects
+            .iter()
+            .filter_map(|effect| Some((page(effect)?, effect.event)))
+            .collect();
+        let is_superseded = |effect| page(effect).is_some_and(|page| latest[&page] != effect.event);
+        effects.iter().map(is_superseded).collect()
     }
 
     /// Queues the moment's states that are not known to be sound, and were not `seen` in this walk.
     /// Returns false if the moment has too many choices to try them all.
-    fn queue(
+    fn enqueue(
         &mut self,
         timeline: &Timeline<'_>,
         moment: &ReplayedDisk,
-        promised: usize,
-        (states, since_last): (Strategy, SinceLast),
-        seen: &mut BTreeSet<StateKey>,
-        queue: &mut Vec<Candidate>,
+        strategy: Strategy,
+        since_last: SinceLast,
+        queue: &mut Queue,
     ) -> bool {
         let mut predictor = moment.disk.predictor();
         let units = predictor.units().to_vec();
         let effects = moment.effects(&units);
         // After an event without effects, such as a sync, there are no new choices.
-        if !since_last.has_promise && !effects.iter().any(|effect| effect.0 >= since_last.event) {
+        if !since_last.has_promise
+            && !effects
+                .iter()
+                .any(|effect| effect.event >= since_last.event)
+        {
             return true;
         }
-        let file = |effect: &Effect| self.recording.events[effect.0].op.file();
+        let file = |effect: &Effect| self.recording.events[effect.event].op.file();
         let pending = Pending {
             files: effects.iter().map(file).collect(),
             superseded: self.superseded(&effects),
             units,
             effects,
         };
-        let (choices, is_complete) = choices(&pending, states, since_last);
+        let Choices {
+            choices,
+            is_complete,
+        } = Choices::of(&pending, strategy, since_last);
         self.progress.crash_points += 1;
         self.progress.states += choices.len() as u64;
+        let promised = self.checker.promise(moment.at, moment.promised);
         for kept in choices {
-            let key = (predictor.hash(&kept), promised);
+            let image = predictor.hash(&kept);
+            let key = StateKey { image, promised };
             let is_sound = matches!(self.results.get(&key), Some(None));
-            if is_sound || !seen.insert(key) {
+            if is_sound || !queue.seen.insert(key) {
                 continue;
             }
             let mut crash = Crash::kill(timeline.profile, moment.at);
             for (effect, is_kept) in pending.effects.iter().zip(&kept) {
-                let is_garbage = effect.1.is_garbage();
-                if is_garbage && *is_kept {
-                    crash.garbage.insert(*effect);
-                } else if !is_garbage && !is_kept {
-                    crash.lost.insert(*effect);
+                // Data goes wrong if it is lost, and garbage if it is kept.
+                if *is_kept == effect.part.is_garbage() {
+                    crash.add(*effect);
                 }
             }
-            queue.push(Candidate {
+            queue.waiting.push(Candidate {
                 key,
                 crash,
                 disk: moment.disk.fork(),
@@ -282,7 +289,7 @@ impl<'a> Search<'a> {
                 message.clone()
             } else {
                 disk.power_cut_unreported(&Fates::Explicit(candidate.keep));
-                checker.check(&disk, key.1).err()
+                checker.check(&disk, key.promised).err()
             };
             (key, candidate.crash, message)
         });
@@ -291,17 +298,17 @@ impl<'a> Search<'a> {
             if self.results.insert(key, message.clone()).is_none() {
                 self.progress.checks += 1;
                 if message.is_none() && self.sound.len() < self.options.sound_max {
-                    self.sound.push((crash.clone(), key.1));
+                    self.sound.push((crash.clone(), key.promised));
                 }
             }
-            if let (None, Some(message)) = (&first, message)
+            if first.is_none()
+                && let Some(message) = message
                 && !self.excused.has(key, &message, &self.path_of(&crash))
                 && like.is_none_or(|like| self.are_alike(like, &message))
             {
                 first = Some(Failure {
                     crash,
-                    promised: key.1,
-                    image: key.0,
+                    state: key,
                     message,
                 });
             }
@@ -334,34 +341,31 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// The checker's message if this crash fails in the same way as a known failure.
+    /// The failure after this crash, if it is of the same kind as a known one.
     pub fn fails_like(
         &mut self,
         moment: &ReplayedDisk,
         crash: &Crash,
         like: &Failure,
-    ) -> Option<String> {
-        let message = self.check_crash(moment, crash)?;
-        self.are_alike(&message, &like.message).then_some(message)
-    }
-
-    /// The checker's message if this crash fails.
-    fn check_crash(&mut self, moment: &ReplayedDisk, crash: &Crash) -> Option<String> {
+    ) -> Option<Failure> {
         let (keep, image) = moment.predict(crash);
         let promised = self.checker.promise(moment.at, moment.promised);
-        let key = (image, promised);
-        if let Some(known) = self.results.get(&key) {
-            return known.clone();
-        }
-        let disk = moment.disk.fork();
-        disk.power_cut_unreported(&Fates::Explicit(keep));
-        let message = self.checker.check(&disk, promised).err();
-        self.progress.checks += 1;
-        self.results.insert(key, message.clone());
-        message
+        let state = StateKey { image, promised };
+        let result = self.results.entry(state).or_insert_with(|| {
+            self.progress.checks += 1;
+            let disk = moment.disk.fork();
+            disk.power_cut_unreported(&Fates::Explicit(keep));
+            self.checker.check(&disk, promised).err()
+        });
+        let message = result.clone()?;
+        self.are_alike(&message, &like.message).then(|| Failure {
+            crash: crash.clone(),
+            state,
+            message,
+        })
     }
 
-    /// Like `check_crash`, but bypasses the cached results.
+    /// The checker's message if this crash fails. Bypasses the cached results.
     pub fn check_crash_again(&mut self, moment: &ReplayedDisk, crash: &Crash) -> Option<String> {
         self.progress.checks += 1;
         let promised = self.checker.promise(moment.at, moment.promised);
@@ -374,7 +378,7 @@ impl<'a> Search<'a> {
     pub fn path_of(&self, crash: &Crash) -> Arc<str> {
         let latest = crash.at.checked_sub(1);
         let latest = latest.filter(|event| !self.recording.events[*event].op.is_print());
-        let event = latest.or(crash.lost.last().map(|(event, _)| *event));
+        let event = latest.or(crash.lost.last().map(|effect| effect.event));
         event.map_or("".into(), |event| self.outline.steps[event].path.clone())
     }
 

@@ -49,14 +49,14 @@ impl<'a> Search<'a> {
         if !failure.crash.garbage.is_empty() && self.checker.go_on(&self.progress) {
             let mut without = failure.crash.clone();
             without.garbage.clear();
-            self.take_if_alike(moment, failure, without);
+            self.take_if_alike(moment, failure, &without);
         }
         // Whole events first, many at a time.
         let mut size = failure.crash.lost.len().next_power_of_two();
         while size >= 1 {
             let events = events(&failure.crash.lost);
             for chunk in events.chunks(size) {
-                self.try_to_keep(moment, failure, |(event, _)| chunk.contains(&event));
+                self.try_to_keep(moment, failure, |effect| chunk.contains(&effect.event));
             }
             size /= 2;
         }
@@ -64,7 +64,7 @@ impl<'a> Search<'a> {
         for event in events(&failure.crash.lost) {
             for class in [Class::Name, Class::Data, Class::Size] {
                 self.try_to_keep(moment, failure, |effect| {
-                    effect.0 == event && effect.1.class() == class
+                    effect.event == event && effect.part.class() == class
                 });
             }
         }
@@ -80,23 +80,21 @@ impl<'a> Search<'a> {
         let mut less = failure.crash.clone();
         less.lost.retain(|effect| !is_kept(*effect));
         if less.lost.len() < failure.crash.lost.len() && self.checker.go_on(&self.progress) {
-            self.take_if_alike(moment, failure, less);
+            self.take_if_alike(moment, failure, &less);
         }
     }
 
-    /// Replaces the failure's crash by `crash` if that fails in the same way. Returns whether so.
+    /// Replaces the failure by that of `crash` if that fails in the same way. Returns whether so.
     fn take_if_alike(
         &mut self,
         moment: &ReplayedDisk,
         failure: &mut Failure,
-        crash: Crash,
+        crash: &Crash,
     ) -> bool {
-        let Some(message) = self.fails_like(moment, &crash, failure) else {
+        let Some(alike) = self.fails_like(moment, crash, failure) else {
             return false;
         };
-        failure.crash = crash;
-        failure.message = message;
-        failure.promised = self.checker.promise(moment.at, moment.promised);
+        *failure = alike;
         true
     }
 
@@ -107,27 +105,28 @@ impl<'a> Search<'a> {
         syncs: &Syncs,
         failure: &mut Failure,
     ) -> io::Result<()> {
-        let Some((last, _)) = failure.crash.lost.last() else {
+        let Some(last) = failure.crash.lost.last() else {
             return Ok(());
         };
         // The check fails at `high`. Before `low` it does not, or not everything in the loss had
         // happened yet.
-        let mut low = (last + 1).max(self.options.safe_events);
+        let mut low = (last.event + 1).max(self.options.safe_events);
         let mut high = failure.crash.at;
         while low < high {
             let step = (high - low).div_ceil(COPIES_MAX);
-            let moments = (low..high).step_by(step);
-            let moments = moments.filter_map(|at| self.next_moment(at..high));
-            let mut moments: Vec<usize> = moments.collect();
-            moments.dedup();
-            if moments.is_empty() {
+            let mut probes: Vec<usize> = (low..high)
+                .step_by(step)
+                .filter_map(|at| self.next_moment(at..high))
+                .collect();
+            probes.dedup();
+            if probes.is_empty() {
                 break;
             }
-            let moments = timeline.moments(syncs, &moments)?;
+            let moments = timeline.moments(syncs, &probes)?;
             let first = partition_point(&moments, |moment| {
                 let mut crash = failure.crash.clone();
                 crash.at = moment.at;
-                !self.take_if_alike(moment, failure, crash)
+                !self.take_if_alike(moment, failure, &crash)
             });
             high = moments.get(first).map_or(high, |moment| moment.at);
             if let Some(before) = first.checked_sub(1) {
@@ -139,7 +138,7 @@ impl<'a> Search<'a> {
 }
 
 fn events(lost: &BTreeSet<Effect>) -> Vec<usize> {
-    let events: BTreeSet<usize> = lost.iter().map(|(event, _)| *event).collect();
+    let events: BTreeSet<usize> = lost.iter().map(|effect| effect.event).collect();
     events.into_iter().collect()
 }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Strategy;
 use super::crash::Effect;
 use crate::disk::{Class, Part, Unit};
-use crate::explore::choices_of;
+use crate::explore::{Level, choices_of};
 use crate::recording::FileId;
 
 /// If more events are pending than this, only the latest are tried as likely losses.
@@ -45,72 +45,90 @@ pub(super) struct SinceLast {
     pub event: usize,
 }
 
-/// Returns `(choices, is_complete)`. The list is incomplete if it was cut off at `CHOICES_MAX`.
-pub(super) fn choices(
-    pending: &Pending,
-    states: Strategy,
-    since_last: SinceLast,
-) -> (Vec<Vec<bool>>, bool) {
-    match states {
-        Strategy::Whole => (vec![all_kept(&pending.units)], true),
-        Strategy::Promised | Strategy::Likely => (likely(pending, since_last), true),
-        Strategy::Pairs => (pairs(pending, since_last), true),
-        Strategy::Level(level) => {
-            let superseded = &pending.superseded;
-            let current = pending.units.iter().zip(superseded);
-            let current = current.filter(|(_, superseded)| !**superseded);
-            let current: Vec<Unit> = current.map(|(unit, _)| *unit).collect();
-            let all = choices_of(&current, level, GROUPS_MAX, CHOICES_MAX);
-            let is_complete = all.len() < CHOICES_MAX;
-            let all = all.into_iter().map(|kept| {
-                let mut kept = kept.into_iter();
-                let each = superseded.iter();
-                let each = each.map(|superseded| !superseded && kept.next() == Some(true));
-                each.collect()
-            });
-            let is_new = |kept: &Vec<bool>| {
-                let mut kept = kept.iter().zip(&pending.effects);
-                since_last.has_promise
-                    || kept.any(|(kept, effect)| *kept && effect.0 >= since_last.event)
-            };
-            (all.filter(is_new).collect(), is_complete)
+/// The states to try at one crash point.
+pub(super) struct Choices {
+    pub choices: Vec<Vec<bool>>,
+    /// False if the list was cut off at `CHOICES_MAX`.
+    pub is_complete: bool,
+}
+
+impl Choices {
+    pub fn of(pending: &Pending, strategy: Strategy, since_last: SinceLast) -> Self {
+        let choices = match strategy {
+            Strategy::Whole => vec![pending.losing(|_| false)],
+            Strategy::Promised | Strategy::Likely => likely(pending, since_last),
+            Strategy::Pairs => pairs(pending, since_last),
+            Strategy::Level(level) => return Self::of_level(pending, level, since_last),
+        };
+        Choices {
+            choices,
+            is_complete: true,
+        }
+    }
+
+    fn of_level(pending: &Pending, level: Level, since_last: SinceLast) -> Self {
+        let count = pending.units.len();
+        let current: Vec<usize> = (0..count).filter(|i| !pending.superseded[*i]).collect();
+        let units: Vec<Unit> = current.iter().map(|index| pending.units[*index]).collect();
+        let among_current = choices_of(&units, level, GROUPS_MAX, CHOICES_MAX);
+        let is_complete = among_current.len() < CHOICES_MAX;
+        let mut choices = Vec::new();
+        for choice in among_current {
+            let mut kept = vec![false; count];
+            for (index, is_kept) in current.iter().zip(choice) {
+                kept[*index] = is_kept;
+            }
+            let keeps_new = |i: usize| kept[i] && pending.effects[i].event >= since_last.event;
+            if since_last.has_promise || (0..count).any(keeps_new) {
+                choices.push(kept);
+            }
+        }
+        Choices {
+            choices,
+            is_complete,
         }
     }
 }
 
-/// Keeps every unit. No sector shows stale bytes.
-fn all_kept(units: &[Unit]) -> Vec<bool> {
-    units.iter().map(|unit| !unit.part.is_garbage()).collect()
+impl Pending {
+    /// The choice that loses the units with these indexes. No sector shows stale bytes.
+    fn losing(&self, is_lost: impl Fn(usize) -> bool) -> Vec<bool> {
+        let is_kept = |index: usize| !self.units[index].part.is_garbage() && !is_lost(index);
+        (0..self.units.len()).map(is_kept).collect()
+    }
+
+    /// Each event with the indexes of the units that it can lose, the latest event first.
+    fn latest_events(&self) -> impl Iterator<Item = (usize, Vec<usize>)> {
+        let mut events: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        for (index, effect) in self.effects.iter().enumerate() {
+            if !effect.part.is_garbage() {
+                events.entry(effect.event).or_default().push(index);
+            }
+        }
+        events.into_iter().rev()
+    }
 }
 
 /// Each of the latest events torn or partly lost, and any two such losses.
 fn pairs(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
-    let Pending { units, effects, .. } = pending;
-    let all_kept = all_kept(units);
-    let mut events: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    for (index, (event, _)) in effects.iter().enumerate() {
-        if all_kept[index] {
-            events.entry(*event).or_default().push(index);
-        }
-    }
-    let latest = events.iter().rev().take(PAIRS_MAX);
-    let latest: Vec<_> = latest
-        .map(|(event, indexes)| (*event, losses(units, indexes)))
+    let latest: Vec<_> = pending
+        .latest_events()
+        .take(PAIRS_MAX)
+        .map(|(event, indexes)| (event, losses(&pending.units, &indexes)))
         .collect();
+    // Pairing a loss with this empty one tries it alone.
+    let no_loss = Vec::new();
     let mut choices = BTreeSet::new();
     for (number, (event, losses)) in latest.iter().enumerate() {
-        // The latest event comes first: in a pair, it is the one that must be new.
+        // In a pair, the later event is the one that must be new.
         if !since_last.has_promise && *event < since_last.event {
             break;
         }
-        // Pairing a loss with this empty one tries it alone.
-        let none: &[usize] = &[];
-        let earlier = latest[number + 1..].iter().flat_map(|(_, losses)| losses);
-        let earlier: Vec<&[usize]> = earlier.map(Vec::as_slice).chain([none]).collect();
-        for loss in losses.iter().map(Vec::as_slice).chain([none]) {
-            for second in &earlier {
-                let mut kept = all_kept.clone();
-                for index in loss.iter().chain(*second) {
+        let of_earlier_events = latest[number + 1..].iter().flat_map(|(_, losses)| losses);
+        for earlier in of_earlier_events.chain([&no_loss]) {
+            for later in losses.iter().chain([&no_loss]) {
+                let mut kept = pending.losing(|_| false);
+                for index in earlier.iter().chain(later) {
                     kept[*index] = false;
                 }
                 choices.insert(kept);
@@ -124,9 +142,8 @@ fn pairs(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
 /// units of the event.
 fn losses(units: &[Unit], indexes: &[usize]) -> Vec<Vec<usize>> {
     let of_class = |class| {
-        let indexes = indexes.iter().copied();
-        let indexes = indexes.filter(|index| units[*index].part.class() == class);
-        indexes.collect::<Vec<_>>()
+        let has_class = |index: &usize| units[*index].part.class() == class;
+        indexes.iter().copied().filter(has_class).collect()
     };
     let sectors = sectors(units, indexes);
     let (head, tail) = sectors.split_at(sectors.len() / 2);
@@ -155,21 +172,14 @@ fn sectors(units: &[Unit], indexes: &[usize]) -> Vec<usize> {
 /// was to replace the torn one.
 fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
     let Pending { units, effects, .. } = pending;
-    let all_kept = all_kept(units);
-    let mut choices = vec![all_kept.clone()];
-    let mut seen = BTreeSet::from([all_kept.clone()]);
+    let (mut choices, mut seen) = (Vec::new(), BTreeSet::new());
     let mut lose = |is_lost: &dyn Fn(usize) -> bool| {
-        let kept = all_kept.iter().enumerate();
-        let kept = kept.map(|(index, kept)| *kept && !is_lost(index));
-        let kept: Vec<bool> = kept.collect();
+        let kept = pending.losing(is_lost);
         if seen.insert(kept.clone()) {
             choices.push(kept);
         }
     };
-    let mut events: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-    for (index, (event, _)) in effects.iter().enumerate() {
-        events.entry(*event).or_default().push(index);
-    }
+    lose(&|_| false);
     let mut latest_files: Vec<FileId> = Vec::new();
     for file in pending.files.iter().rev().flatten() {
         if latest_files.len() < FILES_MAX && !latest_files.contains(file) {
@@ -177,18 +187,18 @@ fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
         }
     }
     let is_class = |index: usize, class| units[index].part.class() == class;
-    for (event, indexes) in events.iter().rev().take(LIKELY_MAX) {
-        lose(&|index| effects[index].0 == *event);
+    for (event, indexes) in pending.latest_events().take(LIKELY_MAX) {
+        lose(&|index| effects[index].event == event);
         for class in [Class::Name, Class::Data, Class::Size] {
-            lose(&|index| effects[index].0 == *event && is_class(index, class));
+            lose(&|index| effects[index].event == event && is_class(index, class));
         }
         if since_last.has_promise {
-            lose(&|index| effects[index].0 >= *event);
+            lose(&|index| effects[index].event >= event);
         }
-        if *event < since_last.event {
+        if event < since_last.event {
             continue;
         }
-        let sectors = sectors(units, indexes);
+        let sectors = sectors(units, &indexes);
         let [first, .., last] = sectors[..] else {
             // One sector can't be torn.
             continue;
@@ -208,7 +218,7 @@ fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
         for file in &latest_files {
             let is_earlier_content = |index: usize| {
                 pending.files[index] == Some(*file)
-                    && effects[index].0 < *event
+                    && effects[index].event < event
                     && !is_class(index, Class::Name)
             };
             for is_torn in &torn {

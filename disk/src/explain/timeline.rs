@@ -180,7 +180,10 @@ impl ReplayedDisk {
     pub fn effects(&self, units: &[Unit]) -> Vec<Effect> {
         let effect = |unit: &Unit| {
             assert!(unit.op.boot == 0, "one process made the recording");
-            (self.origins[unit.op.n as usize - 1].event, unit.part)
+            Effect {
+                event: self.origins[unit.op.n as usize - 1].event,
+                part: unit.part,
+            }
         };
         units.iter().map(effect).collect()
     }
