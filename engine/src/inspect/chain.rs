@@ -23,6 +23,7 @@ impl Inspector {
     pub(super) fn check_chain(&self, examined: &mut Examined) -> Result<()> {
         let (snapshot_end, _) = examined.snapshot_end;
         let is_live = |i: &usize| examined.segments[*i].is_live();
+        // Indexes into `examined.segments`. `live` and `decide` count only these segments.
         let mut positions: Vec<usize> = (0..examined.segments.len()).filter(is_live).collect();
         let mut live: Vec<Live> = Vec::new();
         for (n, &at) in positions.iter().enumerate() {
@@ -120,6 +121,7 @@ impl Inspector {
         let durable = examined.floor.max(snapshot_end);
         // An open does not read the segments before this one.
         let first_unproven = decide::first_to_read(&bases, durable).unwrap_or(0);
+        // A torn tail removes the parts after it, so the length changes in the loop.
         let mut at = 0;
         while at < examined.parts.len() {
             let is_proven = at < first_unproven;
@@ -141,13 +143,12 @@ impl Inspector {
             }
             at += 1;
         }
-        let last = examined.parts.last();
-        if last.is_some_and(|last| last.end <= snapshot_end) {
-            // The log begins again after the snapshot, so the remaining records will never be
-            // read.
-            let live = examined.parts.iter();
-            let live = live.map(|part| self.dir.join(&examined.segments[part.segment].name));
-            let paths: Vec<_> = live.collect();
+        if let Some(last) = examined.parts.last()
+            && last.end <= snapshot_end
+        {
+            // The log begins again after the snapshot, so these records will never be read.
+            let path = |part: &Part| self.dir.join(&examined.segments[part.segment].name);
+            let paths: Vec<_> = examined.parts.iter().map(path).collect();
             let is_never_read = |p: &Problem| p.effect == Effect::Lurks && paths.contains(&p.path);
             examined.problems.retain(|problem| !is_never_read(problem));
         }
@@ -193,11 +194,10 @@ impl Inspector {
             Err(e) => return Err(e),
         };
         part.end = next.map_or(end.index, |next| end.index.min(next.base));
-        let mut found = Read {
+        let found = part.read.insert(Read {
             bytes: end.offset - RECORDS,
             is_clean: false,
-        };
-        part.read = Some(found);
+        });
         let goes_on = match (next, next_header) {
             (Some(_), Some(header)) if !is_proven => decide::is_continued(end, header),
             (Some(next), _) => end.index >= next.base,
@@ -206,13 +206,12 @@ impl Inspector {
         if goes_on {
             return Ok(None);
         }
-        let behind = run_now(scan::scan_past_end(&file, end, len))?;
-        found.is_clean = next.is_none() && behind.is_clean;
-        part.read = Some(found);
+        let after_end = run_now(scan::scan_past_end(&file, end, len))?;
+        found.is_clean = next.is_none() && after_end.is_clean;
         let ends_well = found.is_clean && examined.torn.is_empty();
         Ok((!ends_well).then_some(EarlyEnd {
             offset: end.offset,
-            floor: behind.floor,
+            floor: after_end.floor,
         }))
     }
 
@@ -265,7 +264,7 @@ struct EarlyEnd {
 /// Classifies a log that breaks off at `index`, given that it was durable up to `known`:
 /// corruption if durable entries are lost, otherwise a torn tail.
 fn bad_end(index: Index, known: Index, corruption: Corruption) -> (ProblemKind, Effect) {
-    match decide::ending(index, known, false) {
+    match decide::ending(index, known, /* is_clean */ false) {
         Ending::Corrupt => (ProblemKind::Corrupt(corruption), Effect::Refuses),
         Ending::Clean | Ending::Torn => (ProblemKind::TornTail { index }, Effect::Heals),
     }

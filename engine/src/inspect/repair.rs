@@ -173,50 +173,34 @@ impl Inspector {
     /// The action that ends the log after the run that is kept.
     fn end_before(&self, examined: &Examined, kept: Option<Run>) -> Result<Action> {
         let (snapshot_end, snapshot_term) = examined.snapshot_end;
-        let headers = examined.segments.iter().filter_map(|s| s.header.good());
-        let generation = headers
-            .map(|header| header.generation)
-            .chain(examined.segments.iter().map(|segment| segment.generation))
-            .chain([examined.min_generation])
-            .max()
-            .unwrap_or(0)
-            .saturating_add(1);
-        if generation > NUMBER_MAX {
-            return Err(Error::Misuse("there is no higher generation"));
-        }
-        // If nothing is left of the log, or only what the snapshot covers, it begins again after
-        // the snapshot.
-        let mut before = snapshot_end.next();
-        let mut link = Link {
-            term: snapshot_term,
-            ..Link::default()
-        };
-        let mut last = None;
-        let mut floor = before.prev();
-        let end = kept.filter(|run| run.to >= before).and_then(|run| {
+        let generation = next_generation(examined)?;
+        let end = kept.filter(|run| run.to > snapshot_end).and_then(|run| {
             let at = examined.parts[run.last].segment;
             Some((run.to, &examined.segments[at], examined.good_header(at)?))
         });
-        if let Some((to, segment, header)) = end {
-            before = to;
-            link = if before == header.base {
-                header.prev
-            } else {
-                self.link_to(segment, header, before)?
-            };
-            last = self.file_of(examined, &link);
-            // The remaining records may be only in the page cache, so claim no more as durable than
-            // the existing headers do.
-            let headers =
-                (examined.parts.iter()).filter_map(|part| examined.good_header(part.segment));
-            let known = headers.map(|header| header.floor).max();
-            floor = known.unwrap_or_default().min(before.prev());
-        }
+        let Some((before, segment, header)) = end else {
+            // The snapshot covers all that is left of the log, so the log begins again after it.
+            return Ok(Action::EndLog {
+                before: snapshot_end.next(),
+                floor: snapshot_end,
+                generation,
+                last: None,
+                link: Link {
+                    term: snapshot_term,
+                    ..Link::default()
+                },
+            });
+        };
+        let link = self.link_to(segment, header, before)?;
+        // The remaining records may be only in the page cache, so claim no more as durable than the
+        // existing headers do.
+        let floor_of = |part: &Part| Some(examined.good_header(part.segment)?.floor);
+        let durable = examined.parts.iter().filter_map(floor_of).max();
         Ok(Action::EndLog {
             before,
-            floor,
+            floor: durable.unwrap_or_default().min(before.prev()),
             generation,
-            last,
+            last: self.file_of(examined, &link),
             link,
         })
     }
@@ -231,13 +215,16 @@ impl Inspector {
         Some((segment.name.clone(), link.end))
     }
 
-    /// A link to the record before `before`, which must be in this segment.
+    /// A link to the record before `before`, which is in this segment or right before it.
     fn link_to(
         &self,
         segment: &SegmentFile,
         header: &SegmentHeader,
         before: Index,
     ) -> Result<Link> {
+        if before == header.base {
+            return Ok(header.prev);
+        }
         let file = run_now(self.dir.open(&segment.name))?;
         let end = Segment::new(*header, file).locate(before)?;
         Ok(Link {
@@ -290,6 +277,19 @@ impl Inspector {
         }
         Ok(loss)
     }
+}
+
+/// A generation above all those in headers, in file names and in the snapshot.
+fn next_generation(examined: &Examined) -> Result<u64> {
+    let mut highest = examined.min_generation;
+    for segment in &examined.segments {
+        let in_header = segment.header.good().map_or(0, |header| header.generation);
+        highest = highest.max(in_header).max(segment.generation);
+    }
+    if highest >= NUMBER_MAX {
+        return Err(Error::Misuse("there is no higher generation"));
+    }
+    Ok(highest + 1)
 }
 
 /// Why the commit hint is removed if the log ends earlier than before.

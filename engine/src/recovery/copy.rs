@@ -24,17 +24,6 @@ use crate::tasks::{NewSegment, link_before, publish_segment};
 /// How much data is in memory at once while records are copied, in bytes.
 const COPY_BYTES: usize = 1 << 20;
 
-/// After a copy found the disk full: closes the files that this open has unlinked, which frees
-/// their space. Returns whether to retry: not if there were no such files, and not after a failed
-/// sync, because a sync is never retried.
-fn make_room(shared: &Shared) -> bool {
-    let (removed, poisoned) = {
-        let mut state = shared.state();
-        (std::mem::take(&mut state.garbage.files), state.is_poisoned)
-    };
-    !removed.is_empty() && !poisoned
-}
-
 /// Copies the records that are not proven durable into a new segment. If a crash left segments past
 /// the log's end (`log.torn`), a new segment is begun even without such records, to hide them.
 /// Returns the names of the segments that can now be removed.
@@ -57,18 +46,19 @@ pub(super) async fn make_durable(
         return Ok(Vec::new());
     }
     let to = log.end.index.prev();
+    // With nothing to copy, `from..=to` is empty, and the new segment only hides the torn ones.
     let after_log = (!log.torn.is_empty()).then(|| to.next());
     let first = log.unproven().or(after_log);
     let Some(from) = first.filter(|_| rule!(UnprovenRecordsAreWrittenAgain)) else {
         return Ok(Vec::new());
     };
     sometimes!(TailCopied, from <= to);
-    if from <= to {
-        notes.say(if from == to {
-            format!("{from} is not proven durable: written again")
-        } else {
-            format!("{from}..{to} are not proven durable: written again")
-        });
+    if from == to {
+        notes.say(format!("{from} is not proven durable: written again"));
+    } else if from < to {
+        notes.say(format!(
+            "{from}..{to} are not proven durable: written again"
+        ));
     }
     let link = Link {
         doubtful: notes.report.ambiguous_tail,
@@ -92,22 +82,38 @@ pub(super) async fn make_durable(
     }
     let spans_segments = last.is_some_and(|last| from < last.header.base);
     if spans_segments {
-        // An empty segment after the copy states that all of it is durable. Otherwise the next open
-        // would write the same amount again.
-        sometimes!(TailCopySealed);
-        let link = Link {
-            doubtful: notes.report.ambiguous_tail,
-            ..link_before(shared, to.next())?
-        };
-        match copy(shared, log, to.next(), to, link).await {
-            // The copied records are durable; the next open will copy them again.
-            Err(e) if e.is_no_space() && !shared.state().is_poisoned => {}
-            sealed => drop(sealed?),
-        }
+        seal(shared, log, link.doubtful).await?;
     }
     garbage.extend_from_slice(&notes.report.torn_segments);
     notes.report.garbage.extend_from_slice(&garbage);
     Ok(garbage)
+}
+
+/// After a copy found the disk full: closes the files that this open has unlinked, which frees
+/// their space. Returns whether to retry: not if there were no such files, and not after a failed
+/// sync, because a sync is never retried.
+fn make_room(shared: &Shared) -> bool {
+    let (removed, poisoned) = {
+        let mut state = shared.state();
+        (std::mem::take(&mut state.garbage.files), state.is_poisoned)
+    };
+    !removed.is_empty() && !poisoned
+}
+
+/// Adds an empty segment, whose header states that all of the copy is durable. Otherwise the next
+/// open would write the same amount again.
+async fn seal(shared: &Shared, log: &Log, doubtful: bool) -> Result<()> {
+    sometimes!(TailCopySealed);
+    let base = log.end.index;
+    let link = Link {
+        doubtful,
+        ..link_before(shared, base)?
+    };
+    match copy(shared, log, base, base.prev(), link).await {
+        // The copied records are durable; the next open will copy them again.
+        Err(e) if e.is_no_space() && !shared.state().is_poisoned => Ok(()),
+        sealed => sealed.map(drop),
+    }
 }
 
 /// The link to the previous record, for the header of a segment that begins at `base`.

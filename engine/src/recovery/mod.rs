@@ -67,8 +67,8 @@ pub(crate) async fn open(host: Host, path: &Path, options: Options) -> Result<(S
     let names = dir.list().await?;
     let files = Pool::new(dir.clone(), options.open_files);
     let mut notes = Notes::new(host.env.clone());
-    let found = scan::read_hard_state(&dir, &names, options.accept_bad_slot, &mut notes).await?;
-    let hard_state = if let Some(hard_state) = found {
+    let stored = scan::read_hard_state(&dir, &names, options.accept_bad_slot, &mut notes).await?;
+    let hard_state = if let Some(hard_state) = stored {
         hard_state
     } else {
         notes.say("no hard state, no log, no snapshot: a new store");
@@ -87,8 +87,8 @@ pub(crate) async fn survey(dir: &Dir, names: &[String]) -> Result<Report> {
     let options = Options::default();
     let files = Pool::new(dir.clone(), options.open_files);
     let mut notes = Notes::default();
-    let found = scan::read_hard_state(dir, names, options.accept_bad_slot, &mut notes).await?;
-    let Some(hard_state) = found else {
+    let stored = scan::read_hard_state(dir, names, options.accept_bad_slot, &mut notes).await?;
+    let Some(hard_state) = stored else {
         return Ok(Report {
             first_index: Index(1),
             ..Report::default()
@@ -184,8 +184,9 @@ async fn scan_and_decide(
     let generation = generations.max().unwrap_or(0).max(min_generation);
 
     let live = without_hidden(segments, min_generation, notes);
-    let (live, torn, floor) = follow(files, live, snapshot_end, notes).await?;
-    let mut log = find_end(live, torn, floor, snapshot_end, notes).await?;
+    let linked = follow(files, live, snapshot_end, notes).await?;
+    let mut log = find_end(linked, snapshot_end, notes).await?;
+    note_earlier_cut(&log, notes);
     let end = log.end.index.prev().max(snapshot_end);
     let hint_file = scan::read_hint(files.dir(), &names, log_id, end, notes).await?;
     if let Some(snapshot) = &snapshot {
@@ -219,14 +220,22 @@ fn without_hidden(
     chain.live.iter().map(|&i| segments[i].clone()).collect()
 }
 
-/// Checks the links between segments. Returns the unbroken chain, the segments after a break in it
-/// (*torn*), and the floor. Fails if durable entries are missing.
+/// The segments, split where their chain breaks.
+struct Linked {
+    /// Each of these continues the one before it.
+    live: Vec<SharedSegment>,
+    /// Those after a break in the chain.
+    torn: Vec<SharedSegment>,
+    floor: Index,
+}
+
+/// Checks the links between segments. Fails if durable entries are missing.
 async fn follow(
     files: &Pool,
     mut segments: Vec<SharedSegment>,
     snapshot_end: Index,
     notes: &mut Notes,
-) -> Result<(Vec<SharedSegment>, Vec<SharedSegment>, Index)> {
+) -> Result<Linked> {
     let joints = scan::check_joints(&segments, snapshot_end, files.max()).await?;
     let live: Vec<Live> = (segments.iter().zip(joints))
         .map(|(segment, joint)| Live {
@@ -257,17 +266,16 @@ async fn follow(
         let name = covered.header.file_name();
         notes.garbage(name, "below a gap that the snapshot covers");
     }
-    Ok((segments, torn, followed.floor))
+    Ok(Linked {
+        live: segments,
+        torn,
+        floor: followed.floor,
+    })
 }
 
 /// Finds the end of the log: reads all records that are not proven durable, up to a bad one.
-async fn find_end(
-    mut live: Vec<SharedSegment>,
-    mut torn: Vec<SharedSegment>,
-    floor: Index,
-    snapshot_end: Index,
-    notes: &mut Notes,
-) -> Result<Log> {
+async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Result<Log> {
+    let (mut live, mut torn, floor) = (linked.live, linked.torn, linked.floor);
     let durable = floor.max(snapshot_end);
     let bases: Vec<Index> = live.iter().map(|s| s.header.base).collect();
     let Some(mut at) = decide::first_to_read(&bases, durable) else {
@@ -310,17 +318,6 @@ async fn find_end(
         }
     }
     notes.torn_segments(&torn);
-    // An earlier recovery cut the tail, and nothing was appended since. It may have crashed
-    // before it reported the cut, so it is reported again.
-    let follows_cut = |s: &&SharedSegment| s.header.prev.doubtful && proven < s.header.base;
-    if let Some(segment) = live.iter().find(follows_cut) {
-        let name = segment.header.file_name();
-        sometimes!(CutTailFoundAgain);
-        notes.say(format!(
-            "{name}: begun behind a torn tail, and nothing was appended since"
-        ));
-        notes.report.ambiguous_tail = true;
-    }
     notes.report.proven_index = proven;
     Ok(Log {
         live,
@@ -329,6 +326,20 @@ async fn find_end(
         len: records.len,
         proven,
     })
+}
+
+/// Reports again if an earlier recovery cut the tail, and nothing was appended since. That recovery
+/// may have crashed before it reported the cut.
+fn note_earlier_cut(log: &Log, notes: &mut Notes) {
+    let follows_cut = |s: &&SharedSegment| s.header.prev.doubtful && log.proven < s.header.base;
+    if let Some(segment) = log.live.iter().find(follows_cut) {
+        let name = segment.header.file_name();
+        sometimes!(CutTailFoundAgain);
+        notes.say(format!(
+            "{name}: begun behind a torn tail, and nothing was appended since"
+        ));
+        notes.report.ambiguous_tail = true;
+    }
 }
 
 /// The highest index that any valid record in these segments states to be durable.

@@ -7,6 +7,7 @@
 mod all;
 mod cleaner;
 mod frames;
+mod group;
 mod hint_writer;
 mod install;
 mod new_segment;

@@ -1,5 +1,5 @@
 //! The writer: writes submitted batches to the log's files, the *segments*. Batches that wait at
-//! the same time form a *group*, which needs only one sync. Each group goes through `take_group`,
+//! the same time form a *group*, which needs only one sync. Each group goes through `Group::take`,
 //! `write` and `complete`. A `rule!` is always true in production; `sometimes!` counts for tests.
 //!
 //! The order of the file operations is the durability contract:
@@ -21,25 +21,20 @@
 use std::sync::Arc;
 
 use super::frames::{Frames, PIECE, WRITE_BACK};
+use super::group::Group;
 use super::new_segment::{NewSegment, link_before, publish_segment};
 use super::sync::{sync_data, sync_unsynced};
 use crate::dir::EarlyWriteback;
-use crate::entry::{Entry, HardState};
+use crate::entry::HardState;
 use crate::error::{Error, Result};
 use crate::event::{Event, Phase};
 use crate::ids::Index;
 use crate::job::{Job, Step};
-use crate::log::record::{self, Seed};
+use crate::log::record::Seed;
 use crate::planted;
 use crate::rule::rule;
-use crate::shared::{Active, Shared, Ticket, reserve};
+use crate::shared::{Active, Shared, reserve};
 use crate::sometimes::sometimes;
-
-/// The most data in one group, in bytes. A group has at least one batch, even a larger one.
-const GROUP_BYTES: usize = 4 << 20;
-/// The higher limit that applies while the active segment has room. So much data is queued only if
-/// callers do not wait for each batch. It is no higher because recovery rewrites the last group.
-const GROUP_BYTES_ROOMY: usize = 8 << 20;
 
 /// Writes submitted batches to the disk, in order.
 #[derive(Debug)]
@@ -50,35 +45,6 @@ pub struct Writer {
     stalled: Option<Group>,
     /// An empty buffer, kept so that the next group need not allocate one for its frames.
     spare: Vec<u8>,
-}
-
-/// Batches that are written to the disk together.
-#[derive(Debug, Default)]
-struct Group {
-    /// The last batch's ticket (its sequence number); 0 while the group is empty.
-    ticket: Ticket,
-    hard_state: Option<HardState>,
-    /// The lowest index from which on a batch of this group replaces the log. The replaced entries
-    /// may be in this group too, and never have been written.
-    truncated: Option<Index>,
-    /// Like `truncated`, but only if entries that are already in the segments are replaced.
-    cut: Option<Index>,
-    entries: Vec<Entry>,
-    /// Whether to sync: for example, a caller asked for it, or the unsynced limit is reached.
-    needs_sync: bool,
-    /// Everything up to here was durable when the group was taken. A truncation that is queued
-    /// meanwhile lowers the store's durable index, but not this one.
-    floor: Index,
-    /// Encoded records that are being written into a file.
-    frames: Vec<u8>,
-}
-
-impl Group {
-    /// The size of the group's records, in bytes.
-    fn frames_len(&self) -> u64 {
-        let frame = |e: &Entry| record::frame_len(e.data.len()) as u64;
-        self.entries.iter().map(frame).sum()
-    }
 }
 
 impl Writer {
@@ -110,7 +76,7 @@ impl Writer {
             job
         } else {
             self.shared.state().check_open()?;
-            let Some(mut group) = self.stalled.take().or_else(|| take_group(&self.shared)) else {
+            let Some(mut group) = self.stalled.take().or_else(|| Group::take(&self.shared)) else {
                 return Ok(Step::Idle);
             };
             sometimes!(GroupAfterStall, self.shared.state().stalled.is_some());
@@ -160,72 +126,6 @@ impl Writer {
     }
 }
 
-/// Combines queued batches into one group.
-fn take_group(shared: &Shared) -> Option<Group> {
-    let mut state = shared.state();
-    let mut group = Group {
-        floor: state.durable_index,
-        ..Group::default()
-    };
-    let room = state.active.as_ref().map_or(0, |active| {
-        let room = (shared.options.segment_bytes).saturating_sub(active.end.offset);
-        usize::try_from(room).unwrap_or(usize::MAX)
-    });
-    // On a nearly full disk, the space that the group takes is limited, not only its data.
-    let disk_limit = state.reserve.group_bytes();
-    let bytes_max = match disk_limit {
-        Some(bytes) => usize::try_from(bytes).unwrap_or(usize::MAX),
-        None => room.clamp(GROUP_BYTES, GROUP_BYTES_ROOMY),
-    };
-    let len = |e: &Entry| match disk_limit {
-        Some(_) => record::frame_len(e.data.len()),
-        None => e.data.len(),
-    };
-    let mut bytes = 0;
-    while let Some(command) = state.queue.front() {
-        bytes += command.entries.iter().map(len).sum::<usize>();
-        let is_first = group.ticket == 0;
-        if bytes > bytes_max && !is_first {
-            break;
-        }
-        let command = state.queue.pop_front()?;
-        sometimes!(GroupOfBatches, !is_first);
-        group.ticket = command.ticket;
-        group.hard_state = command.hard_state.or(group.hard_state);
-        group.needs_sync |= command.needs_sync || command.truncate_from.is_some();
-        if let Some(from) = command.truncate_from {
-            let keep = group.entries.partition_point(|e| e.index < from);
-            sometimes!(GroupReplacesItself, keep < group.entries.len());
-            group.entries.truncate(keep);
-            group.truncated = Some(group.truncated.map_or(from, |t| t.min(from)));
-            if from <= state.written_index {
-                group.cut = Some(group.cut.map_or(from, |c| c.min(from)));
-            }
-        }
-        if group.entries.is_empty() {
-            group.entries = command.entries;
-        } else {
-            group.entries.extend(command.entries);
-        }
-    }
-    if group.ticket == 0 {
-        return None;
-    }
-    if !group.needs_sync {
-        let last = group.entries.last().map_or(Index(0), |e| e.index);
-        let has_room = (state.unsynced).has_room(
-            group.frames_len(),
-            &shared.options,
-            state.durable_index,
-            last,
-        );
-        group.needs_sync = disk_limit.is_some() || !has_room;
-        sometimes!(SyncedForRoom, group.needs_sync);
-    }
-    state.is_writing = true;
-    Some(group)
-}
-
 /// The group is written, and durable if it was synced. Raises the indexes up to which the
 /// segments can be read and batches are acknowledged.
 fn complete(shared: &Shared, group: &Group) {
@@ -244,8 +144,7 @@ fn complete(shared: &Shared, group: &Group) {
         if !group.needs_sync {
             return;
         }
-        let settled = state.settled_index;
-        state.cache.evict(settled);
+        state.cache.evict(written);
         state.persisted = if rule!(SyncsCompleteWhatTheyCovered) {
             group.ticket
         } else {
@@ -350,15 +249,16 @@ async fn begin_segment(shared: &Shared, base: Index, group: &mut Group) -> Resul
     let hides_last = last_base.is_some_and(|last_base| last_base >= base);
     group.needs_sync |= hides_last;
     group.needs_sync |= reserve::check_free_space(shared);
-    let (floor, durable, first) = if group.needs_sync {
+    let durable = group.needs_sync;
+    let (floor, first) = if durable {
         // The new header will state that everything before `base` is durable.
         if group.cut.is_none() || rule!(TruncationsSyncWhatCameBefore) {
             sync_unsynced(shared).await?;
         }
-        (base.prev(), true, &group.entries[..])
+        (base.prev(), &group.entries[..])
     } else {
         // Only the header is written here. The first records are appended like all others.
-        (group.floor, false, &[][..])
+        (group.floor, &[][..])
     };
     let floor = if rule!(FloorsAreDurable) {
         floor

@@ -54,27 +54,22 @@ pub(super) fn log_thread(shared: &Shared, store: &Store) -> Result<()> {
 /// keeps writing until its ticket is durable, and the log thread as long as there is work.
 pub(super) fn write_group(shared: &Shared, store: &Store, mut writer: Writer, own: Option<Ticket>) {
     let guard = PanicGuard(shared);
-    let group = run_writer(store, &mut writer);
-    if let Ok(is_full) = group {
-        release_writer(shared, store, writer, is_full, own);
+    let last_step = run_writer(store, &mut writer);
+    if let Ok(step) = last_step {
+        release_writer(shared, store, writer, step, own);
     }
-    guard.disarm(group.map(drop));
+    guard.disarm(last_step.map(drop));
 }
 
 /// Makes the writer available. The background thread calls this once, at its start.
 pub(super) fn offer_writer(shared: &Shared, store: &Store, writer: Writer) {
     // Ticket 0 is always durable, so this thread does not come back to write.
-    let (is_full, own) = (false, Some(0));
-    release_writer(shared, store, writer, is_full, own);
+    release_writer(shared, store, writer, Step::Idle, Some(0));
 }
 
-fn release_writer(
-    shared: &Shared,
-    store: &Store,
-    writer: Writer,
-    is_full: bool,
-    own: Option<Ticket>,
-) {
+/// Puts the writer back after its `last` step, and wakes the threads that can now go on.
+fn release_writer(shared: &Shared, store: &Store, writer: Writer, last: Step, own: Option<Ticket>) {
+    let is_full = last == Step::Stalled;
     let woken = {
         let mut state = shared.lock();
         state.is_full = is_full;
@@ -90,10 +85,10 @@ fn release_writer(
         if state.waiting_for_room > 0 {
             shared.has_room.notify_all();
         }
-        let comes_back = own.is_none_or(|own| state.persisted < own);
+        let writes_next_group = own.is_none_or(|own| state.persisted < own);
         if is_full {
             shared.log_has_work.notify_one();
-        } else if !comes_back {
+        } else if !writes_next_group {
             match state.waiting.pop() {
                 // Wake a caller whose ticket is not durable yet, to write the next group.
                 Some((_, next)) => woken.push(next),
@@ -111,17 +106,15 @@ fn release_writer(
 }
 
 /// Runs the writer until a group is written, and synced if a caller asked for that, or until it
-/// can't continue. Returns whether the disk is full.
-fn run_writer(store: &Store, writer: &mut Writer) -> Result<bool> {
+/// can't continue. Returns its last step: `Stalled` if the disk is full.
+fn run_writer(store: &Store, writer: &mut Writer) -> Result<Step> {
     let before = store.written();
-    while store.written() == before {
-        match writer.step()? {
-            Step::Ran => {}
-            Step::Idle => return Ok(false),
-            Step::Stalled => return Ok(true),
+    loop {
+        let step = writer.step()?;
+        if step != Step::Ran || store.written() != before {
+            return Ok(step);
         }
     }
-    Ok(false)
 }
 
 impl State {

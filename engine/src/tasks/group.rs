@@ -1,0 +1,107 @@
+//! Combines the batches in a store's queue into a group, which `writer.rs` writes with one sync.
+//! Nothing here touches the disk. `sometimes!` counts rare cases for tests.
+
+use crate::entry::{Entry, HardState};
+use crate::ids::Index;
+use crate::log::record;
+use crate::shared::{Command, Shared, Ticket};
+use crate::sometimes::sometimes;
+
+/// The most data in one group, in bytes. A group has at least one batch, even a larger one.
+const GROUP_BYTES: u64 = 4 << 20;
+/// The higher limit that applies while the active segment has room. So much data is queued only if
+/// callers do not wait for each batch. It is no higher because recovery rewrites the last group.
+const GROUP_BYTES_ROOMY: u64 = 8 << 20;
+
+/// Batches that are written to the disk together.
+#[derive(Debug, Default)]
+pub(super) struct Group {
+    /// The last batch's ticket (its sequence number); 0 while the group is empty.
+    pub ticket: Ticket,
+    pub hard_state: Option<HardState>,
+    /// The lowest index from which on a batch of this group replaces the log. The replaced entries
+    /// may be in this group too, and never have been written.
+    pub truncated: Option<Index>,
+    /// Like `truncated`, but only if entries that are already in the segments are replaced.
+    pub cut: Option<Index>,
+    pub entries: Vec<Entry>,
+    /// Whether to sync: for example, a caller asked for it, or the unsynced limit is reached.
+    pub needs_sync: bool,
+    /// Everything up to here was durable when the group was taken. A truncation that is queued
+    /// meanwhile lowers the store's durable index, but not this one.
+    pub floor: Index,
+    /// Encoded records that are being written into a file.
+    pub frames: Vec<u8>,
+}
+
+impl Group {
+    /// Takes as many batches from the queue as fit. `None`: the queue is empty.
+    pub fn take(shared: &Shared) -> Option<Group> {
+        let (mut state, options) = (shared.state(), &shared.options);
+        let mut group = Group {
+            floor: state.durable_index,
+            ..Group::default()
+        };
+        let room = match &state.active {
+            Some(active) => options.segment_bytes.saturating_sub(active.end.offset),
+            None => 0,
+        };
+        // On a nearly full disk, the space that the group takes is limited, not only its data.
+        let disk_limit = state.reserve.group_bytes();
+        let bytes_max = disk_limit.unwrap_or(room.clamp(GROUP_BYTES, GROUP_BYTES_ROOMY));
+        let mut bytes = 0;
+        while let Some(command) = state.queue.front() {
+            bytes += match disk_limit {
+                Some(_) => bytes_on_disk(&command.entries),
+                None => command.entries.iter().map(|e| e.data.len() as u64).sum(),
+            };
+            if bytes > bytes_max && !group.is_empty() {
+                break;
+            }
+            group.add(state.queue.pop_front()?, state.written_index);
+        }
+        if group.is_empty() {
+            return None;
+        }
+        if !group.needs_sync {
+            let last = group.entries.last().map_or(Index(0), |e| e.index);
+            let bytes = bytes_on_disk(&group.entries);
+            let has_room = state.unsynced.has_room(bytes, options, group.floor, last);
+            group.needs_sync = disk_limit.is_some() || !has_room;
+            sometimes!(SyncedForRoom, group.needs_sync);
+        }
+        state.is_writing = true;
+        Some(group)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.ticket == 0
+    }
+
+    /// Adds the next batch. `written_index`: the last entry that is already in the segments.
+    fn add(&mut self, command: Command, written_index: Index) {
+        sometimes!(GroupOfBatches, !self.is_empty());
+        self.ticket = command.ticket;
+        self.hard_state = command.hard_state.or(self.hard_state);
+        self.needs_sync |= command.needs_sync || command.truncate_from.is_some();
+        if let Some(from) = command.truncate_from {
+            let keep = self.entries.partition_point(|e| e.index < from);
+            sometimes!(GroupReplacesItself, keep < self.entries.len());
+            self.entries.truncate(keep);
+            self.truncated = Some(self.truncated.map_or(from, |t| t.min(from)));
+            if from <= written_index {
+                self.cut = Some(self.cut.map_or(from, |c| c.min(from)));
+            }
+        }
+        if self.entries.is_empty() {
+            self.entries = command.entries;
+        } else {
+            self.entries.extend(command.entries);
+        }
+    }
+}
+
+fn bytes_on_disk(entries: &[Entry]) -> u64 {
+    let frame = |e: &Entry| record::frame_len(e.data.len()) as u64;
+    entries.iter().map(frame).sum()
+}
