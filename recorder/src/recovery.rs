@@ -5,6 +5,7 @@
 //! check is run in a recording mount, and the power is cut at each point of that recording.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 use std::ops::ControlFlow;
 use std::process::Command;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use afterimage_disk::shard::Shard;
 use crate::check::{CheckRunner, Checker, Trouble};
 use crate::explore::Explore;
 use crate::mount::{Changes, Mount};
-use crate::recording::{Existing, FileId, Node, Op, Recording};
+use crate::recording::{Existing, FileId, Node, Op, Recording, Rights};
 
 /// The result of cutting the power during recoveries.
 #[derive(Debug)]
@@ -70,12 +71,8 @@ pub(crate) fn crash_recoveries(
         is_complete: true,
     };
     // Skip crashes from the extra pass with the worst-case POSIX profile.
-    let profile = explore.options.profile;
-    let crashes = first
-        .sound
-        .iter()
-        .filter(|(crash, _)| crash.profile == profile);
-    let mut crashes = crashes.peekable();
+    let is_on_profile = |(crash, _): &&(Crash, usize)| crash.profile == explore.options.profile;
+    let mut crashes = first.sound.iter().filter(is_on_profile).peekable();
     if crashes.peek().is_none() {
         return Ok(second);
     }
@@ -88,8 +85,13 @@ pub(crate) fn crash_recoveries(
         // A failure is tolerable: without the preloaded library, fewer calls are recorded.
         let _ = mount.preload(command);
     };
-    let mut runner = CheckRunner::new(&explore.check, explore.check_limit, &preload);
-    let rights = recording.rights();
+    let mut recorder = RecoveryRecorder {
+        program: recording,
+        rights: recording.rights(),
+        checker,
+        mount: &mount,
+        runner: CheckRunner::new(&explore.check, explore.check_limit, &preload),
+    };
     let mut progress = Progress {
         explaining: false,
         ..first.progress
@@ -100,48 +102,18 @@ pub(crate) fn crash_recoveries(
             break;
         }
         progress.events = crash.at;
-        let state = CrashState::of(recording, crash).map_err(Trouble::Play)?;
-        // `Some` exactly if this crash is treated as a kill.
-        let names = (with_kills && crash.is_kill()).then(|| FileNames::at(recording, crash.at));
-        let (before, data) = files(&state.disk, &rights.modes, names.as_ref());
-        let data = Arc::new(data);
-        let dir = mount.put(&before, data.clone())?;
-        dir.set_owners(rights.owners);
-        if names.is_some() {
-            dir.number_from(recording.next_file());
-        }
-        let (printed, acks) = checker.acks(*promised);
-        let acks_file = tempfile::NamedTempFile::new().and_then(|file| {
-            std::io::Write::write_all(&mut file.as_file(), acks.as_bytes())?;
-            Ok(file)
-        });
-        let acks_file = acks_file.map_err(Trouble::Play)?;
-        // This state has already passed. The check is run only to record its file operations.
-        let _verdict = runner.run(dir.path(), acks_file.path(), printed)?;
-        let changes = dir.take();
-        // The check has changed nothing, so a second crash would leave the same.
-        if changes.events.iter().all(|event| event.op.is_print()) {
+        let is_kill = with_kills && crash.is_kill();
+        let Some(recovery) = recorder.record(crash, *promised, is_kill)? else {
             continue;
-        }
-        second.recoveries += 1;
-        let mut recovery = match names {
-            Some(_) => recording.until(crash.at),
-            None => Recording {
-                command: vec!["the recovery".to_owned()],
-                before,
-                data: Arc::unwrap_or_clone(data),
-                ..Recording::default()
-            },
         };
-        let program_events = recovery.events.len();
-        append(&mut recovery, changes);
+        second.recoveries += 1;
         let options = Options {
             // For the second crash, the most likely disk states are enough.
             level: Level::Prefixes,
             then_posix: false,
             sound_max: 0,
             // A power cut right after the kill would be the same as the first crash.
-            safe_events: names.map_or(0, |_| program_events + 1),
+            safe_events: if is_kill { crash.at + 1 } else { 0 },
             // The work is already sharded by first crash, so do not shard it again.
             shard: Shard::ALL,
             ..explore.options
@@ -159,7 +131,7 @@ pub(crate) fn crash_recoveries(
         if !explained.findings.is_empty() {
             second.failed = Some(Recovery {
                 first: crash.clone(),
-                program_events,
+                program_events: if is_kill { crash.at } else { 0 },
                 recording: recovery,
                 explained,
             });
@@ -171,18 +143,66 @@ pub(crate) fn crash_recoveries(
     Ok(second)
 }
 
+/// Records what the user's check does to the files that a crash of the program left.
+struct RecoveryRecorder<'a, 'c> {
+    program: &'a Recording,
+    rights: Rights<'a>,
+    checker: &'a Checker<'c>,
+    mount: &'a Mount,
+    runner: CheckRunner<'a>,
+}
+
+impl RecoveryRecorder<'_, '_> {
+    /// After a kill, the result continues the program's own recording. `None`: the check changed
+    /// nothing, so a second crash would leave the same as the first.
+    fn record(
+        &mut self,
+        crash: &Crash,
+        promised: usize,
+        is_kill: bool,
+    ) -> Result<Option<Recording>, Trouble> {
+        let state = CrashState::of(self.program, crash).map_err(Trouble::Play)?;
+        let names = is_kill.then(|| FileNames::at(self.program, crash.at));
+        let (before, data) = files(&state.disk, &self.rights.modes, names.as_ref());
+        let dir = self.mount.put(&before, data.clone())?;
+        dir.set_owners(self.rights.owners);
+        if is_kill {
+            dir.number_from(self.program.next_file());
+        }
+        let (printed, text) = self.checker.acks(promised);
+        let mut acks = tempfile::NamedTempFile::new().map_err(Trouble::Play)?;
+        acks.write_all(text.as_bytes()).map_err(Trouble::Play)?;
+        // This state has already passed. The check is run only to record its file operations.
+        let _verdict = self.runner.run(dir.path(), acks.path(), printed)?;
+        let changes = dir.take();
+        if changes.events.iter().all(|event| event.op.is_print()) {
+            return Ok(None);
+        }
+        let mut recovery = if is_kill {
+            self.program.until(crash.at)
+        } else {
+            Recording {
+                command: vec!["the recovery".to_owned()],
+                before,
+                data: Arc::unwrap_or_clone(data),
+                ..Recording::default()
+            }
+        };
+        append(&mut recovery, changes);
+        Ok(Some(recovery))
+    }
+}
+
 /// Appends the check's events to the recording, and shifts their data ranges to match.
 fn append(recording: &mut Recording, changes: Changes) {
     let before = recording.data.len();
     recording.data.extend_from_slice(&changes.data);
-    recording
-        .events
-        .extend(changes.events.into_iter().map(|mut event| {
-            if let Op::Write { data, .. } = &mut event.op {
-                *data = data.start + before..data.end + before;
-            }
-            event
-        }));
+    for mut event in changes.events {
+        if let Op::Write { data, .. } = &mut event.op {
+            *data = data.start + before..data.end + before;
+        }
+        recording.events.push(event);
+    }
 }
 
 /// Checks the files after the second crash against the lines printed (`promised`) before the first.
@@ -217,7 +237,7 @@ fn files(
     disk: &SimFs,
     modes: &BTreeMap<Arc<str>, u32>,
     names: Option<&FileNames>,
-) -> (Vec<Existing>, Vec<u8>) {
+) -> (Vec<Existing>, Arc<Vec<u8>>) {
     let mut data = Vec::new();
     let mut seen = BTreeSet::new();
     let entries = disk.entries().into_iter().map(|Entry { path, id, kind }| {
@@ -245,6 +265,5 @@ fn files(
         let mode = modes.get(&*path).copied().unwrap_or(default_mode);
         Existing { path, mode, node }
     });
-    let entries = entries.collect();
-    (entries, data)
+    (entries.collect(), Arc::new(data))
 }

@@ -40,6 +40,7 @@ pub(crate) struct Checker<'a> {
     set_aside: AtomicU64,
     root: TempDir,
     idle: Mutex<Vec<Slot<'a>>>,
+    /// How many slots and states there have been. Their files are named by these numbers.
     slots: AtomicU64,
     states: AtomicU64,
     verdicts: Mutex<Verdicts>,
@@ -58,6 +59,12 @@ struct Slot<'a> {
     unchanged: UnchangedFiles,
     acks: PathBuf,
     runner: CheckRunner<'a>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Cache {
+    Use,
+    Bypass,
 }
 
 impl<'a> Checker<'a> {
@@ -119,10 +126,7 @@ impl<'a> Checker<'a> {
 
     /// Returns the trouble that ended the checks, if there was any.
     pub fn trouble(&self) -> Result<(), Trouble> {
-        match lock(&self.trouble).take() {
-            Some(trouble) => Err(trouble),
-            None => Ok(()),
-        }
+        lock(&self.trouble).take().map_or(Ok(()), Err)
     }
 
     /// How many failures were ignored because the initial files fail in the same way.
@@ -159,16 +163,18 @@ impl<'a> Checker<'a> {
         })
     }
 
-    /// Runs the check on a state, or returns a cached verdict. `again`: don't use the cache.
+    /// Runs the check on a state, or returns a cached verdict.
     fn ask(
         &self,
         slot: &mut Slot<'_>,
         disk: &SimFs,
         promised: usize,
-        again: bool,
+        cache: Cache,
     ) -> Result<Verdict, Trouble> {
         let entries = disk.entries();
-        if !again && let Some(verdict) = lock(&self.verdicts).get(&entries, promised) {
+        if cache == Cache::Use
+            && let Some(verdict) = lock(&self.verdicts).get(&entries, promised)
+        {
             return Ok(verdict);
         }
         let (printed, acks) = self.acks(promised);
@@ -176,11 +182,11 @@ impl<'a> Checker<'a> {
         // when it gets the next state, and then delete some of them by name.
         let state = self.states.fetch_add(1, Ordering::Relaxed);
         let dir = self.root.path().join(format!("state-{state}"));
-        let mut put = |entry: &Entry, to: &Path| {
+        let mut reuse = |entry: &Entry, to: &Path| {
             self.rights.owners.is_empty() && slot.unchanged.move_to(entry, to)
         };
         std::fs::create_dir(&dir)
-            .and_then(|()| lay_out_with(disk, entries.clone(), &self.rights, &dir, &mut put))
+            .and_then(|()| lay_out_with(disk, entries.clone(), &self.rights, &dir, &mut reuse))
             .and_then(|()| write(&slot.acks, acks))
             .map_err(|source| Trouble::LayOut {
                 dir: self.root.path().to_owned(),
@@ -200,10 +206,10 @@ impl<'a> Checker<'a> {
     }
 
     /// Like `ask`, but ignored failures pass. So does a `Trouble`, which is kept to end the search.
-    fn verdict(&self, disk: &SimFs, promised: usize, again: bool) -> Verdict {
+    fn verdict(&self, disk: &SimFs, promised: usize, cache: Cache) -> Verdict {
         let mut slot = self.slot();
         let mut ask = |promised| {
-            self.ask(&mut slot, disk, promised, again)
+            self.ask(&mut slot, disk, promised, cache)
                 .unwrap_or_else(|trouble| {
                     lock(&self.trouble).get_or_insert(trouble);
                     Ok(())
@@ -237,11 +243,11 @@ impl<'a> Checker<'a> {
 
 impl CrashChecker for Checker<'_> {
     fn check(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
-        self.verdict(disk, promised, false)
+        self.verdict(disk, promised, Cache::Use)
     }
 
     fn check_again(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
-        self.verdict(disk, promised, true)
+        self.verdict(disk, promised, Cache::Bypass)
     }
 
     fn go_on(&self, progress: &Progress) -> bool {

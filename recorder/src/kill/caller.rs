@@ -64,9 +64,9 @@ impl Caller<'_> {
         Caller { thread, watched }
     }
 
-    /// Looks up the descriptor `file`; opens nothing. `None` unless it is a file or directory below
+    /// Looks up the descriptor `file`. `None` unless it is a file or directory below
     /// the watched directory, other than stderr.
-    pub fn open(&self, file: u64) -> Option<Open> {
+    pub fn file(&self, file: u64) -> Option<Open> {
         let open = self.descriptor(file).ok()?;
         let kind = open.metadata.file_type();
         let is_file = kind.is_file() || kind.is_dir();

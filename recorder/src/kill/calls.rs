@@ -1,8 +1,8 @@
 //! Predicts what a system call will do to the files below the watched directory. `tracer.rs` calls
-//! `plan` before the call runs, so that it can kill the program right before an operation.
+//! `action` before the call runs, so that it can kill the program right before an operation.
 //!
 //! The `u64` arguments are raw registers: a `file` or `dir` is a descriptor, a `name` the address
-//! of a path. `self.open` and `self.name` (`caller.rs`) only look them up in the traced process.
+//! of a path. `self.file` and `self.name` (`caller.rs`) only look them up in the traced process.
 
 use std::fs;
 use std::io;
@@ -13,15 +13,15 @@ use std::path::Path;
 use libc::c_int;
 use rustix::io::Errno;
 
-use super::caller::Caller;
+use super::caller::{Caller, Name};
 use super::ptrace::Call;
 
 /// What to do with a system call.
-pub(super) enum Plan {
+pub(super) enum Action {
     /// Let it run. The call changes nothing below the directory.
-    Other,
+    Ignore,
     /// Count it if it succeeds.
-    Operation(Operation),
+    Count(Operation),
     /// Make it fail with this error. The recorded directory does not support the call.
     Refuse(Errno),
 }
@@ -42,9 +42,9 @@ impl Operation {
     }
 }
 
-impl From<String> for Plan {
-    fn from(step: String) -> Plan {
-        Plan::Operation(Operation {
+impl From<String> for Action {
+    fn from(step: String) -> Action {
+        Action::Count(Operation {
             steps: vec![step],
             writes: false,
             may_wait: false,
@@ -52,104 +52,107 @@ impl From<String> for Plan {
     }
 }
 
+const NO_FLAGS: u64 = 0;
 const FICLONE: u64 = 0x4004_9409;
 const FICLONERANGE: u64 = 0x4020_940d;
 const TCGETS: u64 = 0x5401;
 const TCGETS2: u64 = 0x802c_542a;
 
 impl Caller<'_> {
-    pub fn plan(&self, call: Call) -> Plan {
-        self.predict(in_new_form(call)).unwrap_or(Plan::Other)
+    pub fn action(&self, call: Call) -> Action {
+        self.predict(in_new_form(call)).unwrap_or(Action::Ignore)
     }
 
     /// `None`: the call is going to fail, or changes nothing below the directory.
-    fn predict(&self, Call { number, args }: Call) -> Option<Plan> {
-        let [a, b, c, d, e, f] = args;
-        Some(match number {
-            libc::SYS_write | libc::SYS_pwrite64 if c == 0 => Plan::Other,
-            libc::SYS_write | libc::SYS_pwrite64 | libc::SYS_writev | libc::SYS_pwritev => {
-                self.write(a, false)?
+    fn predict(&self, Call { number, args }: Call) -> Option<Action> {
+        Some(match (number, args) {
+            (libc::SYS_write | libc::SYS_pwrite64, [_, _, 0, ..]) => Action::Ignore,
+            (libc::SYS_write | libc::SYS_pwrite64, [file, ..]) => self.write(file, NO_FLAGS)?,
+            (libc::SYS_writev | libc::SYS_pwritev, [file, ..]) => self.write(file, NO_FLAGS)?,
+            (libc::SYS_pwritev2, [file, .., flags]) => self.write(file, flags)?,
+            (libc::SYS_copy_file_range | libc::SYS_splice, [from, offset, to, _, len, _])
+            | (libc::SYS_sendfile, [to, from, offset, len, ..]) => {
+                self.copy(from, offset, to, len)?
             }
-            libc::SYS_pwritev2 => {
-                let syncs = (libc::RWF_DSYNC | libc::RWF_SYNC) as u64;
-                self.write(a, f & syncs != 0)?
+            (libc::SYS_ftruncate, [file, len, ..]) => {
+                let file = self.file(file).filter(|file| file.metadata.len() != len)?;
+                format!("set the length of {} to {len}", file.shown).into()
             }
-            libc::SYS_copy_file_range => self.copy((a, b), c, e)?,
-            libc::SYS_sendfile => self.copy((b, c), a, d)?,
-            libc::SYS_splice => self.copy((a, b), c, e)?,
-            libc::SYS_ftruncate => {
-                let file = self.open(a)?;
-                if file.metadata.len() == b {
-                    return None;
-                }
-                format!("set the length of {} to {b}", file.shown).into()
+            (libc::SYS_truncate, [name, len, ..]) => {
+                self.set_len(&self.name(libc::AT_FDCWD as u64, name)?.path, len)?
             }
-            libc::SYS_truncate => {
-                let name = self.name(libc::AT_FDCWD as u64, a)?;
-                self.set_len(&name.path, b)?
+            (libc::SYS_fallocate, [file, ..]) => {
+                format!("allocate space in {}", self.file(file)?.shown).into()
             }
-            libc::SYS_fallocate => format!("allocate space in {}", self.open(a)?.shown).into(),
-            libc::SYS_fsync | libc::SYS_fdatasync => format!("sync {}", self.open(a)?.shown).into(),
-            libc::SYS_sync_file_range => {
-                format!("begin to write {} back", self.open(a)?.shown).into()
+            (libc::SYS_fsync | libc::SYS_fdatasync, [file, ..]) => {
+                format!("sync {}", self.file(file)?.shown).into()
             }
-            libc::SYS_syncfs => self.open(a).map(|_| "sync all files".to_owned())?.into(),
-            libc::SYS_sync => "sync all files".to_owned().into(),
-            libc::SYS_msync => self.sync_maps(a, b, c)?,
-            libc::SYS_openat => self.open_name(a, b, c)?,
-            libc::SYS_openat2 => self.open_name(a, b, self.word(c)?)?,
-            libc::SYS_renameat2 => self.rename((a, b), (c, d), e as u32)?,
-            libc::SYS_linkat => self.link((a, b), (c, d))?,
-            libc::SYS_symlinkat => self.create("create link", b, c)?,
-            libc::SYS_mkdirat => self.create("create directory", a, b)?,
-            libc::SYS_mknodat => self.create("create", a, b)?,
-            libc::SYS_bind => self.bind(b, c)?,
-            libc::SYS_unlinkat => self.remove(a, b, c as c_int & libc::AT_REMOVEDIR != 0)?,
-            libc::SYS_ioctl if b == FICLONE || b == FICLONERANGE => {
-                self.open(a)?;
-                Plan::Refuse(Errno::OPNOTSUPP)
+            (libc::SYS_sync_file_range, [file, ..]) => {
+                format!("begin to write {} back", self.file(file)?.shown).into()
+            }
+            (libc::SYS_syncfs, [file, ..]) if self.file(file).is_none() => Action::Ignore,
+            (libc::SYS_syncfs | libc::SYS_sync, _) => "sync all files".to_owned().into(),
+            (libc::SYS_msync, [address, len, flags, ..]) => self.sync_maps(address, len, flags)?,
+            (libc::SYS_openat, [dir, name, flags, ..]) => self.open_name(dir, name, flags)?,
+            (libc::SYS_openat2, [dir, name, how, ..]) => {
+                self.open_name(dir, name, self.word(how)?)?
+            }
+            (libc::SYS_renameat2, [from_dir, from, to_dir, to, flags, _]) => {
+                Self::rename(&self.name(from_dir, from)?, &self.name(to_dir, to)?, flags)?
+            }
+            (libc::SYS_linkat, [from_dir, from, to_dir, to, ..]) => {
+                self.link(from_dir, from, &self.name(to_dir, to)?)?
+            }
+            (libc::SYS_symlinkat, [_, dir, name, ..]) => self.create("create link", dir, name)?,
+            (libc::SYS_mkdirat, [dir, name, ..]) => self.create("create directory", dir, name)?,
+            (libc::SYS_mknodat, [dir, name, ..]) => self.create("create", dir, name)?,
+            (libc::SYS_bind, [_, address, len, ..]) => self.bind(address, len)?,
+            (libc::SYS_unlinkat, [dir, name, flags, ..]) => self.remove(dir, name, flags)?,
+            (libc::SYS_ioctl, [file, FICLONE | FICLONERANGE, ..]) => {
+                self.file(file)?;
+                Action::Refuse(Errno::OPNOTSUPP)
             }
             // The program asks whether its output is a terminal. If the answer were yes, many
             // programs would print in colours.
-            libc::SYS_ioctl if (b == TCGETS || b == TCGETS2) && self.is_output(a) => {
-                Plan::Refuse(Errno::NOTTY)
+            (libc::SYS_ioctl, [file, TCGETS | TCGETS2, ..]) if self.is_output(file) => {
+                Action::Refuse(Errno::NOTTY)
             }
             // Asynchronous I/O would bypass the tracer.
-            libc::SYS_io_uring_setup | libc::SYS_io_setup => Plan::Refuse(Errno::NOSYS),
-            _ => Plan::Other,
+            (libc::SYS_io_uring_setup | libc::SYS_io_setup, _) => Action::Refuse(Errno::NOSYS),
+            _ => Action::Ignore,
         })
     }
 
-    /// `syncs`: the call itself asks for a sync after the write.
-    fn write(&self, file: u64, syncs: bool) -> Option<Plan> {
-        let file = self.open(file).filter(|file| file.metadata.is_file())?;
+    /// `flags`: as for `pwritev2`.
+    fn write(&self, file: u64, flags: u64) -> Option<Action> {
+        let file = self.file(file).filter(|file| file.metadata.is_file())?;
         let mut steps = vec![format!("write {}", file.shown)];
-        if syncs || file.syncs {
+        if file.syncs || flags as c_int & (libc::RWF_DSYNC | libc::RWF_SYNC) != 0 {
             steps.push(format!("sync {}", file.shown));
         }
-        Some(Plan::Operation(Operation {
+        Some(Action::Count(Operation {
             steps,
             writes: true,
             may_wait: false,
         }))
     }
 
-    /// `from`: (source descriptor, pointer to the offset). Null means the file's position.
-    fn copy(&self, from: (u64, u64), to: u64, len: u64) -> Option<Plan> {
-        let source = self.descriptor(from.0).ok()?;
-        let position = match from.1 {
+    /// `offset` points to the offset in the source. Null means the source's own position.
+    fn copy(&self, from: u64, offset: u64, to: u64, len: u64) -> Option<Action> {
+        let source = self.descriptor(from).ok()?;
+        let position = match offset {
             0 => source.position,
             at => self.word(at)?,
         };
         let at_end = source.metadata.is_file() && position >= source.metadata.len();
-        let Plan::Operation(mut operation) = self.write(to, false)? else {
+        let Action::Count(mut operation) = self.write(to, NO_FLAGS)? else {
             return None;
         };
         operation.may_wait = !source.metadata.is_file();
-        (len > 0 && !at_end).then_some(Plan::Operation(operation))
+        (len > 0 && !at_end).then_some(Action::Count(operation))
     }
 
-    fn open_name(&self, dir: u64, name: u64, flags: u64) -> Option<Plan> {
+    fn open_name(&self, dir: u64, name: u64, flags: u64) -> Option<Action> {
         let name = self.name(dir, name)?;
         let has = |flag: c_int| flags as c_int & flag == flag;
         if has(libc::O_TMPFILE) {
@@ -166,7 +169,7 @@ impl Caller<'_> {
         }
     }
 
-    fn set_len(&self, path: &Path, len: u64) -> Option<Plan> {
+    fn set_len(&self, path: &Path, len: u64) -> Option<Action> {
         let metadata = fs::metadata(path).ok()?;
         if !metadata.is_file() || metadata.len() == len {
             return None;
@@ -175,26 +178,24 @@ impl Caller<'_> {
         Some(format!("set the length of {shown} to {len}").into())
     }
 
-    fn create(&self, how: &str, dir: u64, name: u64) -> Option<Plan> {
+    fn create(&self, how: &str, dir: u64, name: u64) -> Option<Action> {
         let name = self.name(dir, name)?;
         let creates = name.is_below && !exists(&name.path);
         creates.then(|| format!("{how} {}", name.shown).into())
     }
 
-    /// `from` and `to` are (dir, name), as in `link`.
-    fn rename(&self, from: (u64, u64), to: (u64, u64), flags: u32) -> Option<Plan> {
-        let (from, to) = (self.name(from.0, from.1)?, self.name(to.0, to.1)?);
+    fn rename(from: &Name, to: &Name, flags: u64) -> Option<Action> {
         if from.is_below != to.is_below {
-            return Some(Plan::Refuse(Errno::XDEV));
+            return Some(Action::Refuse(Errno::XDEV));
         }
         let source = fs::symlink_metadata(&from.path).ok()?;
-        let exchanges = flags & libc::RENAME_EXCHANGE != 0;
+        let exchanges = flags as u32 & libc::RENAME_EXCHANGE != 0;
         match fs::symlink_metadata(&to.path) {
             // Both names belong to the same file: they stay as they are.
             Ok(target) if (target.dev(), target.ino()) == (source.dev(), source.ino()) => {
                 return None;
             }
-            Ok(_) if flags & libc::RENAME_NOREPLACE != 0 => return None,
+            Ok(_) if flags as u32 & libc::RENAME_NOREPLACE != 0 => return None,
             Ok(target) if !exchanges && target.is_dir() != source.is_dir() => return None,
             Ok(_) if !exchanges && has_files(&to.path) => return None,
             Err(_) if exchanges => return None,
@@ -205,25 +206,25 @@ impl Caller<'_> {
         renames.then(|| format!("rename {} {arrow} {}", from.shown, to.shown).into())
     }
 
-    fn link(&self, from: (u64, u64), to: (u64, u64)) -> Option<Plan> {
-        let to = self.name(to.0, to.1)?;
+    fn link(&self, from_dir: u64, from: u64, to: &Name) -> Option<Action> {
         if exists(&to.path) {
             return None;
         }
-        let source = self.string(from.1)?;
+        let source = self.string(from)?;
         // The source is an open file, which may have no name yet.
         if source.as_os_str().is_empty() || source.starts_with("/proc") {
             return to.is_below.then(|| format!("link {}", to.shown).into());
         }
-        let from = self.name(from.0, from.1)?;
+        let from = self.name(from_dir, from)?;
         if from.is_below != to.is_below {
-            return Some(Plan::Refuse(Errno::XDEV));
+            return Some(Action::Refuse(Errno::XDEV));
         }
         let links = to.is_below && exists(&from.path);
         links.then(|| format!("link {} -> {}", from.shown, to.shown).into())
     }
 
-    fn remove(&self, dir: u64, name: u64, is_dir: bool) -> Option<Plan> {
+    fn remove(&self, dir: u64, name: u64, flags: u64) -> Option<Action> {
+        let is_dir = flags as c_int & libc::AT_REMOVEDIR != 0;
         let name = self.name(dir, name)?;
         let metadata = fs::symlink_metadata(&name.path).ok()?;
         if !name.is_below || metadata.is_dir() != is_dir || has_files(&name.path) {
@@ -234,7 +235,7 @@ impl Caller<'_> {
     }
 
     /// Binding a Unix socket creates a file. `address`: two bytes of family, then the path.
-    fn bind(&self, address: u64, len: u64) -> Option<Plan> {
+    fn bind(&self, address: u64, len: u64) -> Option<Action> {
         const LEN_MAX: usize = size_of::<libc::sockaddr_un>();
         let len = usize::try_from(len).ok()?.min(LEN_MAX);
         let mut bytes = [0; LEN_MAX];
@@ -251,7 +252,7 @@ impl Caller<'_> {
     }
 
     /// Each shared map of a file in the range is synced separately.
-    fn sync_maps(&self, from: u64, len: u64, flags: u64) -> Option<Plan> {
+    fn sync_maps(&self, from: u64, len: u64, flags: u64) -> Option<Action> {
         if flags as c_int & libc::MS_SYNC == 0 {
             return None;
         }
@@ -268,7 +269,7 @@ impl Caller<'_> {
             (is_shared && start < to && from < end).then(|| format!("sync {shown}"))
         });
         let steps: Vec<_> = steps.collect();
-        (!steps.is_empty()).then_some(Plan::Operation(Operation {
+        (!steps.is_empty()).then_some(Action::Count(Operation {
             steps,
             writes: false,
             may_wait: false,

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
 
 use super::caller::{Caller, Watched};
-use super::calls::{Operation, Plan};
+use super::calls::{Action, Operation};
 use super::ptrace::{self, Call, Registers, Stop};
 use super::{KillError, Killed};
 use crate::recording::End;
@@ -157,14 +157,14 @@ impl Tracer<'_> {
 
     /// A thread begins a system call.
     fn enter(&mut self, thread: Pid, call: Call) -> Result<(), KillError> {
-        match Caller::new(thread, self.watched).plan(call) {
-            Plan::Other => {}
-            Plan::Refuse(errno) => {
+        match Caller::new(thread, self.watched).action(call) {
+            Action::Ignore => {}
+            Action::Refuse(errno) => {
                 let registers = Registers::of(thread)?;
                 registers.without_arguments().set(thread)?;
                 self.set(thread, Inside::Refused { registers, errno });
             }
-            Plan::Operation(operation) => {
+            Action::Count(operation) => {
                 if self.acting.is_some() {
                     self.held.push_back((thread, call));
                     return Ok(());

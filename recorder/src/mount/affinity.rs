@@ -36,9 +36,11 @@ struct State {
 /// Two threads on one processor.
 struct Pinned {
     processor: usize,
-    /// The two threads, each with its original affinity mask.
-    caller: (Pid, CpuSet),
-    answering: (Pid, CpuSet),
+    caller: Pid,
+    answering: Pid,
+    /// The processors on which each of them could run before.
+    caller_allowed: CpuSet,
+    answering_allowed: CpuSet,
 }
 
 impl Affinity {
@@ -79,16 +81,16 @@ impl Pinned {
     fn new(caller: u32) -> Option<Pinned> {
         let caller = Pid::from_raw(caller as i32)?;
         let processor = sched_getcpu();
-        let allowed = sched_getaffinity(Some(caller)).ok()?;
-        let answering = (gettid(), sched_getaffinity(None).ok()?);
-        if !allowed.is_set(processor) {
-            return None;
-        }
         let pinned = Pinned {
             processor,
-            caller: (caller, allowed),
-            answering,
+            caller,
+            answering: gettid(),
+            caller_allowed: sched_getaffinity(Some(caller)).ok()?,
+            answering_allowed: sched_getaffinity(None).ok()?,
         };
+        if !pinned.caller_allowed.is_set(processor) {
+            return None;
+        }
         let mut here = CpuSet::new();
         here.set(processor);
         sched_setaffinity(Some(caller), &here).ok()?;
@@ -100,9 +102,9 @@ impl Pinned {
     /// Restores the affinity of both threads, and of threads that the caller has started since.
     fn unpin(&self) {
         // Either thread may have ended.
-        let _ = sched_setaffinity(Some(self.answering.0), &self.answering.1);
-        let _ = sched_setaffinity(Some(self.caller.0), &self.caller.1);
-        let threads = format!("/proc/{}/task", self.caller.0.as_raw_nonzero());
+        let _ = sched_setaffinity(Some(self.answering), &self.answering_allowed);
+        let _ = sched_setaffinity(Some(self.caller), &self.caller_allowed);
+        let threads = format!("/proc/{}/task", self.caller.as_raw_nonzero());
         let Ok(threads) = std::fs::read_dir(threads) else {
             return;
         };
@@ -118,7 +120,7 @@ impl Pinned {
         if let Some(thread) = Pid::from_raw(thread)
             && sched_getaffinity(Some(thread)).is_ok_and(|set| self.is_here_only(&set))
         {
-            let _ = sched_setaffinity(Some(thread), &self.caller.1);
+            let _ = sched_setaffinity(Some(thread), &self.caller_allowed);
         }
     }
 

@@ -23,6 +23,7 @@ use super::lock;
 
 /// At most this many bytes of a function are read to find out how much of the stack it uses.
 const FUNCTION_MAX: u64 = 1 << 20;
+const ADDRESS_BYTES: u8 = 8;
 
 /// All binaries seen so far.
 #[derive(Debug)]
@@ -64,7 +65,13 @@ struct Function {
     start: u64,
     end: u64,
     entry: usize,
-    in_eh_frame: bool,
+    table: Table,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Table {
+    DebugFrame,
+    EhFrame,
 }
 
 /// How to find the caller's frame from one instruction of a function.
@@ -108,11 +115,8 @@ impl Modules {
         if let Some(module) = open.get(path) {
             return module.clone();
         }
-        let number = open.values().flatten().count();
-        let module = u32::try_from(number)
-            .ok()
-            .and_then(|n| Module::open(path, n));
-        let module = module.map(Arc::new);
+        let number = u32::try_from(open.values().flatten().count()).ok()?;
+        let module = Module::open(path, number).map(Arc::new);
         open.insert(path.to_owned(), module.clone());
         module
     }
@@ -172,12 +176,8 @@ impl Module {
             .segments
             .iter()
             .find(|s| page(s.offset) <= offset && offset < s.offset.saturating_add(s.size))?;
-        Some(
-            segment
-                .address
-                .wrapping_sub(segment.offset)
-                .wrapping_add(offset),
-        )
+        let shift = segment.address.wrapping_sub(segment.offset);
+        Some(offset.wrapping_add(shift))
     }
 
     /// The rule for the instruction at `address`. `code(address, len)` reads the loaded module.
@@ -197,7 +197,7 @@ impl Module {
             let len = (address - function.start).min(FUNCTION_MAX) as usize;
             depth::of(&code(function.start, len), function.start)
         };
-        if function.in_eh_frame {
+        if function.table == Table::EhFrame {
             rule_in(&self.eh_frame(), &self.bases, function, address, depth)
         } else {
             rule_in(&self.debug_frame(), &self.bases, function, address, depth)
@@ -205,17 +205,17 @@ impl Module {
     }
 
     fn in_linkers_index(&self, address: u64) -> Option<Function> {
-        let index = EhFrameHdr::new(&self.eh_frame_hdr, LittleEndian);
-        let index = index.parse(&self.bases, 8).ok()?;
-        let (index, table) = (index.table()?, self.eh_frame());
+        let header = EhFrameHdr::new(&self.eh_frame_hdr, LittleEndian);
+        let parsed = header.parse(&self.bases, ADDRESS_BYTES).ok()?;
+        let (index, table) = (parsed.table()?, self.eh_frame());
         let entry = index.fde_for_address(&table, &self.bases, address, EhFrame::cie_from_offset);
-        Some(Function::of(&entry.ok()?, true))
+        Some(Function::of(&entry.ok()?, Table::EhFrame))
     }
 
     fn in_own_index(&self, address: u64) -> Option<Function> {
         let functions = self.functions.get_or_init(|| {
-            let mut functions = self.functions_in(&self.eh_frame(), true);
-            functions.extend(self.functions_in(&self.debug_frame(), false));
+            let mut functions = self.functions_in(&self.eh_frame(), Table::EhFrame);
+            functions.extend(self.functions_in(&self.debug_frame(), Table::DebugFrame));
             functions.sort_unstable();
             functions
         });
@@ -232,14 +232,14 @@ impl Module {
 
     fn debug_frame(&self) -> DebugFrame<Bytes<'_>> {
         let mut section = DebugFrame::new(&self.debug_frame, LittleEndian);
-        section.set_address_size(8);
+        section.set_address_size(ADDRESS_BYTES);
         section
     }
 
     fn functions_in<'a, S: UnwindSection<Bytes<'a>>>(
         &self,
         section: &S,
-        in_eh_frame: bool,
+        table: Table,
     ) -> Vec<Function> {
         let mut functions = Vec::new();
         let mut entries = section.entries(&self.bases);
@@ -248,7 +248,7 @@ impl Module {
             if let CieOrFde::Fde(entry) = entry
                 && let Ok(entry) = entry.parse(S::cie_from_offset)
             {
-                functions.push(Function::of(&entry, in_eh_frame));
+                functions.push(Function::of(&entry, table));
             }
         }
         functions
@@ -256,12 +256,12 @@ impl Module {
 }
 
 impl Function {
-    fn of(entry: &FrameDescriptionEntry<Bytes<'_>>, in_eh_frame: bool) -> Function {
+    fn of(entry: &FrameDescriptionEntry<Bytes<'_>>, table: Table) -> Function {
         Function {
             start: entry.initial_address(),
             end: entry.initial_address().saturating_add(entry.len()),
             entry: entry.offset(),
-            in_eh_frame,
+            table,
         }
     }
 }

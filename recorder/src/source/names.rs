@@ -36,20 +36,21 @@ pub(super) fn of(stacks: Vec<Vec<Site>>, modules: &[PathBuf]) -> Vec<Vec<Frame>>
             frames.insert(Site::Generated { pid, address }, found);
         }
     }
-    let named = stacks.iter().map(|sites| {
-        let frames: Vec<&NamedFrame> = sites.iter().flat_map(|site| &frames[site]).collect();
-        let own = frames.iter().filter(|found| !found.frame.library);
-        let best = own.map(|found| found.named_by).max();
-        // If the program's own lines are known, a function without a line belongs to a library,
-        // perhaps one that is linked into the program. If an interpreter names the program's
-        // functions, all others belong to the interpreter.
-        let frames = frames.into_iter().map(|found| Frame {
-            place: found.frame.place.clone(),
-            library: found.frame.library || Some(found.named_by) < best,
-        });
-        frames.collect()
-    });
-    named.collect()
+    let frames_of = |sites: &Vec<Site>| sites.iter().flat_map(|site| &frames[site]).collect();
+    stacks.iter().map(frames_of).map(mark_libraries).collect()
+}
+
+/// If the program's own lines are known, a function without a line belongs to a library, perhaps
+/// one that is linked into the program. If an interpreter names the program's functions, all others
+/// belong to the interpreter.
+fn mark_libraries(stack: Vec<&NamedFrame>) -> Vec<Frame> {
+    let own = stack.iter().filter(|found| !found.frame.library);
+    let best = own.map(|found| found.named_by).max();
+    let marked = |found: &NamedFrame| Frame {
+        place: found.frame.place.clone(),
+        library: found.frame.library || Some(found.named_by) < best,
+    };
+    stack.into_iter().map(marked).collect()
 }
 
 struct NamedFrame {
@@ -65,6 +66,7 @@ enum NamedBy {
     Interpreter,
 }
 
+/// The frames at these addresses of one binary. Inlining gives an address several of them.
 fn in_module(path: &Path, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<NamedFrame>> {
     if addresses.is_empty() {
         return BTreeMap::new();
@@ -81,9 +83,9 @@ fn in_module(path: &Path, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<NamedF
         });
     let lines = Context::from_dwarf(dwarf).ok();
     let frames = addresses.iter().map(|&address| {
-        let symbol = names.symbol(address);
-        let symbol = symbol.map(|name| addr2line::demangle_auto(name.into(), None));
-        let symbol = symbol.as_deref();
+        let mangled = names.symbol(address);
+        let demangled = mangled.map(|name| addr2line::demangle_auto(name.into(), None));
+        let symbol = demangled.as_deref();
         let mut frames = lines
             .as_ref()
             .and_then(|lines| with_lines(lines, address, symbol, &module))
@@ -101,6 +103,7 @@ fn in_module(path: &Path, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<NamedF
 
 type Bytes<'a> = EndianSlice<'a, LittleEndian>;
 
+/// The frames at an address according to the DWARF debug information, the innermost first.
 fn with_lines(
     lines: &Context<Bytes<'_>>,
     address: u64,
@@ -108,8 +111,7 @@ fn with_lines(
     module: &str,
 ) -> Option<Vec<NamedFrame>> {
     let unit = lines.find_dwarf_and_unit(address).skip_all_loads();
-    let dir = unit.and_then(|unit| unit.comp_dir);
-    let dir = dir.map(|dir| dir.to_string_lossy());
+    let dir = unit.and_then(|unit| Some(unit.comp_dir?.to_string_lossy()));
     let mut found = lines.find_frames(address).skip_all_loads().ok()?;
     let mut frames = Vec::new();
     while let Ok(Some(frame)) = found.next() {
