@@ -190,7 +190,7 @@ impl HardStateFile {
 
     /// Writes the older slot. Durable on return. After an error, an open may find either state.
     pub async fn write(&mut self, hard_state: HardState) -> Result<()> {
-        self.write_slot(hard_state, false).await
+        self.write_slot(hard_state, /* doubtful */ false).await
     }
 
     /// For recovery: writes the current state again. `doubtful`: a bad slot may have been newer.

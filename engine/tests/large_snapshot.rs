@@ -4,7 +4,9 @@ use std::path::Path;
 
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::store::{Options, SnapshotSource, Store};
-use afterimage_testing::{CountingAllocator, StoreExt, batch, finish, heap_of, meta, open_on};
+use afterimage_testing::{
+    CountingAllocator, MORE_PIECES, StoreExt, batch, finish, heap_of, meta, open_on,
+};
 
 /// The size of the snapshot's data in bytes. Deliberately not a multiple of the file's chunk size.
 const STATE: usize = (256 << 20) + 12_345;
@@ -75,7 +77,7 @@ fn send(from: &Store, to: &Store) {
     let mut install = to.install(meta(1, 1));
     read(from, |at, chunk| {
         for (i, piece) in chunk.chunks(PIECE).enumerate() {
-            assert!(install.push(at + (i * PIECE) as u64, piece.to_vec(), false));
+            assert!(install.push(at + (i * PIECE) as u64, piece.to_vec(), MORE_PIECES));
             while install.has_work() {
                 install.step().unwrap();
             }

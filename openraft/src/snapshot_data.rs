@@ -78,7 +78,7 @@ pub(crate) fn lock(install: &Mutex<Install>) -> MutexGuard<'_, Install> {
 
 /// Writes a piece to the file.
 pub(crate) fn push(install: &mut Install, piece: Vec<u8>) -> afterimage_engine::Result<()> {
-    let taken = install.push(install.wanted(), piece, false);
+    let taken = install.push(install.wanted(), piece, /* done */ false);
     assert!(
         taken,
         "the offset is the one wanted, and it was not the last"

@@ -37,6 +37,19 @@ pub(super) struct Chain {
 }
 
 impl Chain {
+    /// One chain for each sector. The versions must be sorted by sector.
+    fn split<'a>(versions: impl Iterator<Item = &'a Version>) -> Vec<Chain> {
+        let mut chains: Vec<Chain> = Vec::new();
+        for (from, version) in (0..).zip(versions) {
+            let (sector, to) = (version.sector, from + 1);
+            match chains.last_mut() {
+                Some(last) if last.sector == sector => last.to = to,
+                _ => chains.push(Chain { sector, from, to }),
+            }
+        }
+        chains
+    }
+
     pub fn range(self) -> std::ops::Range<usize> {
         self.from as usize..self.to as usize
     }
@@ -91,7 +104,7 @@ impl Pending {
         let pending = &state.names.pending;
         let names = pending
             .iter()
-            .map(|op| Effect::new(shown(state.boot, op.unit()), false));
+            .map(|op| Effect::new(shown(state.boot, op.unit())));
         let files = state.pending_files();
         let files = files.map(|(inode, file)| FilePending::of(inode, file, state));
         Pending {
@@ -152,10 +165,10 @@ impl FilePending {
             if length.grew_from < length.len {
                 growing_writes.push(op);
             }
-            for (part, len, is_journaled) in length.stages(file, &frees, &state.profile) {
-                lengths.push(Effect::new(Unit { op, part }, false));
+            for (part, len, is_logged) in length.stages(file, &frees, &state.profile) {
+                lengths.push(Effect::new(Unit { op, part }));
                 lens.push(len);
-                length_is_logged.push(is_journaled);
+                length_is_logged.push(is_logged);
             }
         }
         let pending: Vec<&Version> = file.pending.iter().collect();
@@ -175,30 +188,18 @@ impl FilePending {
             }
             None => version.fresh,
         };
-        let sectors = versions().enumerate().map(|(index, version)| {
-            let unit = shown(state.boot, version.unit());
-            Effect::new(unit, allocates(index, version))
-        });
-        let sectors = sectors.collect();
-        let mut chains: Vec<Chain> = Vec::new();
-        for (index, version) in (0..).zip(versions()) {
-            match chains.last_mut() {
-                Some(last) if last.sector == version.sector => last.to = index + 1,
-                _ => chains.push(Chain {
-                    sector: version.sector,
-                    from: index,
-                    to: index + 1,
-                }),
-            }
-        }
+        let effect = |(index, version)| Effect {
+            allocates: allocates(index, version),
+            ..Effect::new(shown(state.boot, version.unit()))
+        };
         FilePending {
             inode,
             durable_len: file.disk_len,
             lengths,
             lens,
-            sectors,
+            sectors: versions().enumerate().map(effect).collect(),
+            chains: Chain::split(versions()),
             version_indexes,
-            chains,
             length_is_logged,
             facts,
             growing_writes,
@@ -241,10 +242,10 @@ impl FilePending {
 }
 
 impl Effect {
-    fn new(unit: Unit, allocates: bool) -> Self {
+    fn new(unit: Unit) -> Self {
         Effect {
             unit,
-            allocates,
+            allocates: false,
             unit_index: 0,
             garbage_index: 0,
         }
@@ -315,11 +316,11 @@ impl Length {
     /// If the file grew, the shortest comes first.
     pub fn stages(&self, file: &Inode, frees: &Frees, profile: &Profile) -> Vec<(Part, u64, bool)> {
         let was_set = self.grew_from == self.len;
-        let last = |is_journaled| (Part::Size, self.len, is_journaled);
-        let all = |is_journaled| {
+        let last = |is_logged| (Part::Size, self.len, is_logged);
+        let all = |is_logged| {
             let partial = (0..).zip(self.partial());
-            let partial = partial.map(|(index, len)| (Part::PartialSize(index), len, is_journaled));
-            partial.chain([last(is_journaled)]).collect()
+            let partial = partial.map(|(index, len)| (Part::PartialSize(index), len, is_logged));
+            partial.chain([last(is_logged)]).collect()
         };
         match profile.growth {
             // Only blocks were freed, and each persists by itself.
@@ -333,12 +334,12 @@ impl Length {
                 let block_end = (u64::from(old_block) + 1) * BLOCK;
                 let starts_in_block = !self.grew_from.is_multiple_of(BLOCK)
                     && file.was_mapped(old_block, self.op, frees);
-                let is_journaled = growth == Growth::InBlock && starts_in_block;
+                let is_logged = growth == Growth::InBlock && starts_in_block;
                 let mut stages = Vec::new();
                 if starts_in_block && profile.tear == Tear::Block && block_end < self.len {
-                    stages.push((Part::PartialSize(0), block_end, is_journaled));
+                    stages.push((Part::PartialSize(0), block_end, is_logged));
                 }
-                stages.push(last(is_journaled && self.len <= block_end));
+                stages.push(last(is_logged && self.len <= block_end));
                 stages
             }
         }

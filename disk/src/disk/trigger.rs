@@ -162,25 +162,25 @@ mod tests {
 
     #[test]
     fn a_pattern_matches_kind_and_name() {
-        fn check(pattern: &str, kind: OpKind, name: &str, expected: bool) {
+        fn matches(pattern: &str, kind: OpKind, name: &str) -> bool {
             let parsed: Pattern = pattern.parse().unwrap();
             assert_eq!(parsed.to_string(), pattern);
-            assert_eq!(parsed.matches(kind, name), expected, "{pattern} on {name}");
+            parsed.matches(kind, name)
         }
-        check("*", OpKind::Read, "anything", true);
-        check("write", OpKind::Write, "log-1.seg", true);
-        check("write", OpKind::Sync, "log-1.seg", false);
-        check("sync:log-*", OpKind::Sync, "log-1.seg", true);
-        check("sync:log-*", OpKind::Sync, "snapshot", false);
-        check("*:*.tmp", OpKind::Write, "a.tmp", true);
-        check("*:*.tmp", OpKind::Write, "a.tmp2", false);
-        check("rename:snapshot", OpKind::Rename, "n1/snapshot", true);
-        check("rename:n1/*", OpKind::Rename, "n1/snapshot", true);
-        check("rename:n2/*", OpKind::Rename, "n1/snapshot", false);
-        check("*:a*b*c", OpKind::Len, "aXbXbYc", true);
-        check("*:a*b*c", OpKind::Len, "aXcXb", false);
-        check("*:ab*ba", OpKind::Len, "aba", false);
-        check("sync_dir:.", OpKind::SyncDir, ".", true);
+        assert!(matches("*", OpKind::Read, "anything"));
+        assert!(matches("write", OpKind::Write, "log-1.seg"));
+        assert!(!matches("write", OpKind::Sync, "log-1.seg"));
+        assert!(matches("sync:log-*", OpKind::Sync, "log-1.seg"));
+        assert!(!matches("sync:log-*", OpKind::Sync, "snapshot"));
+        assert!(matches("*:*.tmp", OpKind::Write, "a.tmp"));
+        assert!(!matches("*:*.tmp", OpKind::Write, "a.tmp2"));
+        assert!(matches("rename:snapshot", OpKind::Rename, "n1/snapshot"));
+        assert!(matches("rename:n1/*", OpKind::Rename, "n1/snapshot"));
+        assert!(!matches("rename:n2/*", OpKind::Rename, "n1/snapshot"));
+        assert!(matches("*:a*b*c", OpKind::Len, "aXbXbYc"));
+        assert!(!matches("*:a*b*c", OpKind::Len, "aXcXb"));
+        assert!(!matches("*:ab*ba", OpKind::Len, "aba"));
+        assert!(matches("sync_dir:.", OpKind::SyncDir, "."));
     }
 
     #[test]

@@ -194,6 +194,9 @@ fn short_go_name(name: &str) -> Option<String> {
 mod tests {
     use super::*;
 
+    const LIBRARY: bool = true;
+    const OWN: bool = false;
+
     #[test]
     fn names_are_short() {
         let check = |name: &str, short: &str| assert_eq!(short_name(name).as_deref(), Some(short));
@@ -225,38 +228,38 @@ mod tests {
             assert_eq!(frame.place, format!("{place}:7 in f"));
             assert_eq!(frame.library, library, "{file}");
         };
-        check("/home/me/kv/src/main.rs", "src/main.rs", false);
+        check("/home/me/kv/src/main.rs", "src/main.rs", OWN);
         check(
             "/home/me/kv-core/src/main.rs",
             "/home/me/kv-core/src/main.rs",
-            false,
+            OWN,
         );
         check(
             "/rustc/0123abcd/library/std/src/fs.rs",
             "std/src/fs.rs",
-            true,
+            LIBRARY,
         );
         check(
             "/home/me/.cargo/registry/src/index-0123/tantivy-0.24.0/src/lib.rs",
             "tantivy-0.24.0/src/lib.rs",
-            true,
+            LIBRARY,
         );
         check(
             "/home/me/.cargo/git/checkouts/tantivy-0123/4567/src/lib.rs",
             "tantivy/src/lib.rs",
-            true,
+            LIBRARY,
         );
         check(
             "/home/me/go/pkg/mod/go.etcd.io/bbolt@v1.3.6/db.go",
             "go.etcd.io/bbolt@v1.3.6/db.go",
-            true,
+            LIBRARY,
         );
-        check("/go-kv/src/db/db.go", "/go-kv/src/db/db.go", false);
-        check("/usr/lib/go-1.19/src/os/file.go", "os/file.go", true);
+        check("/go-kv/src/db/db.go", "/go-kv/src/db/db.go", OWN);
+        check("/usr/lib/go-1.19/src/os/file.go", "os/file.go", LIBRARY);
         check(
             "/home/me/go/src/example.com/kv/kv.go",
             "/home/me/go/src/example.com/kv/kv.go",
-            false,
+            OWN,
         );
     }
 
@@ -286,22 +289,22 @@ mod tests {
         check(
             "py::Store.save:/home/me/kv.py",
             "/home/me/kv.py in save",
-            false,
+            OWN,
         );
         check(
             "py::dump:/usr/lib/python3.12/json/__init__.py",
             "/usr/lib/python3.12/json/__init__.py in dump",
-            true,
+            LIBRARY,
         );
         check(
             "py::write:/x/lib/python3.12/site-packages/tinydb/storages.py",
             "tinydb/storages.py in write",
-            true,
+            LIBRARY,
         );
         check(
             "JS:~save /home/me/kv.js:3:14",
             "/home/me/kv.js:3 in save",
-            false,
+            OWN,
         );
         assert_eq!(interpreted("py_trampoline"), None);
     }

@@ -71,6 +71,10 @@ pub(super) fn keep(runs: &[Run], snapshot_end: Index) -> Option<Run> {
 mod tests {
     use super::*;
 
+    /// Whether a segment continues the one before it.
+    const LINKED: bool = true;
+    const APART: bool = false;
+
     /// Takes segments as (base, end, is_linked), and the expected result: the first and the last
     /// segment kept, and the index after the last record kept.
     #[track_caller]
@@ -92,30 +96,30 @@ mod tests {
 
     #[test]
     fn the_kept_log_ends_at_the_first_break_after_the_snapshot() {
-        let whole = [(1, 10, false), (10, 20, true), (20, 25, true)];
+        let whole = [(1, 10, APART), (10, 20, LINKED), (20, 25, LINKED)];
         check(&[], 0, None);
         check(&whole, 0, Some((0, 2, 25)));
         check(&whole, 12, Some((0, 2, 25)));
         // A bad record in the second segment: the next one can't be reached, unless the snapshot
         // covers the break.
-        let bad = [(1, 10, false), (10, 15, true), (20, 25, true)];
+        let bad = [(1, 10, APART), (10, 15, LINKED), (20, 25, LINKED)];
         check(&bad, 0, Some((0, 1, 15)));
         check(&bad, 18, Some((0, 1, 15)));
         check(&bad, 19, Some((2, 2, 25)));
         // The same with a missing segment.
-        let gap = [(1, 10, false), (20, 25, false)];
+        let gap = [(1, 10, APART), (20, 25, APART)];
         check(&gap, 0, Some((0, 0, 10)));
         check(&gap, 19, Some((1, 1, 25)));
         // The same with a segment that cannot be read: it holds nothing.
-        let unreadable = [(1, 10, false), (10, 10, false), (20, 25, false)];
+        let unreadable = [(1, 10, APART), (10, 10, APART), (20, 25, APART)];
         check(&unreadable, 0, Some((0, 0, 10)));
         // The first segment is missing.
-        check(&[(5, 10, false)], 0, None);
-        check(&[(5, 10, false)], 3, None);
-        check(&[(5, 10, false)], 4, Some((0, 0, 10)));
+        check(&[(5, 10, APART)], 0, None);
+        check(&[(5, 10, APART)], 3, None);
+        check(&[(5, 10, APART)], 4, Some((0, 0, 10)));
         // The first segment ends where the next one begins, but that one continues another
         // segment.
-        check(&[(1, 10, false), (10, 20, false)], 0, Some((0, 0, 10)));
-        check(&[(1, 10, false), (10, 20, false)], 9, Some((1, 1, 20)));
+        check(&[(1, 10, APART), (10, 20, APART)], 0, Some((0, 0, 10)));
+        check(&[(1, 10, APART), (10, 20, APART)], 9, Some((1, 1, 20)));
     }
 }

@@ -94,16 +94,15 @@ mod tests {
             voters: vec![NodeId(1), NodeId(2), NodeId(3), NodeId(4)],
             learners: vec![NodeId(5)],
         };
-        let check = |votes: &[(u64, bool)], expected| {
-            let votes = votes.iter().map(|&(id, vote)| (NodeId(id), vote)).collect();
-            let found = tally(&membership, &votes);
-            assert_eq!(found, expected, "{votes:?}");
+        let result = |yes: &[u64], no: &[u64]| {
+            let vote = |id: &u64| (NodeId(*id), yes.contains(id));
+            tally(&membership, &yes.iter().chain(no).map(vote).collect())
         };
-        check(&[], Tally::Open);
-        check(&[(1, true), (2, true)], Tally::Open);
-        check(&[(1, true), (2, true), (5, true)], Tally::Open);
-        check(&[(1, true), (2, true), (3, true)], Tally::Won);
-        check(&[(1, true), (2, false)], Tally::Open);
-        check(&[(1, true), (2, false), (3, false)], Tally::Lost);
+        assert_eq!(result(&[], &[]), Tally::Open);
+        assert_eq!(result(&[1, 2], &[]), Tally::Open);
+        assert_eq!(result(&[1, 2, 5], &[]), Tally::Open);
+        assert_eq!(result(&[1, 2, 3], &[]), Tally::Won);
+        assert_eq!(result(&[1], &[2]), Tally::Open);
+        assert_eq!(result(&[1], &[2, 3]), Tally::Lost);
     }
 }

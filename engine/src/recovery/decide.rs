@@ -193,6 +193,7 @@ pub(crate) fn ending(next: Index, known_durable: Index, is_clean: bool) -> Endin
 
 #[cfg(test)]
 mod tests {
+    use super::Joint::{Broken, Whole};
     use super::*;
     use crate::log::segment::Link;
 
@@ -241,23 +242,19 @@ mod tests {
     /// Takes segments as (base, floor, whether it continues the one before), and the expected
     /// range of those that can be followed. Nothing may be missing.
     #[track_caller]
-    fn follows(live: &[(u64, u64, bool)], snapshot_end: u64, range: std::ops::Range<usize>) {
+    fn follows(live: &[(u64, u64, Joint)], snapshot_end: u64, range: std::ops::Range<usize>) {
         let followed = followed(live, snapshot_end);
         assert_eq!(followed.missing, [], "of {live:?}");
         assert_eq!(followed.first..followed.torn, range, "of {live:?}");
     }
 
-    fn followed(live: &[(u64, u64, bool)], snapshot_end: u64) -> Followed {
+    fn followed(live: &[(u64, u64, Joint)], snapshot_end: u64) -> Followed {
         let live: Vec<_> = live
             .iter()
-            .map(|&(base, floor, is_whole)| Live {
+            .map(|&(base, floor, joint)| Live {
                 base: Index(base),
                 floor: Some(Index(floor)),
-                joint: if is_whole {
-                    Joint::Whole
-                } else {
-                    Joint::Broken
-                },
+                joint,
             })
             .collect();
         follow(&live, Index(snapshot_end))
@@ -266,22 +263,26 @@ mod tests {
     #[test]
     fn a_segment_after_missing_records_is_torn_off_unless_they_were_durable() {
         follows(&[], 0, 0..0);
-        follows(&[(1, 0, false), (10, 9, true), (20, 19, true)], 0, 0..3);
+        follows(&[(1, 0, Broken), (10, 9, Whole), (20, 19, Whole)], 0, 0..3);
         // The second segment never reached the disk, and no header says that it was synced.
-        follows(&[(1, 0, false), (20, 5, false), (30, 5, true)], 0, 0..1);
-        follows(&[(20, 5, false), (30, 5, true)], 6, 0..0);
+        follows(&[(1, 0, Broken), (20, 5, Broken), (30, 5, Whole)], 0, 0..1);
+        follows(&[(20, 5, Broken), (30, 5, Whole)], 6, 0..0);
         // The third segment's header states that the second one was durable.
-        let missing = followed(&[(1, 0, false), (20, 5, false), (30, 29, true)], 0).missing;
+        let missing = followed(&[(1, 0, Broken), (20, 5, Broken), (30, 29, Whole)], 0).missing;
         assert_eq!(missing, [Missing::Records { before: 1 }]);
-        let missing = followed(&[(20, 5, false), (30, 29, true)], 6).missing;
+        let missing = followed(&[(20, 5, Broken), (30, 29, Whole)], 6).missing;
         let (from, to) = (Index(7), Index(19));
         assert_eq!(missing, [Missing::Entries { from, to }]);
     }
 
     #[test]
     fn a_snapshot_covers_a_gap() {
-        follows(&[(1, 0, false), (20, 19, false), (30, 29, true)], 19, 1..3);
-        follows(&[(20, 19, false)], 25, 0..1);
+        follows(
+            &[(1, 0, Broken), (20, 19, Broken), (30, 29, Whole)],
+            19,
+            1..3,
+        );
+        follows(&[(20, 19, Broken)], 25, 0..1);
     }
 
     #[test]
@@ -295,8 +296,9 @@ mod tests {
 
     #[test]
     fn a_bad_record_is_corruption_if_it_was_durable() {
-        assert_eq!(ending(Index(8), Index(7), true), Ending::Clean);
-        assert_eq!(ending(Index(8), Index(7), false), Ending::Torn);
-        assert_eq!(ending(Index(8), Index(8), false), Ending::Corrupt);
+        let ending_at_8 = |durable, is_clean| ending(Index(8), Index(durable), is_clean);
+        assert_eq!(ending_at_8(7, true), Ending::Clean);
+        assert_eq!(ending_at_8(7, false), Ending::Torn);
+        assert_eq!(ending_at_8(8, false), Ending::Corrupt);
     }
 }

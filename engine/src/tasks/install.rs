@@ -121,7 +121,7 @@ impl Install {
     ///
     /// [`Error::Misuse`] if `done` was pushed already. The job fails as [`Install::step`] does.
     pub fn finish(mut self) -> Result<Job<Result<Installed>>> {
-        if self.push(self.wanted, Vec::new(), true)
+        if self.push(self.wanted, Vec::new(), /* done */ true)
             && let Some(job) = self.job.take()
         {
             Ok(job)

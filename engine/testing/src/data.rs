@@ -43,3 +43,7 @@ pub fn seal(bytes: &mut [u8]) {
     let crc = crc32fast::hash(&bytes[..SECTOR - 4]);
     bytes[SECTOR - 4..SECTOR].copy_from_slice(&crc.to_le_bytes());
 }
+
+/// The last argument of `Install::push`: whether the snapshot ends with this piece.
+pub const LAST_PIECE: bool = true;
+pub const MORE_PIECES: bool = false;

@@ -9,7 +9,7 @@ mod memory;
 mod real;
 mod store;
 
-pub use data::{batch, entry, meta, seal, source, vote};
+pub use data::{LAST_PIECE, MORE_PIECES, batch, entry, meta, seal, source, vote};
 pub use heap::{CountingAllocator, HeapUse, heap_of};
 pub use hook::{Call, Op, Switch, failing, hooked, hooked_writing_through};
 pub use memory::Memory;

@@ -5,7 +5,7 @@ use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Install, Store};
 use afterimage_engine::{Entry, Index, Result, SnapshotMeta, Step};
 
-use crate::data::source;
+use crate::data::{LAST_PIECE, source};
 
 /// Each method creates the task that it runs, so the test must not have a half-finished task of the
 /// same kind. A method panics if its task fails or stalls, as on a full disk.
@@ -74,7 +74,7 @@ impl StoreExt for Store {
 
     fn receive(&self, meta: SnapshotMeta, data: Vec<u8>) -> Install {
         let mut install = self.install(meta);
-        assert!(install.push(0, data, true));
+        assert!(install.push(0, data, LAST_PIECE));
         install
     }
 

@@ -4,6 +4,7 @@
 
 use afterimage_engine::format::SegmentHeader;
 use afterimage_engine::{Membership, SnapshotMeta};
+use afterimage_testing::{LAST_PIECE, MORE_PIECES};
 
 use super::*;
 
@@ -12,19 +13,22 @@ fn the_pieces_of_an_install_come_in_order() {
     let rig = Rig::with_ten_entries();
     let mut install = rig.store.install(meta(9, 20));
     assert_eq!(install.meta(), &meta(9, 20));
-    assert!(!install.push(1, vec![1; 10], false), "not the first");
-    assert!(install.push(0, vec![1; 600], false));
+    assert!(!install.push(1, vec![1; 10], MORE_PIECES), "not the first");
+    assert!(install.push(0, vec![1; 600], MORE_PIECES));
     assert_eq!(install.wanted(), 600);
     for not_wanted in [0, 599, 601] {
-        assert!(!install.push(not_wanted, vec![9; 10], true));
+        assert!(!install.push(not_wanted, vec![9; 10], LAST_PIECE));
     }
     while install.step().unwrap() == Step::Ran {}
     assert!(!install.has_work(), "it waits for the next");
-    assert!(install.push(600, vec![2; 2], false));
+    assert!(install.push(600, vec![2; 2], MORE_PIECES));
     assert!(install.has_work(), "one that is not the last");
     while install.step().unwrap() == Step::Ran {}
-    assert!(install.push(602, vec![2; 3], true));
-    assert!(!install.push(605, vec![9; 10], true), "that was the last");
+    assert!(install.push(602, vec![2; 3], LAST_PIECE));
+    assert!(
+        !install.push(605, vec![9; 10], LAST_PIECE),
+        "that was the last"
+    );
     assert!(install.has_work());
     finish(&mut install);
     assert!(!install.has_work());
@@ -48,7 +52,7 @@ fn tmp_files(rig: &Rig) -> usize {
 fn an_install_that_is_dropped_gives_its_space_back() {
     let rig = Rig::with_ten_entries();
     let mut install = rig.store.install(meta(9, 20));
-    install.push(0, vec![1; 6000], false);
+    install.push(0, vec![1; 6000], MORE_PIECES);
     while install.step().unwrap() == Step::Ran {}
     drop(install);
     assert_eq!((rig.store.status().garbage, tmp_files(&rig)), (1, 1));

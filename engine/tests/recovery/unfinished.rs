@@ -61,7 +61,7 @@ fn dir_with_unfinished_file() -> tempfile::TempDir {
 fn a_large_unfinished_file_loses_its_name_at_once_and_its_space_by_the_cleaner() {
     let dir = dir_with_unfinished_file();
     let held = Arc::new(AtomicU64::new(0));
-    let store = open(dir.path(), watched(&held, false));
+    let store = open(dir.path(), watched(&held, /* is_full */ false));
     assert!(!dir.path().join(UNFINISHED).exists());
     assert_eq!(held.load(Ordering::SeqCst), SEGMENT_BYTES);
     store.clean();
@@ -76,7 +76,7 @@ fn the_space_is_work_for_the_cleaner_by_itself() {
     let zeros = vec![0; SEGMENT_BYTES as usize];
     std::fs::write(dir.path().join(UNFINISHED), zeros).unwrap();
     let held = Arc::new(AtomicU64::new(0));
-    let store = open(dir.path(), watched(&held, false));
+    let store = open(dir.path(), watched(&held, /* is_full */ false));
     assert_eq!(held.load(Ordering::SeqCst), SEGMENT_BYTES);
     assert_eq!(store.status().garbage, 0);
     let mut cleaner = store.cleaner();
@@ -90,7 +90,7 @@ fn the_space_is_work_for_the_cleaner_by_itself() {
 fn an_open_that_needs_the_space_gives_it_back_at_once() {
     let dir = dir_with_unfinished_file();
     let held = Arc::new(AtomicU64::new(0));
-    let store = open(dir.path(), watched(&held, true));
+    let store = open(dir.path(), watched(&held, /* is_full */ true));
     assert_eq!(held.load(Ordering::SeqCst), 0);
     assert_eq!(store.last_index(), Index(1));
     assert_eq!(store.entries(Index(1), 1).unwrap().len(), 1);

@@ -77,7 +77,7 @@ impl Log {
     }
 
     pub fn push(&mut self, op: Op) {
-        let event = self.event(op, false);
+        let event = self.event(op, /* continues */ false);
         self.events.push(event);
     }
 

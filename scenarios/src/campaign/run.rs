@@ -146,7 +146,8 @@ fn print_failures(
 }
 
 /// The command that repeats a run on any machine, from its seed alone.
-fn command_for_seed(campaign: &Campaign, run: &SeedRun, twice: bool) -> String {
+fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> String {
+    let twice = run.verdict() == Verdict::Nondeterministic;
     let (command, scenario, seed) = (cli::name(), run.scenario, run.seed);
     let mut command = if !(campaign.unbounded || twice) {
         format!("{command} replay {seed:#x} --scenario {scenario}")
@@ -177,6 +178,7 @@ fn count_and_keep(
     totals.add(Totals::of_run(run));
     let (scenario, seed, verdict) = (run.scenario, run.seed, run.verdict());
     let mutant = campaign.mutant.map(|mutant| mutant.name);
+    let command = command_for_seed(campaign, run);
     let mut shown = match verdict {
         Verdict::Pass => return Ok(String::new()),
         Verdict::Fail(invariant) => {
@@ -184,23 +186,17 @@ fn count_and_keep(
                 |other: &Failure| other.scenario == scenario && other.invariant == invariant.name();
             let first = !totals.failures.iter().any(same_kind);
             let failure = Failure::keep(campaign, args, run, invariant, first, progress)?;
-            let shown = format!(
-                "{}\n  anywhere  {}",
-                failure.text(mutant),
-                command_for_seed(campaign, run, false),
-            );
+            let shown = format!("{}\n  anywhere  {command}", failure.text(mutant));
             totals.failures.push(failure);
             shown
         }
         Verdict::Vacuous => format!(
-            "{} {scenario} {seed:#x}: no planned fault had an effect\n  replay    {}",
+            "{} {scenario} {seed:#x}: no planned fault had an effect\n  replay    {command}",
             styled(YELLOW, "VACUOUS"),
-            command_for_seed(campaign, run, false),
         ),
         Verdict::Nondeterministic => format!(
-            "{} {scenario} {seed:#x}\n  replay    {}",
+            "{} {scenario} {seed:#x}\n  replay    {command}",
             styled(YELLOW, "NONDETERMINISTIC"),
-            command_for_seed(campaign, run, true),
         ),
     };
     if let Some(difference) = &run.difference {

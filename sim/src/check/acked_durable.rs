@@ -253,10 +253,10 @@ mod tests {
     #[test]
     fn an_install_keeps_what_it_agrees_with() {
         // The last argument is `kept_suffix`: whether the entries after the snapshot were kept.
-        acked_three().installed(1, "1/2", true).passes();
-        acked_three().installed(1, "1/2", false).breaks(RULE);
-        acked_three().installed(1, "2/2", false).passes();
-        acked_three().installed(1, "2/9", false).passes();
+        acked_three().installed(1, "1/2", KEEPS_LOG).passes();
+        acked_three().installed(1, "1/2", DROPS_LOG).breaks(RULE);
+        acked_three().installed(1, "2/2", DROPS_LOG).passes();
+        acked_three().installed(1, "2/9", DROPS_LOG).passes();
     }
 
     #[test]

@@ -154,8 +154,10 @@ impl Converges {
 
 #[cfg(test)]
 mod tests {
-    // The tests build traces by hand. `last(node, is_leader, term, applied, state_hash)` is a
+    // The tests build traces by hand. `last(node, role, term, applied, state_hash)` is a
     // node's final report, and `rotten(node)` damages its disk.
+    use afterimage_engine::Role::{Follower, Leader};
+
     use super::super::testing::*;
     use crate::verdict::Invariant::Converges as RULE;
 
@@ -172,14 +174,14 @@ mod tests {
     fn a_member_with_a_bad_disk_may_stay_behind() {
         let bad = || three_healed().rotten(3);
         let both = |stream: Stream| {
-            let one = stream.converged(true).last(1, true, 3, 9, 7);
-            one.last(2, false, 3, 9, 7)
+            let one = stream.converged(true).last(1, Leader, 3, 9, 7);
+            one.last(2, Follower, 3, 9, 7)
         };
         both(bad().killed(3)).passes();
-        let behind = both(bad()).last(3, false, 3, 8, 6);
+        let behind = both(bad()).last(3, Follower, 3, 8, 6);
         behind.passes();
         // But what it has applied must agree.
-        both(bad()).last(3, false, 3, 9, 6).breaks(RULE);
+        both(bad()).last(3, Follower, 3, 9, 6).breaks(RULE);
         bad().killed(1).converged(true).breaks(RULE);
         bad().converged(false).breaks(RULE);
     }
@@ -194,13 +196,13 @@ mod tests {
 
     #[test]
     fn healed_clusters_converge() {
-        let done = two_healed().converged(true).last(1, true, 3, 9, 7);
-        done.last(2, false, 3, 9, 7).passes();
-        done.last(2, true, 2, 9, 7).passes();
-        done.last(2, true, 3, 9, 7).breaks(RULE);
-        done.last(2, false, 4, 9, 7).breaks(RULE);
-        done.last(2, false, 3, 8, 7).breaks(RULE);
-        done.last(2, false, 3, 9, 6).breaks(RULE);
+        let done = two_healed().converged(true).last(1, Leader, 3, 9, 7);
+        done.last(2, Follower, 3, 9, 7).passes();
+        done.last(2, Leader, 2, 9, 7).passes();
+        done.last(2, Leader, 3, 9, 7).breaks(RULE);
+        done.last(2, Follower, 4, 9, 7).breaks(RULE);
+        done.last(2, Follower, 3, 8, 7).breaks(RULE);
+        done.last(2, Follower, 3, 9, 6).breaks(RULE);
         done.breaks(RULE);
     }
 
@@ -218,11 +220,11 @@ mod tests {
         let removed = || start().changed(1, 1, &[1, 2]).committed(1, 1, 1);
         let ends = |stream: Stream| {
             let stream = stream.healed().converged(true);
-            stream.last(1, true, 1, 1, 7).last(2, false, 1, 1, 7)
+            stream.last(1, Leader, 1, 1, 7).last(2, Follower, 1, 1, 7)
         };
         ends(removed()).passes();
         ends(removed().killed(3)).passes();
-        ends(removed()).last(3, false, 1, 0, 0).passes();
+        ends(removed()).last(3, Follower, 1, 0, 0).passes();
         // Until its removal is committed, it takes part.
         ends(start().changed(1, 1, &[1, 2])).breaks_at_the_end(RULE);
         // A spare that was added takes part.
@@ -235,7 +237,7 @@ mod tests {
         let all = three_members().killed(3);
         let ends = |stream: Stream| {
             let stream = stream.converged(true);
-            stream.last(1, true, 1, 1, 7).last(2, false, 1, 1, 7)
+            stream.last(1, Leader, 1, 1, 7).last(2, Follower, 1, 1, 7)
         };
         ends(all.healed_core(&[1, 2])).passes();
         all.healed_core(&[1, 2]).converged(false).breaks(RULE);

@@ -179,8 +179,8 @@ impl Tracked {
 
 #[cfg(test)]
 mod tests {
-    // The first argument of a `Stream` method is the node. The flags are:
-    // `recovered(node, ambiguous_tail, bad_slot)`, and `excused` in `open_failed` and `died`.
+    // The first argument of a `Stream` method is the node.
+    use super::super::testing::Warning::{BadSlot, CutTail};
     use super::super::testing::*;
     use crate::trace::Contents;
     use crate::verdict::Invariant;
@@ -220,13 +220,13 @@ mod tests {
     #[test]
     fn an_error_that_names_the_place_is_allowed() {
         rotten().open_refused(1).passes();
-        rotten().open_failed(1, false).breaks(RULE);
+        rotten().open_failed(1, NO_FAULT).breaks(RULE);
         // There was also a runtime fault, such as a sector that can't be read.
-        rotten().open_failed(1, true).passes();
+        rotten().open_failed(1, BY_FAULT).passes();
         rotten().up(1, unreadable(true)).passes();
         rotten().up(1, unreadable(false)).breaks(RULE);
         let up = rotten().up(1, whole());
-        up.died(1, false).breaks(RULE);
+        up.died(1, NO_FAULT).breaks(RULE);
         up.read_back(1, unreadable(true)).passes();
     }
 
@@ -244,15 +244,15 @@ mod tests {
         rotten().up(1, whole()).passes();
         rotten().up(1, short()).breaks(RULE);
         rotten()
-            .recovered(1, false, true)
+            .recovered(1, &[BadSlot])
             .up(1, short())
             .breaks(RULE);
-        rotten().recovered(1, true, false).up(1, short()).passes();
+        rotten().recovered(1, &[CutTail]).up(1, short()).passes();
         // An ambiguous tail excuses neither a loss in the next open, nor a missing first entry.
-        let again = rotten().recovered(1, true, false).reboot(1);
-        again.recovered(1, false, false).up(1, short()).breaks(RULE);
+        let again = rotten().recovered(1, &[CutTail]).reboot(1);
+        again.recovered(1, &[]).up(1, short()).breaks(RULE);
         let headless = voted(log("1/2..3"), 3, Some(2));
-        let tail = rotten().recovered(1, true, false);
+        let tail = rotten().recovered(1, &[CutTail]);
         tail.up(1, headless).breaks(RULE);
     }
 
@@ -260,7 +260,7 @@ mod tests {
     fn an_ambiguous_tail_ends_where_a_later_record_proves_the_log() {
         // 1/4 was written when 1..3 were durable, and is durable itself.
         let proven = || acked().append(1, "1/4").durable(1, 4);
-        let rot = |stream: Stream| stream.rotten(1).reboot(1).recovered(1, true, false);
+        let rot = |stream: Stream| stream.rotten(1).reboot(1).recovered(1, &[CutTail]);
         rot(proven()).up(1, whole()).passes();
         rot(proven()).up(1, short()).breaks(RULE);
         // A second fault may have damaged the proof.
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn the_report_of_an_open_does_not_excuse_a_later_loss() {
-        let up = rotten().recovered(1, true, false).up(1, whole());
+        let up = rotten().recovered(1, &[CutTail]).up(1, whole());
         up.read_back(1, whole()).passes();
         up.read_back(1, short()).breaks(RULE);
     }
@@ -283,16 +283,16 @@ mod tests {
         let older = || voted(whole(), 2, None);
         rotten().up(1, older()).breaks(RULE);
         rotten()
-            .recovered(1, true, false)
+            .recovered(1, &[CutTail])
             .up(1, older())
             .breaks(RULE);
-        rotten().recovered(1, false, true).up(1, older()).passes();
+        rotten().recovered(1, &[BadSlot]).up(1, older()).passes();
     }
 
     #[test]
     fn a_wrong_byte_is_never_excused() {
         let forged = || voted(log("1/1..2 1/3-forged"), 3, Some(2));
-        let all_reported = |stream: Stream| stream.recovered(1, true, true);
+        let all_reported = |stream: Stream| stream.recovered(1, &[CutTail, BadSlot]);
         all_reported(rotten()).up(1, forged()).breaks(RULE);
         let lost = acked().lost_write(1).reboot(1);
         all_reported(lost).up(1, forged()).breaks(RULE);
@@ -310,6 +310,6 @@ mod tests {
         let lost = acked().lost_write(1).reboot(1);
         lost.up(1, short()).passes();
         lost.up(1, voted(whole(), 2, None)).passes();
-        lost.open_failed(1, false).breaks(RULE);
+        lost.open_failed(1, NO_FAULT).breaks(RULE);
     }
 }

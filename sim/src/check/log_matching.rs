@@ -92,9 +92,12 @@ mod tests {
         start().append(2, "1/1..2 3/3").passes();
         start().append(2, "1/1 2/2 3/3").breaks(RULE);
         // After a snapshot that replaced the log, the previous term is the snapshot's last term.
-        start().installed(2, "1/2", false).append(2, "3/3").passes();
         start()
-            .installed(2, "2/2", false)
+            .installed(2, "1/2", DROPS_LOG)
+            .append(2, "3/3")
+            .passes();
+        start()
+            .installed(2, "2/2", DROPS_LOG)
             .append(2, "3/3")
             .breaks(RULE);
     }

@@ -251,21 +251,21 @@ mod tests {
     #[test]
     fn quorums_overlap_one_server_apart() {
         #[track_caller]
-        fn check(one: &[u64], other: &[u64], expected: bool) {
+        fn overlap(one: &[u64], other: &[u64]) -> bool {
             let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
             let (one, other) = (ids(one), ids(other));
-            assert_eq!(quorums_overlap(&one, &other), expected);
-            assert_eq!(quorums_overlap(&other, &one), expected);
+            assert_eq!(quorums_overlap(&one, &other), quorums_overlap(&other, &one));
+            quorums_overlap(&one, &other)
         }
         for n in 2..8 {
             let set: Vec<u64> = (1..=n).collect();
-            check(&set, &set, true);
-            check(&set, &set[1..], true);
+            assert!(overlap(&set, &set));
+            assert!(overlap(&set, &set[1..]));
         }
-        check(&[1, 2, 3], &[1, 2, 4], false);
-        check(&[1, 2, 3], &[1, 2, 3, 4, 5], false);
-        check(&[1, 2, 3, 4], &[1, 2, 3, 5], true);
-        check(&[1], &[2], false);
+        assert!(!overlap(&[1, 2, 3], &[1, 2, 4]));
+        assert!(!overlap(&[1, 2, 3], &[1, 2, 3, 4, 5]));
+        assert!(overlap(&[1, 2, 3, 4], &[1, 2, 3, 5]));
+        assert!(!overlap(&[1], &[2]));
     }
 
     /// n1 leads {n1, n2, n3} in term 2, elected with n2's vote, with 1/1 in its log.
@@ -308,7 +308,9 @@ mod tests {
         let two = own.append(2, "2/2");
         two.committed(1, 2, 2).breaks(RULE);
         two.durable(2, 2).committed(1, 2, 2).passes();
-        own.installed(2, "2/2", false).committed(1, 2, 2).passes();
+        own.installed(2, "2/2", DROPS_LOG)
+            .committed(1, 2, 2)
+            .passes();
         let other = own.append(2, "1/2").durable(2, 2);
         other.committed(1, 2, 2).breaks(RULE);
         // A node with a bad disk may have had the entry.

@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_discarding_install_ends_the_whole_log() {
-        let stream = acked_three().installed(1, "2/2", false).boot(1);
+        let stream = acked_three().installed(1, "2/2", DROPS_LOG).boot(1);
         let nothing = snapshot(empty_from(3), "2/2", 7);
         stream.up(1, nothing.clone()).passes();
         // This happened in dqlite-raft (#373).
@@ -250,8 +250,8 @@ mod tests {
     #[test]
     fn an_install_keeps_only_what_continues_it() {
         let stream = new_store().append(1, "1/1..3");
-        stream.installed(1, "1/2", true).passes();
-        stream.installed(1, "2/2", true).breaks(RULE);
+        stream.installed(1, "1/2", KEEPS_LOG).passes();
+        stream.installed(1, "2/2", KEEPS_LOG).breaks(RULE);
     }
 
     #[test]

@@ -112,7 +112,7 @@ mod tests {
         // Entries that a snapshot covers are durable.
         new_store()
             .hard_state(1, 2, None)
-            .installed(1, "1/5", false)
+            .installed(1, "1/5", DROPS_LOG)
             .sent(1, 3, 2, accepted(5))
             .passes();
     }

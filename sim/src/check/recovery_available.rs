@@ -32,11 +32,14 @@ mod tests {
 
     #[test]
     fn only_an_injected_fault_excuses_a_failed_open() {
-        // The arguments of `open_failed` and `died` are (node, excused).
         let start = new_store().reboot(1);
-        start.open_failed(1, true).boot(1).up(1, empty()).passes();
-        start.open_failed(1, false).breaks(RULE);
-        start.up(1, empty()).died(1, true).passes();
-        start.up(1, empty()).died(1, false).breaks(RULE);
+        start
+            .open_failed(1, BY_FAULT)
+            .boot(1)
+            .up(1, empty())
+            .passes();
+        start.open_failed(1, NO_FAULT).breaks(RULE);
+        start.up(1, empty()).died(1, BY_FAULT).passes();
+        start.up(1, empty()).died(1, NO_FAULT).breaks(RULE);
     }
 }

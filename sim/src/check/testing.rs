@@ -23,6 +23,20 @@ use crate::verdict::Invariant;
 #[derive(Clone, Default)]
 pub struct Stream(Vec<Record>);
 
+/// What the install of a snapshot does to the entries after it.
+pub const KEEPS_LOG: bool = true;
+pub const DROPS_LOG: bool = false;
+/// Whether an injected fault explains an error.
+pub const BY_FAULT: bool = true;
+pub const NO_FAULT: bool = false;
+
+/// How an open tells its user that the newest entries, or the newest hard state, may be lost.
+#[derive(PartialEq)]
+pub enum Warning {
+    CutTail,
+    BadSlot,
+}
+
 fn entries(names: &str) -> Vec<EntryId> {
     names.split(' ').flat_map(range).collect()
 }
@@ -177,12 +191,12 @@ impl Stream {
         self.0.clone()
     }
 
-    pub fn push(&self, node: Option<u64>, what: TraceEvent) -> Self {
+    pub fn push(&self, node: Option<u64>, event: TraceEvent) -> Self {
         let mut longer = self.clone();
         longer.0.push(Record {
             time_us: self.0.len() as u64,
             node: node.map(NodeId),
-            event: what,
+            event,
         });
         longer
     }
@@ -242,29 +256,29 @@ impl Stream {
         self.push(Some(node), TraceEvent::Killed)
     }
     pub fn open_failed(&self, node: u64, excused: bool) -> Self {
-        let what = TraceEvent::OpenFailed {
+        let event = TraceEvent::OpenFailed {
             error: "bad".to_owned().into(),
             excused,
             corrupt: false,
         };
-        self.push(Some(node), what)
+        self.push(Some(node), event)
     }
     pub fn died(&self, node: u64, excused: bool) -> Self {
-        let what = TraceEvent::Died {
+        let event = TraceEvent::Died {
             error: "bad".to_owned().into(),
             excused,
             corrupt: false,
         };
-        self.push(Some(node), what)
+        self.push(Some(node), event)
     }
     /// The open fails with an error that names a corruption.
     pub fn open_refused(&self, node: u64) -> Self {
-        let what = TraceEvent::OpenFailed {
+        let event = TraceEvent::OpenFailed {
             error: "log-1 is corrupt at offset 512".to_owned().into(),
             excused: false,
             corrupt: true,
         };
-        self.push(Some(node), what)
+        self.push(Some(node), event)
     }
     /// A bit on its disk flips.
     pub fn rotten(&self, node: u64) -> Self {
@@ -286,10 +300,10 @@ impl Stream {
         self.push(Some(node), TraceEvent::Disk(op))
     }
     /// The report of an open.
-    pub fn recovered(&self, node: u64, ambiguous_tail: bool, bad_hard_state_slot: bool) -> Self {
+    pub fn recovered(&self, node: u64, warnings: &[Warning]) -> Self {
         let report = Report {
-            ambiguous_tail,
-            bad_hard_state_slot,
+            ambiguous_tail: warnings.contains(&Warning::CutTail),
+            bad_hard_state_slot: warnings.contains(&Warning::BadSlot),
             ..Report::default()
         };
         self.event(node, Event::Recovered(Box::new(report)))
@@ -332,12 +346,12 @@ impl Stream {
     }
     pub fn snapshot_given(&self, node: u64, last: &str, crc: u32) -> Self {
         let last = entry(last);
-        let what = TraceEvent::SnapshotGiven {
+        let event = TraceEvent::SnapshotGiven {
             last_index: last.index,
             last_term: last.term,
             crc,
         };
-        self.push(Some(node), what)
+        self.push(Some(node), event)
     }
     pub fn saved(&self, node: u64, last: &str) -> Self {
         let meta = meta(last, self.founders());
@@ -418,13 +432,13 @@ impl Stream {
             Operation::Put { .. } => RequestKind::Command,
             Operation::Get { .. } => RequestKind::Query,
         };
-        let what = TraceEvent::Invoke {
+        let event = TraceEvent::Invoke {
             client,
             sequence,
             kind,
             operation,
         };
-        self.push(None, what)
+        self.push(None, event)
     }
     pub fn wrote(&self, client: u64, sequence: u64, version: u64) -> Self {
         self.answer(client, sequence, version.to_le_bytes().to_vec())
@@ -437,12 +451,12 @@ impl Stream {
         self.reply(client, sequence, Reply::Done(body))
     }
     pub fn reply(&self, client: u64, sequence: u64, reply: Reply) -> Self {
-        let what = TraceEvent::Reply {
+        let event = TraceEvent::Reply {
             client,
             sequence,
             reply,
         };
-        self.push(None, what)
+        self.push(None, event)
     }
 
     // --- its end
@@ -459,14 +473,14 @@ impl Stream {
         self.push(None, TraceEvent::Converged { within_us })
     }
     /// The node's state at the end of the run.
-    pub fn last(&self, node: u64, leader: bool, term: u64, applied: u64, state: u64) -> Self {
-        let what = TraceEvent::Final {
-            leader,
+    pub fn last(&self, node: u64, role: Role, term: u64, applied: u64, state: u64) -> Self {
+        let event = TraceEvent::Final {
+            leader: role == Role::Leader,
             term: Term(term),
             commit: Index(applied),
             applied: Index(applied),
             state,
         };
-        self.push(Some(node), what)
+        self.push(Some(node), event)
     }
 }

@@ -63,13 +63,13 @@ fn known() -> String {
 
 /// The plan of `seed`. It always has at least one step.
 pub fn generate(scenario: &str, seed: u64) -> Result<Plan, UnknownScenario> {
-    draw_by_name(scenario, seed, false)
+    draw_by_name(scenario, seed, /* unbounded */ false)
 }
 
 /// Like [`generate`], but any number of disks may go bad, and the cluster need not converge at the
 /// end: this tests safety alone. It changes only the drawn plans for clusters of the engine.
 pub fn generate_unbounded(scenario: &str, seed: u64) -> Result<Plan, UnknownScenario> {
-    draw_by_name(scenario, seed, true)
+    draw_by_name(scenario, seed, /* unbounded */ true)
 }
 
 /// `unbounded`: as for [`generate_unbounded`].
@@ -102,7 +102,8 @@ fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, Unkn
 /// The plan of `seed` for a protocol other than the engine's. Unsynced data can be lost, but no
 /// disk corrupts data, because not every protocol has checksums.
 pub fn generate_for(protocol: &str, members: u32, seed: u64) -> Plan {
-    let mut plan = draw(&format!("{protocol}-{members}"), seed, members, &[], false);
+    let scenario = format!("{protocol}-{members}");
+    let mut plan = draw(&scenario, seed, members, &[], /* unbounded */ false);
     plan.steps.retain(|step| match &step.action {
         Action::Damage { .. } => false,
         Action::Fail { trigger, .. } => !trigger.fault.is_latent(),

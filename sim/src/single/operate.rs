@@ -301,7 +301,7 @@ impl Single {
         }
         let mut install = up.store.install(meta(last, term));
         let (data, trace_event) = snapshot(last, term, bytes);
-        install.push(0, data, true);
+        install.push(0, data, /* done */ true);
         up.install = Some(install);
         self.record(trace_event);
         Ok(())

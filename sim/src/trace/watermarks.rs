@@ -103,7 +103,7 @@ impl Watermarks {
 #[cfg(test)]
 mod tests {
     use super::Watermarks;
-    use crate::check::testing::{Stream, empty};
+    use crate::check::testing::*;
 
     #[test]
     fn the_highest_value_counts() {
@@ -111,8 +111,8 @@ mod tests {
             .up(1, empty())
             .append(1, "1/1..3")
             .append(2, "1/1")
-            .installed(2, "1/9", false)
-            .installed(1, "1/9", true)
+            .installed(2, "1/9", DROPS_LOG)
+            .installed(1, "1/9", KEEPS_LOG)
             .power_cut(1);
         let mut watermarks = Watermarks::new();
         for record in &stream.records() {

@@ -119,6 +119,8 @@ mod tests {
     use super::*;
     use crate::disk::OpOutcome;
 
+    const NOT_OPENING: bool = false;
+
     /// Counts each operation as often as its last field says.
     fn counted(ops: &[(OpKind, &str, u64)]) -> OpStats {
         let mut op_stats = OpStats::default();
@@ -133,7 +135,7 @@ mod tests {
                 outcome: OpOutcome::Ok,
                 file: None,
             };
-            (0..*count).for_each(|_| op_stats.count(false, &op));
+            (0..*count).for_each(|_| op_stats.count(NOT_OPENING, &op));
         }
         op_stats
     }
@@ -156,7 +158,7 @@ mod tests {
         let op_stats = counted(&names.map(|name| (OpKind::Sync, name, 3)));
         let chosen = (0..3).map(|draw| {
             let mut pattern = "sync:?".parse().unwrap();
-            op_stats.choose(false, &mut pattern, &mut 1, draw, 10);
+            op_stats.choose(NOT_OPENING, &mut pattern, &mut 1, draw, 10);
             pattern.name
         });
         assert_eq!(
@@ -174,7 +176,7 @@ mod tests {
         let op_stats = counted(&[ops[0], ops[1], (OpKind::Rename, "snapshot", 2)]);
         let choose = |text: &str, draw| {
             let (mut pattern, mut nth) = (text.parse().unwrap(), 7);
-            op_stats.choose(false, &mut pattern, &mut nth, draw, 10);
+            op_stats.choose(NOT_OPENING, &mut pattern, &mut nth, draw, 10);
             (pattern.to_string(), nth)
         };
         let drawn = [0, 1, 2, 3].map(|draw| choose("*:?", draw));

@@ -10,7 +10,7 @@ use afterimage_engine::store::{Batch, Options, Report, Store, Writer};
 use afterimage_engine::{Entry, Host, Index, Membership, NodeId, Result, SnapshotMeta, Step, Term};
 use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, SimFs};
 use afterimage_sim::rng::SimRng;
-use afterimage_testing::{source, vote};
+use afterimage_testing::{LAST_PIECE, source, vote};
 
 pub const DIR: &str = "/raft";
 
@@ -129,7 +129,7 @@ fn work_at_random(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result
                 drain(&mut writer)?;
                 let upto = (last + rng.below(5)).max(1);
                 let mut install = store.install(meta(term, upto));
-                install.push(0, vec![upto as u8; rng.below(2000) as usize], true);
+                install.push(0, vec![upto as u8; rng.below(2000) as usize], LAST_PIECE);
                 while install.outcome().is_none() {
                     // An install may wait for the writer to sync the log.
                     drain(&mut writer)?;

@@ -11,6 +11,7 @@ use afterimage_engine::store::{Batch, Install, Options, Store, Tasks};
 use afterimage_engine::{Error, Host, Index, Job, Step};
 use afterimage_sim::disk::{CrashTrigger, FailTrigger, Fates, Pattern, SimFs, is_injected};
 use afterimage_sim::rng::hash;
+use afterimage_testing::{LAST_PIECE, MORE_PIECES};
 
 use crate::contents::{NO_VOTE, entry, read};
 use crate::expect::{Expect, Found, Item, Snapshot, Vote};
@@ -281,8 +282,8 @@ impl Rig {
         let mut install = up.store.install(snapshot.meta());
         let data = snapshot.data();
         let half = data.len() / 2;
-        install.push(0, data[..half].to_vec(), false);
-        install.push(half as u64, data[half..].to_vec(), true);
+        install.push(0, data[..half].to_vec(), MORE_PIECES);
+        install.push(half as u64, data[half..].to_vec(), LAST_PIECE);
         up.install = Some(install);
         self.expect.install = Some(snapshot);
         Ok(())

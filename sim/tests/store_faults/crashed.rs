@@ -7,7 +7,7 @@ use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Options, Store};
 use afterimage_engine::{Index, Step};
 use afterimage_sim::disk::{CrashPoint, Fates};
-use afterimage_testing::{StoreExt, finish, meta, vote};
+use afterimage_testing::{MORE_PIECES, StoreExt, finish, meta, vote};
 
 use crate::rig::{Acked, Rig, install, save, submit, write};
 
@@ -88,7 +88,7 @@ fn abandon(store: Store) {
     let next = store.last_index().0 + 1;
     store.prepare();
     let mut install = store.install(meta(9, next + 50));
-    assert!(install.push(0, vec![5; 1500], false));
+    assert!(install.push(0, vec![5; 1500], MORE_PIECES));
     while install.has_work() {
         install.step().unwrap();
     }

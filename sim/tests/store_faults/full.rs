@@ -9,7 +9,7 @@ use afterimage_engine::Step;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Options, Store, Writer};
 use afterimage_sim::disk::{CrashPoint, Fates, FaultKind};
-use afterimage_testing::{StoreExt, meta};
+use afterimage_testing::{MORE_PIECES, StoreExt, meta};
 
 use crate::rig::{Acked, Rig, check_works, drain, entry, save, submit, terms, write};
 
@@ -202,7 +202,7 @@ fn a_snapshot_that_is_given_up_returns_what_it_took_from_the_reserve() {
         let what = format!("given up after {steps} steps");
         fill(&store, &mut writer, &what);
         let mut install = store.install(meta(1, 10_000));
-        assert!(install.push(0, vec![5; 8000], false));
+        assert!(install.push(0, vec![5; 8000], MORE_PIECES));
         let is_over = (0..steps).any(|_| install.step().unwrap() == Step::Idle);
         drop(install);
         store.clean();

@@ -15,7 +15,7 @@ use std::path::Path;
 use afterimage_engine::store::{Options, Store};
 use afterimage_engine::{Corruption, Error, Index, Step};
 use afterimage_sim::disk::{Fates, FaultKind};
-use afterimage_testing::{StoreExt, meta, source};
+use afterimage_testing::{LAST_PIECE, MORE_PIECES, StoreExt, meta, source};
 
 use rig::{Rig, drain, install, submit, terms, write};
 
@@ -114,14 +114,14 @@ fn an_install_does_not_hold_the_space_that_the_writer_waits_for() {
     let mut writer = store.writer();
     write(&store, &[(1, 1)]);
     let mut install = store.install(meta(1, 9));
-    assert!(install.push(0, vec![5; 4096], false));
+    assert!(install.push(0, vec![5; 4096], MORE_PIECES));
     while install.has_work() {
         install.step().unwrap();
     }
     rig.disk.limit_space(Some(0));
     submit(&store, &[(1, 2), (1, 3), (1, 4), (1, 5), (1, 6)]).unwrap();
     assert!(drain(&mut writer).unwrap(), "the disk is full");
-    assert!(install.push(4096, vec![5; 10], true));
+    assert!(install.push(4096, vec![5; 10], LAST_PIECE));
     let failed = (0..1000).find_map(|_| {
         let _ = drain(&mut writer).unwrap();
         install.step().err()

@@ -103,7 +103,8 @@ fn a_reserved_block_whose_data_survived_a_power_cut_is_overwritten_in_place() {
 #[test]
 fn a_reserved_block_shows_old_bytes_only_after_it_was_freed() {
     let old = "create old; write old O4096; create f; allocate f 4096; sync; unlink old; sync_dir";
-    let check = |script: &str, may_show_old_bytes: bool| {
+    // Whether a power cut after the script may leave the bytes of `old` in `f`.
+    let leaks = |script: &str| {
         let mut rig = Rig::after_on(Profile::EXT4_WRITEBACK, old);
         for line in script.split(';') {
             let fates = match line.trim() {
@@ -117,28 +118,27 @@ fn a_reserved_block_shows_old_bytes_only_after_it_was_freed() {
             rig.disk.power_cut(&fates);
             rig = Rig::on(rig.disk);
         }
-        assert_eq!(rig.can_leave("f=O4096"), may_show_old_bytes, "{script}");
+        rig.can_leave("f=O4096")
     };
-    check("write f @0 A4096", false);
+    assert!(!leaks("write f @0 A4096"));
     for free in ["set_len f 0", "punch f @0 4096"] {
-        check(&format!("{free}; write f @0 A4096"), true);
-        check(&format!("{free}; sync f; write f @0 A4096"), true);
+        assert!(leaks(&format!("{free}; write f @0 A4096")));
+        assert!(leaks(&format!("{free}; sync f; write f @0 A4096")));
         // It was written before it was freed.
-        check(&format!("write f @0 A4096; {free}"), false);
+        assert!(!leaks(&format!("write f @0 A4096; {free}")));
         let after_cut = |cut: &str| format!("{free}; cut: {cut} all; write f @0 A4096");
-        check(&after_cut("keep"), true);
-        check(&after_cut("lose"), false);
+        assert!(leaks(&after_cut("keep")));
+        assert!(!leaks(&after_cut("lose")));
         for sync in ["", "sync f"] {
             let again = format!("{free}; {sync}; allocate f 4096; {sync}; write f @0 A4096");
-            check(&again, false);
-            check(&format!("write f @0 B4096; {sync}; {again}"), false);
+            assert!(!leaks(&again));
+            assert!(!leaks(&format!("write f @0 B4096; {sync}; {again}")));
         }
     }
-    check("zero f @0 4096; sync f; write f @0 A4096", false);
-    check(
-        "write f @0 B4096; sync f; zero f @0 4096; sync f; write f @0 A4096",
-        false,
-    );
+    assert!(!leaks("zero f @0 4096; sync f; write f @0 A4096"));
+    assert!(!leaks(
+        "write f @0 B4096; sync f; zero f @0 4096; sync f; write f @0 A4096"
+    ));
 }
 
 /// The hole covers the reserved sectors, but only a part of their block. So the block is not freed.

@@ -24,30 +24,27 @@ fn lines(events: &[&str]) -> String {
         .collect()
 }
 
-#[track_caller]
-fn check_register(events: &[&str], is_linearizable: bool) {
-    let history = history(Model::Register, &lines(events));
-    assert_eq!(linearizable(&history), is_linearizable);
+/// Whether the events are a linearizable history of a register.
+fn register_ok(events: &[&str]) -> bool {
+    linearizable(&history(Model::Register, &lines(events)))
 }
 
-#[track_caller]
-fn check_kv(events: &[&str], is_linearizable: bool) {
-    let history = history(Model::Kv, &lines(events));
-    assert_eq!(linearizable(&history), is_linearizable);
+fn kv_ok(events: &[&str]) -> bool {
+    linearizable(&history(Model::Kv, &lines(events)))
 }
 
 #[test]
 fn an_empty_history_is_linearizable() {
-    check_register(&[], true);
-    check_kv(&["0 invoke put a \"1\""], true);
+    assert!(register_ok(&[]));
+    assert!(kv_ok(&["0 invoke put a \"1\""]));
 }
 
 #[test]
 fn a_register_starts_as_null_and_a_key_as_the_empty_string() {
-    check_register(&["0 invoke read", "0 ok read null"], true);
-    check_register(&["0 invoke read", "0 ok read 0"], false);
-    check_kv(&["0 invoke get a", "0 ok get a \"\""], true);
-    check_kv(&["0 invoke get a", "0 ok get a \"x\""], false);
+    assert!(register_ok(&["0 invoke read", "0 ok read null"]));
+    assert!(!register_ok(&["0 invoke read", "0 ok read 0"]));
+    assert!(kv_ok(&["0 invoke get a", "0 ok get a \"\""]));
+    assert!(!kv_ok(&["0 invoke get a", "0 ok get a \"x\""]));
 }
 
 #[test]
@@ -62,55 +59,50 @@ fn a_stale_read_is_not_linearizable() {
             value,
         ]
     };
-    check_register(&events("1 ok read 2"), true);
-    check_register(&events("1 ok read 1"), false);
+    assert!(register_ok(&events("1 ok read 2")));
+    assert!(!register_ok(&events("1 ok read 1")));
 }
 
 #[test]
 fn an_unknown_write_takes_effect_at_any_later_time_once_or_never() {
     for end in ["0 info write 1", "0 info write null"] {
         let start = ["0 invoke write 1", end, "1 invoke write 2", "1 ok write 2"];
-        let then = |more: &[&'static str], is_linearizable| {
-            check_register(&[&start[..], more].concat(), is_linearizable);
-        };
+        let ok_with = |more: &[&'static str]| register_ok(&[&start[..], more].concat());
         let two = ["1 invoke read", "1 ok read 2"];
         let one = ["1 invoke read", "1 ok read 1"];
-        then(&[one, one].concat(), true);
-        then(&[two, one].concat(), true);
-        then(&[two, two].concat(), true);
-        then(&[one, two].concat(), false);
-        then(&[two, one, two].concat(), false);
+        assert!(ok_with(&[one, one].concat()));
+        assert!(ok_with(&[two, one].concat()));
+        assert!(ok_with(&[two, two].concat()));
+        assert!(!ok_with(&[one, two].concat()));
+        assert!(!ok_with(&[two, one, two].concat()));
     }
 }
 
 #[test]
 fn a_process_may_go_on_after_an_unknown_operation() {
-    check_register(
-        &[
-            "0 invoke write 1",
-            "0 info write 1",
-            "0 invoke read",
-            "0 ok read null",
-            "0 invoke read",
-            "0 ok read 1",
-        ],
-        true,
-    );
+    assert!(register_ok(&[
+        "0 invoke write 1",
+        "0 info write 1",
+        "0 invoke read",
+        "0 ok read null",
+        "0 invoke read",
+        "0 ok read 1",
+    ]));
 }
 
 #[test]
 fn a_failed_operation_took_no_effect() {
     let read = ["0 invoke read", "0 ok read 1"];
     let start = ["0 invoke write 1", "0 fail write 1"];
-    check_register(&[start, read].concat(), false);
+    assert!(!register_ok(&[start, read].concat()));
     let start = ["0 invoke write 1", "0 ok write 1"];
     let cas = ["0 invoke cas [1,2]", "0 fail cas [1,2]"];
     // A failed `cas` claims that the value was not 1.
-    check_register(&[start, cas].concat(), false);
-    check_register(&[cas, start, read].concat(), true);
+    assert!(!register_ok(&[start, cas].concat()));
+    assert!(register_ok(&[cas, start, read].concat()));
     let cas = ["0 invoke cas [1,2]", "0 ok cas [1,2]"];
-    check_register(&[start, cas].concat(), true);
-    check_register(&[start, cas, read].concat(), false);
+    assert!(register_ok(&[start, cas].concat()));
+    assert!(!register_ok(&[start, cas, read].concat()));
 }
 
 #[test]
@@ -123,28 +115,25 @@ fn appends_are_ordered_by_what_is_read() {
         "1 ok append a \"y\"",
         "2 info append a null",
     ];
-    let then = |value: &'static str, is_linearizable| {
+    let ok_with = |value: &'static str| {
         let read = ["3 invoke get a", value];
-        check_kv(&[&start[..], &read].concat(), is_linearizable);
+        kv_ok(&[&start[..], &read].concat())
     };
-    then("3 ok get a \"xy\"", true);
-    then("3 ok get a \"yx\"", true);
-    then("3 ok get a \"yzx\"", true);
-    then("3 ok get a \"x\"", false);
-    then("3 ok get a \"xyx\"", false);
+    assert!(ok_with("3 ok get a \"xy\""));
+    assert!(ok_with("3 ok get a \"yx\""));
+    assert!(ok_with("3 ok get a \"yzx\""));
+    assert!(!ok_with("3 ok get a \"x\""));
+    assert!(!ok_with("3 ok get a \"xyx\""));
 }
 
 #[test]
 fn keys_are_independent() {
-    check_kv(
-        &[
-            "0 invoke put a \"1\"",
-            "0 ok put a \"1\"",
-            "0 invoke get b",
-            "0 ok get b \"\"",
-        ],
-        true,
-    );
+    assert!(kv_ok(&[
+        "0 invoke put a \"1\"",
+        "0 ok put a \"1\"",
+        "0 invoke get b",
+        "0 ok get b \"\"",
+    ]));
 }
 
 /// 1 is read although 2 was written after it. The other operations play no part in this.

@@ -10,7 +10,7 @@ use afterimage_engine::{Event, Index, Phase, Role};
 
 use super::super::sometimes::{LABELS, Sometimes};
 use super::super::{TraceEvent, names};
-use crate::check::testing::{Stream, empty};
+use crate::check::testing::*;
 use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome, OpRecord};
 use crate::plan::Plan;
 use crate::run::RunOptions;
@@ -175,7 +175,7 @@ fn snapshots_and_purges() {
     check(saved().event(1, purged(0)), &[]);
     check(Stream::new().event(1, purged(1)), &[]);
     check(
-        Stream::new().installed(1, "1/5", false),
+        Stream::new().installed(1, "1/5", DROPS_LOG),
         &["snapshot-installed"],
     );
 }
@@ -199,7 +199,11 @@ fn kill_then_power_cut() {
     check(killed().power_cut(1).boot(1).power_cut(1), &[]);
     check(killed().boot(1).up(1, empty()).power_cut(1), LABEL);
     check(
-        killed().boot(1).open_failed(1, true).boot(1).power_cut(1),
+        killed()
+            .boot(1)
+            .open_failed(1, BY_FAULT)
+            .boot(1)
+            .power_cut(1),
         LABEL,
     );
     check(Stream::new().boot(1).power_cut(1), &[]);

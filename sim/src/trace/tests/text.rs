@@ -4,11 +4,11 @@
 use afterimage_engine::node::Reply;
 use afterimage_engine::raft::Body;
 use afterimage_engine::store::Report;
-use afterimage_engine::{Entry, Event, Index, Membership, NodeId, Phase, SnapshotMeta, Term};
+use afterimage_engine::{Entry, Event, Index, Membership, NodeId, Phase, Role, SnapshotMeta, Term};
 
 use super::super::TraceEvent;
 use super::super::text::{Style, line};
-use crate::check::testing::{Stream, empty, log, snapshot, voted};
+use crate::check::testing::*;
 use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome, OpRecord};
 
 fn text(stream: Stream, style: &Style) -> String {
@@ -88,7 +88,7 @@ fn a_single_node() {
         )
         .up(1, voted(snapshot(log("1/1..2"), "1/1", 7), 3, Some(2)))
         .truncate(1, 2)
-        .installed(1, "2/9", false);
+        .installed(1, "2/9", DROPS_LOG);
     insta::assert_snapshot!(text(stream, &Style::SINGLE), @r"
       append          1/1..2 2/3
       .1   write      log-1.2 @512+744
@@ -172,7 +172,7 @@ fn a_cluster() {
         )
         .healed()
         .converged(true)
-        .last(1, true, 3, 9, 0x5eed);
+        .last(1, Role::Leader, 3, 9, 0x5eed);
     insta::assert_snapshot!(text(stream, &Style::CLUSTER), @r"
     0.000 n1       role       leader term=2
     0.001 n1       send       n2 append term=2 prev=1/4 commit=3 1/5 2/6..8
