@@ -88,17 +88,18 @@ impl Cluster {
     }
 
     pub fn propose(&mut self, id: u64, data: &[u8]) -> Result<(), String> {
-        let mut taken = (false, false);
+        let (mut we_accept, mut they_accept) = (false, false);
         self.apply_and_compare(id, "proposal", |member| {
-            let (theirs, _) = member.theirs.propose(data);
-            let (ours, sent) = member.ours.propose(data);
-            taken = (ours, theirs);
+            (they_accept, _) = member.theirs.propose(data);
+            let (is_accepted, sent) = member.ours.propose(data);
+            we_accept = is_accepted;
             sent
         })?;
-        match taken.0 == taken.1 {
-            true => Ok(()),
-            false => Err(format!("n{id}: a proposal is taken: {taken:?}")),
+        if we_accept != they_accept {
+            let who = if we_accept { "the engine" } else { "raft-rs" };
+            return Err(format!("n{id}: only {who} accepts a proposal"));
         }
+        Ok(())
     }
 
     pub fn restart(&mut self, id: u64) -> Result<(), String> {
@@ -141,27 +142,27 @@ impl Cluster {
     pub fn step(&mut self, message: Message) -> Result<(), String> {
         let (from, to) = (message.from.0, message.to.0);
         let before = self.standing(to);
-        let mut answers = (None, None); // ours, theirs
+        let (mut our_answer, mut their_answer) = (None, None);
         self.apply_and_compare(to, &format!("{message:?}"), |member| {
             let commit = before.commit;
             let shadow = translate(&message, (commit, member.ours.term_at(commit)));
             let theirs = member.theirs.step(shadow);
             let ours = member.ours.step(message.clone());
             let to_asker = ours.iter().filter(|answer| answer.to.0 == from);
-            answers.0 = to_asker.filter_map(translate::answer).next_back();
+            our_answer = to_asker.filter_map(translate::answer).next_back();
             let to_asker = theirs.iter().filter(|answer| answer.to == from);
-            answers.1 = to_asker.filter_map(theirs::answer).next_back();
+            their_answer = to_asker.filter_map(theirs::answer).next_back();
             ours
         })?;
         let after = self.standing(to);
-        self.count_answer(answers.0);
-        match answers_agree(&message, &before, &after, answers) {
-            true => Ok(()),
-            false => Err(format!(
-                "n{to}: {message:?} is answered {:?} by the engine, {:?} by raft-rs; before: {before:?}",
-                answers.0, answers.1
-            )),
+        self.count_answer(our_answer);
+        if answers_agree(&message, &before, &after, (our_answer, their_answer)) {
+            return Ok(());
         }
+        Err(format!(
+            "n{to}: {message:?} is answered {our_answer:?} by the engine, {their_answer:?} by \
+             raft-rs; before: {before:?}"
+        ))
     }
 
     /// Runs `input` on a member, sends the messages that it returns, and compares the two states.

@@ -75,10 +75,7 @@ fn workload() -> Vec<Capture> {
     let store = open(&disk);
     let mut writer = store.writer();
     for index in 1..=ENTRIES {
-        let batch = Batch {
-            hard_state: None,
-            entries: vec![entry(index)],
-        };
+        let batch = Batch::from(vec![entry(index)]);
         store.submit(batch).expect("it is open");
         while writer.step().expect("no fault is injected") == Step::Ran {}
     }

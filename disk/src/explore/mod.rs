@@ -22,5 +22,5 @@ mod subset;
 pub use level::Level;
 pub use own::{Acks, Explore, Explored, Failure, Outcome};
 pub use point::{End, Op, Place, Point, RecoveryRun, Trail};
-pub use search::{Bounds, Counts, Found, Searched, SystemUnderTest, search};
+pub use search::{Bounds, Counts, FailedRecovery, SearchResult, SystemUnderTest, search};
 pub(crate) use subset::choices_of;

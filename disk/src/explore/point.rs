@@ -131,9 +131,9 @@ impl Trail {
 }
 
 /// The result of a run that began after a crash.
-pub struct RecoveryRun<P, F> {
+pub struct RecoveryRun<P, V> {
     /// The crash points of the run, in order.
     pub points: Vec<Point<P>>,
     /// The failure that the check found, if any. This is not an injected fault.
-    pub fault: Option<F>,
+    pub violation: Option<V>,
 }

@@ -21,8 +21,8 @@ const BATCH: usize = 128;
 pub trait SystemUnderTest: Sync {
     /// What the system has promised to be durable, up to a crash point.
     type Promised: Send + Sync;
-    /// A violation that the check finds after a crash; not an injected fault.
-    type Fault: Send + Sync;
+    /// What the check finds wrong after a crash.
+    type Violation: Send + Sync;
 
     /// Starts on a disk that a crash left, checks what it finds there, and goes on to use it.
     /// Returns its crash points only if `with_points` is true.
@@ -32,7 +32,7 @@ pub trait SystemUnderTest: Sync {
         promised: &Self::Promised,
         end: &End,
         with_points: bool,
-    ) -> RecoveryRun<Self::Promised, Self::Fault>;
+    ) -> RecoveryRun<Self::Promised, Self::Violation>;
 }
 
 /// How far the search goes.
@@ -77,14 +77,14 @@ pub struct Counts {
 
 /// A crash, or a series of crashes, after which a rule is broken.
 #[derive(Debug)]
-pub struct Found<F> {
+pub struct FailedRecovery<V> {
     pub trail: Arc<Trail>,
-    pub fault: F,
+    pub violation: V,
 }
 
-pub struct Searched<F> {
+pub struct SearchResult<V> {
     pub counts: Counts,
-    pub found: Vec<Found<F>>,
+    pub found: Vec<FailedRecovery<V>>,
     /// The search was not stopped, and did not end after too many violations.
     pub complete: bool,
 }
@@ -104,13 +104,13 @@ struct Task<P> {
 }
 
 /// The result of a task, or of the search from one crash point.
-struct TaskResult<P, F> {
+struct TaskResult<P, V> {
     counts: Counts,
     new_tasks: Vec<Task<P>>,
-    found: Option<Found<F>>,
+    found: Option<FailedRecovery<V>>,
 }
 
-impl<P, F> Default for TaskResult<P, F> {
+impl<P, V> Default for TaskResult<P, V> {
     fn default() -> Self {
         TaskResult {
             counts: Counts::default(),
@@ -127,7 +127,7 @@ pub fn search<S: SystemUnderTest>(
     points: Vec<Point<S::Promised>>,
     bounds: Bounds,
     watch: &mut dyn FnMut(&Counts) -> bool,
-) -> Searched<S::Fault> {
+) -> SearchResult<S::Violation> {
     let mut search = Search {
         subject,
         bounds,
@@ -140,7 +140,7 @@ pub fn search<S: SystemUnderTest>(
     let points = points.into_iter().enumerate();
     let points = points.filter(|(number, _)| bounds.shard.has(*number));
     let complete = search.run(points.map(|(_, point)| point).collect(), watch);
-    Searched {
+    SearchResult {
         counts: search.counts,
         found: search.found,
         complete,
@@ -155,7 +155,7 @@ struct Search<'a, S: SystemUnderTest> {
     known: BTreeMap<u64, u32>,
     images: BTreeSet<u64>,
     counts: Counts,
-    found: Vec<Found<S::Fault>>,
+    found: Vec<FailedRecovery<S::Violation>>,
     stack: Vec<Task<S::Promised>>,
 }
 
@@ -197,7 +197,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
         watch(&self.counts) && self.found.len() < self.bounds.violations
     }
 
-    fn merge(&mut self, results: Vec<TaskResult<S::Promised, S::Fault>>) {
+    fn merge(&mut self, results: Vec<TaskResult<S::Promised, S::Violation>>) {
         let first = self.stack.len();
         for result in results {
             self.counts.crash_points += result.counts.crash_points;
@@ -226,7 +226,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
     }
 
     /// Crashes the system as the task says, and starts it again.
-    fn recover(&self, task: Task<S::Promised>) -> TaskResult<S::Promised, S::Fault> {
+    fn recover(&self, task: Task<S::Promised>) -> TaskResult<S::Promised, S::Violation> {
         let mut result = TaskResult::default();
         result.counts.recoveries = 1;
         let disk = task.point.disk.fork();
@@ -244,9 +244,9 @@ impl<S: SystemUnderTest> Search<'_, S> {
                 before: task.trail.clone(),
             })
         };
-        if let Some(fault) = run.fault {
+        if let Some(violation) = run.violation {
             let trail = trail();
-            result.found = Some(Found { trail, fault });
+            result.found = Some(FailedRecovery { trail, violation });
         } else if task.depth > 0 {
             let trail = trail();
             for point in run.points {
@@ -263,7 +263,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
         point: &Arc<Point<S::Promised>>,
         trail: Option<Arc<Trail>>,
         depth: u32,
-        result: &mut TaskResult<S::Promised, S::Fault>,
+        result: &mut TaskResult<S::Promised, S::Violation>,
     ) {
         let mut predictor = point.disk.predictor();
         result.counts.crash_points += 1;

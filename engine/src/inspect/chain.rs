@@ -130,7 +130,7 @@ impl Inspector {
                 let index = examined.parts[at].end;
                 let (what, effect) = if is_proven {
                     let covered = bases[at + 1] <= snapshot_end.next();
-                    (ProblemKind::Record { index, covered }, Effect::Lurks)
+                    (ProblemKind::Record { index, covered }, Effect::FailsOnRead)
                 } else {
                     let torn = examined.parts.drain(at + 1..).map(|part| part.segment);
                     examined.torn.splice(..0, torn);
@@ -149,7 +149,8 @@ impl Inspector {
             // The log begins again after the snapshot, so these records will never be read.
             let path = |part: &Part| self.dir.join(&examined.segments[part.segment].name);
             let paths: Vec<_> = examined.parts.iter().map(path).collect();
-            let is_never_read = |p: &Problem| p.effect == Effect::Lurks && paths.contains(&p.path);
+            let is_never_read =
+                |p: &Problem| p.effect == Effect::FailsOnRead && paths.contains(&p.path);
             examined.problems.retain(|problem| !is_never_read(problem));
         }
         self.check_torn(examined)
@@ -183,7 +184,7 @@ impl Inspector {
             Ok(read) => read,
             Err(e) if is_read_error(&e) => {
                 let effect = if is_proven {
-                    Effect::Lurks
+                    Effect::FailsOnRead
                 } else {
                     Effect::Refuses
                 };

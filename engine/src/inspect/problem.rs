@@ -22,7 +22,7 @@ pub enum Effect {
     /// The store does not open.
     Refuses,
     /// The store opens, and fails once it reads this.
-    Lurks,
+    FailsOnRead,
     /// The store opens, and repairs this by itself.
     Heals,
 }
@@ -31,7 +31,7 @@ impl Effect {
     pub fn as_str(self) -> &'static str {
         match self {
             Effect::Refuses => "refuses to open",
-            Effect::Lurks => "opens, fails where this is read",
+            Effect::FailsOnRead => "opens, fails where this is read",
             Effect::Heals => "opens, and mends it",
         }
     }

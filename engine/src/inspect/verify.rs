@@ -2,7 +2,7 @@
 //! `chain.rs` checks the log's records; all else is here. Offsets are those of `docs/format.md`.
 //!
 //! A segment (log file) is *live* if it is part of the log, and *dead* if a snapshot discarded it.
-//! A problem `Refuses` if the store does not open, and `Lurks` if only a later read fails.
+//! A problem `Refuses` if the store does not open, and `FailsOnRead` if only a later read fails.
 
 use super::look::{Chunk, Found, SegmentFile, SegmentState, SnapshotFile};
 use super::problem::{Effect, Problem, ProblemKind};
@@ -225,7 +225,7 @@ impl Inspector {
             match chunk {
                 Err(e) => {
                     let what = ProblemKind::Unreadable(e);
-                    return Some(self.problem(snapshot::NAME, 0, what, Effect::Lurks));
+                    return Some(self.problem(snapshot::NAME, 0, what, Effect::FailsOnRead));
                 }
                 Ok(Chunk { crc: Some(crc), .. }) => sum.update(&crc.to_le_bytes()),
                 Ok(chunk) => {
@@ -239,7 +239,7 @@ impl Inspector {
             None if sum.finalize() != file.header.data_crc => (56, ProblemKind::Sum), // at the CRC
             None => return None,
         };
-        Some(self.problem(snapshot::NAME, offset, what, Effect::Lurks))
+        Some(self.problem(snapshot::NAME, offset, what, Effect::FailsOnRead))
     }
 
     fn garbage(&self, segments: &[SegmentFile]) -> Vec<(String, &'static str)> {

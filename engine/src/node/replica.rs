@@ -16,7 +16,8 @@ use super::session::{Command, Decoder, Frozen, Limits, Seen, Sessions};
 pub(super) struct Replica<S> {
     machine: S,
     sessions: Sessions,
-    applied: (Index, Term),
+    applied_index: Index,
+    applied_term: Term,
 }
 
 /// The result of an entry, for the client that waits for it.
@@ -35,7 +36,8 @@ impl<S: StateMachine> Replica<S> {
         Replica {
             machine,
             sessions: Sessions::new(Limits::DEFAULT),
-            applied: (Index(0), Term(0)),
+            applied_index: Index(0),
+            applied_term: Term(0),
         }
     }
 
@@ -44,11 +46,11 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub fn applied_index(&self) -> Index {
-        self.applied.0
+        self.applied_index
     }
 
     pub fn applied_term(&self) -> Term {
-        self.applied.1
+        self.applied_term
     }
 
     /// The event which reports that this state came from a snapshot.
@@ -61,13 +63,14 @@ impl<S: StateMachine> Replica<S> {
 
     /// Applies the next committed entry.
     pub fn apply(&mut self, entry: &Entry) -> Result<Answer> {
-        assert_eq!(entry.index, self.applied.0.next(), "entries apply in order");
-        assert!(entry.term >= self.applied.1, "terms never decrease");
+        assert_eq!(entry.index, self.applied_index.next(), "no gaps");
+        assert!(entry.term >= self.applied_term, "terms never decrease");
         let answer = match entry.kind {
             EntryKind::Blank | EntryKind::Membership => Answer::None,
             EntryKind::Command => self.command(entry)?,
         };
-        self.applied = (entry.index, entry.term);
+        self.applied_index = entry.index;
+        self.applied_term = entry.term;
         Ok(answer)
     }
 
@@ -177,7 +180,8 @@ impl Restore {
             .restored()
             .map_err(|why| refused(self.offset, why))?;
         let meta = reader.meta();
-        replica.applied = (meta.last_index, meta.last_term);
+        replica.applied_index = meta.last_index;
+        replica.applied_term = meta.last_term;
         Ok(true)
     }
 }

@@ -121,7 +121,7 @@ pub(crate) async fn begin(shared: &Shared) -> Result<()> {
 pub(crate) async fn hold_before(shared: &Shared, base: Index) -> Result<()> {
     {
         let state = shared.state();
-        let follows_snapshot = base.prev() <= state.snapshot_end().0;
+        let follows_snapshot = base.prev() <= state.snapshot_index();
         if state.active.is_none() && follows_snapshot {
             sometimes!(BegunAfterSnapshot, !state.reserve.is_whole());
             return Ok(());

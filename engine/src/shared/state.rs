@@ -179,6 +179,12 @@ impl State {
             .min(self.cache.first_index().unwrap_or(self.last_index.next()))
     }
 
+    /// The last index that the snapshot covers, or 0.
+    pub fn snapshot_index(&self) -> Index {
+        let (index, _) = self.snapshot_end();
+        index
+    }
+
     /// The index and term at which the snapshot ends; (0, 0) without a snapshot.
     pub fn snapshot_end(&self) -> (Index, Term) {
         self.snapshot.as_ref().map_or_else(Default::default, |s| {

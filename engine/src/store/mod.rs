@@ -193,7 +193,7 @@ impl Store {
             return Err(Error::Misuse("there is no entry 0"));
         }
         // Checked before the term is looked up, because below the snapshot there may be no term.
-        if from <= self.shared.state().snapshot_end().0 {
+        if from <= self.shared.state().snapshot_index() {
             return Err(Error::Misuse("the snapshot covers what would be truncated"));
         }
         let last_term = match self.term(from.prev()) {
@@ -203,7 +203,7 @@ impl Store {
         };
         let mut state = self.shared.state();
         state.check_open()?;
-        if from <= state.snapshot_end().0 {
+        if from <= state.snapshot_index() {
             return Err(Error::Misuse("the snapshot covers what would be truncated"));
         }
         let truncates = from <= state.last_index;
@@ -235,7 +235,7 @@ impl Store {
         if first.index > state.last_index.next() {
             return Err(Error::Misuse("the entries leave a gap behind the log"));
         }
-        if first.index <= state.snapshot_end().0 {
+        if first.index <= state.snapshot_index() {
             return Err(Error::Misuse("the snapshot covers what would be replaced"));
         }
         for pair in entries.windows(2) {

@@ -40,7 +40,7 @@ impl Status {
             first_index: state.first_index(),
             last_index: state.last_index,
             durable_index: state.durable_index,
-            snapshot_index: state.snapshot_end().0,
+            snapshot_index: state.snapshot_index(),
             segments: state.live.len(),
             garbage: state.garbage.names.len(),
             queued: state.queue.len(),

@@ -103,7 +103,7 @@ impl Cleaner {
 /// How many of the oldest segments are no longer needed: the snapshot covers them, and they hold
 /// neither the trail nor entries that a reader has yet to read.
 fn purgeable(shared: &Shared, state: &State) -> usize {
-    let mut end = state.snapshot_end().0;
+    let mut end = state.snapshot_index();
     let options = &shared.options;
     if options.reserve_bytes > 0 && options.trailing_entries == 0 && end > Index(0) {
         // Include the segment that ends where the snapshot does: it may take up the whole disk.
@@ -145,7 +145,7 @@ fn segments_below(state: &State, end: Index) -> usize {
 /// Moves the segments that are no longer needed from the log to the garbage.
 fn purge(shared: &Shared, state: &mut State) {
     let purged = purgeable(shared, state);
-    let (end, _) = state.snapshot_end();
+    let end = state.snapshot_index();
     let below_trail = || segments_below(state, trail_start(shared, end));
     sometimes!(PurgeHeldByTrail, below_trail() < segments_below(state, end));
     sometimes!(PurgeHeldByReader, purged < below_trail());

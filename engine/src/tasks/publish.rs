@@ -17,7 +17,7 @@ use crate::snapshot::{self, SnapshotReader};
 
 /// Whether a snapshot up to `last_index` is newer than the current one.
 pub(super) fn is_newer(shared: &Shared, last_index: Index) -> bool {
-    let current = shared.state().snapshot_end().0;
+    let current = shared.state().snapshot_index();
     if rule!(SnapshotsAreOrderedByIndex) {
         last_index > current
     } else {

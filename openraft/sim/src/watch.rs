@@ -29,9 +29,11 @@ struct State {
 #[derive(Debug)]
 pub struct Sender<T>(Arc<Watched<T>>);
 
-/// A receiver, with the version that it has seen.
 #[derive(Debug)]
-pub struct Receiver<T>(Arc<Watched<T>>, u64);
+pub struct Receiver<T> {
+    watched: Arc<Watched<T>>,
+    seen_version: u64,
+}
 
 impl<T> Watched<T> {
     fn state(&self) -> MutexGuard<'_, State> {
@@ -65,16 +67,25 @@ impl<T> Drop for Sender<T> {
     }
 }
 
+impl<T> Receiver<T> {
+    fn new(watched: &Arc<Watched<T>>, seen_version: u64) -> Self {
+        watched.state().receivers += 1;
+        Receiver {
+            watched: watched.clone(),
+            seen_version,
+        }
+    }
+}
+
 impl<T> Clone for Receiver<T> {
     fn clone(&self) -> Self {
-        self.0.state().receivers += 1;
-        Receiver(self.0.clone(), self.1)
+        Receiver::new(&self.watched, self.seen_version)
     }
 }
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
-        self.0.state().receivers -= 1;
+        self.watched.state().receivers -= 1;
     }
 }
 
@@ -88,11 +99,10 @@ impl watch::Watch for Watch {
             value: RwLock::new(value),
             state: Mutex::new(State {
                 senders: 1,
-                receivers: 1,
                 ..State::default()
             }),
         });
-        (Sender(watched.clone()), Receiver(watched, 0))
+        (Sender(watched.clone()), Receiver::new(&watched, 0))
     }
 }
 
@@ -124,18 +134,17 @@ impl<T: OptionalSend + OptionalSync> watch::WatchSender<Watch, T> for Sender<T> 
     }
 
     fn subscribe(&self) -> Receiver<T> {
-        let mut state = self.0.state();
-        state.receivers += 1;
-        Receiver(self.0.clone(), state.version)
+        let version = self.0.state().version;
+        Receiver::new(&self.0, version)
     }
 }
 
 impl<T: OptionalSend + OptionalSync> watch::WatchReceiver<Watch, T> for Receiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
         poll_fn(|context| {
-            let mut state = self.0.state();
-            if state.version != self.1 {
-                self.1 = state.version;
+            let mut state = self.watched.state();
+            if state.version != self.seen_version {
+                self.seen_version = state.version;
                 return Poll::Ready(Ok(()));
             }
             if state.senders == 0 {
@@ -151,11 +160,11 @@ impl<T: OptionalSend + OptionalSync> watch::WatchReceiver<Watch, T> for Receiver
     }
 
     fn borrow_watched(&self) -> RwLockReadGuard<'_, T> {
-        self.0.value()
+        self.watched.value()
     }
 
     fn borrow_and_update(&mut self) -> RwLockReadGuard<'_, T> {
-        self.1 = self.0.state().version;
-        self.0.value()
+        self.seen_version = self.watched.state().version;
+        self.watched.value()
     }
 }

@@ -38,10 +38,7 @@ fn carry_out(threads: &Threads, step: Step, after: &Model) -> Result<()> {
         Step::Together(count) => std::thread::scope(|scope| {
             let mut callers = Vec::new();
             for entry in after.tail(count) {
-                let ticket = threads.append(Batch {
-                    hard_state: None,
-                    entries: vec![entry],
-                })?;
+                let ticket = threads.append(Batch::from(vec![entry]))?;
                 callers.push(scope.spawn(move || threads.wait(ticket)));
             }
             for caller in callers {

@@ -166,7 +166,7 @@ impl ProblemItem {
             what: problem.what.to_string(),
             effect: match problem.effect {
                 Effect::Refuses => "refuses",
-                Effect::Lurks => "lurks",
+                Effect::FailsOnRead => "lurks",
                 Effect::Heals => "heals",
             },
             remedy: problem.what.remedy(),

@@ -42,13 +42,14 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
         ));
     }
     // The lowest index that no snapshot install has discarded.
-    let floor = if store.discarded_by(contents) {
+    let discarded_below = if store.discarded_by(contents) {
         contents.snapshot.map_or(Index(0), |(last, ..)| last.next())
     } else {
-        store.floor()
+        store.discarded_below()
     };
-    if let Some(entry) = contents.entries.iter().find(|e| e.index < floor) {
-        let what = format!("came back, although an install discarded the log before {floor}");
+    if let Some(entry) = contents.entries.iter().find(|e| e.index < discarded_below) {
+        let what =
+            format!("came back, although an install discarded the log before {discarded_below}");
         return wrong_entry(entry, &what);
     }
     // An install that discarded the log leaves no entries after the snapshot's end.

@@ -31,7 +31,7 @@ pub struct StoreModel {
     /// Empty in a cluster, where the nodes' snapshots are compared with each other instead.
     snapshots_given: BTreeSet<(Index, Term, u32)>,
     /// Entries below this index were discarded by an install, and must not reappear.
-    floor: Index,
+    discarded_below: Index,
     /// The index of the last `TruncateRequested`, until the next append. An install emits that
     /// event before it discards the log. So after a crash, the log may restart at this index.
     discarding: Option<Index>,
@@ -91,8 +91,8 @@ impl StoreModel {
         self.snapshot.map_or(Index(0), |s| s.last_index)
     }
 
-    pub fn floor(&self) -> Index {
-        self.floor
+    pub fn discarded_below(&self) -> Index {
+        self.discarded_below
     }
 
     pub fn entry(&self, index: Index) -> Option<EntryId> {
@@ -159,9 +159,9 @@ impl StoreModel {
             }
             Event::Durable { index } => self.acknowledge(*index),
             Event::Truncated { from } => self.truncated(*from),
-            Event::HardStateSubmitted { hard_state } => self.give(*hard_state),
+            Event::HardStateSubmitted { hard_state } => self.give_hard_state(*hard_state),
             Event::HardStateDurable { hard_state } => {
-                self.give(*hard_state);
+                self.give_hard_state(*hard_state);
                 self.hard_state = *hard_state;
             }
             Event::SnapshotSaved { meta } => self.take_snapshot(meta),
@@ -173,7 +173,7 @@ impl StoreModel {
                     self.log = Span::starting_at(meta.last_index.next());
                     self.replaced.clear();
                     self.durable = meta.last_index;
-                    self.floor = meta.last_index.next();
+                    self.discarded_below = meta.last_index.next();
                 }
             }
             _ => {}
@@ -185,7 +185,7 @@ impl StoreModel {
         let first = contents.first_index.max(Index(1));
         if self.discarded_by(contents) {
             self.log = Span::starting_at(first);
-            self.floor = first;
+            self.discarded_below = first;
         } else {
             // Entries below `first` may come back with segments whose removal was not durable, so
             // the model keeps them to compare with.
@@ -212,7 +212,7 @@ impl StoreModel {
             });
     }
 
-    fn give(&mut self, hard_state: HardState) {
+    fn give_hard_state(&mut self, hard_state: HardState) {
         self.hard_states.get_or_insert_default().insert(hard_state);
     }
 

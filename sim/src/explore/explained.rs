@@ -34,12 +34,12 @@ pub fn explained(
     jobs: usize,
 ) -> io::Result<(Recording, Explained)> {
     let options = RunOptions::with_mutant(mutant);
-    let (moments, recording) = single::recorded_moments(workload, &options);
+    let (checkpoints, recording) = single::recorded_checkpoints(workload, &options);
     let store = StoreUnderTest {
         options: single::store_options(workload),
         mutant,
     };
-    let (recording, checker) = Promises::insert(&store, recording, moments);
+    let (recording, checker) = Promises::insert(&store, recording, checkpoints);
     let options = Options {
         profile: workload.disk.profile,
         level,
@@ -56,8 +56,8 @@ struct Promises<'a> {
     store: &'a StoreUnderTest,
     /// Each item includes the promises before it.
     promised: Vec<Promised>,
-    /// `after[n]` is the index in `promised` that applies after the first `n` events.
-    after: Vec<usize>,
+    /// `promised_after[n]` is the index in `promised` that applies after the first `n` events.
+    promised_after: Vec<usize>,
 }
 
 impl<'a> Promises<'a> {
@@ -66,34 +66,34 @@ impl<'a> Promises<'a> {
     fn insert(
         store: &'a StoreUnderTest,
         recording: Recording,
-        moments: Vec<single::Checkpoint>,
+        checkpoints: Vec<single::Checkpoint>,
     ) -> (Recording, Self) {
         let mut operations = recording.events.into_iter();
         let mut taken = 0;
         let mut events: Vec<Event> = Vec::new();
-        let (mut promised, mut after) = (Vec::<Promised>::new(), Vec::new());
-        for moment in moments {
-            // `mark` is the number of operations so far. The last moment has no capture: it comes
+        let (mut promised, mut promised_after) = (Vec::<Promised>::new(), Vec::new());
+        for checkpoint in checkpoints {
+            // `mark` is the number of operations so far. The last checkpoint has no capture: it comes
             // after all of them.
-            let ops_done = moment
+            let ops_done = checkpoint
                 .capture
                 .map_or(usize::MAX, |capture| capture.mark as usize);
             events.extend(operations.by_ref().take(ops_done.saturating_sub(taken)));
             taken = taken.max(ops_done);
-            events.extend(moment.promises.into_iter().map(|line| Event {
+            events.extend(checkpoint.promises.into_iter().map(|line| Event {
                 op: Op::Print { line },
                 stack: None,
                 process: None,
                 continues: false,
             }));
-            // The promises of this moment count only after the last of their lines.
-            after.resize(events.len(), promised.len().saturating_sub(1));
-            let now = Promised::new(moment.checkers, Arc::default());
+            // The promises of this checkpoint count only after the last of their lines.
+            promised_after.resize(events.len(), promised.len().saturating_sub(1));
+            let now = Promised::new(checkpoint.checkers, Arc::default());
             let last_fingerprint = promised.last().map(|last| last.fingerprint);
             if last_fingerprint != Some(now.fingerprint) {
                 promised.push(now);
             }
-            after.push(promised.len() - 1);
+            promised_after.push(promised.len() - 1);
         }
         let recording = Recording {
             events,
@@ -102,7 +102,7 @@ impl<'a> Promises<'a> {
         let promises = Promises {
             store,
             promised,
-            after,
+            promised_after,
         };
         (recording, promises)
     }
@@ -111,9 +111,9 @@ impl<'a> Promises<'a> {
 impl CrashChecker for Promises<'_> {
     fn check(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
         let promised = &self.promised[promised];
-        let (end, points_wanted) = (End::Cut(Keep::default()), false);
-        let run = recovery_run::recover(self.store, disk, promised, &end, points_wanted);
-        match run.fault {
+        let (end, with_points) = (End::Cut(Keep::default()), false);
+        let run = recovery_run::recover(self.store, disk, promised, &end, with_points);
+        match run.violation {
             None => Ok(()),
             Some(Broken { violation, .. }) => {
                 let name = violation.invariant.name();
@@ -123,7 +123,7 @@ impl CrashChecker for Promises<'_> {
     }
 
     fn promise(&self, events: usize, _: usize) -> usize {
-        let last = self.after.len() - 1;
-        self.after[events.min(last)]
+        let last = self.promised_after.len() - 1;
+        self.promised_after[events.min(last)]
     }
 }

@@ -19,7 +19,7 @@ use crate::run_options::RunOptions;
 use crate::single;
 use crate::verdict::{Verdict, Violation};
 pub use afterimage_disk::explore::{Bounds, Counts, End, Level, Op, Place};
-use afterimage_disk::explore::{Found, Point, RecoveryRun, SystemUnderTest, search};
+use afterimage_disk::explore::{FailedRecovery, Point, RecoveryRun, SystemUnderTest, search};
 pub use explained::explained;
 use recovery_run::{Broken, Promised};
 pub use scenarios::{SCENARIOS, Scenario, find};
@@ -77,16 +77,16 @@ struct StoreUnderTest {
 
 impl SystemUnderTest for StoreUnderTest {
     type Promised = Promised;
-    type Fault = Broken;
+    type Violation = Broken;
 
     fn recover(
         &self,
         disk: &SimFs,
         promised: &Promised,
         end: &End,
-        points_wanted: bool,
+        with_points: bool,
     ) -> RecoveryRun<Promised, Broken> {
-        recovery_run::recover(self, disk, promised, end, points_wanted)
+        recovery_run::recover(self, disk, promised, end, with_points)
     }
 }
 
@@ -104,7 +104,7 @@ pub fn explore(
 ) -> Explored {
     assert_eq!(workload.scenario, crate::plan::STORE, "not for one store");
     let options = RunOptions::with_mutant(mutant);
-    let (moments, report) = single::moments(workload, &options);
+    let (checkpoints, report) = single::checkpoints(workload, &options);
     if let Some(violation) = &report.violation {
         // The workload broke the rule by itself, without an added crash.
         let found = counterexample(workload, &options, violation, Vec::new(), &[]);
@@ -118,13 +118,13 @@ pub fn explore(
         options: single::store_options(workload),
         mutant,
     };
-    let searched = search(&store, crash_points(moments), bounds, watch);
-    let replay = |found: Found<Broken>| {
+    let searched = search(&store, crash_points(checkpoints), bounds, watch);
+    let replay = |found: FailedRecovery<Broken>| {
         let crashes = found.trail.crashes();
         let Broken {
             violation,
             appended,
-        } = found.fault;
+        } = found.violation;
         counterexample(workload, &options, &violation, crashes, &appended)
     };
     Explored {
@@ -135,23 +135,23 @@ pub fn explore(
 }
 
 /// A `Checkpoint` is the disk before a file operation, with the store's promises up to then.
-fn crash_points(moments: Vec<single::Checkpoint>) -> Vec<Point<Promised>> {
+fn crash_points(checkpoints: Vec<single::Checkpoint>) -> Vec<Point<Promised>> {
     let mut last_step = 0;
     // Counts the operations within a step.
     let mut nth = 0;
     let mut points: Vec<Point<Promised>> = Vec::new();
-    for moment in moments {
-        if moment.step != last_step {
+    for checkpoint in checkpoints {
+        if checkpoint.step != last_step {
             nth = 0;
-            last_step = moment.step;
+            last_step = checkpoint.step;
         }
         nth += 1;
-        let place = match &moment.capture {
-            Some(capture) => Place::of(moment.step, nth, capture),
-            None => Place::end(moment.step + 1),
+        let place = match &checkpoint.capture {
+            Some(capture) => Place::of(checkpoint.step, nth, capture),
+            None => Place::end(checkpoint.step + 1),
         };
-        let promised = Promised::new(moment.checkers, Arc::default());
-        points.push(promised.into_point(place, moment.disk));
+        let promised = Promised::new(checkpoint.checkers, Arc::default());
+        points.push(promised.into_point(place, checkpoint.disk));
     }
     points
 }

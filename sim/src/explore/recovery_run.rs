@@ -73,14 +73,14 @@ pub(super) struct Broken {
     pub appended: Vec<Option<StoreEntry>>,
 }
 
-/// Runs the store once after a crash. `end` is how the run before it ended. `points_wanted`:
+/// Runs the store once after a crash. `end` is how the run before it ended. `with_points`:
 /// the search will go on from the crash points of this run.
 pub(super) fn recover(
     subject: &StoreUnderTest,
     disk: &SimFs,
     promised: &Promised,
     end: &End,
-    points_wanted: bool,
+    with_points: bool,
 ) -> RecoveryRun<Promised, Broken> {
     let _mutant_guard = subject.mutant.and_then(|mutant| mutant.broken());
     // Successive runs must draw different file names.
@@ -95,7 +95,7 @@ pub(super) fn recover(
         part: OPEN,
         nth: 0,
         appended: Arc::new(appended),
-        points_wanted,
+        with_points,
     };
     let checked = panics::caught(|| run.carry_out(subject, end));
     let panicked = |detail: String| Err(Violation::new(Invariant::NoPanic, detail));
@@ -103,7 +103,7 @@ pub(super) fn recover(
     let appended = run.appended.to_vec();
     RecoveryRun {
         points: run.points,
-        fault: violation.map(|violation| Broken {
+        violation: violation.map(|violation| Broken {
             violation,
             appended,
         }),
@@ -120,7 +120,7 @@ struct Run<'a> {
     nth: u64,
     /// The last one is that of this run.
     appended: Appended,
-    points_wanted: bool,
+    with_points: bool,
 }
 
 type Checked<T = ()> = Result<T, Violation>;
@@ -132,7 +132,7 @@ impl Run<'_> {
             End::Kill => TraceEvent::Killed,
         })?;
         self.record(TraceEvent::Boot { incarnation: 1 })?;
-        self.disk.capture(self.points_wanted);
+        self.disk.capture(self.with_points);
         let fs = wrap(self.disk.boot(), subject.mutant);
         let (store, contents) = self.open(fs, subject.options.clone(), end)?;
         self.append(&store, &contents)?;
@@ -146,8 +146,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn record(&mut self, what: TraceEvent) -> Checked {
-        match self.checkers.record(&record_of(what)) {
+    fn record(&mut self, event: TraceEvent) -> Checked {
+        match self.checkers.record(&record_of(event)) {
             Some(violation) => Err(violation.clone()),
             None => Ok(()),
         }
@@ -166,7 +166,7 @@ impl Run<'_> {
         };
         let contents = Contents::read(&store).map_err(|e| failed("reading back", &e))?;
         self.env.take_events();
-        let before_open = self.points_wanted.then(|| self.checkers.clone());
+        let before_open = self.with_points.then(|| self.checkers.clone());
         self.record(TraceEvent::Up(contents.clone()))?;
         if let Some(mut checkers) = before_open {
             // If the power is cut during this open, the next one must recover the same contents.
@@ -194,10 +194,7 @@ impl Run<'_> {
             *own = Some(next);
         }
         let mut promised = self.promised();
-        let batch = Batch {
-            hard_state: None,
-            entries: vec![entry(&next)],
-        };
+        let batch = Batch::from(vec![entry(&next)]);
         let ticket = store
             .submit(batch)
             .map_err(|e| failed("appending to it", &e))?;
@@ -228,7 +225,7 @@ impl Run<'_> {
 
     /// What is promised by now, if crash points are wanted.
     fn promised(&self) -> Option<Promised> {
-        self.points_wanted
+        self.with_points
             .then(|| Promised::new(self.checkers.clone(), self.appended.clone()))
     }
 
@@ -243,11 +240,11 @@ impl Run<'_> {
     }
 }
 
-fn record_of(what: TraceEvent) -> Record {
+fn record_of(event: TraceEvent) -> Record {
     Record {
         time_us: 0,
         node: Some(NODE),
-        event: what,
+        event,
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::history::{Call, Done, History, Model, Operation};
-use super::{CONFIGURATIONS_MAX, GaveUp, Part, unmade};
+use super::{CONFIGURATIONS_MAX, GaveUp, Part, unwritten};
 
 /// An explanation takes many searches, so each one gives up after this many search states.
 const QUICK_SEARCH_MAX: u64 = 50_000;
@@ -44,7 +44,7 @@ pub(super) fn smallest_prefix(
         unknown: &unknown,
     };
     // A read of a value that was never written fails without a search, and gives an upper bound.
-    let end = match unmade::first_line(&part(end)) {
+    let end = match unwritten::first_line(&part(end)) {
         Some(line) => line,
         None if part(end).linearizable(CONFIGURATIONS_MAX)? => return Ok(None),
         None => end,

@@ -23,7 +23,7 @@ impl Problem {
             self.need(state)
                 .is_some_and(|need| need.wanted_until > round)
         };
-        action.makes().is_some_and(wanted) || self.may_have_to_change(config, round)
+        action.produces().is_some_and(wanted) || self.may_have_to_change(config, round)
     }
 
     /// Whether a failed compare-and-set may need the state to change. To fail, it must not find its
@@ -31,13 +31,17 @@ impl Problem {
     fn may_have_to_change(&self, config: &Config, round: usize) -> bool {
         let avoided = |state: State| {
             self.need(state)
-                .is_some_and(|need| not_before(&need.avoided, round) > 0)
+                .is_some_and(|need| count_from(&need.avoided, round) > 0)
         };
         let open = self.open_in(round).map(|operation| &operation.action);
         let unknown = self.live[round]
             .iter()
             .map(|group| &self.unknown[*group].action);
-        avoided(config.state) || open.chain(unknown).filter_map(Action::makes).any(avoided)
+        avoided(config.state)
+            || open
+                .chain(unknown)
+                .filter_map(Action::produces)
+                .any(avoided)
     }
 
     /// Whether only open reads still have to see `value`, so that no other operation could notice.
@@ -45,7 +49,7 @@ impl Problem {
         let Some(need) = self.need(value) else {
             return false;
         };
-        if need.source_until > round || self.last_avoided >= Some(round) {
+        if need.source_until > round || self.last_failed_cas >= Some(round) {
             return false;
         }
         let waiting = self.count_open(round, |action, slot| {
@@ -61,7 +65,7 @@ impl Problem {
         };
         state != config.state
             && self.left_to_see(state, need, config, round) > 0
-            && !self.can_be_made(state, need, config, round)
+            && !self.can_be_produced(state, need, config, round)
     }
 
     /// How many operations still have to see `state`.
@@ -69,15 +73,15 @@ impl Problem {
         let placed = self.count_open(round, |action, slot| {
             action.sees() == Some(state) && config.placed.has(slot)
         });
-        not_before(&need.seen, round) - placed
+        count_from(&need.seen, round) - placed
     }
 
     /// Whether an operation is left that can produce `state`.
-    fn can_be_made(&self, state: State, need: &Need, config: &Config, round: usize) -> bool {
+    fn can_be_produced(&self, state: State, need: &Need, config: &Config, round: usize) -> bool {
         let used = self.count_open(round, |action, slot| {
-            action.makes() == Some(state) && config.fixed.has(slot)
+            action.produces() == Some(state) && config.fixed.has(slot)
         });
-        not_before(&need.made, round) > used
+        count_from(&need.made, round) > used
             || need
                 .unknown
                 .iter()
@@ -135,14 +139,14 @@ impl Problem {
     }
 
     /// Whether an operation could continue from this state, other than by overwriting it.
-    pub fn can_go_on(&self, config: &Config, round: usize) -> bool {
+    pub fn can_be_built_on(&self, config: &Config, round: usize) -> bool {
         let goes_on = |action: &Action| {
             let to = self.apply(action, config.state, round);
             match action {
                 Action::Cas(..) => to.is_some_and(|to| to != config.state),
                 // An append that no operation will see needs nothing before it.
                 Action::Append(_) => to.is_some_and(|to| to != config.state && to != OTHER),
-                Action::Read(_) | Action::Differ(_) | Action::Write(_) => false,
+                Action::Read(_) | Action::FailedCas(_) | Action::Write(_) => false,
             }
         };
         let is_next = |open: &Required| !config.fixed.has(open.slot) && goes_on(&open.action);
@@ -168,6 +172,6 @@ impl Problem {
 }
 
 /// How many of these sorted rounds are not before `round`.
-fn not_before(rounds: &[usize], round: usize) -> usize {
+fn count_from(rounds: &[usize], round: usize) -> usize {
     rounds.len() - rounds.partition_point(|r| *r < round)
 }

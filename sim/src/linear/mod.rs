@@ -24,7 +24,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 mod trie;
-mod unmade;
+mod unwritten;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,7 +117,7 @@ impl<'a> Part<'a> {
 
     fn linearizable(&self, limit: u64) -> Result<bool, GaveUp> {
         // A shortcut: a read returned a value that no operation can have written.
-        if unmade::first_line(self).is_some() {
+        if unwritten::first_line(self).is_some() {
             return Ok(false);
         }
         Search::new(&Problem::new(self), limit).run()

@@ -33,7 +33,7 @@ pub(super) struct Problem {
     pub slots: usize,
     pub needs: Needs,
     /// The last round in which a compare-and-set fails.
-    pub last_avoided: Option<usize>,
+    pub last_failed_cas: Option<usize>,
 }
 
 /// An operation that has a place in every linearization.
@@ -58,7 +58,7 @@ pub(super) struct UnknownGroup {
 pub(super) enum Action {
     Read(State),
     /// A failed compare-and-set: it saw another value.
-    Differ(State),
+    FailedCas(State),
     Write(State),
     Cas(State, State),
     Append(String),
@@ -93,7 +93,7 @@ pub(super) struct Need {
 
 #[derive(Debug)]
 pub(super) struct Prefixes {
-    /// By state: see `Trie::ranges`.
+    /// A range for each state. A value is a prefix of another if its range contains the other's.
     pub ranges: Vec<(u32, u32)>,
     /// For each round, the first and the last state (by range) that is read by operations that
     /// begin after it.
@@ -111,18 +111,18 @@ impl UnknownGroup {
 
 impl Action {
     pub fn changes(&self) -> bool {
-        !matches!(self, Action::Read(_) | Action::Differ(_))
+        !matches!(self, Action::Read(_) | Action::FailedCas(_))
     }
     /// Whether it can be done in any state, and leaves nothing of that state.
     pub fn is_write(&self) -> bool {
         matches!(self, Action::Write(_))
     }
     /// Whether it can be done in any state.
-    pub fn is_total(&self) -> bool {
+    pub fn always_applies(&self) -> bool {
         matches!(self, Action::Write(_) | Action::Append(_))
     }
     /// The state that it leaves, if that does not depend on the state before.
-    pub fn makes(&self) -> Option<State> {
+    pub fn produces(&self) -> Option<State> {
         match self {
             Action::Write(to) | Action::Cas(_, to) if *to != OTHER => Some(*to),
             _ => None,
@@ -181,8 +181,8 @@ impl Problem {
             Some(ranges) => Needs::Prefixes(needed_prefixes(ranges, &operations)),
             None => Needs::Values(needs_by_state(&mut space, &operations, &unknown)),
         };
-        let fails = |operation: &Required| matches!(operation.action, Action::Differ(_));
-        let last_avoided = operations.iter().rposition(fails);
+        let fails = |operation: &Required| matches!(operation.action, Action::FailedCas(_));
+        let last_failed_cas = operations.iter().rposition(fails);
         let (live, spare) = live_and_spare(&space, operations.len(), &unknown);
         Problem {
             space,
@@ -193,7 +193,7 @@ impl Problem {
             open,
             slots,
             needs,
-            last_avoided,
+            last_failed_cas,
         }
     }
 
@@ -209,7 +209,7 @@ impl Problem {
     pub fn apply(&self, action: &Action, state: State, round: usize) -> Option<State> {
         let to = match action {
             Action::Read(seen) => return (state == *seen).then_some(state),
-            Action::Differ(from) => return (state != *from).then_some(state),
+            Action::FailedCas(from) => return (state != *from).then_some(state),
             Action::Cas(from, _) if state != *from => return None,
             Action::Cas(_, to) | Action::Write(to) => *to,
             Action::Append(value) => self.space.append(state, value),
@@ -258,7 +258,7 @@ fn action(timed: &Timed, space: &Space) -> Action {
         Call::Read { seen } => Action::Read(space.find(seen.as_deref().unwrap_or_default())),
         Call::Write { value } => Action::Write(space.find(value)),
         Call::Append { value } => Action::Append(value.clone()),
-        Call::Cas { from, .. } if timed.failed => Action::Differ(space.find(from)),
+        Call::Cas { from, .. } if timed.failed => Action::FailedCas(space.find(from)),
         Call::Cas { from, to } => Action::Cas(space.find(from), space.find(to)),
     }
 }
@@ -294,21 +294,21 @@ fn needs_by_state(
 ) -> Vec<Need> {
     let mut needs = vec![Need::default(); space.len()];
     for (round, operation) in operations.iter().enumerate() {
-        if let Action::Differ(state) = operation.action {
+        if let Action::FailedCas(state) = operation.action {
             needs[state as usize].avoided.push(round);
         }
         if let Some(state) = operation.action.sees() {
             needs[state as usize].seen.push(round);
             needs[state as usize].wanted_until = round + 1;
         }
-        if let Some(state) = operation.action.makes() {
+        if let Some(state) = operation.action.produces() {
             needs[state as usize].made.push(round);
         }
     }
     // The states before and after each unknown compare-and-set.
     let mut conversions: Vec<(usize, usize)> = Vec::new();
     for (group, unknown) in unknown.iter().enumerate() {
-        if let Some(state) = unknown.action.makes() {
+        if let Some(state) = unknown.action.produces() {
             needs[state as usize].unknown.push(group);
         }
         if let Action::Cas(from, to) = unknown.action
@@ -357,6 +357,7 @@ fn live_and_spare(
     (live, spare)
 }
 
+/// For a history with appends: sums up, for each round, what later reads will see.
 fn needed_prefixes(ranges: Vec<(u32, u32)>, operations: &[Required]) -> Prefixes {
     let mut later = vec![None; operations.len()];
     let mut last_put = None;

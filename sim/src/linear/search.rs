@@ -11,6 +11,9 @@
 //! 3. Operations that need not be placed now are left for later (Lowe's just-in-time
 //!    linearization).
 //!
+//! For example, `write 1` and `write 2` are open when a read returns 1. The read can't be placed on
+//! the initial value, so `write 1` goes before it. `write 2` is left for the round of its own return.
+//!
 //! Visited configurations are not expanded again. Four more rules prune the search; their
 //! conditions are computed in `lookahead.rs`.
 //!
@@ -178,7 +181,7 @@ impl<'a> Search<'a> {
         };
         // This writes the value that is already there, which helps only if others can go directly
         // before it.
-        if is_same && !self.makes_room(config, &next, candidate) {
+        if is_same && !self.places_others(config, &next, candidate) {
             return;
         }
         // A compare-and-set that returns can't be placed just anywhere.
@@ -187,7 +190,7 @@ impl<'a> Search<'a> {
             (Candidate::Required(_), Action::Cas(..))
         );
         let is_unseen = !is_seen && !is_required && !is_same;
-        if is_unseen && !problem.can_go_on(&next, round) {
+        if is_unseen && !problem.can_be_built_on(&next, round) {
             return;
         }
         self.push(Node {
@@ -199,7 +202,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether operations other than `candidate` got a place.
-    fn makes_room(&self, before: &Config, after: &Config, candidate: Candidate) -> bool {
+    fn places_others(&self, before: &Config, after: &Config, candidate: Candidate) -> bool {
         let mut placed = before.placed.clone();
         if let Candidate::Required(at) = candidate {
             placed.set(self.problem.operations[at].slot);
@@ -234,7 +237,7 @@ impl<'a> Search<'a> {
         let returning = &self.problem.operations[round];
         let mut next = config.clone();
         next.fixed.set(returning.slot);
-        let lost = match returning.action.makes() {
+        let lost = match returning.action.produces() {
             Some(state) => self.problem.is_lost(state, &next, round),
             None => false,
         };
@@ -264,7 +267,7 @@ impl<'a> Search<'a> {
         }
         if self.action(candidate).is_write() {
             for operation in problem.open_in(round) {
-                if operation.action.is_total() {
+                if operation.action.always_applies() {
                     next.placed.set(operation.slot);
                 }
             }

@@ -1,4 +1,4 @@
-//! Runs a plan for one store and collects its crash points, here called *moments*. `explore` then
+//! Runs a plan for one store and collects its crash points, here called *checkpoints*. `explore` then
 //! tries a crash at each. A *promise* is an acknowledgement that must still hold after the crash.
 
 use afterimage_engine::Event;
@@ -20,54 +20,57 @@ pub(crate) struct Checkpoint {
     pub disk: SimFs,
     /// A copy of the checkers, which know what has been promised so far.
     pub checkers: Checkers,
-    /// The promises since the previous moment, in words. Only `recorded_moments` fills this.
+    /// The promises since the previous checkpoint, in words. Only `recorded_checkpoints` fills this.
     pub promises: Vec<String>,
 }
 
-/// Carries out a plan and returns each moment at which a crash could come.
-pub(crate) fn moments(plan: &Plan, options: &RunOptions) -> (Vec<Checkpoint>, RunReport) {
+/// Carries out a plan and returns each checkpoint at which a crash could come.
+pub(crate) fn checkpoints(plan: &Plan, options: &RunOptions) -> (Vec<Checkpoint>, RunReport) {
     let mut single = Single::new(plan, options);
-    let moments = single.collect_moments();
-    (moments, single.report())
+    let checkpoints = single.collect_checkpoints();
+    (checkpoints, single.report())
 }
 
-/// Like [`moments`], with a recording of the file operations. Each capture is marked with the
+/// Like [`checkpoints`], with a recording of the file operations. Each capture is marked with the
 /// number of recorded events up to then.
-pub(crate) fn recorded_moments(plan: &Plan, options: &RunOptions) -> (Vec<Checkpoint>, Recording) {
+pub(crate) fn recorded_checkpoints(
+    plan: &Plan,
+    options: &RunOptions,
+) -> (Vec<Checkpoint>, Recording) {
     let mut single = Single::new(plan, options);
     single.tape = TapeState::BeginsWithOpen;
-    let moments = single.collect_moments();
+    let checkpoints = single.collect_checkpoints();
     let recording = match &single.tape {
         TapeState::On(tape) => tape.take(),
         TapeState::Off | TapeState::BeginsWithOpen => Recording::default(),
     };
-    (moments, recording)
+    (checkpoints, recording)
 }
 
 impl Single {
-    fn collect_moments(&mut self) -> Vec<Checkpoint> {
+    fn collect_checkpoints(&mut self) -> Vec<Checkpoint> {
         self.disk.capture(true);
-        self.moments = Some(Vec::new());
+        self.checkpoints = Some(Vec::new());
         self.carry_out_all();
         self.disk.take_captures();
-        let mut moments = self.moments.take().unwrap_or_default();
-        moments.push(Checkpoint {
+        let mut checkpoints = self.checkpoints.take().unwrap_or_default();
+        checkpoints.push(Checkpoint {
             step: self.plan.steps.len(),
             capture: None,
             disk: self.disk.fork(),
             checkers: self.recorder.checkers().clone(),
             promises: std::mem::take(&mut self.promises),
         });
-        moments
+        checkpoints
     }
 
-    /// Adds a moment for each file operation since the last call.
-    pub(super) fn take_moments(&mut self) {
-        let Some(moments) = &mut self.moments else {
+    /// Adds a checkpoint for each file operation since the last call.
+    pub(super) fn take_checkpoints(&mut self) {
+        let Some(checkpoints) = &mut self.checkpoints else {
             return;
         };
         for capture in self.disk.take_captures() {
-            moments.push(Checkpoint {
+            checkpoints.push(Checkpoint {
                 step: self.step_number,
                 disk: capture.disk.clone(),
                 capture: Some(capture),

@@ -172,11 +172,11 @@ impl Single {
     /// That is legal if its last entry was replaced, or a leader's snapshot replaced the whole log.
     /// An ordinary purge must wait for the reader, so that is also reported as a problem.
     pub(super) fn ends_reader(&mut self, error: &Error) -> bool {
-        let floor = self.recorder.model().node(NODE).store.floor();
+        let discarded_below = self.recorder.model().node(NODE).store.discarded_below();
         match error {
             Error::Replaced { .. } => true,
             Error::Purged { first } => {
-                let problem = (*first > floor).then(|| {
+                let problem = (*first > discarded_below).then(|| {
                     format!("the log was purged up to {first} under the eyes of a reader")
                 });
                 self.report_problem(problem);

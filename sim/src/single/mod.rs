@@ -30,7 +30,7 @@ use crate::recording::Tape;
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
 use crate::trace::{Record, Style, TraceEvent};
-pub(crate) use checkpoint::{Checkpoint, moments, recorded_moments};
+pub(crate) use checkpoint::{Checkpoint, checkpoints, recorded_checkpoints};
 pub(crate) use data::entry;
 use lifecycle::ArmedKill;
 use open_store::OpenStore;
@@ -106,7 +106,7 @@ struct Single {
     /// The number of the latest operation within its incarnation, as traces show it.
     last_op: u64,
     /// The crash points so far, if `explore` asked for them.
-    moments: Option<Vec<Checkpoint>>,
+    checkpoints: Option<Vec<Checkpoint>>,
     /// Records the file operations, if a failure is to be explained.
     tape: TapeState,
     /// What the store acknowledged since the last crash point. Collected only while `tape` is on.
@@ -142,7 +142,7 @@ impl Single {
             armed_crash: None,
             armed_kill: None,
             recorder: Recorder::new(options, Style::SINGLE, Checkers::of_a_store()),
-            moments: None,
+            checkpoints: None,
             tape: TapeState::Off,
             promises: Vec::new(),
             _broken: options.mutant.and_then(|mutant| mutant.broken()),
@@ -162,14 +162,14 @@ impl Single {
         Arc::new(tape)
     }
 
-    pub(super) fn record(&mut self, what: TraceEvent) {
-        if let (TapeState::On(_), TraceEvent::Engine(event)) = (&self.tape, &what) {
+    pub(super) fn record(&mut self, event: TraceEvent) {
+        if let (TapeState::On(_), TraceEvent::Engine(event)) = (&self.tape, &event) {
             self.promises.extend(checkpoint::promise(event));
         }
         self.recorder.record(&Record {
             time_us: self.ops,
             node: Some(NODE),
-            event: what,
+            event,
         });
     }
 
@@ -179,7 +179,7 @@ impl Single {
         for event in self.env.take_events() {
             self.record(TraceEvent::Engine(event));
         }
-        self.take_moments();
+        self.take_checkpoints();
         for op in self.disk.take_ops() {
             self.ops += 1;
             self.last_op = op.n;

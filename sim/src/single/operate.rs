@@ -126,10 +126,7 @@ impl Single {
                     ..Expected::default()
                 });
             }
-            let batch = Batch {
-                hard_state: None,
-                entries,
-            };
+            let batch = Batch::from(entries);
             Ok(Expected {
                 first: Some(from),
                 ticket: store.submit(batch)?,
@@ -219,10 +216,7 @@ impl Single {
         {
             return Err("the hard state would go back");
         }
-        let batch = Batch {
-            hard_state: Some(next),
-            entries: Vec::new(),
-        };
+        let batch = Batch::from(next);
         self.submit(|store| {
             let ticket = store.submit(batch)?;
             Ok(Expected {

@@ -55,9 +55,7 @@ impl Watermarks {
                     within_us: Some(us),
                 },
                 _,
-            ) => {
-                self.raise("ms-to-converge", us.div_ceil(1000));
-            }
+            ) => self.raise("ms-to-converge", us.div_ceil(1000)),
             _ => {}
         }
     }
@@ -91,11 +89,11 @@ impl Watermarks {
     }
 
     /// Notes the new first and last index of a log. `None`: that end stays where it is.
-    fn move_log_ends(&mut self, id: NodeId, first: Option<Index>, last: Option<Index>) {
-        let log = self.logs.entry(id).or_insert((Index(1), Index(0)));
-        log.0 = first.unwrap_or(log.0);
-        log.1 = last.unwrap_or(log.1);
-        let entries = (log.1.0 + 1).saturating_sub(log.0.0);
+    fn move_log_ends(&mut self, id: NodeId, new_first: Option<Index>, new_last: Option<Index>) {
+        let (first, last) = self.logs.entry(id).or_insert((Index(1), Index(0)));
+        *first = new_first.unwrap_or(*first);
+        *last = new_last.unwrap_or(*last);
+        let entries = (last.0 + 1).saturating_sub(first.0);
         self.raise("entries-of-a-log", entries);
     }
 }

@@ -261,12 +261,12 @@ impl<M: Member> World<M> {
         self.healed_us.is_some()
     }
 
-    fn record(&mut self, node: Option<NodeId>, what: TraceEvent) {
-        self.watch_milestone(node, &what);
+    fn record(&mut self, node: Option<NodeId>, event: TraceEvent) {
+        self.watch_milestone(node, &event);
         self.recorder.record(&Record {
             time_us: self.now_us,
             node,
-            event: what,
+            event,
         });
     }
 

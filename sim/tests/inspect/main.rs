@@ -1,7 +1,7 @@
 //! Tests `engine::inspect` against the engine: `verify` must predict what an open does, and a
 //! repair must give a store that opens. `history::crashed(seed)` makes a disk after a random
 //! workload and a crash, and `damage` corrupts it. A problem either makes the open fail
-//! (`Refuses`), makes a later read fail (`Lurks`), or is fixed by the open (`Heals`).
+//! (`Refuses`), makes a later read fail (`FailsOnRead`), or is fixed by the open (`Heals`).
 
 mod damage;
 mod history;
@@ -128,7 +128,7 @@ fn check_verify(disk: &SimFs, what: &str) -> Verified {
         assert!(verified.problems.iter().any(named), "{what}: {verified:#?}");
     }
     if let Some(contents) = contents {
-        let lurks = has(&verified, Effect::Lurks);
+        let lurks = has(&verified, Effect::FailsOnRead);
         assert_eq!(
             contents.is_err(),
             lurks,
@@ -256,7 +256,7 @@ fn verify_says_what_an_open_does_with_rot_and_repair_mends_it() {
 fn cases(verified: &Verified, repair: &Repair) -> Vec<&'static str> {
     let outcomes = [
         ("refuses", refuses(verified)),
-        ("lurks", has(verified, Effect::Lurks)),
+        ("lurks", has(verified, Effect::FailsOnRead)),
         ("heals", has(verified, Effect::Heals)),
         ("not mended", !repair.is_possible()),
         ("mended", repair.is_possible() && refuses(verified)),

@@ -41,7 +41,8 @@ impl Wire for Message {
             Body::Vote { .. } => Claim::Votes(term, from),
             Body::Voted { granted: true } => Claim::Votes(term, to),
             Body::Append { prev, entries, .. } => {
-                Claim::Leads(term, Some(Index(prev.1 + entries.len() as u64)))
+                let (_, prev_index) = prev;
+                Claim::Leads(term, Some(Index(prev_index + entries.len() as u64)))
             }
             Body::Appended { upto: Ok(upto) } => Claim::Accepts(term, Index(*upto)),
             _ => Claim::Answers(term),
@@ -220,7 +221,7 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
             }
             Body::Append { .. } if !current => Body::Appended { upto: Err(0) },
             Body::Append {
-                prev,
+                prev: (prev_term, prev_index),
                 entries,
                 commit,
             } => {
@@ -228,12 +229,12 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
                     self.change_role(term, Role::Follower, Some(from));
                 }
                 self.reset_timer();
-                if self.term_at(prev.1) != Some(prev.0) {
-                    let upto = Err(prev.1.saturating_sub(1).min(self.log.len() as u64));
+                if self.term_at(prev_index) != Some(prev_term) {
+                    let upto = Err(prev_index.saturating_sub(1).min(self.log.len() as u64));
                     out.send(from, Message(self.term, Body::Appended { upto }));
                     return;
                 }
-                let mut upto = prev.1;
+                let mut upto = prev_index;
                 for Entry { term, data } in entries {
                     if self.term_at(upto + 1) != Some(term) {
                         self.push(upto as usize, data, term);

@@ -103,9 +103,9 @@ impl<'a> Subject<'a> {
             counts.crash_points += 1;
             counts.states += 1;
             counts.recoveries += 1;
-            let run = self.recover(&disk, &point.promised, &end, true);
+            let run = self.recover(&disk, &point.promised, &end, /* with_points */ true);
             crashes.push((point.place.clone(), end));
-            if run.fault.is_some() {
+            if run.violation.is_some() {
                 return Some(crashes);
             }
             of_check = Some(run.points);
@@ -117,16 +117,15 @@ impl<'a> Subject<'a> {
     /// change is dropped if the check still fails without it.
     pub fn failure(&self, mut crashes: Vec<(Place, End)>) -> Failure {
         for n in 0..crashes.len() {
-            let End::Cut(keep) = crashes[n].1.clone() else {
+            let (place, End::Cut(mut keep)) = crashes[n].clone() else {
                 continue;
             };
-            for unit in keep.units() {
-                let before = crashes[n].1.clone();
-                if let End::Cut(keep) = &mut crashes[n].1 {
-                    keep.remove(unit);
-                }
-                if self.run_crashes(&crashes).failure.is_none() {
-                    crashes[n].1 = before;
+            for unit in keep.clone().units() {
+                let (mut less, mut tried) = (keep.clone(), crashes.clone());
+                less.remove(unit);
+                tried[n] = (place.clone(), End::Cut(less.clone()));
+                if self.run_crashes(&tried).failure.is_some() {
+                    (keep, crashes) = (less, tried);
                 }
             }
         }
@@ -245,7 +244,7 @@ struct CrashedRun {
 impl SystemUnderTest for Subject<'_> {
     /// The number of acknowledgements.
     type Promised = usize;
-    type Fault = String;
+    type Violation = String;
 
     fn recover(
         &self,
@@ -258,7 +257,7 @@ impl SystemUnderTest for Subject<'_> {
         let result = self.check(disk, *promised);
         RecoveryRun {
             points: captured_points(disk, |_| *promised),
-            fault: result.err(),
+            violation: result.err(),
         }
     }
 }

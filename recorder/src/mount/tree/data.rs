@@ -174,9 +174,10 @@ impl Tree {
 
     /// `copy_file_range`: `from` and `to` are `(ino, offset)`. Returns the number of bytes copied.
     pub fn copy(&mut self, from: (u64, u64), to: (u64, u64), len: u64) -> Result<u64> {
-        let bytes = self.read(from.0, from.1, len)?;
+        let ((from_ino, from_offset), (to_ino, to_offset)) = (from, to);
+        let bytes = self.read(from_ino, from_offset, len)?;
         if !bytes.is_empty() {
-            self.write(to.0, to.1, &bytes, WriteInfo::default())?;
+            self.write(to_ino, to_offset, &bytes, WriteInfo::default())?;
         }
         Ok(bytes.len() as u64)
     }

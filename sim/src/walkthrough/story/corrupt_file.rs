@@ -159,7 +159,6 @@ impl CorruptFile<'_> {
         let promise = Promise {
             node,
             data: entry.to_string(),
-            file_prefix: "log-",
             requested_at,
             reported_at: reported_at.filter(|at| *at > written_at)?,
         };

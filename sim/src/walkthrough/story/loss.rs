@@ -18,8 +18,6 @@ pub(super) struct Promise {
     pub node: NodeId,
     /// The data in words, such as `term 5`.
     pub data: String,
-    /// How the engine's files for such data are named, such as `log-`.
-    pub file_prefix: &'static str,
     /// The data can't have been written before this event.
     pub requested_at: EventIndex,
     pub reported_at: EventIndex,
@@ -60,11 +58,10 @@ fn explain_lost_hard_state(run: &History, node: NodeId, found: &Contents) -> Opt
             Some(vote) => format!("the vote for n{vote} in term {}", durable.term),
             None => format!("term {}", durable.term),
         },
-        file_prefix: "hardstate",
         requested_at: previous_at.map_or(0, |at| at + 1),
         reported_at,
     };
-    Some(promise.explain_broken(run, &format!("had forgotten {}", promise.data)))
+    Some(promise.explain_broken(run, "hardstate", &format!("had forgotten {}", promise.data)))
 }
 
 fn explain_lost_snapshot(run: &History, node: NodeId, found: &Contents) -> Option<Explanation> {
@@ -82,12 +79,11 @@ fn explain_lost_snapshot(run: &History, node: NodeId, found: &Contents) -> Optio
     let promise = Promise {
         node,
         data: format!("the snapshot up to {last}"),
-        file_prefix: "snapshot",
         requested_at: created_at.unwrap_or(0),
         reported_at,
     };
     let loss = format!("had lost {}, which it had reported as saved", promise.data);
-    Some(promise.explain_broken(run, &loss))
+    Some(promise.explain_broken(run, "snapshot", &loss))
 }
 
 fn explain_lost_entries(run: &History, node: NodeId, found: &Contents) -> Option<Explanation> {
@@ -104,7 +100,6 @@ fn explain_lost_entries(run: &History, node: NodeId, found: &Contents) -> Option
     let promise = Promise {
         node,
         data: format!("entry {first_lost}"),
-        file_prefix: "log-",
         requested_at: run.appended_at(first_lost, node)?,
         reported_at: run.durable_at(first_lost, node, run.failed_at)?,
     };
@@ -115,13 +110,14 @@ fn explain_lost_entries(run: &History, node: NodeId, found: &Contents) -> Option
     let loss = format!("had lost {lost}, which it had reported as durable");
     Some(Explanation {
         entry: Some(first_lost),
-        ..promise.explain_broken(run, &loss)
+        ..promise.explain_broken(run, "log-", &loss)
     })
 }
 
 impl Promise {
     /// `loss` completes the sentence "After a power cut, n1 ...".
-    fn explain_broken(&self, run: &History, loss: &str) -> Explanation {
+    /// `file_prefix`: how the engine's files for such data are named.
+    fn explain_broken(&self, run: &History, file_prefix: &str, loss: &str) -> Explanation {
         let Promise { node, data, .. } = self;
         let how_read = match run.event(run.failed_at) {
             TraceEvent::Reopened { .. } => {
@@ -132,16 +128,16 @@ impl Promise {
         let text = format!("{how_read}: {data} is not there.");
         let symptom = Note::new(run.failed_at, Tone::Symptom, text);
         let finding = format!("{}, n{node} {loss}.", occasion(run, *node));
-        Explanation::on_disk(finding, self.cause_of_loss(run), symptom)
+        Explanation::on_disk(finding, self.cause_of_loss(run, file_prefix), symptom)
     }
 
-    fn cause_of_loss(&self, run: &History) -> Cause {
+    fn cause_of_loss(&self, run: &History, file_prefix: &str) -> Cause {
         let node = self.node;
         let Some(Write {
             at: written_at,
             file,
             name,
-        }) = self.find_write(run)
+        }) = self.find_write(run, file_prefix)
         else {
             let text = format!("{}, and has written nothing.", self.in_words(run));
             return Cause {
@@ -165,7 +161,7 @@ impl Promise {
     }
 
     /// The write that carried the data. The trace has no bytes, so it is known by its file's name.
-    fn find_write(&self, run: &History) -> Option<Write> {
+    fn find_write(&self, run: &History, file_prefix: &str) -> Option<Write> {
         let operations = || {
             successful_until(run, self.node, self.reported_at)
                 .filter(|(at, _)| *at >= self.requested_at)
@@ -177,7 +173,7 @@ impl Promise {
         };
         let writes = || operations().filter(|(_, op)| op.kind == OpKind::Write);
         let (at, write) = writes()
-            .find(|(_, op)| name_at_report(op).starts_with(self.file_prefix))
+            .find(|(_, op)| name_at_report(op).starts_with(file_prefix))
             // Another protocol than the engine's has other names.
             .or_else(|| writes().next())?;
         Some(Write {
