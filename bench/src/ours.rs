@@ -90,9 +90,10 @@ impl Ours {
             last_term: Term(1),
             membership: Membership::default(),
         };
-        match self.threads.save_snapshot(meta, source)? {
-            true => Ok(()),
-            false => Err("not newer than the last one".into()),
+        if self.threads.save_snapshot(meta, source)? {
+            Ok(())
+        } else {
+            Err("not newer than the last one".into())
         }
     }
 
@@ -144,9 +145,10 @@ impl Ours {
             return Ok(self.threads.append_unsynced(entries)?);
         }
         let batch = Batch::from(entries);
-        Ok(match wakes {
-            true => self.threads.append(batch)?,
-            false => self.threads.queue(batch)?,
+        Ok(if wakes {
+            self.threads.append(batch)?
+        } else {
+            self.threads.queue(batch)?
         })
     }
 }

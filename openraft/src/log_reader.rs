@@ -46,14 +46,13 @@ impl<C: Config> LogReader<C> {
     async fn read(&self, from: Index, end: Index, max_bytes: usize) -> io::Result<Vec<C::Entry>> {
         let store = self.driver.store();
         let cached = store.cached_entries(from.max(first_index(store)), end, max_bytes);
-        let entries = match cached {
-            Some(entries) => entries,
-            None => {
-                let driver = self.driver.clone();
-                C::spawn_blocking(move || read(driver.store(), from, end, max_bytes))
-                    .await?
-                    .map_err(to_io)?
-            }
+        let entries = if let Some(entries) = cached {
+            entries
+        } else {
+            let driver = self.driver.clone();
+            C::spawn_blocking(move || read(driver.store(), from, end, max_bytes))
+                .await?
+                .map_err(to_io)?
         };
         entries.iter().map(payload::from_entry::<C>).collect()
     }

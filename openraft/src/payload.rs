@@ -56,9 +56,10 @@ pub(crate) fn from_entry<C: Config>(entry: &Entry) -> io::Result<C::Entry> {
     let what = format!("entry {}", entry.index);
     let decoded: C::Entry = decode(&entry.data, &what)?;
     let found = log_id::<C>(&decoded);
-    match to_log_id((entry.index, entry.term)) == Some(found) {
-        true => Ok(decoded),
-        false => Err(invalid_data(format!("{what} says that it is {found}"))),
+    if to_log_id((entry.index, entry.term)) == Some(found) {
+        Ok(decoded)
+    } else {
+        Err(invalid_data(format!("{what} says that it is {found}")))
     }
 }
 

@@ -160,12 +160,13 @@ impl Shared {
                 self.write(install, |_| Ok(()))?;
             }
         }
-        match self.end() == wanted {
-            true => Ok(()),
-            false => Err(invalid_input(format!(
+        if self.end() == wanted {
+            Ok(())
+        } else {
+            Err(invalid_input(format!(
                 "the snapshot up to {} is there already",
                 self.end().0
-            ))),
+            )))
         }
     }
 

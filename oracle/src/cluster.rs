@@ -127,9 +127,10 @@ impl Cluster {
             0
         };
         let is_duplicated = disorder && rng.chance(1, 3);
-        let message = match is_duplicated {
-            true => self.wire[at].clone(),
-            false => self.wire.remove(at),
+        let message = if is_duplicated {
+            self.wire[at].clone()
+        } else {
+            self.wire.remove(at)
         };
         let cut = isolated.is_some_and(|id| message.from.0 == id || message.to.0 == id);
         if cut || rng.chance(loss_percent, 100) {
@@ -180,11 +181,12 @@ impl Cluster {
         let old = self.wire.len().saturating_sub(WIRE_MAX);
         self.wire.drain(..old);
         self.count(&before, &ours);
-        match ours == theirs {
-            true => Ok(()),
-            false => Err(format!(
+        if ours == theirs {
+            Ok(())
+        } else {
+            Err(format!(
                 "n{id} after {what}:\n  before  {before:?}\n  engine  {ours:?}\n  raft-rs {theirs:?}"
-            )),
+            ))
         }
     }
 

@@ -71,13 +71,12 @@ impl Connection {
 
     /// Sends a request and waits for its reply. After an error, it may still have taken effect.
     pub async fn call(&mut self, request: &Request, within: Duration) -> io::Result<Reply> {
-        let mut stream = match self.stream.take() {
-            Some(stream) => stream,
-            None => {
-                let stream = TcpStream::connect(&self.address).await?;
-                stream.set_nodelay(true)?;
-                BufReader::new(stream)
-            }
+        let mut stream = if let Some(stream) = self.stream.take() {
+            stream
+        } else {
+            let stream = TcpStream::connect(&self.address).await?;
+            stream.set_nodelay(true)?;
+            BufReader::new(stream)
         };
         let called = tokio::time::timeout(within, async {
             send(&mut stream, request).await?;

@@ -106,9 +106,10 @@ impl Member for OpenRaft {
     ];
 
     async fn open(start: Start) -> Result<Self, Error> {
-        let env: Arc<dyn Env> = match is_judged_from_outside(&start) {
-            false => start.host.env.clone(),
-            true => Arc::new(Unobserved(start.host.env.clone())),
+        let env: Arc<dyn Env> = if is_judged_from_outside(&start) {
+            Arc::new(Unobserved(start.host.env.clone()))
+        } else {
+            start.host.env.clone()
         };
         let observer = Arc::new(Observer::new(start.id, env.clone()));
         let host = |env| Host {
@@ -257,9 +258,10 @@ impl OpenRaft {
             max_in_snapshot_log_to_keep: cluster.trailing_entries,
             ..Config::default()
         };
-        let config = match restores {
-            false => safe(config)?,
-            true => Arc::new(config.validate()?),
+        let config = if restores {
+            Arc::new(config.validate()?)
+        } else {
+            safe(config)?
         };
         let mut log = Log {
             inner: log,
@@ -455,8 +457,9 @@ fn error_from_text(why: &str) -> Error {
         "is unreadable",
         "the disk is full",
     ];
-    match FAULTS.iter().any(|fault| why.contains(fault)) {
-        true => afterimage_engine::Error::Poisoned.into(),
-        false => why.into(),
+    if FAULTS.iter().any(|fault| why.contains(fault)) {
+        afterimage_engine::Error::Poisoned.into()
+    } else {
+        why.into()
     }
 }

@@ -67,9 +67,10 @@ fn check(mode: &str, dir: &Path, promised: u64, also_write: bool) -> Result<()> 
     append(&threads, Some(state.hard_state()), state.tail(2))?;
     threads.close()?;
     let (store, report) = open(mode, &log).map_err(|error| format!("opening again: {error}"))?;
-    match is_same(&state, &read(&store, &report)?, &report) {
-        true => Ok(()),
-        false => Err("what was written after the crash is not there at the next start".into()),
+    if is_same(&state, &read(&store, &report)?, &report) {
+        Ok(())
+    } else {
+        Err("what was written after the crash is not there at the next start".into())
     }
 }
 

@@ -141,10 +141,10 @@ fn nobody_waits_for_ever_and_nothing_acknowledged_is_lost() {
         let work = Arc::into_inner(work).expect("all have ended");
         let (last, mut acked) = (*work.last.lock().unwrap(), work.acked.into_inner());
         // End by a drop or by `close`. Only a successful `close` acknowledges all entries.
-        match thread_rng().gen_bool(0.5) {
-            true => drop(work.threads),
-            false if work.threads.close().is_ok() => acked = acked.max(last),
-            false => {}
+        if thread_rng().gen_bool(0.5) {
+            drop(work.threads);
+        } else if work.threads.close().is_ok() {
+            acked = acked.max(last);
         }
         disk.power_cut(&Fates::Lose);
         let (store, report) = open(disk.boot());
