@@ -1,6 +1,6 @@
-# Names for the commands of every day. All of them are plain cargo underneath.
+# Short names for everyday commands. All of them are plain cargo underneath.
 
-# The recipes, one a line.
+# Lists the recipes.
 default:
     @just --list --unsorted
 
@@ -32,7 +32,7 @@ shutdown rounds="160":
 interleave rounds="100000":
     AFTERIMAGE_ROUNDS={{rounds}} cargo test --release --package afterimage-engine-shuttle
 
-# What holds for every sequence of operations on the simulated disk, in new random cases.
+# The property tests of the simulated disk, with new random cases.
 properties cases="100000":
     PROPTEST_RNG_SEED=$(date +%s) PROPTEST_CASES={{cases}} cargo test --package afterimage-disk --lib properties
 
@@ -48,7 +48,7 @@ openraft *args:
 openraft-sim *args:
     cargo sim run --scenario openraft-3 {{args}}
 
-# That it passes, is the same twice, and that what is planted is found.
+# Tests that OpenRaft passes, that its runs are deterministic, and that planted bugs are found.
 openraft-sim-test *args:
     cargo test --release --manifest-path openraft/Cargo.toml --target-dir target/openraft --package afterimage-openraft-sim {{args}}
 
@@ -94,7 +94,7 @@ book:
 semver revision=`git describe --tags --abbrev=0`:
     cargo semver-checks --workspace --baseline-rev {{revision}}
 
-# What the gate says of form.
+# The gate's checks of formatting and lints.
 lint:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets -- -D warnings

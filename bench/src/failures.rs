@@ -174,7 +174,7 @@ fn write(peer: &str, dir: &Path) -> Result<()> {
         })?;
     }
     if syncs() == 0 {
-        say(format!("nobody has synced entry {FAILING}"))?;
+        say(format!("entry {FAILING} was never synced"))?;
     }
     // Exit without destructors, like a kill.
     std::process::exit(0);

@@ -77,7 +77,7 @@ fn append(settings: &Settings, rounds: usize) -> Result<()> {
         peaks[who] = grown.max(peaks[who]);
         Ok(took)
     })?;
-    let title = format!("W4: {mib} MiB of 1 KiB entries, nobody waits");
+    let title = format!("W4: {mib} MiB of 1 KiB entries, no waiting caller");
     print(&title, "MiB/s", mib as f64, &rows);
     for (name, peak) in names.iter().zip(peaks) {
         println!(

@@ -83,7 +83,7 @@ impl Payloads {
     pub fn get(&self, number: u64) -> Payload {
         let at = number.wrapping_mul(0x9e37_79b9) as usize % POOL;
         let mut data: Payload = self.pool[at..at + self.size].into();
-        let own = Arc::get_mut(&mut data).expect("nobody has it yet");
+        let own = Arc::get_mut(&mut data).expect("it is not shared yet");
         own[..8].copy_from_slice(&number.to_le_bytes());
         data
     }

@@ -61,7 +61,7 @@ impl protobuf::Clear for RaftEntry {
 
 impl Message for RaftEntry {
     fn descriptor(&self) -> &'static protobuf::reflect::MessageDescriptor {
-        unimplemented!("nobody asks for reflection")
+        unimplemented!("reflection is not used")
     }
 
     fn is_initialized(&self) -> bool {
@@ -116,7 +116,7 @@ impl Message for RaftEntry {
     }
 
     fn default_instance() -> &'static Self {
-        unimplemented!("nobody asks for the default instance")
+        unimplemented!("the default instance is not used")
     }
 }
 

@@ -248,7 +248,7 @@ fn directories_of_every_version_open_and_hold_what_they_did() {
     }
     assert!(
         bytes < 100_000,
-        "{bytes}: they stay in the repository for ever"
+        "{bytes}: they stay in the repository permanently"
     );
 }
 

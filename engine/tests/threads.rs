@@ -52,7 +52,7 @@ fn what_was_appended_unsynced_is_durable_on_request() {
         while store.written() < last {
             std::thread::yield_now();
         }
-        assert!(store.persisted() < last, "{how}: nobody asked for a sync");
+        assert!(store.persisted() < last, "{how}: no sync was requested");
         assert_eq!(store.durable_index(), Index(first - 1));
         assert!(store.status().unsynced_bytes > 0);
         match how {

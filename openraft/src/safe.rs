@@ -6,7 +6,7 @@ use std::sync::Arc;
 #[derive(Debug, thiserror::Error)]
 pub enum Unsafe {
     #[error(
-        "enable_leader_restore lets a leader that restarts lead on in its term; if a power cut has \
+        "enable_leader_restore lets a restarted leader keep leading in its term; if a power cut has \
          taken the end of its log, it gives one log id to two entries, and replicas apply different \
          ones"
     )]

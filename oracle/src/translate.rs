@@ -100,7 +100,7 @@ pub fn translate(message: &Message, commit: (u64, u64)) -> eraftpb::Message {
 fn entry(entry: &Entry) -> eraftpb::Entry {
     assert!(
         entry.kind != EntryKind::Membership,
-        "nobody changes it here"
+        "these tests never change it"
     );
     eraftpb::Entry {
         index: entry.index.0,

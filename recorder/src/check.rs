@@ -73,7 +73,7 @@ pub enum Trouble {
         "the check's answers differ from run to run: it failed ({0}), and passed on the same files"
     )]
     Flaky(String),
-    #[error("the server answers with more than one line; behind the first comes: {0}")]
+    #[error("the server answers with more than one line; the second is: {0}")]
     Surplus(String),
     #[error("the recording can't be played: {0}")]
     Play(std::io::Error),

@@ -252,7 +252,7 @@ fn files(
                         extents.push((offset, from..data.len()));
                         ControlFlow::<()>::Continue(())
                     });
-                    assert!(all.is_continue(), "nothing breaks it off");
+                    assert!(all.is_continue(), "the closure never breaks");
                 }
                 let known = names.and_then(|names| names.get(&path));
                 let file = known.unwrap_or(FileId(id));

@@ -190,7 +190,8 @@ impl ProgramReport<'_> {
                 format!("with {syncs}, none of {states} disk states fails.")
             } else {
                 format!(
-                    "with {syncs}, only that fails which no fsync prevents ({states} disk states)."
+                    "with {syncs}, the only failures are those that no fsync prevents ({states} \
+                     disk states)."
                 )
             },
         )

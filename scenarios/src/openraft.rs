@@ -16,7 +16,7 @@ use crate::status::Status;
 
 pub const NAME: &str = "openraft-3";
 const PROGRAM: &str = "afterimage-openraft-sim";
-pub const ABOUT: &str = "three members of OpenRaft on this engine, before the same checkers; \
+pub const ABOUT: &str = "three members of OpenRaft on this engine, with the same checkers; \
                          built when it is first run";
 
 /// The scenario's name. `None` in a user's program that tests its own protocol instead of ours.

@@ -448,7 +448,7 @@ fn what_can_not_be_tested_is_said_in_one_line() {
         check(&line, 3, "differ from run to run");
     }
     let line = "test --server ./talk -- ./save : :";
-    check(line, 2, "more than one line; behind the first comes: two");
+    check(line, 2, "more than one line; the second is: two");
     check(
         "test --check ./missing -- ./save : :",
         2,

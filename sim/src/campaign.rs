@@ -210,7 +210,7 @@ impl Runner {
         }
         let one = self.trace(plan, Detail::Everything);
         let other = self.trace(plan, Detail::Everything);
-        let not_shown = "it is in nothing that a trace shows".to_owned();
+        let not_shown = "the traces do not show the difference".to_owned();
         Some(first_difference(&one, &other).unwrap_or(not_shown))
     }
 

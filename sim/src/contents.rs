@@ -134,7 +134,7 @@ fn read_snapshot(store: &Store, contents: &mut Contents) -> Result<(), Error> {
         contents.unreadable.get_or_insert(why.into());
     }
     if store.snapshot().as_ref() != Some(meta) {
-        let why = "the store speaks of another snapshot than it opens".to_owned();
+        let why = "the store reports one snapshot and opens another".to_owned();
         contents.unreadable.get_or_insert(why.into());
     }
     contents.snapshot = Some((meta.last_index, meta.last_term, crc.finalize()));

@@ -49,7 +49,7 @@ impl SimEnv {
     /// Like [`SimEnv::take_events`], but leaves an empty buffer to the node, so that none has to be
     /// allocated.
     pub fn swap_events(&self, empty: &mut Vec<Event>) {
-        assert!(empty.is_empty(), "the events taken before are still there");
+        assert!(empty.is_empty(), "the buffer must be empty");
         std::mem::swap(&mut self.lock().events, empty);
     }
 

@@ -37,12 +37,12 @@ impl Safeguard {
     pub fn hint(self) -> &'static str {
         match self {
             Safeguard::HonestCache => {
-                "After a failed sync, a member takes for durable what it reads. That comes from \
-                 the cache: it must be written anew, and synced, before anything rests on it."
+                "After a failed sync, a member treats what it reads as durable. That comes from \
+                 the cache: it must be written again, and synced, before it is relied on."
             }
             Safeguard::NoOldAnswers => {
-                "A member takes an answer to an earlier life of its own for one to this life. \
-                 Only what says which question it answers can be told from that."
+                "After a restart, a member accepts the answer to a request from before it. Each \
+                 answer must say which request it belongs to."
             }
             Safeguard::NothingLost => {
                 "A member answers, or sends, before it has synced what that rests on: nothing \

@@ -10,7 +10,7 @@ use super::FaultKind;
 /// Why the simulation, rather than the filesystem, refused an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(super) enum DiskError {
-    #[error("the handle belongs to an incarnation that is gone")]
+    #[error("the handle was opened before the last crash")]
     Fenced,
     #[error("the power is off")]
     PowerLost,

@@ -263,7 +263,7 @@ impl SimFs {
     /// The operations since the last call, swapped into a buffer that can be reused. The buffer
     /// must be empty.
     pub fn swap_ops(&self, empty: &mut Vec<OpRecord>) {
-        assert!(empty.is_empty(), "what was taken before is still there");
+        assert!(empty.is_empty(), "the buffer must be empty");
         std::mem::swap(&mut self.disk.state().records, empty);
     }
 

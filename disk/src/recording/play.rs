@@ -150,7 +150,7 @@ impl<'a> Player<'a> {
     }
 
     fn file(&self, file: FileId) -> io::Result<&OpenFile> {
-        let unknown = || io::Error::new(io::ErrorKind::InvalidData, "a file that was not there");
+        let unknown = || io::Error::new(io::ErrorKind::InvalidData, "an unknown file");
         self.files.get(&file).ok_or_else(unknown)
     }
 

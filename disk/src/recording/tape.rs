@@ -121,7 +121,7 @@ impl Fs for Tape {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let file = self.fs.open(path)?;
         let id = self.state().names.get(&relative(path));
-        let id = id.unwrap_or_else(|| panic!("{} was there before the tape", path.display()));
+        let id = id.unwrap_or_else(|| panic!("{} is older than the recording", path.display()));
         let tape = self.clone();
         Ok(Box::new(TapedFile { file, id, tape }))
     }

@@ -95,7 +95,7 @@ impl Inspector {
             Missing::Records { before } => {
                 let next = examined
                     .good_header(live[before])
-                    .expect("else nothing is missing");
+                    .expect("only a good header can show a gap");
                 let what = ProblemKind::Corrupt(Corruption::BrokenChain);
                 let name = &examined.segments[live[before - 1]].name;
                 self.refuses(name, next.prev.end, no_snapshot(next).unwrap_or(what))

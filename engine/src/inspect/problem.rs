@@ -69,7 +69,7 @@ impl ProblemKind {
         match self {
             ProblemKind::Corrupt(Corruption::HardState | Corruption::NoHardState) => {
                 "restore the directory from a backup of this node, or remove the node from its \
-                 cluster and add it as a new one: who forgot its vote must not vote again"
+                 cluster and add it as a new one: a node that forgot its vote must not vote again"
             }
             ProblemKind::NoSnapshot { .. }
             | ProblemKind::Corrupt(Corruption::SnapshotHeader | Corruption::SnapshotData) => {
@@ -85,11 +85,11 @@ impl ProblemKind {
             }
             ProblemKind::Version { .. } => "use a newer build",
             ProblemKind::Unreadable(_) => {
-                "see to the device and the permissions first; nothing is known of the content"
+                "check the device and the permissions first; the content could not be read"
             }
             ProblemKind::Misnamed { .. } => "give it its name back, if no other file has it",
             ProblemKind::Slot { .. } => {
-                "`repair` writes it again; if it was the newer one of both, a vote is forgotten: \
+                "`repair` writes it again; if it was the newer of the two, a vote is forgotten: \
                  let the node catch up before it votes"
             }
             ProblemKind::TornTail { .. } => {
@@ -118,7 +118,7 @@ impl fmt::Display for ProblemKind {
             ProblemKind::Unreadable(error) => error.fmt(f),
             ProblemKind::NoSnapshot { last } => write!(
                 f,
-                "the log goes on behind a snapshot that ended at {last}, which is not here"
+                "the log continues a snapshot up to {last}, but that snapshot is missing"
             ),
             ProblemKind::Misnamed { truth } => write!(f, "the header is that of {truth}"),
             ProblemKind::Slot { term } => {
@@ -143,7 +143,7 @@ impl fmt::Display for ProblemKind {
             ProblemKind::Chunks { first, bad } => {
                 write!(f, "{bad} chunks are bad, from {first} on")
             }
-            ProblemKind::Sum => f.write_str("the chunks are not those that the header speaks of"),
+            ProblemKind::Sum => f.write_str("the chunks do not match the header's checksum"),
         }
     }
 }

@@ -293,7 +293,7 @@ fn next_generation(examined: &Examined) -> Result<u64> {
 }
 
 /// Why the commit hint is removed if the log ends earlier than before.
-const HINT_BEYOND: &str = "it may speak of entries that are lost";
+const HINT_BEYOND: &str = "it may refer to entries that are lost";
 
 /// How a problem is repaired.
 enum Mend {

@@ -159,7 +159,7 @@ pub(crate) fn encode(
         .u64(entry.term.0)
         .i64(entry.timestamp_ms)
         .u32(prev_crc)
-        .u32(u32::try_from(entry.index - sync_floor).expect("the writer syncs long before"));
+        .u32(u32::try_from(entry.index - sync_floor).expect("unsynced records are limited"));
     let header_crc = seed.header_crc(&header);
     header[6..8].copy_from_slice(&header_crc.to_le_bytes());
     out.extend_from_slice(&header);

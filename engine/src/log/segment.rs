@@ -69,7 +69,7 @@ pub struct SegmentHeader {
 impl SegmentHeader {
     pub fn encode(&self) -> Sector {
         let unproven = u32::try_from(self.base.prev() - self.floor)
-            .expect("the writer syncs before so many records are not");
+            .expect("the number of unsynced records is limited");
         let version = match unproven {
             0 => VERSION,
             _ => VERSION_UNPROVEN,

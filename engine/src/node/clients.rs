@@ -71,7 +71,7 @@ impl Clients {
     pub fn proposed(&mut self, position: (Index, Term), request: &Request) {
         self.bytes += request.body.len();
         let taken = self.commands.insert(position, Waiting::new(request));
-        assert!(taken.is_none(), "a term proposes once at an index");
+        assert!(taken.is_none(), "an index is proposed once per term");
     }
 
     /// The log from `from` on is replaced or discarded. It may never reach these indexes again, so

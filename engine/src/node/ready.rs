@@ -71,7 +71,7 @@ impl<S: StateMachine> Node<S> {
                 ready.hard_state.is_none()
                     && ready.entries.is_empty()
                     && ready.after_persist.is_empty(),
-                "what is to be persisted has a number"
+                "each batch has a sequence number"
             ),
         }
         self.outputs

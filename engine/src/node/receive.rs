@@ -199,7 +199,7 @@ impl<S: StateMachine> Node<S> {
         let meta = install.meta().clone();
         assert!(
             self.replica.applied_index() < meta.last_index,
-            "a snapshot of what was applied is no news to the core, and nothing was applied since"
+            "the core installs only snapshots that are newer than the applied state"
         );
         // Held batches are submitted first, to keep the order in which the core numbered them.
         self.release_held()?;

@@ -67,15 +67,15 @@ pub enum Refused {
     ChangePending { index: Index },
     #[error("the leader has not committed an entry of its own term yet: try again")]
     CommitUnknown,
-    #[error("member {0} takes part already")]
+    #[error("member {0} is already in the cluster")]
     IsMember(NodeId),
-    #[error("member {0} takes no part")]
+    #[error("member {0} is not in the cluster")]
     NotMember(NodeId),
-    #[error("member {0} is no learner: add it as one first")]
+    #[error("member {0} is not a learner: add it as one first")]
     NotLearner(NodeId),
-    #[error("member {0} is no voter")]
+    #[error("member {0} is not a voter")]
     NotVoter(NodeId),
-    #[error("member {0} does not have yet what is committed: try again")]
+    #[error("member {0} does not have all committed entries yet: try again")]
     NotCaughtUp(NodeId),
     #[error("member {0} is the last voter")]
     LastVoter(NodeId),

@@ -139,7 +139,7 @@ impl Raft {
     /// Everything up to `index` was committed before a restart, and is in the log. Must be called
     /// before anything else.
     pub fn recover_commit(&mut self, index: Index, log: &dyn LogView) {
-        assert!(index <= log.last_index(), "committed, but not there");
+        assert!(index <= log.last_index(), "commit past the log's end");
         self.commit_index = self.commit_index.max(index);
     }
 
@@ -357,7 +357,7 @@ impl Raft {
         let mut next = first.index;
         for entry in entries {
             assert!(entry.index == next && entry.term >= last_term);
-            assert!(entry.term <= self.term(), "an entry from the future");
+            assert!(entry.term <= self.term(), "an entry of a later term");
             last_term = entry.term;
             next = next.next();
         }
@@ -379,7 +379,7 @@ impl Raft {
         if index > self.commit_index {
             assert!(
                 index <= self.view(log).last_index(),
-                "committed, but not there"
+                "commit past the log's end"
             );
             let term = self.view(log).term(index)?;
             self.commit_index = index;

@@ -71,7 +71,7 @@ impl Durability {
     pub(super) fn persisted(&mut self, seq: u64) {
         assert!(
             self.persisted_seq < seq && seq < self.next_seq,
-            "batch {seq} is not on its way"
+            "batch {seq} is not in flight"
         );
         self.persisted_seq = seq;
         while let Some((_, last)) = self.in_flight.pop_front_if(|(batch, _)| *batch <= seq) {

@@ -227,7 +227,7 @@ impl Raft {
         };
         assert!(
             match_index <= view.last_index(),
-            "{from} has entries of this term that its leader has not"
+            "{from} has entries of this term that its leader lacks"
         );
         progress.was_heard = true;
         progress.accepted(match_index);

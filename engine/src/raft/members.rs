@@ -59,7 +59,7 @@ impl Members {
     /// The membership in effect at `index`. Panics if that one was forgotten after a snapshot.
     pub(super) fn at(&self, index: Index) -> &Membership {
         let upto = self.by_index.range(..=index).next_back();
-        upto.expect("a snapshot behind that index took its place").1
+        upto.expect("a later snapshot has replaced it").1
     }
 
     fn last(&self) -> (&Index, &Membership) {
@@ -80,7 +80,7 @@ impl Members {
     /// The entries from `from` on were truncated, and their changes are undone.
     pub(super) fn truncate_suffix(&mut self, from: Index) {
         let base = *self.by_index.first_key_value().expect("never empty").0;
-        assert!(base < from, "a snapshot stands for what is committed");
+        assert!(base < from, "snapshots cover only committed entries");
         self.by_index.split_off(&from);
     }
 
@@ -113,7 +113,7 @@ fn decode(entry: &Entry) -> Result<Membership> {
     decode_membership(&entry.data)
         .filter(is_sane)
         .ok_or(Error::Misuse(
-            "a change of the membership in the log makes no sense: it was not proposed by this Raft",
+            "a membership entry in the log is invalid: it was not proposed by this Raft",
         ))
 }
 

@@ -65,7 +65,7 @@ impl Reads {
 
     /// A quorum has answered `round`: its reads and all earlier ones are confirmed.
     pub(super) fn take_confirmed(&mut self, round: u64, out: &mut Vec<ReadState>) {
-        assert!(round <= self.round, "an answer to a round that never was");
+        assert!(round <= self.round, "an answer to an unknown round");
         self.confirmed = self.confirmed.max(round);
         while let Some((_, read)) = self.asked.pop_front_if(|(needed, _)| *needed <= round) {
             out.push(read);

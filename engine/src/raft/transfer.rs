@@ -127,7 +127,7 @@ impl Raft {
         let done = self.receiving.take();
         assert!(
             matches!(&done, Some(receiving) if receiving.at_host == AtHost::LastPiece && receiving.meta == *meta),
-            "nobody handed over the last piece of this snapshot"
+            "the last piece of this snapshot has not been delivered"
         );
         assert!(!self.is_leader() && self.fresh.is_empty());
         let last = meta.last_index;

@@ -137,7 +137,7 @@ fn link_at(shared: &Shared, base: Index) -> Result<Link> {
 fn as_read_error(error: Error) -> Error {
     match error {
         Error::Corrupt { path, offset, .. } => {
-            let what = format!("what stands at {offset} changed while it was recovered");
+            let what = format!("the record at offset {offset} changed during recovery");
             Error::Io {
                 op: Op::Read,
                 path,

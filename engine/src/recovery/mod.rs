@@ -336,7 +336,7 @@ fn note_earlier_cut(log: &Log, notes: &mut Notes) {
         let name = segment.header.file_name();
         sometimes!(CutTailFoundAgain);
         notes.say(format!(
-            "{name}: begun behind a torn tail, and nothing was appended since"
+            "{name}: begun after a torn tail, and nothing was appended since"
         ));
         notes.report.ambiguous_tail = true;
     }

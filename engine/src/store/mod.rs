@@ -233,7 +233,7 @@ impl Store {
     fn check_entries(&self, state: &State, entries: &[Entry]) -> Result<()> {
         let first = &entries[0];
         if first.index > state.last_index.next() {
-            return Err(Error::Misuse("the entries leave a gap behind the log"));
+            return Err(Error::Misuse("the entries leave a gap after the log"));
         }
         if first.index <= state.snapshot_index() {
             return Err(Error::Misuse("the snapshot covers what would be replaced"));

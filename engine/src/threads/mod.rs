@@ -237,7 +237,7 @@ impl Threads {
     pub fn wait(&self, ticket: Ticket) -> Result<()> {
         let mut state = self.shared.lock();
         if ticket > state.submitted {
-            return Err(Error::Misuse("nobody was given this ticket"));
+            return Err(Error::Misuse("unknown ticket"));
         }
         loop {
             if state.persisted >= ticket {

@@ -134,7 +134,7 @@ fn a_deposed_leaders_clients_learn_that_it_does_not_know() {
         for sequence in 2..2 + won {
             cluster.command(1, sequence, b"b");
         }
-        assert!(!cluster.replies.contains_key(&(2, 1)), "nobody knows yet");
+        assert!(!cluster.replies.contains_key(&(2, 1)), "no reply yet");
         cluster.cut_off.clear();
         let mut applied = [b"a".to_vec(), vec![b'b'; won as usize]].concat();
         cluster.check(&applied);

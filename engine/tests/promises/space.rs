@@ -13,7 +13,7 @@ fn a_segment_is_prepared_to_its_end() {
         };
         let rig = Rig::on(Arc::new(OsFs), options);
         let mut preallocator = rig.store.preallocator();
-        assert!(!preallocator.has_work(), "nobody appended yet");
+        assert!(!preallocator.has_work(), "no append yet");
         rig.store.write(entries(1, 1..=1));
         assert!(preallocator.has_work());
         while preallocator.step().unwrap() == Step::Ran {}

@@ -80,7 +80,7 @@ fn demonstrate(cluster: &mut Cluster, writes: u64) -> Fallible {
     load.wait_for(killed_at + WRITERS)?;
     let successor = cluster.leader()?;
     println!(
-        "node {successor} leads on after {} ms",
+        "node {successor} takes over after {} ms",
         began.elapsed().as_millis()
     );
     load.wait_for(writes * 2 / 3)?;
@@ -202,7 +202,7 @@ impl Cluster {
             }
             std::thread::sleep(PAUSE);
         }
-        Err("nobody leads".into())
+        Err("there is no leader".into())
     }
 
     /// Reads the map and its applied index from the leader. After a restart the nodes may still name
@@ -272,7 +272,7 @@ impl Load {
                         };
                         let request = Request::Put(put.clone());
                         let began = Instant::now();
-                        // Written again until somebody says that it is done: a key
+                        // Written again until a node says that it is done: a key
                         // has one value, so twice is as good as once.
                         while !matches!(
                             runtime.block_on(lines[at].call(&request, CALL_TIMEOUT)),

@@ -132,12 +132,12 @@ impl Node {
                 Reply::Done
             }
             Request::Piece(piece) => {
-                let (_, data) = arriving.as_mut().ok_or("a piece of no snapshot")?;
+                let (_, data) = arriving.as_mut().ok_or("no snapshot was begun")?;
                 data.push::<Types>(piece).await?;
                 Reply::Done
             }
             Request::Install(vote) => {
-                let (meta, snapshot) = arriving.take().ok_or("the end of no snapshot")?;
+                let (meta, snapshot) = arriving.take().ok_or("no snapshot was begun")?;
                 let snapshot = Snapshot { meta, snapshot };
                 Reply::Install(self.raft.install_full_snapshot(vote, snapshot).await?)
             }

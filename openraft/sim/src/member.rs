@@ -70,7 +70,7 @@ impl Member for OpenRaft {
     const MUTANTS: &'static [MutantInfo] = &[
         MutantInfo::of_member(
             LEADER_RESTORE,
-            "OpenRaft's default: who led before a restart leads on in its term",
+            "OpenRaft's default: a restarted leader keeps leading in its term",
         ),
         MutantInfo::of_member(
             LEADER_RESTORE_OUTSIDE,

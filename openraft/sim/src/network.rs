@@ -73,7 +73,7 @@ macro_rules! of_kind {
     ($answer:expr, $kind:pat => $inner:expr) => {
         match $answer {
             $kind => Ok($inner),
-            other => Err(unreachable(format!("another question's answer: {other:?}")).into()),
+            other => Err(unreachable(format!("an unexpected answer: {other:?}")).into()),
         }
     };
 }

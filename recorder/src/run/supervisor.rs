@@ -62,7 +62,7 @@ impl Supervised {
             }
         }
         let mut status = [0; 4];
-        let killed = |_| io::Error::other("the process above the program was killed");
+        let killed = |_| io::Error::other("the program's supervisor was killed");
         self.socket.read_exact(&mut status).map_err(killed)?;
         self.supervisor.wait()?;
         let status = i32::from_ne_bytes(status);

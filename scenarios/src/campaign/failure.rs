@@ -136,7 +136,7 @@ impl Failure {
             let caveat = if shrunk.minimal {
                 ""
             } else {
-                ", which may not be the end of it"
+                ", perhaps not the smallest"
             };
             let from_to = shrink::from_to(shrunk.steps_before, shrunk.steps);
             let original = &shrunk.original;

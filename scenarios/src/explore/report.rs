@@ -118,7 +118,7 @@ impl Violation {
         writeln!(out, "    {invariant}: {}", self.detail)?;
         writeln!(out, "      {}", self.crash_point)?;
         if self.replayed != format!("fail({})", self.invariant) {
-            writeln!(out, "      a replay comes to {}", self.replayed)?;
+            writeln!(out, "      a replay gives {}", self.replayed)?;
         }
         let command = cli::replay_command(self.file.as_ref(), mutant);
         writeln!(out, "      {command} --trace")?;

@@ -179,7 +179,10 @@ impl Text<'_> {
                         header.index, header.term
                     )
                 });
-                writeln!(self.out, "  {offset:>10}  {len} B that are no record{like}")?;
+                writeln!(
+                    self.out,
+                    "  {offset:>10}  {len} B that are not a record{like}"
+                )?;
             }
             Piece::Zeros { offset, len } => {
                 writeln!(self.out, "  {offset:>10}  {len} B of zeros up to the end")?;

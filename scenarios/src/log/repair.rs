@@ -123,8 +123,8 @@ fn in_words(action: &Action) -> String {
                 None => "anew".to_owned(),
             };
             format!(
-                "begin a segment of generation {generation} at {before}, {after}: it hides \
-                 whatever stands there now"
+                "begin a segment of generation {generation} at {before}, {after}: it hides all \
+                 records from there on"
             )
         }
         Action::Remove { name, why } => format!("remove {name}: {why}"),

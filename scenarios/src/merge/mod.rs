@@ -99,7 +99,7 @@ fn no_shard(path: &Path) -> Error {
     Error::in_file(path, what)
 }
 
-const ANOTHER_SEARCH: &str = "a shard of something else than the first file";
+const ANOTHER_SEARCH: &str = "not a shard of the same run as the first file";
 
 /// The shards that were given.
 #[derive(Default)]

@@ -97,7 +97,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     }
     writeln!(
         out,
-        "Say in its `about` what went wrong, for somebody who was not there."
+        "Now describe what went wrong in the file's `about` field, for later readers."
     )?;
     out.flush()?;
     Ok(Status::Ok)

@@ -52,7 +52,7 @@ impl FromStr for Seed {
         match number {
             Some(number) => Ok(Seed::Number(number)),
             None if text.starts_with("0x") => Err(
-                "it begins like a number of up to 16 hexadecimal digits, and is none".to_owned(),
+                "it begins like a number of up to 16 hexadecimal digits, but is not one".to_owned(),
             ),
             None => Ok(Seed::Text(text.to_owned())),
         }

@@ -38,7 +38,7 @@ impl Checker for Converges {
                     && !model.is_quorum(|id| core.contains(&id) && model.is_healthy(id))
                     && model.has_healthy_quorum(None)
                 {
-                    return broken("the core that is healed is no quorum");
+                    return broken("the healed members are not a quorum");
                 }
                 self.core.clone_from(core);
             }

@@ -168,7 +168,7 @@ impl Tracked {
             // One fault can damage a record or the later record that proves it, not both.
             (
                 found.max(self.proof.upto),
-                "an ambiguous tail is not so long",
+                "more than an ambiguous tail is lost",
             )
         } else {
             (found, "the tail is ambiguous")

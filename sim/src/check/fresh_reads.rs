@@ -114,7 +114,7 @@ impl FreshReads {
     /// `read_from`: the key of a get; `None` for a put.
     fn check_version(&mut self, version: u64, value: u64, read_from: Option<u32>) -> CheckResult {
         let Some(put) = self.puts.get_mut(&value) else {
-            return broken(format!("read {value}, which nobody wrote"));
+            return broken(format!("read {value}, which no client wrote"));
         };
         if let Some(key) = read_from.filter(|key| *key != put.key) {
             return broken(format!(

@@ -166,7 +166,7 @@ impl MembershipSafety {
 fn check_not_removed(id: NodeId, node: &NodeModel) -> CheckResult {
     match &node.membership {
         Some((index, membership)) if *index <= node.commit && !membership.voters.contains(&id) => {
-            broken(format!("leads on, though removed with index {index}"))
+            broken(format!("still leads, though removed with index {index}"))
         }
         _ => Ok(()),
     }
@@ -189,7 +189,7 @@ fn check_change(
     next: &Membership,
 ) -> CheckResult {
     if !quorums_overlap(&former.voters, &next.voters) {
-        return broken("a quorum of the new membership shares nobody with one of the former");
+        return broken("the old and the new membership have quorums that do not overlap");
     }
     if *former_at > node.commit {
         return broken(format!(

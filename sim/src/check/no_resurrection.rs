@@ -58,7 +58,7 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
     {
         return wrong_entry(
             entry,
-            "came back behind a snapshot that it does not continue",
+            "came back after a snapshot that it does not continue",
         );
     }
     let logs = store.possible_logs();

@@ -29,7 +29,7 @@ fn check(store: &StoreModel, claim: Claim) -> CheckResult {
     let durable = store.hard_state();
     if durable.term < term {
         let durable = durable.term;
-        return broken(format!("speaks in term {term}, durable is {durable}"));
+        return broken(format!("sends in term {term}, durable is {durable}"));
     }
     match claim {
         // If a later term is durable, no other vote in the earlier term can follow.

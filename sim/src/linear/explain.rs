@@ -66,7 +66,7 @@ pub(super) fn explain(history: &History, operations: &[usize], line: usize) -> E
     let all = &history.operations;
     let ends_by = |o: &&Operation| o.ended_by(line).is_some();
     let ends_here = |o: &&Operation| o.ended.is_some_and(|(at, _)| at == line);
-    let last = all.iter().find(ends_here).expect("a failing line ends one");
+    let last = all.iter().find(ends_here).expect("it ends an operation");
     let stuck = stuck(history, operations, line);
     Explanation {
         model: history.model,

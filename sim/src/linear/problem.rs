@@ -171,7 +171,7 @@ impl Problem {
             }
         }
         let mut operations: Vec<Required> = operations.into_iter().flatten().collect();
-        assert_eq!(operations.len(), returns.len(), "one return a line");
+        assert_eq!(operations.len(), returns.len(), "one return per line");
         let (open, slots) = assign_slots(&mut operations);
         let unknown: Vec<UnknownGroup> = unknown
             .into_iter()

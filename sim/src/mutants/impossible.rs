@@ -34,7 +34,7 @@ pub(super) const IMPOSSIBLE: &[Impossible] = &[
         name: "hard-state-before-snapshot",
         rows: &[30],
         source: "etcd #10219",
-        what: "a hard state that speaks of a received snapshot is saved before the snapshot",
+        what: "a hard state that refers to a received snapshot is saved before the snapshot",
         why: "the hard state is a term and a vote; it has no commit index and names no snapshot or \
               entry, so whichever of the two a crash leaves alone is complete without the other",
     },
@@ -42,8 +42,8 @@ pub(super) const IMPOSSIBLE: &[Impossible] = &[
         name: "save-forgets-generation",
         rows: &[],
         source: "this engine: the snapshot of an install says which segments are dead",
-        what: "a save after a discarding install does not say it again, and the dead segments count",
-        why: "a save covers only what is durable, so behind the install there is a segment whose name \
+        what: "a save after a discarding install forgets which segments are dead",
+        why: "a save covers only what is durable, so after the install there is a segment whose name \
               is durable; the cleaner leaves the last such one, and it hides what a dead one has from \
               its base on; what is left below continues nothing, and the snapshot covers that gap",
     },

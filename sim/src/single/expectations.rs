@@ -40,14 +40,14 @@ impl Expected {
         let (persisted, last) = (store.persisted(), store.last_index());
         if persisted < self.ticket {
             return Some(format!(
-                "the writer is done, and of batch {} only {persisted} is persisted",
+                "the writer is done with batch {}, but has persisted only {persisted}",
                 self.ticket
             ));
         }
         let written = store.written();
         if written < self.written {
             return Some(format!(
-                "the writer is done, and of batch {} only {written} is written",
+                "the writer is done with batch {}, but has written only {written}",
                 self.written
             ));
         }
@@ -56,7 +56,7 @@ impl Expected {
             && durable != [index; 2]
         {
             return Some(format!(
-                "the writer is done, and the log is durable up to {}, or so it says up to {}, \
+                "the writer is done, and the log is durable up to {}, by its events up to {}, \
                  instead of {index}",
                 durable[0], durable[1]
             ));
@@ -72,7 +72,7 @@ impl Expected {
         let differs = self
             .hard_state
             .is_some_and(|expected| hard_state != [expected; 2]);
-        differs.then(|| "the writer is done, and the hard state is another one".to_owned())
+        differs.then(|| "the writer is done, but the hard state differs".to_owned())
     }
 }
 
@@ -117,9 +117,9 @@ impl Single {
     pub(super) fn expect_done(&mut self, task: Task, step: Step) {
         let Some(up) = &mut self.up else { return };
         let problem = match (task, step) {
-            (Task::Writer, Step::Stalled) if !self.found_disk_full => {
-                Some(format!("{task:?} waits for space that nothing refused"))
-            }
+            (Task::Writer, Step::Stalled) if !self.found_disk_full => Some(format!(
+                "{task:?} waits for space on a disk that is not full"
+            )),
             (_, Step::Stalled) if !self.has_failure => {
                 Some(format!("{task:?} was put off, and nothing has failed"))
             }
@@ -142,7 +142,7 @@ impl Single {
                 let last = self.recorder.model().node(NODE).store.last_index();
                 let (read, ended_early) = (up.next_read.prev(), up.next_read <= last);
                 ended_early
-                    .then(|| format!("a reader ended behind {read}, and the log behind {last}"))
+                    .then(|| format!("a reader stopped at {read}, but the log reaches {last}"))
             }
             _ => None,
         };
@@ -176,9 +176,8 @@ impl Single {
         match error {
             Error::Replaced { .. } => true,
             Error::Purged { first } => {
-                let problem = (*first > discarded_below).then(|| {
-                    format!("the log was purged up to {first} under the eyes of a reader")
-                });
+                let problem = (*first > discarded_below)
+                    .then(|| format!("the log was purged up to {first} while a reader needed it"));
                 self.report_problem(problem);
                 true
             }

@@ -156,7 +156,7 @@ impl Single {
     fn damage(&mut self, step_index: usize, damage: &Damage) -> StepResult {
         let id = self.plan.steps[step_index].id;
         let draw = self.plan.draw_for(step_index);
-        let damage = self.disk.damage(damage, draw).ok_or("nothing to harm")?;
+        let damage = self.disk.damage(damage, draw).ok_or("nothing to damage")?;
         let kind = damage.kind.observed();
         self.record(TraceEvent::Fault { kind });
         let note = damage.to_string();

@@ -93,7 +93,7 @@ pub fn line(record: &Record, style: &Style) -> Option<String> {
         }
         Ok(())
     });
-    written.expect("a string takes everything");
+    written.expect("a String can't fail");
     out.truncate(out.trim_end().len());
     Some(out)
 }

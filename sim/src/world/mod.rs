@@ -173,7 +173,7 @@ impl<M: Member> World<M> {
             count += 1;
             self.queue_len_max = self.queue_len_max.max(self.queue.len() as u64 + 1);
             if count > EVENTS_MAX {
-                let text = format!("no end after {EVENTS_MAX} happenings");
+                let text = format!("no end after {EVENTS_MAX} events");
                 self.recorder.fail(None, text);
                 break;
             }

@@ -29,7 +29,7 @@ pub(super) enum Followup {
 
 const US_PER_MS: u64 = 1000;
 /// The reason for skipping a step that would leave no quorum of voters with healthy disks.
-pub(super) const TOO_FEW: &str = "too few sound voters";
+pub(super) const TOO_FEW: &str = "too few healthy voters";
 
 impl<M: Member> World<M> {
     /// Begins a step of the plan, and records what it did or why it was skipped. Once the faults
@@ -236,7 +236,7 @@ impl<M: Member> World<M> {
             return format!("skip: {TOO_FEW} without n{node}");
         }
         let Some(damage) = self.machine(node).disk.damage(damage, draw) else {
-            return "skip: nothing to harm".to_owned();
+            return "skip: nothing to damage".to_owned();
         };
         let kind = damage.kind.observed();
         self.record(Some(node), TraceEvent::Fault { kind });

@@ -50,7 +50,7 @@ impl<M: Member> World<M> {
     /// Begins an [`Action::Ask`].
     pub(super) fn begin_admin(&mut self, step_index: usize, ask: Ask, node: NodeId) -> String {
         let Action::Ask { for_ms, .. } = self.plan.steps[step_index].action else {
-            unreachable!("the step is an ask");
+            unreachable!("an operator's step");
         };
         let machine = self.machine(node);
         if machine.duty == Duty::Retired && ask != Ask::Remove {
@@ -172,7 +172,7 @@ impl<M: Member> World<M> {
     fn finish_removal(&mut self, pending: &PendingAdmin, leader: NodeId) -> Attempt {
         let node = pending.node;
         let Action::Ask { stop, .. } = self.plan.steps[pending.step_index].action else {
-            unreachable!("the step is an ask");
+            unreachable!("an operator's step");
         };
         if !stop {
             return already_done(leader);

@@ -56,7 +56,7 @@ impl<M: Member> World<M> {
             inside(from) != inside(to) && (inside(from) || !one_way)
         });
         if one_way {
-            return Some((links, format!("{}: speak to nobody", names(&nodes))));
+            return Some((links, format!("{}: nothing sent arrives", names(&nodes))));
         }
         let leader = self.leader().filter(|id| nodes.contains(id));
         if leader.is_some() && nodes.len() <= self.minority() {

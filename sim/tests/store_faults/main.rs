@@ -126,7 +126,7 @@ fn an_install_does_not_hold_the_space_that_the_writer_waits_for() {
         let _ = drain(&mut writer).unwrap();
         install.step().err()
     });
-    assert!(failed.is_some_and(|e| e.is_no_space()), "waits for ever");
+    assert!(failed.is_some_and(|e| e.is_no_space()), "it never ends");
     drop(install);
     store.clean();
     assert!(!drain(&mut writer).unwrap(), "the space is back");

@@ -92,7 +92,7 @@ impl Story {
             };
             self.text += &format!("  {number:<4} ");
             let written = op.write(&mut self.text, |path| path.into());
-            written.expect("a string takes everything");
+            written.expect("a String can't fail");
             self.text.push('\n');
         }
     }

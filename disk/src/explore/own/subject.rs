@@ -132,7 +132,7 @@ impl<'a> Subject<'a> {
         let last_run = self.run_crashes(&crashes);
         Failure {
             what: last_run.failure.unwrap_or_else(|| {
-                "the workload does not do the same each time: this passes when it is told again"
+                "the workload does not do the same each time: these crashes pass when repeated"
                     .to_owned()
             }),
             explanation: String::new(),

@@ -153,7 +153,7 @@ impl Sessions {
             self.by_use.remove(&old.used);
         }
         let taken = self.by_use.insert(index, client);
-        assert!(taken.is_none(), "one command an entry");
+        assert!(taken.is_none(), "one command per entry");
         while self.is_over_limits() && self.by_client.len() > 1 {
             self.forget_oldest();
         }

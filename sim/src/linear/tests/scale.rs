@@ -114,7 +114,7 @@ fn a_value_from_nowhere() {
         };
         let line = ended(read);
         let Outcome::Fails(why) = super::super::check(&history) else {
-            panic!("nobody wrote it");
+            panic!("no operation wrote it");
         };
         assert_eq!((why.line, why.stuck.len()), (line, 1), "{why}");
     }
