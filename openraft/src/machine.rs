@@ -159,15 +159,13 @@ where
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         self.snapshots.install(meta, snapshot).await?;
-        match self.snapshots.current().await? {
-            Some((stored, data)) => self.restore(stored, &data).await,
-            // A snapshot from before the first entry is never stored.
-            None => {
-                self.machine.reset();
-                self.applied = meta.clone();
-                Ok(())
-            }
+        if let Some((stored, data)) = self.snapshots.current().await? {
+            return self.restore(stored, &data).await;
         }
+        // A snapshot from before the first entry is never stored.
+        self.machine.reset();
+        self.applied = meta.clone();
+        Ok(())
     }
 
     async fn get_current_snapshot(
