@@ -41,7 +41,7 @@ fn the_shards_of_a_campaign_add_up_to_it() {
     shell.run(&format!(
         "{line} --first-seed 5 --shard 1/3 --json other.json"
     ));
-    shell.refuses("merge 0.json other.json", "something else");
+    shell.refuses("merge 0.json other.json", "the same run");
     shell.run(&format!(
         "{} --shard 0/3 --json longer.json",
         line.replace("10", "12")
@@ -86,7 +86,7 @@ fn the_shards_of_an_exploration_add_up_to_it() {
     let half = shell.json("merge 0.json", 3);
     assert_eq!(half[0]["complete"], false);
     shell.run("explore roll --shard 1/2 --profile xfs --json xfs.json");
-    shell.refuses("merge 0.json xfs.json", "something else");
+    shell.refuses("merge 0.json xfs.json", "the same run");
     shell.refuses("merge 0.json no.json", "no.json");
 }
 

@@ -10,7 +10,7 @@ fn a_batch_that_would_break_the_log_is_refused_and_the_next_best_is_taken() {
     rig.store.save(meta(2, 4), vec![7; 10]);
     let before = rig.store.status();
     let submit = |batch| rig.store.submit(batch);
-    assert_misuse(submit(entries(2, 12..=12)), "gap behind the log");
+    assert_misuse(submit(entries(2, 12..=12)), "gap after the log");
     assert_misuse(submit(entries(3, 4..=5)), "snapshot covers");
     assert_misuse(submit(entries(1, 11..=11)), "below that of the one before");
     let gap = vec![entry(2, 11, 1), entry(2, 13, 1)];
