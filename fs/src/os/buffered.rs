@@ -115,11 +115,6 @@ mod tests {
 
     use super::*;
 
-    fn in_temp_dir(test: impl FnOnce(&Path)) {
-        let dir = tempfile::tempdir().unwrap();
-        test(dir.path());
-    }
-
     fn kind<T>(result: io::Result<T>) -> ErrorKind {
         result.err().expect("it fails").kind()
     }
@@ -139,84 +134,77 @@ mod tests {
 
     #[test]
     fn writes_are_positional_and_extend_the_file() {
-        in_temp_dir(|dir| {
-            let file = OsBuffered.create_new(&dir.join("a")).unwrap();
-            assert!(file.is_empty().unwrap());
-            assert_eq!(file.write_at(b"world", 6).unwrap(), 5);
-            assert_eq!(file.write_at(b"hello", 0).unwrap(), 5);
-            assert_eq!(content(&*file), b"hello\0world");
-            assert_eq!(file.read_at(&mut [0; 4], 11).unwrap(), 0);
-            file.set_len(3).unwrap();
-            file.set_len(5).unwrap();
-            for mode in [SyncMode::Data, SyncMode::All] {
-                file.sync(mode).unwrap();
-            }
-            assert_eq!(
-                content(&*OsBuffered.open(&dir.join("a")).unwrap()),
-                b"hel\0\0"
-            );
-        });
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsBuffered.create_new(&dir.path().join("a")).unwrap();
+        assert!(file.is_empty().unwrap());
+        assert_eq!(file.write_at(b"world", 6).unwrap(), 5);
+        assert_eq!(file.write_at(b"hello", 0).unwrap(), 5);
+        assert_eq!(content(&*file), b"hello\0world");
+        assert_eq!(file.read_at(&mut [0; 4], 11).unwrap(), 0);
+        file.set_len(3).unwrap();
+        file.set_len(5).unwrap();
+        for mode in [SyncMode::Data, SyncMode::All] {
+            file.sync(mode).unwrap();
+        }
+        assert_eq!(
+            content(&*OsBuffered.open(&dir.path().join("a")).unwrap()),
+            b"hel\0\0"
+        );
     }
 
     #[test]
     fn allocated_space_reads_as_zeros_and_keeps_what_is_there() {
-        in_temp_dir(|dir| {
-            let file = OsBuffered.create_new(&dir.join("a")).unwrap();
-            file.write_at(b"abc", 0).unwrap();
-            file.allocate(0, 5).unwrap();
-            assert_eq!(content(&*file), b"abc\0\0");
-            file.allocate(0, 0).unwrap();
-            file.allocate(1, 2).unwrap();
-            assert_eq!(content(&*file), b"abc\0\0");
-        });
+        let dir = tempfile::tempdir().unwrap();
+        let file = OsBuffered.create_new(&dir.path().join("a")).unwrap();
+        file.write_at(b"abc", 0).unwrap();
+        file.allocate(0, 5).unwrap();
+        assert_eq!(content(&*file), b"abc\0\0");
+        file.allocate(0, 0).unwrap();
+        file.allocate(1, 2).unwrap();
+        assert_eq!(content(&*file), b"abc\0\0");
     }
 
     #[test]
     fn the_substitute_for_fallocate_extends_too() {
-        in_temp_dir(|dir| {
-            let path = dir.join("a");
-            OsBuffered
-                .create_new(&path)
-                .unwrap()
-                .write_at(b"abc", 0)
-                .unwrap();
-            let options = OpenOptions::new().read(true).write(true).open(&path);
-            let file = OsFile(options.unwrap());
-            file.write_zeros_up_to(2).unwrap();
-            assert_eq!(content(&file), b"abc");
-            file.write_zeros_up_to(100_000).unwrap();
-            let mut expected = b"abc".to_vec();
-            expected.resize(100_000, 0);
-            assert_eq!(content(&file), expected);
-        });
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a");
+        let created = OsBuffered.create_new(&path).unwrap();
+        created.write_at(b"abc", 0).unwrap();
+        let opened = OpenOptions::new().read(true).write(true).open(&path);
+        let file = OsFile(opened.unwrap());
+        file.write_zeros_up_to(2).unwrap();
+        assert_eq!(content(&file), b"abc");
+        file.write_zeros_up_to(100_000).unwrap();
+        let mut expected = b"abc".to_vec();
+        expected.resize(100_000, 0);
+        assert_eq!(content(&file), expected);
     }
 
     #[test]
     fn names_follow_the_traits_rules() {
-        in_temp_dir(|dir| {
-            let path = |name| dir.join(name);
-            assert_eq!(kind(OsBuffered.open(&path("a"))), ErrorKind::NotFound);
-            let a = OsBuffered.create_new(&path("a")).unwrap();
-            a.write_at(b"a", 0).unwrap();
-            assert_eq!(
-                kind(OsBuffered.create_new(&path("a"))),
-                ErrorKind::AlreadyExists
-            );
-            OsBuffered.create_new(&path("b")).unwrap();
-            OsBuffered.rename(&path("a"), &path("b")).unwrap();
-            assert_eq!(OsBuffered.list(dir).unwrap(), ["b"]);
-            assert_eq!(content(&*OsBuffered.open(&path("b")).unwrap()), b"a");
-            OsBuffered.unlink(&path("b")).unwrap();
-            assert_eq!(content(&*a), b"a", "an open handle outlives its name");
-            assert_eq!(kind(OsBuffered.unlink(&path("b"))), ErrorKind::NotFound);
-            OsBuffered.create_dir(&path("d")).unwrap();
-            assert_eq!(
-                kind(OsBuffered.create_dir(&path("d"))),
-                ErrorKind::AlreadyExists
-            );
-            OsBuffered.sync_dir(dir).unwrap();
-            assert_eq!(kind(OsBuffered.sync_dir(&path("e"))), ErrorKind::NotFound);
-            assert_eq!(kind(OsBuffered.list(&path("e"))), ErrorKind::NotFound);
-        });
+        let dir = tempfile::tempdir().unwrap();
+        let path = |name| dir.path().join(name);
+        assert_eq!(kind(OsBuffered.open(&path("a"))), ErrorKind::NotFound);
+        let a = OsBuffered.create_new(&path("a")).unwrap();
+        a.write_at(b"a", 0).unwrap();
+        assert_eq!(
+            kind(OsBuffered.create_new(&path("a"))),
+            ErrorKind::AlreadyExists
+        );
+        OsBuffered.create_new(&path("b")).unwrap();
+        OsBuffered.rename(&path("a"), &path("b")).unwrap();
+        assert_eq!(OsBuffered.list(dir.path()).unwrap(), ["b"]);
+        assert_eq!(content(&*OsBuffered.open(&path("b")).unwrap()), b"a");
+        OsBuffered.unlink(&path("b")).unwrap();
+        assert_eq!(content(&*a), b"a", "an open handle outlives its name");
+        assert_eq!(kind(OsBuffered.unlink(&path("b"))), ErrorKind::NotFound);
+        OsBuffered.create_dir(&path("d")).unwrap();
+        assert_eq!(
+            kind(OsBuffered.create_dir(&path("d"))),
+            ErrorKind::AlreadyExists
+        );
+        OsBuffered.sync_dir(dir.path()).unwrap();
+        assert_eq!(kind(OsBuffered.sync_dir(&path("e"))), ErrorKind::NotFound);
+        assert_eq!(kind(OsBuffered.list(&path("e"))), ErrorKind::NotFound);
     }
 }

@@ -113,17 +113,17 @@ impl Fs for OsDir {
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
         // Not truncated: until this process has the lock, the content belongs to the holder.
         let file = self.open_with(path, OFlags::RDWR | OFlags::CREATE)?;
-        let file = Box::new(OsLock::exclusive(file)?);
+        let file_lock = Box::new(OsLock::exclusive(file)?);
         if self.dir.is_none() {
-            return Ok(file);
+            return Ok(file_lock);
         }
         // An open directory is locked too. Otherwise, if the lock file was removed, another process
         // could take the directory for unused.
         match OsLock::of_dir(self.open_dir(Path::new(ITSELF))?) {
-            Ok(dir) => Ok(Box::new(FileAndDirLock(file, dir))),
+            Ok(dir_lock) => Ok(Box::new(FileAndDirLock(file_lock, dir_lock))),
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => Err(e),
             // Not every filesystem locks directories.
-            Err(_) => Ok(file),
+            Err(_) => Ok(file_lock),
         }
     }
 

@@ -9,7 +9,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::OFlags;
+use rustix::fs::{Advice::DontNeed, OFlags};
 use rustix::io::Errno;
 
 use super::buffered::OsFile;
@@ -100,36 +100,36 @@ impl Writer {
     fn write(&mut self, cached: &fs::File, buf: &[u8], offset: u64) -> Option<io::Result<()>> {
         // A direct write has whole blocks: the bytes before `buf` in its first block, `buf`, and
         // zeros.
-        let before = (offset % BLOCK as u64) as usize;
-        let used = before + buf.len();
-        let whole = used.next_multiple_of(BLOCK);
-        let start = offset - before as u64;
-        if start + whole as u64 > self.len {
+        let prefix = (offset % BLOCK as u64) as usize;
+        let used = prefix + buf.len();
+        let padded = used.next_multiple_of(BLOCK);
+        let start = offset - prefix as u64;
+        if start + padded as u64 > self.len {
             return None;
         }
-        if self.buf.len() < whole + BLOCK {
-            self.buf = vec![0; whole + BLOCK];
+        if self.buf.len() < padded + BLOCK {
+            self.buf = vec![0; padded + BLOCK];
             self.aligned_at = self.buf.as_ptr().align_offset(BLOCK);
             self.end = 0;
         }
-        let bytes = &mut self.buf[self.aligned_at..][..whole];
+        let bytes = &mut self.buf[self.aligned_at..][..padded];
         if self.end != offset
-            && let Err(e) = cached.read_exact_at(&mut bytes[..before], start)
+            && let Err(e) = cached.read_exact_at(&mut bytes[..prefix], start)
         {
             return Some(Err(e));
         }
-        bytes[before..used].copy_from_slice(buf);
+        bytes[prefix..used].copy_from_slice(buf);
         // The caller guarantees that there are zeros after the range.
         bytes[used..].fill(0);
         self.end = 0;
         let mut done = 0;
-        while done < whole {
+        while done < padded {
             match self.file.write_at(&bytes[done..], start + done as u64) {
                 Ok(0) => return Some(Err(ErrorKind::WriteZero.into())),
                 Ok(n) => done += n,
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) if done == 0 && Errno::from_io_error(&e) == Some(Errno::INVAL) => {
-                    self.len = 0;
+                    self.len = 0; // The filesystem does not support direct writes.
                     return None;
                 }
                 Err(e) => return Some(Err(e)),
@@ -172,9 +172,7 @@ impl File for DirectFile {
     fn advise(&self, advice: Advice, offset: u64, len: u64) {
         match advice {
             // Otherwise each direct write drops the pages that it replaces, one by one.
-            Advice::WillWriteThrough => {
-                (self.file).fadvise(rustix::fs::Advice::DontNeed, offset, len);
-            }
+            Advice::WillWriteThrough => self.file.fadvise(DontNeed, offset, len),
             other => self.file.advise(other, offset, len),
         }
     }
@@ -208,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_of_any_length_and_place_are_there_and_nothing_else_is() {
+    fn a_write_of_any_length_and_offset_changes_only_its_own_bytes() {
         with_file(|path, file| {
             let mut expected = vec![0; 40 * BLOCK];
             file.write_all_at(&expected, 0).unwrap();
@@ -249,7 +247,6 @@ mod tests {
 
     /// The other tests would also pass if every write went through the page cache.
     #[test]
-    #[cfg(target_os = "linux")]
     fn a_write_is_direct_wherever_the_filesystem_supports_it() {
         use rustix::fs::{Mode, OFlags, open};
         with_file(|path, file| {

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_lock_names_its_holder_and_goes_with_it() {
+    fn a_lock_names_its_holder_until_it_is_dropped() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("LOCK");
         let me = format!("held by this process ({})", std::process::id());
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "a test's own files are real")]
-    fn an_id_that_was_left_behind_is_not_believed() {
+    fn a_stale_process_id_in_the_file_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("LOCK");
         // A process that was killed. No process has an ID this high.
