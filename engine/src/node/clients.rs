@@ -70,8 +70,8 @@ impl Clients {
     /// The command was proposed at this position of the log. It may still be replaced there.
     pub fn proposed(&mut self, position: (Index, Term), request: &Request) {
         self.bytes += request.body.len();
-        let taken = self.commands.insert(position, Waiting::new(request));
-        assert!(taken.is_none(), "an index is proposed once per term");
+        let previous = self.commands.insert(position, Waiting::new(request));
+        assert!(previous.is_none(), "an index is proposed once per term");
     }
 
     /// The log from `from` on is replaced or discarded. It may never reach these indexes again, so
@@ -95,8 +95,8 @@ impl Clients {
         self.bytes += request.body.len();
         let mut waiting = Waiting::new(&request);
         waiting.query = request.body;
-        let taken = self.reads.insert(context, waiting);
-        assert!(taken.is_none(), "contexts are used once");
+        let previous = self.reads.insert(context, waiting);
+        assert!(previous.is_none(), "contexts are used once");
     }
 
     /// The read may be served once the entries up to `index` are applied.
@@ -123,7 +123,8 @@ impl Clients {
     pub fn applied(&mut self, index: Index, term: Term, answer: Answer, out: &mut Vec<Output>) {
         let mut answer = Some(answer);
         while let Some(entry) = self.commands.first_entry()
-            && entry.key().0 <= index
+            && let (proposed_at, _) = *entry.key()
+            && proposed_at <= index
         {
             let (position, command) = entry.remove_entry();
             self.bytes -= command.bytes;
@@ -148,7 +149,8 @@ impl Clients {
         out: &mut Vec<Output>,
     ) {
         while let Some(entry) = self.confirmed.first_entry()
-            && entry.key().0 <= applied
+            && let (needed, _) = *entry.key()
+            && needed <= applied
         {
             let read = entry.remove();
             self.bytes -= read.bytes;
@@ -188,8 +190,8 @@ mod tests {
             })
             .collect();
         assert_eq!(got, expected);
-        let left = clients.commands.values().chain(clients.reads.values());
-        let left = left.chain(clients.confirmed.values());
+        let reads = clients.reads.values().chain(clients.confirmed.values());
+        let left = clients.commands.values().chain(reads);
         assert_eq!(clients.bytes, left.map(|waiting| waiting.bytes).sum());
     }
 
@@ -285,7 +287,7 @@ mod tests {
     #[test]
     fn waiting_requests_are_limited_in_number_and_size() {
         let mut clients = Clients::default();
-        assert!(clients.has_room(WAITING_BYTES_MAX + 1), "alone");
+        assert!(clients.has_room(WAITING_BYTES_MAX + 1), "a single body");
         let command = request(1, RequestKind::Command, b"x");
         clients.proposed((Index(1), Term(1)), &command);
         assert!(clients.has_room(WAITING_BYTES_MAX - 1));

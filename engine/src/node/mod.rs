@@ -193,44 +193,34 @@ impl<S: StateMachine> Node<S> {
 
     fn request(&mut self, request: Request) -> Result<()> {
         let (client, sequence) = (request.client, request.sequence);
-        let bytes = request.body.len();
-        // `Some(leader)`: refuse, and point the client to this leader, if one is known.
-        let refused = if bytes > session::BODY_BYTES_MAX || !self.clients.has_room(bytes) {
-            Some(self.raft.leader())
-        } else if request.kind == RequestKind::Command {
-            let data = Command {
-                client,
-                sequence,
-                body: &request.body,
-            }
-            .encode();
-            let now_ms = self.host.env.now_ms();
-            match self
-                .raft
-                .propose(EntryKind::Command, data, now_ms, &self.store)?
-            {
-                Ok(position) => {
-                    self.clients.proposed(position, &request);
-                    None
-                }
-                Err(refused) => Some(refused.leader(self.config.raft.id)),
-            }
-        } else {
-            let context = self.clients.next_context();
-            match self.raft.read_index(context, &self.store)? {
-                Ok(()) => {
-                    self.clients.asked(context, request);
-                    None
-                }
-                Err(not_leader) => Some(not_leader.leader),
-            }
-        };
-        if let Some(leader) = refused {
+        let mut refuse = |leader| {
             self.outputs.push(Output::Reply {
                 client,
                 sequence,
                 reply: Reply::NotLeader { leader },
             });
+        };
+        let bytes = request.body.len();
+        if bytes > session::BODY_BYTES_MAX || !self.clients.has_room(bytes) {
+            refuse(self.raft.leader());
+        } else if request.kind == RequestKind::Command {
+            let command = Command {
+                client,
+                sequence,
+                body: &request.body,
+            };
+            let (kind, data) = (EntryKind::Command, command.encode());
+            let now_ms = self.host.env.now_ms();
+            match self.raft.propose(kind, data, now_ms, &self.store)? {
+                Ok(position) => self.clients.proposed(position, &request),
+                Err(refused) => refuse(refused.leader(self.config.raft.id)),
+            }
+        } else {
+            let context = self.clients.next_context();
+            match self.raft.read_index(context, &self.store)? {
+                Ok(()) => self.clients.asked(context, request),
+                Err(not_leader) => refuse(not_leader.leader),
+            }
         }
         Ok(())
     }
@@ -282,14 +272,13 @@ impl<S: StateMachine> Node<S> {
             return Ok(Step::Idle);
         }
         let save = self.save.get_or_insert_with(|| {
+            let last_index = self.replica.applied_index();
             let meta = SnapshotMeta {
-                last_index: self.replica.applied_index(),
+                last_index,
                 last_term: self.replica.applied_term(),
                 // The newest membership in the log may be a later one, which may still be
                 // truncated.
-                membership: (self.raft)
-                    .membership_at(self.replica.applied_index())
-                    .clone(),
+                membership: self.raft.membership_at(last_index).clone(),
             };
             self.store.save_snapshot(meta, self.replica.snapshot())
         });
@@ -309,7 +298,7 @@ impl<S: StateMachine> Node<S> {
             // The previous snapshot is still there. Writing this one again from its beginning is
             // expensive, so it is not tried again at once.
             Err(error) => {
-                self.put_off(error)?;
+                self.report_if_retryable(error)?;
                 self.save_delay_ticks = self.config.raft.election_ticks;
                 Ok(Step::Stalled)
             }
@@ -318,7 +307,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Reports an I/O error as an event, so that the work can be retried later. Any other error, or
     /// any error once the store is poisoned, is fatal and is returned.
-    fn put_off(&self, error: Error) -> Result<()> {
+    fn report_if_retryable(&self, error: Error) -> Result<()> {
         if self.store.is_poisoned() || !matches!(error, Error::Io { .. }) {
             return Err(error);
         }

@@ -16,7 +16,7 @@ const APPLY_BYTES: usize = 1 << 20;
 /// A batch that the core wants persisted, before it is submitted to the store. Once it is durable,
 /// the node sends `after_persist`, and reports the batch's number `seq` to the core.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct Unsubmitted {
     seq: u64,
     batch: Batch,
     after_persist: Vec<Message>,
@@ -59,7 +59,7 @@ impl<S: StateMachine> Node<S> {
 
     fn handle_ready(&mut self, ready: Ready) -> Result<()> {
         match ready.seq {
-            Some(seq) => self.persist(Held {
+            Some(seq) => self.persist(Unsubmitted {
                 seq,
                 batch: Batch {
                     hard_state: ready.hard_state,
@@ -98,32 +98,32 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Submits a batch to the store, or holds it back while a snapshot install is being finished.
-    fn persist(&mut self, new: Held) -> Result<()> {
+    fn persist(&mut self, next: Unsubmitted) -> Result<()> {
         if let Receiving::Finishing { held, .. } = &mut self.receiving {
             assert!(
-                new.batch.entries.is_empty(),
+                next.batch.entries.is_empty(),
                 "the core appends nothing while an install is finished"
             );
-            held.push(new);
+            held.push(next);
             return Ok(());
         }
-        self.submit(new)
+        self.submit(next)
     }
 
-    pub(super) fn submit(&mut self, held: Held) -> Result<()> {
-        if let Some(first) = held.batch.entries.first()
+    pub(super) fn submit(&mut self, next: Unsubmitted) -> Result<()> {
+        if let Some(first) = next.batch.entries.first()
             && first.index <= self.store.last_index()
         {
             self.clients.replaced(first.index, &mut self.outputs);
         }
-        let ticket = self.store.submit(held.batch)?;
+        let ticket = self.store.submit(next.batch)?;
         if let Some(last) = self.in_flight.back() {
-            assert!(last.ticket < ticket && last.seq < held.seq);
+            assert!(last.ticket < ticket && last.seq < next.seq);
         }
         self.in_flight.push_back(InFlight {
             ticket,
-            seq: held.seq,
-            after_persist: held.after_persist,
+            seq: next.seq,
+            after_persist: next.after_persist,
         });
         Ok(())
     }

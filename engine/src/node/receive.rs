@@ -12,7 +12,7 @@ use crate::rule::rule;
 use crate::sometimes::sometimes;
 use crate::store::{Install, Installed};
 
-use super::ready::Held;
+use super::ready::Unsubmitted;
 use super::replica::Restore;
 use super::{Node, StateMachine};
 
@@ -27,13 +27,16 @@ pub(super) enum Receiving {
         /// The term of the leader that sends them.
         term: Term,
         /// The leader that waits to hear which piece is wanted next.
-        asker: Option<NodeId>,
+        reply_to: Option<NodeId>,
         /// Ticks since the next piece was requested.
         idle_ticks: u32,
     },
     /// All pieces have arrived. Nothing may be submitted to the store until the outcome, so
     /// batches that the core wants persisted are held here.
-    Finishing { install: Install, held: Vec<Held> },
+    Finishing {
+        install: Install,
+        held: Vec<Unsubmitted>,
+    },
     /// The snapshot is installed, and the state machine is reading it.
     Restoring(Restore),
 }
@@ -56,13 +59,6 @@ impl Receiving {
 impl<S: StateMachine> Node<S> {
     /// Takes a piece that the core has accepted.
     pub(super) fn take_piece(&mut self, piece: SnapshotPiece) {
-        let SnapshotPiece {
-            from,
-            meta,
-            offset,
-            data,
-            done,
-        } = piece;
         match &self.receiving {
             Receiving::Finishing { .. } => panic!("no piece comes after the last one"),
             // A newer snapshot, while this one is being read: the leader will try again.
@@ -70,25 +66,29 @@ impl<S: StateMachine> Node<S> {
                 self.raft.snapshot_failed();
                 return;
             }
-            Receiving::Pieces { install, .. } if *install.meta() == meta && offset > 0 => {}
+            Receiving::Pieces { install, .. }
+                if *install.meta() == piece.meta && piece.offset > 0 => {}
             // The beginning of a snapshot. It may come again from another leader, where the same
             // state may have other bytes.
             Receiving::Nothing | Receiving::Pieces { .. } => {
                 self.receiving = Receiving::Nothing; // one install at a time
                 self.receiving = Receiving::Pieces {
-                    install: self.store.install(meta),
+                    install: self.store.install(piece.meta),
                     term: self.raft.term(),
-                    asker: None,
+                    reply_to: None,
                     idle_ticks: 0,
                 };
             }
         }
-        let Receiving::Pieces { install, asker, .. } = &mut self.receiving else {
+        let Receiving::Pieces {
+            install, reply_to, ..
+        } = &mut self.receiving
+        else {
             unreachable!("set above");
         };
-        let taken = install.push(offset, data, done);
-        *asker = Some(from);
-        if taken && done {
+        let taken = install.push(piece.offset, piece.data, piece.done);
+        *reply_to = Some(piece.from);
+        if taken && piece.done {
             let Receiving::Pieces { install, .. } = std::mem::take(&mut self.receiving) else {
                 unreachable!("checked above");
             };
@@ -106,12 +106,12 @@ impl<S: StateMachine> Node<S> {
     fn ask_for_next_piece(&mut self) {
         if let Receiving::Pieces {
             install,
-            asker,
+            reply_to,
             idle_ticks,
             ..
         } = &mut self.receiving
             && !install.has_work()
-            && let Some(leader) = asker.take()
+            && let Some(leader) = reply_to.take()
         {
             *idle_ticks = 0;
             let last_index = install.meta().last_index;
@@ -128,16 +128,17 @@ impl<S: StateMachine> Node<S> {
         let Receiving::Pieces {
             install,
             term,
-            asker,
+            reply_to,
             idle_ticks,
         } = &self.receiving
         else {
             return;
         };
         let is_superfluous = install.meta().last_index <= self.replica.applied_index();
-        let is_idle = asker.is_none() && *idle_ticks > self.config.transfer_idle_ticks();
-        let is_abandoned = *term < self.raft.term() || is_idle && self.store.stalled().is_some();
-        let is_abandoned = is_abandoned && rule!(AbandonedSnapshotsAreDropped);
+        let is_idle = reply_to.is_none() && *idle_ticks > self.config.transfer_idle_ticks();
+        let sender_stopped =
+            *term < self.raft.term() || (is_idle && self.store.stalled().is_some());
+        let is_abandoned = sender_stopped && rule!(AbandonedSnapshotsAreDropped);
         sometimes!(PiecesSuperfluous, is_superfluous);
         sometimes!(PiecesAbandoned, is_abandoned);
         if is_superfluous || is_abandoned {
@@ -181,7 +182,7 @@ impl<S: StateMachine> Node<S> {
             // Nothing was changed. The leader begins again, perhaps after the cleaner has made
             // room.
             Err(error) => {
-                self.put_off(error)?;
+                self.report_if_retryable(error)?;
                 self.release_held()?;
                 self.raft.snapshot_failed();
                 self.drain()?;
@@ -226,8 +227,8 @@ impl<S: StateMachine> Node<S> {
             _ => return Ok(()),
         };
         // The install is dropped, so batches may be submitted from here on.
-        for held in held {
-            self.submit(held)?;
+        for batch in held {
+            self.submit(batch)?;
         }
         Ok(())
     }

@@ -155,17 +155,15 @@ impl Restore {
             replica.machine.reset();
             return Ok(false);
         };
-        let refused = |offset, why| Error::Corrupt {
+        let offset = self.offset;
+        let corrupt = |why| Error::Corrupt {
             path: store.dir().join("snapshot"),
             offset,
             what: Corruption::State(why),
         };
         let data = reader.read(self.offset)?;
         if !data.is_empty() {
-            let rest = self
-                .sessions
-                .push(&data)
-                .map_err(|why| refused(self.offset, why))?;
+            let rest = self.sessions.push(&data).map_err(corrupt)?;
             if !rest.is_empty() {
                 replica.machine.restore(rest);
             }
@@ -174,11 +172,8 @@ impl Restore {
         }
         assert_eq!(self.offset, reader.data_len(), "a read is empty at the end");
         let sessions = std::mem::replace(&mut self.sessions, Decoder::new(Limits::DEFAULT));
-        replica.sessions = sessions.finish().map_err(|why| refused(self.offset, why))?;
-        replica
-            .machine
-            .restored()
-            .map_err(|why| refused(self.offset, why))?;
+        replica.sessions = sessions.finish().map_err(corrupt)?;
+        replica.machine.restored().map_err(corrupt)?;
         let meta = reader.meta();
         replica.applied_index = meta.last_index;
         replica.applied_term = meta.last_term;

@@ -102,13 +102,14 @@ impl Raft {
         timestamp_ms: i64,
         log: &dyn LogView,
     ) -> Result<Result<(Index, Term), Refused>> {
-        let next = match self.check_change().and_then(|()| self.changed(change)) {
+        let allowed = self.check_change();
+        let next = match allowed.and_then(|()| self.membership_after(change)) {
             Ok(next) => next,
             Err(refused) => return Ok(Err(refused)),
         };
         let data = encode_membership(&next).into();
         let index = self.append_own(EntryKind::Membership, data, timestamp_ms, log)?;
-        self.follow_membership(index.next());
+        self.replicate_to_members(index.next());
         Ok(Ok((index, self.term())))
     }
 
@@ -124,8 +125,7 @@ impl Raft {
         Ok(())
     }
 
-    /// The membership after `change`.
-    fn changed(&self, change: Change) -> Result<Membership, Refused> {
+    fn membership_after(&self, change: Change) -> Result<Membership, Refused> {
         let mut next = self.membership().clone();
         match change {
             Change::AddLearner(id) => {
@@ -168,7 +168,7 @@ impl Raft {
     }
 
     /// Makes the leader replicate to the new members. Added ones start at `next_index`.
-    pub(super) fn follow_membership(&mut self, next_index: Index) {
+    pub(super) fn replicate_to_members(&mut self, next_index: Index) {
         let others: Vec<NodeId> = quorum::others(self.members.current(), self.config.id).collect();
         let State::Leader(leader) = &mut self.state else {
             unreachable!("it has just proposed");
@@ -186,14 +186,12 @@ impl Raft {
         let State::Leader(leader) = &self.state else {
             return;
         };
-        let is_removed = !quorum::is_voter(self.membership(), self.config.id)
-            && self.members.changed_at() <= self.commit_index;
+        let is_removed = !self.is_voter(self.config.id) && !self.change_is_pending();
         if !is_removed || !rule!(RemovedLeadersStepDown) {
             return;
         }
-        let voters = leader.progress.iter();
-        let voters = voters.filter(|(id, _)| quorum::is_voter(self.membership(), **id));
-        let successor = voters.max_by_key(|(_, other)| other.match_index());
+        let voters = leader.progress.iter().filter(|(id, _)| self.is_voter(**id));
+        let successor = voters.max_by_key(|(_, progress)| progress.match_index());
         if let Some((&to, _)) = successor {
             self.send(to, Body::TimeoutNow);
         }

@@ -169,7 +169,7 @@ impl Raft {
             return Ok(());
         }
         if term > self.term() {
-            if self.misses_newer_term(&body) || !self.enter_newer_term(from, term, &body) {
+            if self.ignores_newer_term(&body) || !self.enter_newer_term(from, term, &body) {
                 return Ok(());
             }
         } else if term < self.term() && !self.counts_old_answer(&body) {
@@ -193,13 +193,13 @@ impl Raft {
                 prev_term,
                 commit,
                 entries,
-            } => self.on_append(from, (prev_index, prev_term), commit, entries, log),
+            } => self.on_append(from, prev_index, prev_term, commit, entries, log),
             Body::AppendAccepted { match_index } => self.on_append_accepted(from, match_index, log),
             Body::AppendRejected {
                 prev_index,
                 hint_index,
                 hint_term,
-            } => self.on_append_rejected(from, prev_index, (hint_index, hint_term), log),
+            } => self.on_append_rejected(from, prev_index, hint_index, hint_term, log),
             Body::Heartbeat { commit, round } => self.on_heartbeat(from, commit, round, log),
             Body::HeartbeatReply { round } => {
                 self.on_heartbeat_reply(from, round);
@@ -210,7 +210,7 @@ impl Raft {
                 offset,
                 data,
                 done,
-            } => self.on_snapshot(from, meta, (offset, data, done), log),
+            } => self.on_snapshot(from, meta, offset, data, done, log),
             Body::SnapshotWanted { last_index, offset } => {
                 self.on_snapshot_wanted(from, last_index, offset);
                 Ok(())
@@ -389,7 +389,7 @@ impl Raft {
                 self.members.delay_after(index);
                 self.report_membership();
                 if self.is_leader() {
-                    self.follow_membership(index.next());
+                    self.replicate_to_members(index.next());
                 }
             }
         }
@@ -406,10 +406,9 @@ impl Raft {
 
     /// Tells the observer about this node's role, if it has changed.
     pub(super) fn report_role(&mut self, why: Why) {
-        let role = (self.term(), self.role(), self.leader);
-        if self.reported_role != role {
-            self.reported_role = role;
-            let (term, role, leader) = role;
+        let (term, role, leader) = (self.term(), self.role(), self.leader);
+        if self.reported_role != (term, role, leader) {
+            self.reported_role = (term, role, leader);
             self.events.push(Event::RoleChanged {
                 term,
                 role,

@@ -92,29 +92,27 @@ impl Durability {
 mod tests {
     use super::*;
 
-    enum Do {
+    enum Step {
         Submit(u64),        // last index
         Truncate(u64),      // first index to drop
         Persisted(u64),     // batch number
         Install(u64, bool), // last index, kept_suffix
     }
-    use Do::*;
+    use Step::*;
 
     /// Starts with entries 1..=4 durable. `expected` is the durable index after each step.
-    fn check(steps: &[Do], expected: &[u64]) {
+    fn check(steps: &[Step], expected: &[u64]) {
         let mut durability = Durability::new(Index(4));
-        let got: Vec<u64> = steps
-            .iter()
-            .map(|step| {
-                match *step {
-                    Submit(last) => drop(durability.submit(Index(last))),
-                    Truncate(from) => durability.truncate_suffix(Index(from)),
-                    Persisted(seq) => durability.persisted(seq),
-                    Install(last, kept) => durability.snapshot_installed(Index(last), kept),
-                }
-                durability.durable_index().0
-            })
-            .collect();
+        let mut got = Vec::new();
+        for step in steps {
+            match *step {
+                Submit(last) => drop(durability.submit(Index(last))),
+                Truncate(from) => durability.truncate_suffix(Index(from)),
+                Persisted(seq) => durability.persisted(seq),
+                Install(last, kept) => durability.snapshot_installed(Index(last), kept),
+            }
+            got.push(durability.durable_index().0);
+        }
         assert_eq!(got, expected);
     }
 

@@ -32,19 +32,15 @@ impl Raft {
     /// Whether this node is a voter, or one whose removal may still be undone: its log may be the
     /// only one that can win (thesis, 4.2.2).
     fn may_lead(&self) -> bool {
-        let is_uncommitted = self.members.changed_at() > self.commit_index;
-        let former = self.members.previous().filter(|_| is_uncommitted);
-        let mut memberships = former.into_iter().chain([self.membership()]);
-        memberships.any(|membership| quorum::is_voter(membership, self.config.id))
+        let is_voter_in = |membership| quorum::is_voter(membership, self.config.id);
+        is_voter_in(self.membership())
+            || (self.change_is_pending() && self.members.previous().is_some_and(is_voter_in))
     }
 
     pub(super) fn start_pre_vote(&mut self, log: &dyn LogView) -> Result<()> {
         assert!(!self.is_leader());
         let (last_index, last_term) = self.view(log).last()?;
-        sometimes!(
-            RemovedCampaigns,
-            !quorum::is_voter(self.membership(), self.config.id)
-        );
+        sometimes!(RemovedCampaigns, !self.is_voter(self.config.id));
         self.leader = None;
         self.state = State::PreCandidate(BTreeMap::from([(self.config.id, true)]));
         self.reset_timer();
@@ -154,12 +150,12 @@ impl Raft {
 
     /// Whether a leader ignores the newer term in this answer. True only if a rule is broken on
     /// purpose.
-    pub(super) fn misses_newer_term(&self, body: &Body) -> bool {
-        let answers = matches!(
+    pub(super) fn ignores_newer_term(&self, body: &Body) -> bool {
+        let is_answer = matches!(
             body,
             Body::VoteReply { .. } | Body::AppendRejected { .. } | Body::HeartbeatReply { .. }
         );
-        answers && self.is_leader() && !rule!(LeadersStepDownForNewerTerms)
+        is_answer && self.is_leader() && !rule!(LeadersStepDownForNewerTerms)
     }
 
     /// Whether an answer of an older term counts in this term. True only if a rule is broken on
@@ -213,9 +209,9 @@ impl Raft {
         granted: bool,
         log: &dyn LogView,
     ) -> Result<()> {
-        let asked = self.term().next();
+        let proposed_term = self.term().next();
         if let State::PreCandidate(votes) = &mut self.state
-            && (!granted || term == asked)
+            && (!granted || term == proposed_term)
         {
             votes.insert(from, granted);
             self.count_votes(log)?;
@@ -237,10 +233,7 @@ impl Raft {
         let may_vote = vote_is_free || self.hard_state.vote == Some(from);
         let granted = may_vote && self.is_up_to_date(last_index, last_term, log)?;
         if granted {
-            sometimes!(
-                VoteByStranger,
-                !quorum::is_voter(self.membership(), self.config.id)
-            );
+            sometimes!(VoteByStranger, !self.is_voter(self.config.id));
             if self.hard_state.vote != Some(from) {
                 self.vote_for(from);
             }
@@ -309,6 +302,10 @@ impl Raft {
     /// Whether to grant a second vote in one term. True only if a rule is broken on purpose.
     fn votes_twice(&self) -> bool {
         !rule!(OneVoteATerm) && !matches!(self.state, State::Candidate(_))
+    }
+
+    pub(super) fn is_voter(&self, id: NodeId) -> bool {
+        quorum::is_voter(self.membership(), id)
     }
 
     fn other_voters(&self) -> Vec<NodeId> {

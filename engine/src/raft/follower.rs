@@ -15,7 +15,8 @@ impl Raft {
     pub(super) fn on_append(
         &mut self,
         from: NodeId,
-        (prev_index, prev_term): (Index, Term),
+        prev_index: Index,
+        prev_term: Term,
         leader_commit: Index,
         entries: Vec<Entry>,
         log: &dyn LogView,
@@ -33,13 +34,13 @@ impl Raft {
         let fresh = self.skip_known(&entries, log)?;
         self.append(fresh, log)?;
         self.verified_index = self.verified_index.max(last_new);
-        let known = if rule!(FollowersCommitWhatWasCompared) {
+        let commit_limit = if rule!(FollowersCommitWhatWasCompared) {
             // Past the message's entries, this log may have stale ones that must not be committed.
             last_new
         } else {
             self.view(log).last_index()
         };
-        self.commit_to(leader_commit.min(known), log)?;
+        self.commit_to(leader_commit.min(commit_limit), log)?;
         if last_new <= self.acknowledgeable_index() {
             self.acknowledge(from);
         }
@@ -107,14 +108,12 @@ impl Raft {
         // `prev_index`.
         let hint_index = view.last_not_above(from, self.commit_index, prev_term)?;
         let hint_term = view.term(hint_index)?;
-        self.send(
-            leader,
-            Body::AppendRejected {
-                prev_index,
-                hint_index,
-                hint_term,
-            },
-        );
+        let body = Body::AppendRejected {
+            prev_index,
+            hint_index,
+            hint_term,
+        };
+        self.send(leader, body);
         Ok(())
     }
 

@@ -5,7 +5,6 @@
 use super::change::Refused;
 use super::core::{NotLeader, Raft, State};
 use super::leader::Leader;
-use super::quorum;
 use super::view::View;
 use super::{Body, LogView};
 use crate::error::Result;
@@ -30,7 +29,7 @@ impl Raft {
     /// leads, or for an election timeout. Reads continue, because each one still asks a quorum.
     pub fn transfer_leadership(&mut self, to: NodeId) -> Result<(), Refused> {
         self.proposing_leader()?;
-        if to == self.config.id || !quorum::is_voter(self.membership(), to) {
+        if to == self.config.id || !self.is_voter(to) {
             return Err(Refused::NotVoter(to));
         }
         if let State::Leader(leader) = &mut self.state {
@@ -71,7 +70,7 @@ impl Raft {
     }
 
     /// Tells the target to campaign if it has caught up. `leader.rs` calls this after replicating.
-    pub(super) fn hand_over(&mut self, log: &dyn LogView) {
+    pub(super) fn send_timeout_now_if_due(&mut self, log: &dyn LogView) {
         if let State::Leader(leader) = &mut self.state
             && let Some(handover) = &mut leader.handover
             && !handover.timeout_now_sent

@@ -50,6 +50,19 @@ impl Leader {
     }
 }
 
+impl State {
+    /// Notes that a member has answered, and returns its progress. `None` if this node does not
+    /// lead, or does not replicate to that member.
+    pub(super) fn heard_from(&mut self, member: NodeId) -> Option<&mut Progress> {
+        let State::Leader(leader) = self else {
+            return None;
+        };
+        let progress = leader.progress.get_mut(&member)?;
+        progress.was_heard = true;
+        Some(progress)
+    }
+}
+
 impl Raft {
     /// Proposes an entry, and returns its future position.
     ///
@@ -138,7 +151,8 @@ impl Raft {
         let State::Leader(leader) = &mut self.state else {
             return;
         };
-        let hears_quorum = quorum::holds(self.members.current(), |id| {
+        // Only the leader itself has no `Progress`, and it counts as heard.
+        let hears_quorum = quorum::holds_for_majority(self.members.current(), |id| {
             leader.progress.get(&id).is_none_or(|other| other.was_heard)
         });
         for progress in leader.progress.values_mut() {
@@ -185,16 +199,8 @@ impl Raft {
                 // except when a test breaks this rule: that bug needs empty probes to show.
                 let with_entries = progress.has_room(self.config.inflight_max)
                     && (rule!(FollowersCommitWhatWasCompared) || !progress.is_probe());
-                match next_append(progress, with_entries, bytes_max, &view)? {
-                    Some((prev_index, prev_term, entries)) => {
-                        progress.append_sent(&entries);
-                        send(Body::Append {
-                            prev_index,
-                            prev_term,
-                            commit: self.commit_index,
-                            entries,
-                        });
-                    }
+                match next_append(progress, with_entries, bytes_max, self.commit_index, &view)? {
+                    Some(append) => send(append),
                     None => progress.start_transfer(),
                 }
             }
@@ -207,7 +213,7 @@ impl Raft {
                 });
             }
         }
-        self.hand_over(log);
+        self.send_timeout_now_if_due(log);
         self.confirm_reads();
         Ok(())
     }
@@ -219,17 +225,13 @@ impl Raft {
         log: &dyn LogView,
     ) -> Result<()> {
         let view = View::new(log, &self.fresh);
-        let State::Leader(leader) = &mut self.state else {
-            return Ok(());
-        };
-        let Some(progress) = leader.progress.get_mut(&from) else {
+        let Some(progress) = self.state.heard_from(from) else {
             return Ok(());
         };
         assert!(
             match_index <= view.last_index(),
             "{from} has entries of this term that its leader lacks"
         );
-        progress.was_heard = true;
         progress.accepted(match_index);
         // A snapshot transfer ends as soon as the leader's log reaches back to the member's last
         // entry, no matter how the member got there.
@@ -247,18 +249,15 @@ impl Raft {
         &mut self,
         from: NodeId,
         prev_index: Index,
-        (hint_index, hint_term): (Index, Term),
+        hint_index: Index,
+        hint_term: Term,
         log: &dyn LogView,
     ) -> Result<()> {
         let view = View::new(log, &self.fresh);
-        let State::Leader(leader) = &mut self.state else {
+        let Some(progress) = self.state.heard_from(from) else {
             return Ok(());
         };
-        let Some(progress) = leader.progress.get_mut(&from) else {
-            return Ok(());
-        };
-        progress.was_heard = true;
-        if progress.is_news(prev_index) {
+        if progress.rejection_is_current(prev_index) {
             let hint_index = hint_index.min(view.last_index());
             let guess = view.last_not_above(hint_index, progress.match_index(), hint_term)?;
             progress.rejected(prev_index, guess);
@@ -267,13 +266,9 @@ impl Raft {
     }
 
     pub(super) fn on_heartbeat_reply(&mut self, from: NodeId, round: u64) {
-        let State::Leader(leader) = &mut self.state else {
+        let Some(progress) = self.state.heard_from(from) else {
             return;
         };
-        let Some(progress) = leader.progress.get_mut(&from) else {
-            return;
-        };
-        progress.was_heard = true;
         progress.heartbeat_answered(round, self.config.election_ticks);
         self.confirm_reads();
     }
@@ -288,9 +283,9 @@ impl Raft {
             return;
         }
         let current = leader.reads.round();
-        let answered = |id| (leader.progress.get(&id)).map_or(current, |other| other.round);
+        let answered = |id| leader.progress.get(&id).map_or(current, |p| p.round);
         let round = if rule!(ReadsAskAQuorum) {
-            quorum::reached(self.members.current(), answered)
+            quorum::reached_by_majority(self.members.current(), answered)
         } else {
             current
         };
@@ -308,10 +303,11 @@ impl Raft {
         } else {
             self.view(log).last_index()
         };
-        let index = Index(quorum::reached(self.members.current(), |id| {
-            let other = leader.progress.get(&id);
-            other.map_or(own_index, |other| other.match_index()).0
-        }));
+        let matched = |id| match leader.progress.get(&id) {
+            Some(other) => other.match_index().0,
+            None => own_index.0,
+        };
+        let index = Index(quorum::reached_by_majority(self.membership(), matched));
         if index <= self.commit_index {
             return Ok(());
         }
@@ -332,22 +328,31 @@ impl Raft {
     }
 }
 
-/// The next `Append`: the position before its entries, and the entries. `None` if a snapshot has
-/// replaced them.
+/// Builds the next `Append`, and notes it as sent. `None` if a snapshot has replaced its entries.
 fn next_append(
-    progress: &Progress,
+    progress: &mut Progress,
     with_entries: bool,
     bytes_max: usize,
+    commit: Index,
     view: &View<'_>,
-) -> Result<Option<(Index, Term, Vec<Entry>)>> {
+) -> Result<Option<Body>> {
     let next = progress.next_index();
     let Some(prev_term) = view.term_if_kept(next.prev())? else {
         return Ok(None);
     };
     let entries = if with_entries && next <= view.last_index() {
-        view.entries_if_kept(next, bytes_max)?
+        let Some(entries) = view.entries_if_kept(next, bytes_max)? else {
+            return Ok(None);
+        };
+        entries
     } else {
-        Some(Vec::new())
+        Vec::new()
     };
-    Ok(entries.map(|entries| (next.prev(), prev_term, entries)))
+    progress.append_sent(&entries);
+    Ok(Some(Body::Append {
+        prev_index: next.prev(),
+        prev_term,
+        commit,
+        entries,
+    }))
 }

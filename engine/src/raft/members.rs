@@ -52,8 +52,7 @@ impl Members {
 
     /// The membership before the current one, unless it was forgotten.
     pub(super) fn previous(&self) -> Option<&Membership> {
-        let mut newest_first = self.by_index.values().rev();
-        newest_first.nth(1)
+        self.by_index.values().nth_back(1)
     }
 
     /// The membership in effect at `index`. Panics if that one was forgotten after a snapshot.
@@ -70,6 +69,7 @@ impl Members {
     pub(super) fn appended(&mut self, entries: &[Entry]) -> Result<()> {
         for entry in entries {
             if entry.kind == EntryKind::Membership {
+                // A change at or after this index must have been truncated first.
                 assert!(entry.index > self.changed_at(), "truncated before");
                 self.by_index.insert(entry.index, decode(entry)?);
             }
@@ -79,7 +79,7 @@ impl Members {
 
     /// The entries from `from` on were truncated, and their changes are undone.
     pub(super) fn truncate_suffix(&mut self, from: Index) {
-        let base = *self.by_index.first_key_value().expect("never empty").0;
+        let (&base, _) = self.by_index.first_key_value().expect("never empty");
         assert!(base < from, "snapshots cover only committed entries");
         self.by_index.split_off(&from);
     }
@@ -111,14 +111,14 @@ impl Members {
 /// written the entry itself, bypassing `Raft`.
 fn decode(entry: &Entry) -> Result<Membership> {
     decode_membership(&entry.data)
-        .filter(is_sane)
+        .filter(is_valid)
         .ok_or(Error::Misuse(
             "a membership entry in the log is invalid: it was not proposed by this Raft",
         ))
 }
 
 /// There is at least one voter, and every member is listed once, in order.
-fn is_sane(membership: &Membership) -> bool {
+fn is_valid(membership: &Membership) -> bool {
     let Membership { voters, learners } = membership;
     let ascending = |ids: &[_]| ids.is_sorted_by(|a, b| a < b);
     !voters.is_empty()
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_makes_no_sense_is_refused() {
+    fn an_invalid_membership_is_refused() {
         let learner = |voter, learner| Membership {
             voters: vec![NodeId(voter)],
             learners: vec![NodeId(learner)],

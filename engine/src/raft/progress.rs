@@ -135,7 +135,7 @@ impl Progress {
 
     /// Whether a rejection of `prev_index` is current. It is stale if that index is known to match,
     /// if it answers an earlier probe, or during a snapshot transfer.
-    pub(super) fn is_news(&self, prev_index: Index) -> bool {
+    pub(super) fn rejection_is_current(&self, prev_index: Index) -> bool {
         match self.mode {
             Mode::Probe { .. } => prev_index == self.next_index.prev(),
             Mode::Replicate { .. } => prev_index > self.match_index,
@@ -145,7 +145,7 @@ impl Progress {
 
     /// `prev_index` was rejected; the logs may be equal up to `guess`.
     pub(super) fn rejected(&mut self, prev_index: Index, guess: Index) {
-        assert!(self.is_news(prev_index));
+        assert!(self.rejection_is_current(prev_index));
         // Go back at least one entry, whatever `guess` is, but never into entries that match.
         self.next_index = guess.next().min(prev_index).max(self.match_index.next());
         self.mode = Mode::Probe { sent: false };

@@ -18,9 +18,9 @@ pub(super) enum Tally {
 
 /// `votes` has the answers so far: `true` if the vote was granted.
 pub(super) fn tally(membership: &Membership, votes: &BTreeMap<NodeId, bool>) -> Tally {
-    if holds(membership, |id| votes.get(&id) == Some(&true)) {
+    if holds_for_majority(membership, |id| votes.get(&id) == Some(&true)) {
         Tally::Won
-    } else if holds(membership, |id| votes.get(&id) != Some(&false)) {
+    } else if holds_for_majority(membership, |id| votes.get(&id) != Some(&false)) {
         Tally::Open
     } else {
         Tally::Lost
@@ -28,13 +28,16 @@ pub(super) fn tally(membership: &Membership, votes: &BTreeMap<NodeId, bool>) -> 
 }
 
 /// Whether the condition holds for a majority of the voters.
-pub(super) fn holds(membership: &Membership, condition: impl Fn(NodeId) -> bool) -> bool {
+pub(super) fn holds_for_majority(
+    membership: &Membership,
+    condition: impl Fn(NodeId) -> bool,
+) -> bool {
     let count = electors(membership).filter(|&id| condition(id)).count();
     2 * count > membership.voters.len()
 }
 
 /// The highest `n` such that `value(id) >= n` for a majority of the voters, such as a commit index.
-pub(super) fn reached(membership: &Membership, value: impl Fn(NodeId) -> u64) -> u64 {
+pub(super) fn reached_by_majority(membership: &Membership, value: impl Fn(NodeId) -> u64) -> u64 {
     let mut values: Vec<u64> = electors(membership).map(value).collect();
     // Sorted from the highest down: the first `majority` values belong to a majority.
     values.sort_unstable_by(|a, b| b.cmp(a));
@@ -44,8 +47,9 @@ pub(super) fn reached(membership: &Membership, value: impl Fn(NodeId) -> u64) ->
 
 /// The voters. Learners are included only when a test breaks the rule on purpose.
 pub(super) fn electors(membership: &Membership) -> impl Iterator<Item = NodeId> {
-    let learners = (membership.learners.iter()).filter(|_| !rule!(LearnersDoNotVote));
-    membership.voters.iter().chain(learners).copied()
+    let Membership { voters, learners } = membership;
+    let voting_learners = learners.iter().filter(|_| !rule!(LearnersDoNotVote));
+    voters.iter().chain(voting_learners).copied()
 }
 
 pub(super) fn is_voter(membership: &Membership, id: NodeId) -> bool {
@@ -72,10 +76,14 @@ mod tests {
             learners: vec![NodeId(99)],
         };
         let value = |id: NodeId| values[id.0 as usize - 1];
-        assert_eq!(reached(&membership, value), expected, "{values:?}");
+        assert_eq!(
+            reached_by_majority(&membership, value),
+            expected,
+            "{values:?}"
+        );
         // The two ways to count agree.
-        assert!(holds(&membership, |id| value(id) >= expected));
-        assert!(!holds(&membership, |id| value(id) > expected));
+        assert!(holds_for_majority(&membership, |id| value(id) >= expected));
+        assert!(!holds_for_majority(&membership, |id| value(id) > expected));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! the log. The follower's core hands each piece to its *host* (`node`), which answers with
 //! `snapshot_stored`, `snapshot_installed` or `snapshot_failed`. Only then is the next one taken.
 
-use super::core::{Raft, State};
+use super::core::Raft;
 use super::{Body, LogView, SnapshotPiece};
 use crate::entry::SnapshotMeta;
 use crate::error::Result;
@@ -20,12 +20,12 @@ pub(super) struct Receiving {
     meta: SnapshotMeta,
     /// The offset of the next piece, in bytes.
     wanted: u64,
-    at_host: AtHost,
+    storing: Storing,
 }
 
 /// What the host is storing at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AtHost {
+enum Storing {
     Nothing,
     Piece,
     /// The last piece. The log may be replaced at any moment.
@@ -35,10 +35,7 @@ enum AtHost {
 impl Raft {
     /// On the leader: a follower asks for the piece at `offset`. Either side may have restarted.
     pub(super) fn on_snapshot_wanted(&mut self, from: NodeId, last_index: Index, offset: u64) {
-        if let State::Leader(leader) = &mut self.state
-            && let Some(progress) = leader.progress.get_mut(&from)
-        {
-            progress.was_heard = true;
+        if let Some(progress) = self.state.heard_from(from) {
             progress.piece_wanted(last_index, offset);
         }
     }
@@ -47,15 +44,17 @@ impl Raft {
         &mut self,
         from: NodeId,
         meta: SnapshotMeta,
-        (offset, data, done): (u64, Vec<u8>, bool),
+        offset: u64,
+        data: Vec<u8>,
+        done: bool,
         log: &dyn LogView,
     ) -> Result<()> {
         self.follow(from);
         // One piece at a time. The leader sends ignored pieces again.
-        if matches!(&self.receiving, Some(receiving) if receiving.at_host != AtHost::Nothing) {
+        if matches!(&self.receiving, Some(receiving) if receiving.storing != Storing::Nothing) {
             return Ok(());
         }
-        if self.has_all_of(&meta, log)? {
+        if self.commit_if_in_log(&meta, log)? {
             self.receiving = None;
             self.acknowledge(from);
             return Ok(());
@@ -73,7 +72,7 @@ impl Raft {
             term,
             meta,
             wanted: 0,
-            at_host: AtHost::Nothing,
+            storing: Storing::Nothing,
         }));
         if (receiving.meta.last_index, receiving.wanted) != (last_index, offset) {
             // A late piece, or the leader assumes that this node has more than it has.
@@ -84,10 +83,10 @@ impl Raft {
             }
             return Ok(());
         }
-        receiving.at_host = if done {
-            AtHost::LastPiece
+        receiving.storing = if done {
+            Storing::LastPiece
         } else {
-            AtHost::Piece
+            Storing::Piece
         };
         assert!(self.pending.snapshot_piece.is_none());
         self.pending.snapshot_piece = Some(SnapshotPiece {
@@ -109,7 +108,7 @@ impl Raft {
         if receiving.from != leader || receiving.meta.last_index != last_index {
             return;
         }
-        receiving.at_host = AtHost::Nothing;
+        receiving.storing = Storing::Nothing;
         receiving.wanted = offset;
         if receiving.term == term && self.leader == Some(leader) {
             self.send(leader, Body::SnapshotWanted { last_index, offset });
@@ -124,9 +123,10 @@ impl Raft {
         kept_suffix: bool,
         log: &dyn LogView,
     ) -> Result<()> {
-        let done = self.receiving.take();
+        let was_finishing = self.is_finishing_install();
+        let received = self.receiving.take();
         assert!(
-            matches!(&done, Some(receiving) if receiving.at_host == AtHost::LastPiece && receiving.meta == *meta),
+            was_finishing && received.is_some_and(|received| received.meta == *meta),
             "the last piece of this snapshot has not been delivered"
         );
         assert!(!self.is_leader() && self.fresh.is_empty());
@@ -169,11 +169,11 @@ impl Raft {
 
     /// Whether the host may replace the log at any moment.
     pub(super) fn is_finishing_install(&self) -> bool {
-        matches!(&self.receiving, Some(receiving) if receiving.at_host == AtHost::LastPiece)
+        matches!(&self.receiving, Some(receiving) if receiving.storing == Storing::LastPiece)
     }
 
     /// Whether this node already has all entries that the snapshot covers. If so, commits them.
-    fn has_all_of(&mut self, meta: &SnapshotMeta, log: &dyn LogView) -> Result<bool> {
+    fn commit_if_in_log(&mut self, meta: &SnapshotMeta, log: &dyn LogView) -> Result<bool> {
         if meta.last_index <= self.commit_index {
             return Ok(true);
         }

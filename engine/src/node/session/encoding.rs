@@ -10,6 +10,7 @@
 use std::collections::btree_map;
 
 use super::{Limits, Session, Sessions};
+use crate::bytes::Get;
 use crate::ids::Index;
 
 const TABLE_HEADER: usize = 16;
@@ -47,12 +48,8 @@ impl Frozen {
             let Some((client, session)) = self.records.next() else {
                 break;
             };
-            for field in [
-                client,
-                session.sequence,
-                session.used.0,
-                session.answer.len() as u64,
-            ] {
+            let answer_len = session.answer.len() as u64;
+            for field in [client, session.sequence, session.used.0, answer_len] {
                 out.extend_from_slice(&field.to_le_bytes());
             }
             out.extend_from_slice(&session.answer);
@@ -111,11 +108,10 @@ impl Decoder {
         self.left == Some((0, 0))
     }
 
-    /// The `n`-th `u64` of the current item, from 0, in the layout at the top of this file.
-    fn field(&self, n: usize) -> u64 {
-        let mut bytes = [0; 8];
-        bytes.copy_from_slice(&self.item[n * 8..][..8]);
-        u64::from_le_bytes(bytes)
+    /// The first `N` numbers of the current item, in the layout at the top of this file.
+    fn fields<const N: usize>(&self) -> [u64; N] {
+        let mut get = Get::new(&self.item);
+        std::array::from_fn(|_| get.u64())
     }
 
     /// The length of the current item, as far as it is known.
@@ -126,7 +122,8 @@ impl Decoder {
         let len = if self.item.len() < RECORD_HEADER {
             Some(RECORD_HEADER as u64)
         } else {
-            self.field(3).checked_add(RECORD_HEADER as u64)
+            let [_client, _sequence, _used, answer_len] = self.fields();
+            answer_len.checked_add(RECORD_HEADER as u64)
         };
         // Checked before anything is stored, so that a wrong length costs no memory.
         match len {
@@ -139,7 +136,10 @@ impl Decoder {
 
     fn end_item(&mut self) -> Result<(), String> {
         self.left = Some(match self.left {
-            None => (self.field(0), self.field(1)),
+            None => {
+                let [bytes, records] = self.fields();
+                (bytes, records)
+            }
             Some((bytes, records)) => {
                 self.end_record()?;
                 (bytes - self.item.len() as u64, records - 1)
@@ -150,10 +150,10 @@ impl Decoder {
     }
 
     fn end_record(&mut self) -> Result<(), String> {
-        let client = self.field(0);
+        let [client, sequence, used] = self.fields();
         let session = Session {
-            sequence: self.field(1),
-            used: Index(self.field(2)),
+            sequence,
+            used: Index(used),
             answer: self.item[RECORD_HEADER..].into(),
         };
         let last = self.sessions.by_client.last_key_value();

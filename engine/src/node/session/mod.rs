@@ -152,8 +152,8 @@ impl Sessions {
             self.answer_bytes -= old.answer.len();
             self.by_use.remove(&old.used);
         }
-        let taken = self.by_use.insert(index, client);
-        assert!(taken.is_none(), "one command per entry");
+        let previous = self.by_use.insert(index, client);
+        assert!(previous.is_none(), "one command per entry");
         while self.is_over_limits() && self.by_client.len() > 1 {
             self.forget_oldest();
         }
@@ -303,29 +303,29 @@ mod tests {
         #[test]
         fn a_restored_table_gives_the_same_answers(
             commands in prop::collection::vec((0u64..8, 0u64..6), 1..60),
-            half in 0usize..60,
+            restore_at in 0usize..60,
             read_max in 1usize..80,
-            split in 1usize..50,
+            piece_len in 1usize..50,
             tail in prop::collection::vec(any::<u8>(), 0..40),
         ) {
-            let mut stayed = Sessions::new(SMALL);
+            let mut original = Sessions::new(SMALL);
             let mut restored = None;
             for (n, &(client, sequence)) in (1..).zip(&commands) {
-                if n == half {
-                    let mut stream = encode(&stayed, read_max);
+                if n == restore_at {
+                    let mut stream = encode(&original, read_max);
                     stream.extend_from_slice(&tail);
                     let (mut decoder, mut rest) = (Decoder::new(SMALL), Vec::new());
-                    for piece in stream.chunks(split) {
+                    for piece in stream.chunks(piece_len) {
                         rest.extend_from_slice(decoder.push(piece).unwrap());
                     }
                     prop_assert_eq!(&rest, &tail);
                     restored = Some(decoder.finish().unwrap());
                 }
                 let index = Index(n as u64);
-                let answer = run(&mut stayed, index, client, sequence);
+                let answer = run(&mut original, index, client, sequence);
                 if let Some(restored) = &mut restored {
                     prop_assert_eq!(run(restored, index, client, sequence), answer);
-                    prop_assert_eq!(&*restored, &stayed);
+                    prop_assert_eq!(&*restored, &original);
                 }
             }
         }
