@@ -7,6 +7,9 @@ pub const VERSION: u32 = 2;
 /// The unit that a disk writes atomically, in bytes.
 pub const SECTOR: usize = 512;
 pub type Sector = [u8; SECTOR];
+pub(crate) const CRC_BYTES: usize = 4;
+/// The offset of the log ID in every header, for error messages.
+pub(crate) const LOG_ID_AT: u64 = 16;
 
 /// Writes fields one after the other.
 pub(crate) struct Put<'a> {
@@ -68,22 +71,22 @@ const PIECE: usize = 1 << 10;
 pub(crate) fn first_nonzero(bytes: &[u8]) -> Option<usize> {
     // Each piece is checked without an early exit, so that the compiler can vectorize the loop.
     let is_zero = |piece: &[u8]| piece.iter().fold(0, |all, byte| all | byte) == 0;
-    let zeros = bytes
+    let zero_pieces = bytes
         .chunks(PIECE)
         .take_while(|piece| is_zero(piece))
         .count();
-    let rest = bytes.get(zeros * PIECE..)?;
-    Some(zeros * PIECE + rest.iter().position(|&byte| byte != 0)?)
+    let rest = bytes.get(zero_pieces * PIECE..)?;
+    Some(zero_pieces * PIECE + rest.iter().position(|&byte| byte != 0)?)
 }
 
 /// Puts the CRC of a sector's first 508 bytes into its last four.
 pub(crate) fn seal(sector: &mut Sector) {
-    let crc = crc32fast::hash(&sector[..SECTOR - 4]);
-    sector[SECTOR - 4..].copy_from_slice(&crc.to_le_bytes());
+    let crc = crc32fast::hash(&sector[..SECTOR - CRC_BYTES]);
+    sector[SECTOR - CRC_BYTES..].copy_from_slice(&crc.to_le_bytes());
 }
 
 fn is_sealed(sector: &Sector) -> bool {
-    crc32fast::hash(&sector[..SECTOR - 4]).to_le_bytes() == sector[SECTOR - 4..]
+    crc32fast::hash(&sector[..SECTOR - CRC_BYTES]).to_le_bytes() == sector[SECTOR - CRC_BYTES..]
 }
 
 /// The fields of a sealed sector after its magic and version. `Ok(None)`: the magic or the CRC is

@@ -56,7 +56,7 @@ impl CommitHint {
         let Some(mut get) = fields(sector, MAGIC)? else {
             return Ok(None);
         };
-        let _ = get.u32();
+        let _always_zero = get.u32();
         let hint = CommitHint {
             log_id: get.u64(),
             index: Index(get.u64()),

@@ -83,11 +83,15 @@ pub(crate) fn fitting<'a>(
     max_bytes: usize,
 ) -> Vec<Entry> {
     let mut bytes = 0;
-    let fitting = entries.enumerate().take_while(|(position, entry)| {
+    let mut taken = Vec::new();
+    for entry in entries {
         bytes += entry.data.len();
-        *position == 0 || bytes <= max_bytes
-    });
-    fitting.map(|(_, entry)| entry.clone()).collect()
+        if bytes > max_bytes && !taken.is_empty() {
+            break;
+        }
+        taken.push(entry.clone());
+    }
+    taken
 }
 
 /// An entry that borrows its data from the buffer it was read into.

@@ -156,30 +156,28 @@ impl HardStateFile {
     /// acknowledged state: see `Slot::is_newer_than`.
     pub async fn open(dir: &Dir) -> Result<(Self, Option<u64>)> {
         let file = dir.open(NAME).await?;
-        let mut bytes = [0; 2 * SECTOR];
-        let n = file.read(&mut bytes, 0).await?;
-        bytes[n..].fill(0);
+        let mut sectors = [[0; SECTOR]; 2];
+        let bytes = sectors.as_flattened_mut();
+        let got = file.read(bytes, 0).await?;
+        bytes[got..].fill(0);
         let mut slots = Vec::new();
         let mut bad = None;
-        for (sector, offset) in bytes.as_chunks_mut().0.iter_mut().zip([0, SECTOR as u64]) {
+        for (sector, offset) in sectors.iter_mut().zip([0, SECTOR as u64]) {
             if !rule!(SlotsAreChecked) {
                 seal(sector);
             }
-            let slot = Slot::decode(sector).map_err(|found| file.too_new(found))?;
-            match slot {
+            match Slot::decode(sector).map_err(|found| file.too_new(found))? {
                 Some(slot) => slots.push(slot),
                 None => bad = Some((offset, *sector)),
             }
         }
-        match slots.into_iter().max_by_key(|slot| slot.sequence) {
-            Some(current) => {
-                let rotten = bad.filter(|(_, sector)| !current.is_newer_than(sector));
-                sometimes!(HardStateTorn, bad.is_some() && rotten.is_none());
-                let rotten_at = rotten.map(|(offset, _)| offset);
-                Ok((HardStateFile { file, current }, rotten_at))
-            }
-            None => Err(file.corrupt(0, Corruption::HardState)),
-        }
+        let Some(current) = slots.into_iter().max_by_key(|slot| slot.sequence) else {
+            return Err(file.corrupt(0, Corruption::HardState));
+        };
+        let rotten = bad.filter(|(_, sector)| !current.is_newer_than(sector));
+        sometimes!(HardStateTorn, bad.is_some() && rotten.is_none());
+        let rotten_at = rotten.map(|(offset, _)| offset);
+        Ok((HardStateFile { file, current }, rotten_at))
     }
 
     /// Whether nothing was written since the file was created. Then no open of this store has
@@ -232,18 +230,17 @@ mod tests {
         }
     }
 
-    /// Three states in a row: the first is overwritten by the third.
-    fn three() -> [Slot; 3] {
+    /// The first of these states is overwritten by the third.
+    fn three_in_a_row() -> [Slot; 3] {
         let first = slot(4, 7, 0);
         let second = slot(5, 8, first.crc());
         let third = slot(6, 9, second.crc());
         [first, second, third]
     }
 
-    /// A partly written slot is always recognized as such.
     #[test]
     fn an_interrupted_write_is_recognized() {
-        let [first, second, third] = three();
+        let [first, second, third] = three_in_a_row();
         for k in (0..SECTOR).step_by(8) {
             let mut torn = first.encode();
             torn[..k].copy_from_slice(&third.encode()[..k]);

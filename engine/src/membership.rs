@@ -33,21 +33,17 @@ pub(crate) fn encode_membership(membership: &Membership) -> Vec<u8> {
 
 /// `None` if these bytes are not a membership.
 pub fn decode_membership(bytes: &[u8]) -> Option<Membership> {
-    fn list<'a>(bytes: &mut &'a [u8]) -> Option<Vec<NodeId>> {
+    fn take_list(bytes: &mut &[u8]) -> Option<Vec<NodeId>> {
         let (count, rest) = bytes.split_first_chunk::<4>()?;
         let len = (u32::from_le_bytes(*count) as usize).checked_mul(8)?;
-        let ids: &'a [u8] = rest.get(..len)?;
+        let (ids, _) = rest.get(..len)?.as_chunks::<8>();
         *bytes = &rest[len..];
-        let ids = ids.as_chunks::<8>().0;
-        Some(
-            ids.iter()
-                .map(|id| NodeId(u64::from_le_bytes(*id)))
-                .collect(),
-        )
+        let decode = |id: &[u8; 8]| NodeId(u64::from_le_bytes(*id));
+        Some(ids.iter().map(decode).collect())
     }
     let mut rest = bytes;
-    let voters = list(&mut rest)?;
-    let learners = list(&mut rest)?;
+    let voters = take_list(&mut rest)?;
+    let learners = take_list(&mut rest)?;
     rest.is_empty().then_some(Membership { voters, learners })
 }
 

@@ -47,9 +47,9 @@ pub(crate) fn resume_in_place(end: Mark, len: u64) -> Option<Mark> {
     let offset = if !rule!(NothingIsAppendedAfterACut) {
         end.offset
     } else if !rule!(RecordsAreNeverOverwritten) {
-        segment::RECORDS
+        segment::FIRST_RECORD_AT
     } else if !rule!(NothingFollowsATornRecord) {
-        len.next_multiple_of(8).max(end.offset)
+        len.next_multiple_of(record::ALIGN).max(end.offset)
     } else {
         return None;
     };

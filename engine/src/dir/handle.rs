@@ -221,8 +221,8 @@ impl Handle {
         self.end_step(Op::Sync, result).await
     }
 
-    /// Shrinks a durably unlinked, otherwise unused file in steps of `FREE_AT_ONCE` bytes. Just closing it
-    /// would free all space at once, and delay every sync. `bytes` is its approximate length.
+    /// Shrinks a durably unlinked, otherwise unused file of about `bytes`, `FREE_AT_ONCE` at a
+    /// time. Just closing it would free all space at once, and delay every sync.
     pub async fn free(self, bytes: u64) {
         if bytes <= FREE_AT_ONCE {
             return;
@@ -251,11 +251,11 @@ impl Handle {
 }
 
 /// Starts write-back while more data is still to come, so that the final sync has little left to
-/// do. (It has nothing to do with a write-ahead log.)
+/// do.
 #[derive(Debug)]
 pub(crate) struct EarlyWriteback {
     /// Write-back was requested up to this offset.
-    begun: u64,
+    requested_to: u64,
     /// The minimum number of bytes for one request.
     every: u64,
 }
@@ -265,7 +265,7 @@ impl EarlyWriteback {
 
     pub fn new(start: u64, every: u64) -> Self {
         EarlyWriteback {
-            begun: start / Self::PAGE * Self::PAGE,
+            requested_to: start / Self::PAGE * Self::PAGE,
             every,
         }
     }
@@ -273,10 +273,11 @@ impl EarlyWriteback {
     /// Everything up to `end` was written, and more will follow.
     pub fn written(&mut self, file: &Handle, end: u64) {
         // Without the last page, because more data goes into it.
-        let whole = end / Self::PAGE * Self::PAGE;
-        if whole >= self.begun + self.every {
-            file.advise(Advice::WillSync, self.begun, whole - self.begun);
-            self.begun = whole;
+        let pages_end = end / Self::PAGE * Self::PAGE;
+        if pages_end >= self.requested_to + self.every {
+            let len = pages_end - self.requested_to;
+            file.advise(Advice::WillSync, self.requested_to, len);
+            self.requested_to = pages_end;
         }
     }
 }

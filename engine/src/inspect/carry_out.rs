@@ -4,17 +4,16 @@
 use std::path::Path;
 
 use super::repair::{Action, Repair};
-use super::{Inspector, is_unfinished};
+use super::{Inspector, holds_state, is_unfinished};
 use crate::commit_hint;
-use crate::dir::{Dir, Handle};
+use crate::dir::Dir;
 use crate::error::{Error, Result};
 use crate::fs::SyncMode;
-use crate::hard_state::{self, HardStateFile};
+use crate::hard_state::HardStateFile;
 use crate::host::Env;
 use crate::ids::Index;
 use crate::job::run_now;
-use crate::log::segment::{self, Link, SegmentHeader};
-use crate::snapshot;
+use crate::log::segment::{Link, SegmentHeader};
 
 const COPY_BYTES: usize = 1 << 20;
 
@@ -31,11 +30,8 @@ impl Inspector {
         if !run_now(copy.create())? && !run_now(copy.list())?.is_empty() {
             return Err(Error::exists(to));
         }
-        let is_store_file = |name: &&String| {
-            [hard_state::NAME, snapshot::NAME, commit_hint::NAME].contains(&name.as_str())
-                || segment::parse_name(name).is_some()
-                || is_unfinished(name)
-        };
+        let is_store_file =
+            |name: &&String| holds_state(name) || *name == commit_hint::NAME || is_unfinished(name);
         let mut bytes = 0;
         for name in self.names.iter().filter(is_store_file) {
             match self.copy_file(name, &copy) {
@@ -126,7 +122,7 @@ impl Inspector {
             created_at_ms: env.now_ms(),
         };
         let tmp = format!("segment-{:016x}.tmp", env.random());
-        let file: Handle = run_now(self.dir.create_new(&tmp))?;
+        let file = run_now(self.dir.create_new(&tmp))?;
         run_now(file.write_all(&header.encode(), 0))?;
         // Sync before the rename: a segment with its final name must have a header.
         run_now(file.sync(SyncMode::All))?;

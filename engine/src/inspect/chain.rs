@@ -14,14 +14,13 @@ use crate::error::{Corruption, Result};
 use crate::ids::Index;
 use crate::job::run_now;
 use crate::log::open_segment::Segment;
-use crate::log::segment::{RECORDS, SegmentHeader};
+use crate::log::segment::{FIRST_RECORD_AT, SegmentHeader};
 use crate::recovery::decide::{self, Ending, Joint, Live, Missing};
 use crate::recovery::scan::{self, Records};
 
 impl Inspector {
     /// Checks the joints, and sorts the live segments into `parts` of the log, `torn` and garbage.
     pub(super) fn check_chain(&self, examined: &mut Examined) -> Result<()> {
-        let (snapshot_end, _) = examined.snapshot_end;
         let is_live = |i: &usize| examined.segments[*i].is_live();
         // Indexes into `examined.segments`. `live` and `decide` count only these segments.
         let mut positions: Vec<usize> = (0..examined.segments.len()).filter(is_live).collect();
@@ -38,24 +37,24 @@ impl Inspector {
                 joint,
             });
         }
-        let followed = decide::follow(&live, snapshot_end);
-        for missing in followed.missing {
+        let unbroken = decide::find_unbroken(&live, examined.snapshot_end);
+        for missing in unbroken.missing {
             let problem = self.describe_missing(missing, &positions, examined);
             examined.problems.push(problem);
         }
-        examined.floor = followed.floor;
-        examined.torn = positions.split_off(followed.torn);
-        for &covered in &positions[..followed.first] {
+        examined.floor = unbroken.floor;
+        examined.torn = positions.split_off(unbroken.torn);
+        for &covered in &positions[..unbroken.first] {
             let name = examined.segments[covered].name.clone();
             let why = "below a gap that the snapshot covers";
             examined.garbage.push((name, why));
         }
-        examined.parts = (followed.first..followed.torn)
+        examined.parts = (unbroken.first..unbroken.torn)
             .map(|n| Part {
                 segment: positions[n],
                 base: live[n].base,
                 end: live[n].base,
-                is_linked: n > followed.first && live[n].joint == Joint::Whole,
+                is_linked: n > unbroken.first && live[n].joint == Joint::Whole,
                 read: None,
             })
             .collect();
@@ -63,14 +62,13 @@ impl Inspector {
     }
 
     fn check_joint(&self, before: usize, at: usize, examined: &mut Examined) -> Result<Joint> {
-        let (Some(header), Some(next)) = (examined.good_header(before), examined.good_header(at))
+        let (Some(&header), Some(&next)) = (examined.good_header(before), examined.good_header(at))
         else {
             return Ok(Joint::Unknown);
         };
-        let (header, next) = (*header, *next);
         let name = examined.segments[before].name.clone();
-        let joint = self.open_segment(&name, header);
-        match joint.and_then(|segment| run_now(scan::check_joint(&segment, &next))) {
+        let opened = self.open_segment(&name, header);
+        match opened.and_then(|segment| run_now(scan::check_joint(&segment, &next))) {
             Err(e) if is_read_error(&e) => {
                 let problem = self.refuses(&name, next.prev.end, ProblemKind::Unreadable(e));
                 examined.problems.push(problem);
@@ -116,7 +114,7 @@ impl Inspector {
 
     /// Reads the records of all `parts`, including those that an open would skip.
     pub(super) fn check_records(&self, examined: &mut Examined) -> Result<()> {
-        let (snapshot_end, _) = examined.snapshot_end;
+        let snapshot_end = examined.snapshot_end;
         let bases: Vec<Index> = examined.parts.iter().map(|part| part.base).collect();
         let durable = examined.floor.max(snapshot_end);
         // An open does not read the segments before this one.
@@ -134,9 +132,9 @@ impl Inspector {
                 } else {
                     let torn = examined.parts.drain(at + 1..).map(|part| part.segment);
                     examined.torn.splice(..0, torn);
-                    let known = bad.floor.max(examined.floor);
-                    let known = known.max(self.floor_of_torn(examined)?);
-                    bad_end(index, known, Corruption::DurableRecord)
+                    let torn_floor = self.floor_of_torn(examined)?;
+                    let known_durable = bad.floor.max(examined.floor).max(torn_floor);
+                    classify_break(index, known_durable, Corruption::DurableRecord)
                 };
                 let problem = self.problem(&name, bad.offset, what, effect);
                 examined.problems.push(problem);
@@ -174,12 +172,11 @@ impl Inspector {
         let linked = next.filter(|next| next.is_linked);
         let next_header =
             linked.and_then(|next| examined.segments[next.segment].good_header(examined.log_id));
-        let read = self
-            .open_segment(&segment.name, *header)
-            .and_then(|segment| {
-                let records = run_now(scan::read_records(&segment, next_header))?;
-                Ok((segment, records))
-            });
+        let opened = self.open_segment(&segment.name, *header);
+        let read = opened.and_then(|file| {
+            let records = run_now(scan::read_records(&file, next_header))?;
+            Ok((file, records))
+        });
         let (file, Records { end, len, .. }) = match read {
             Ok(read) => read,
             Err(e) if is_read_error(&e) => {
@@ -196,15 +193,15 @@ impl Inspector {
         };
         part.end = next.map_or(end.index, |next| end.index.min(next.base));
         let found = part.read.insert(Read {
-            bytes: end.offset - RECORDS,
+            bytes: end.offset - FIRST_RECORD_AT,
             is_clean: false,
         });
-        let goes_on = match (next, next_header) {
+        let is_continued = match (next, next_header) {
             (Some(_), Some(header)) if !is_proven => decide::is_continued(end, header),
             (Some(next), _) => end.index >= next.base,
             (None, _) => false,
         };
-        if goes_on {
+        if is_continued {
             return Ok(None);
         }
         let after_end = run_now(scan::scan_past_end(&file, end, len))?;
@@ -237,13 +234,14 @@ impl Inspector {
         Ok(floor)
     }
 
+    /// Lists the torn segments as garbage. If no others are left, also reports the break.
     fn check_torn(&self, examined: &mut Examined) -> Result<()> {
-        if let (None, Some(&first)) = (examined.parts.last(), examined.torn.first()) {
-            // There are no segments left in the log.
-            let (snapshot_end, _) = examined.snapshot_end;
-            let from = snapshot_end.next();
+        if examined.parts.is_empty()
+            && let Some(&first) = examined.torn.first()
+        {
+            let from = examined.snapshot_end.next();
             let to = self.floor_of_torn(examined)?.max(examined.floor);
-            let (what, effect) = bad_end(from, to, Corruption::Gap { from, to });
+            let (what, effect) = classify_break(from, to, Corruption::Gap { from, to });
             let problem = self.problem(&examined.segments[first].name, 0, what, effect);
             examined.problems.push(problem);
         }
@@ -262,10 +260,14 @@ struct EarlyEnd {
     floor: Index,
 }
 
-/// Classifies a log that breaks off at `index`, given that it was durable up to `known`:
-/// corruption if durable entries are lost, otherwise a torn tail.
-fn bad_end(index: Index, known: Index, corruption: Corruption) -> (ProblemKind, Effect) {
-    match decide::ending(index, known, /* is_clean */ false) {
+/// Classifies a log that breaks off at `index`, which is corruption if durable entries are lost,
+/// and otherwise a torn tail.
+fn classify_break(
+    index: Index,
+    known_durable: Index,
+    corruption: Corruption,
+) -> (ProblemKind, Effect) {
+    match decide::ending(index, known_durable, /* is_clean */ false) {
         Ending::Corrupt => (ProblemKind::Corrupt(corruption), Effect::Refuses),
         Ending::Clean | Ending::Torn => (ProblemKind::TornTail { index }, Effect::Heals),
     }

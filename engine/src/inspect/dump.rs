@@ -2,15 +2,12 @@
 //! parts are items like the others; `verify.rs` decides what they mean for the store.
 
 use super::walk::{Piece, Walk};
-use super::{Found, Inspector, SegmentFile};
+use super::{Found, Inspector, SegmentFile, holds_state};
 use crate::error::{Error, Result};
 use crate::format::{Slot, SnapshotHeader};
-use crate::hard_state;
 use crate::job::run_now;
-use crate::log::segment;
 use crate::membership::Membership;
 use crate::recovery::LOCK;
-use crate::snapshot;
 
 /// One thing that was found. The items come in this order: the hard state's slots, the snapshot
 /// and its chunks, each segment and its pieces, the other files.
@@ -68,8 +65,7 @@ impl Inspector {
             self.dump_segment(segment, &mut visit)?;
         }
         for name in &self.names {
-            let is_other = ![LOCK, hard_state::NAME, snapshot::NAME].contains(&name.as_str());
-            if is_other && segment::parse_name(name).is_none() {
+            if name != LOCK && !holds_state(name) {
                 visit(Item::Other { name })?;
             }
         }

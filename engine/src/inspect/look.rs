@@ -3,15 +3,15 @@
 //! not an error, so that the [`Inspector`] can go on and report it.
 
 use super::{Inspector, is_read_error};
-use crate::bytes::{SECTOR, Sector};
+use crate::bytes::{CRC_BYTES, SECTOR, Sector};
 use crate::dir::Handle;
 use crate::error::{Error, Result};
 use crate::hard_state::{self, Slot};
 use crate::ids::Index;
 use crate::job::run_now;
 use crate::log::segment::{self, Link, SegmentHeader};
-use crate::membership::{Membership, decode_membership};
-use crate::recovery::decide::hide;
+use crate::membership::Membership;
+use crate::recovery::decide::find_live;
 use crate::snapshot::{self, Header as SnapshotHeader};
 
 /// What was found at a fixed position in a file.
@@ -129,29 +129,28 @@ impl SnapshotFile {
     /// Each chunk that begins within the file.
     pub fn read_chunks(&self) -> impl Iterator<Item = Result<Chunk>> + '_ {
         let chunks = self.header.chunks();
-        let fits = move |number: &u64| {
-            let begins = chunks.offset(*number);
-            begins.is_some_and(|offset| offset < self.len)
-        };
-        (0..self.header.chunk_count())
-            .take_while(fits)
-            .map(move |number| {
-                let begin = number * chunks.chunk_bytes;
-                let len = chunks.chunk_bytes.min(self.header.data_len - begin) as usize;
-                let offset = chunks.offset(number).unwrap_or(u64::MAX);
-                // Not more than the file has, because the header may be wrong.
-                let mut bytes = vec![0; len.min((self.len - offset) as usize) + 4];
-                let got = self.file.read_now(&mut bytes, offset)?;
-                let crc = bytes.split_off(bytes.len() - 4);
-                let whole = bytes.len() == len && got == len + 4;
-                let computed = chunks.crc(number, &bytes);
-                Ok(Chunk {
-                    number,
-                    offset,
-                    len,
-                    crc: (whole && computed.to_le_bytes() == crc[..]).then_some(computed),
-                })
-            })
+        (0..self.header.chunk_count()).map_while(move |number| {
+            let offset = chunks.offset(number)?;
+            (offset < self.len).then(|| self.read_chunk(number, offset))
+        })
+    }
+
+    fn read_chunk(&self, number: u64, offset: u64) -> Result<Chunk> {
+        let chunks = self.header.chunks();
+        let data_before = number * chunks.chunk_bytes;
+        let len = chunks.chunk_bytes.min(self.header.data_len - data_before) as usize;
+        // Not more than the file has, because the header may be wrong.
+        let mut bytes = vec![0; len.min((self.len - offset) as usize) + CRC_BYTES];
+        let got = self.file.read_now(&mut bytes, offset)?;
+        let stored = bytes.split_off(bytes.len() - CRC_BYTES);
+        let is_complete = bytes.len() == len && got == len + CRC_BYTES;
+        let computed = chunks.crc(number, &bytes);
+        Ok(Chunk {
+            number,
+            offset,
+            len,
+            crc: (is_complete && computed.to_le_bytes() == stored[..]).then_some(computed),
+        })
     }
 }
 
@@ -162,10 +161,9 @@ impl Inspector {
             return Ok(None);
         }
         let slot = |number: u64| {
-            Found::catch(self.sector(hard_state::NAME, number).map(|sector| {
-                // If the file ends before the slot, the missing bytes are zeros, as in an open.
-                Found::from_decoded(Slot::decode(&sector))
-            }))
+            // If the file ends before the slot, the missing bytes are zeros, as in an open.
+            let read = self.sector(hard_state::NAME, number);
+            Found::catch(read.map(|sector| Found::from_decoded(Slot::decode(&sector))))
         };
         Ok(Some([slot(0)?, slot(1)?]))
     }
@@ -200,8 +198,7 @@ impl Inspector {
         if u64::from(header.membership_len) <= len.saturating_sub(SECTOR as u64) {
             let mut bytes = vec![0; header.membership_len as usize];
             file.read_now(&mut bytes, SECTOR as u64)?;
-            let whole = crc32fast::hash(&bytes) == header.membership_crc;
-            membership = whole.then(|| decode_membership(&bytes)).flatten();
+            membership = header.membership(&bytes);
         }
         Ok(Found::Good(SnapshotFile {
             file,
@@ -216,14 +213,12 @@ impl Inspector {
     pub(super) fn segments(&self, min_generation: u64) -> Result<Vec<SegmentFile>> {
         let mut segments = Vec::new();
         let mut headers = Vec::new();
-        for name in self.segment_names() {
+        for name in &self.names {
             let Some((base, generation)) = segment::parse_name(name) else {
                 continue;
             };
-            let header = Found::catch(
-                self.sector(name, 0)
-                    .map(|sector| Found::from_decoded(SegmentHeader::decode(&sector))),
-            )?;
+            let decode = |sector| Found::from_decoded(SegmentHeader::decode(&sector));
+            let header = Found::catch(self.sector(name, 0).map(decode))?;
             headers.push(match &header {
                 Found::Good(header) => *header,
                 _ => header_from_name(base, generation),
@@ -236,9 +231,9 @@ impl Inspector {
                 state: SegmentState::Hidden,
             });
         }
-        let chain = hide(&headers, min_generation);
-        for (at, &live) in chain.live.iter().enumerate() {
-            let next = chain.live.get(at + 1);
+        let selection = find_live(&headers, min_generation);
+        for (at, &live) in selection.live.iter().enumerate() {
+            let next = selection.live.get(at + 1);
             let until = next.map(|&next| headers[next].base);
             segments[live].state = SegmentState::Live { until };
         }

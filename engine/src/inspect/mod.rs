@@ -82,7 +82,7 @@ impl Inspector {
     pub fn open_to_repair(fs: Arc<dyn Fs>, dir: &Path) -> Result<Self> {
         let dir = Dir::new(fs.clone(), dir);
         // Checked before a lock file is created in a directory that is not a store's.
-        check_is_ours(&dir, &run_now(dir.list())?)?;
+        check_is_store(&dir, &run_now(dir.list())?)?;
         let lock = run_now(dir.lock(LOCK))?;
         Self::with_lock(fs, dir, Some(lock))
     }
@@ -90,7 +90,7 @@ impl Inspector {
     fn with_lock(fs: Arc<dyn Fs>, dir: Dir, lock: Option<Box<dyn Lock>>) -> Result<Self> {
         // Listed again, because names could change until the lock was held.
         let names = run_now(dir.list())?;
-        check_is_ours(&dir, &names)?;
+        check_is_store(&dir, &names)?;
         Ok(Inspector {
             fs,
             dir,
@@ -108,16 +108,9 @@ impl Inspector {
         self.names.iter().any(|n| n == name)
     }
 
-    fn segment_names(&self) -> impl Iterator<Item = &String> {
-        let names = self.names.iter();
-        names.filter(|name| segment::parse_name(name).is_some())
-    }
-
     /// Whether there was never a store here. Then an open creates one.
     fn is_new(&self) -> bool {
-        !self.has(hard_state::NAME)
-            && !self.has(snapshot::NAME)
-            && self.segment_names().next().is_none()
+        !self.names.iter().any(|name| holds_state(name))
     }
 }
 
@@ -129,19 +122,20 @@ impl fmt::Debug for Inspector {
 
 /// Fails unless the directory has a file of a store. A lock file or a temporary file is enough,
 /// since an interrupted first open leaves nothing else.
-fn check_is_ours(dir: &Dir, names: &[String]) -> Result<()> {
-    let ours = |name: &String| {
-        [LOCK, hard_state::NAME, snapshot::NAME].contains(&name.as_str())
-            || segment::parse_name(name).is_some()
-            || is_unfinished(name)
-    };
-    if names.iter().any(ours) {
+fn check_is_store(dir: &Dir, names: &[String]) -> Result<()> {
+    let is_store_file = |name: &String| name == LOCK || holds_state(name) || is_unfinished(name);
+    if names.iter().any(is_store_file) {
         Ok(())
     } else {
         Err(Error::NotALog {
             path: dir.path().to_owned(),
         })
     }
+}
+
+/// Whether this is the hard state, the snapshot or a segment.
+fn holds_state(name: &str) -> bool {
+    name == hard_state::NAME || name == snapshot::NAME || segment::parse_name(name).is_some()
 }
 
 /// Whether this is a temporary file of the store.

@@ -11,7 +11,7 @@ use super::Inspector;
 use super::chain::base_of;
 use super::look::SegmentFile;
 use super::problem::{Effect, Problem, ProblemKind};
-use super::runs::{Part, Run, keep, runs};
+use super::runs::{Part, Run, run_to_keep, runs};
 use super::verify::Examined;
 use super::walk::{Piece, Walk};
 use crate::commit_hint;
@@ -97,41 +97,41 @@ impl Inspector {
         };
         let mut removals = Vec::new();
         for problem in &examined.problems {
-            match mend(problem) {
-                Mend::Slot(number) => repair.actions.push(Action::RewriteSlot { number }),
-                Mend::Remove(why) => {
+            match remedy_for(problem) {
+                Remedy::Slot(number) => repair.actions.push(Action::RewriteSlot { number }),
+                Remedy::Remove(why) => {
                     let name = problem.path.file_name().unwrap_or_default();
                     let name = name.to_string_lossy().into_owned();
                     removals.push(Action::Remove { name, why });
                 }
-                Mend::Log => {}
-                Mend::Impossible => repair.unmended.push(problem.clone()),
+                Remedy::Log => {}
+                Remedy::Impossible => repair.unmended.push(problem.clone()),
             }
         }
         if repair.is_possible() {
-            self.end_log(&examined, &mut repair, &mut removals)?;
-            self.forget_hint(&repair, &mut removals);
+            self.propose_log_end(&examined, &mut repair, &mut removals)?;
+            self.remove_stale_hint(&repair, &mut removals);
         }
         repair.actions.extend(removals);
         Ok(repair)
     }
 
     /// Removes the commit hint if the repair drops anything, since it may point at a lost entry.
-    fn forget_hint(&self, repair: &Repair, removals: &mut Vec<Action>) {
+    fn remove_stale_hint(&self, repair: &Repair, removals: &mut Vec<Action>) {
         let ends_log = |action: &Action| matches!(action, Action::EndLog { .. });
-        let loses = repair.actions.iter().any(ends_log) || !removals.is_empty();
+        let drops_data = repair.actions.iter().any(ends_log) || !removals.is_empty();
         let is_removed = removals.iter().any(|r| r.removes(commit_hint::NAME));
-        if loses && self.has(commit_hint::NAME) && !is_removed {
+        if drops_data && self.has(commit_hint::NAME) && !is_removed {
             removals.push(Action::Remove {
                 name: commit_hint::NAME.to_owned(),
-                why: HINT_BEYOND,
+                why: STALE_HINT,
             });
         }
     }
 
     /// Proposes to end the log before the first record that can't be read, if there is one. Damaged
     /// segments that the snapshot covers are removed.
-    fn end_log(
+    fn propose_log_end(
         &self,
         examined: &Examined,
         repair: &mut Repair,
@@ -140,8 +140,7 @@ impl Inspector {
         if examined.parts.is_empty() && examined.torn.is_empty() {
             return Ok(());
         }
-        let (snapshot_end, _) = examined.snapshot_end;
-        let kept = keep(&runs(&examined.parts), snapshot_end);
+        let kept = run_to_keep(&runs(&examined.parts), examined.snapshot_end);
         let covered = kept.map_or(0, |run| run.first);
         let mut joints = examined.parts.windows(2).take(covered);
         let has_gap = joints.any(|pair| pair[0].end < pair[1].base);
@@ -172,7 +171,7 @@ impl Inspector {
 
     /// The action that ends the log after the run that is kept.
     fn end_before(&self, examined: &Examined, kept: Option<Run>) -> Result<Action> {
-        let (snapshot_end, snapshot_term) = examined.snapshot_end;
+        let snapshot_end = examined.snapshot_end;
         let generation = next_generation(examined)?;
         let end = kept.filter(|run| run.to > snapshot_end).and_then(|run| {
             let at = examined.parts[run.last].segment;
@@ -186,7 +185,7 @@ impl Inspector {
                 generation,
                 last: None,
                 link: Link {
-                    term: snapshot_term,
+                    term: examined.snapshot_term,
                     ..Link::default()
                 },
             });
@@ -207,11 +206,11 @@ impl Inspector {
 
     /// The file that has a link's record, and the offset at which that record ends.
     fn file_of(&self, examined: &Examined, link: &Link) -> Option<(String, u64)> {
-        let has = |segment: &&SegmentFile| {
+        let is_linked_to = |segment: &&SegmentFile| {
             let header = segment.good_header(examined.log_id);
             header.is_some_and(|header| header.generation == link.generation)
         };
-        let segment = examined.segments.iter().find(has)?;
+        let segment = examined.segments.iter().find(is_linked_to)?;
         Some((segment.name.clone(), link.end))
     }
 
@@ -293,39 +292,38 @@ fn next_generation(examined: &Examined) -> Result<u64> {
 }
 
 /// Why the commit hint is removed if the log ends earlier than before.
-const HINT_BEYOND: &str = "it may refer to entries that are lost";
+const STALE_HINT: &str = "it may refer to entries that are lost";
 
 /// How a problem is repaired.
-enum Mend {
+enum Remedy {
     Slot(u64),
     Remove(&'static str),
-    /// The changes to the log that `end_log` proposes repair it.
+    /// The changes to the log that `propose_log_end` proposes repair it.
     Log,
     Impossible,
 }
 
-fn mend(problem: &Problem) -> Mend {
+fn remedy_for(problem: &Problem) -> Remedy {
     let name = problem.path.file_name().unwrap_or_default();
     let is_segment = segment::parse_name(&name.to_string_lossy()).is_some();
     match &problem.what {
-        ProblemKind::Slot { .. } => Mend::Slot(problem.offset / crate::bytes::SECTOR as u64),
-        ProblemKind::TornTail { .. } | ProblemKind::Record { .. } => Mend::Log,
+        ProblemKind::Slot { .. } => Remedy::Slot(problem.offset / crate::bytes::SECTOR as u64),
+        ProblemKind::TornTail { .. } | ProblemKind::Record { .. } => Remedy::Log,
         ProblemKind::Corrupt(what) => match what {
             // There is no snapshot, so nothing would be left of the log. The missing entries are
             // the beginning of the state machine's history.
-            Corruption::Gap { from, .. } if *from == Index(1) => Mend::Impossible,
+            Corruption::Gap { from: Index(1), .. }
+            | Corruption::Committed { from: Index(1), .. } => Remedy::Impossible,
             Corruption::DurableRecord | Corruption::BrokenChain | Corruption::Gap { .. } => {
-                Mend::Log
+                Remedy::Log
             }
-            // With entry 1 missing, nothing would be left of the log either.
-            Corruption::Committed { from, .. } if *from == Index(1) => Mend::Impossible,
-            Corruption::Committed { .. } => Mend::Remove(HINT_BEYOND),
-            Corruption::Foreign if is_segment => Mend::Remove("it belongs to another log"),
+            Corruption::Committed { .. } => Remedy::Remove(STALE_HINT),
+            Corruption::Foreign if is_segment => Remedy::Remove("it belongs to another log"),
             // Offset 0 means a bad header. Any other offset means that two segments have the same
             // generation, and there is no way to know which is right.
-            Corruption::SegmentHeader if problem.offset == 0 => Mend::Remove("its header is bad"),
-            _ => Mend::Impossible,
+            Corruption::SegmentHeader if problem.offset == 0 => Remedy::Remove("its header is bad"),
+            _ => Remedy::Impossible,
         },
-        _ => Mend::Impossible,
+        _ => Remedy::Impossible,
     }
 }

@@ -62,7 +62,7 @@ pub(super) fn runs(parts: &[Part]) -> Vec<Run> {
 }
 
 /// The run that can be kept, if the snapshot ends at `snapshot_end`.
-pub(super) fn keep(runs: &[Run], snapshot_end: Index) -> Option<Run> {
+pub(super) fn run_to_keep(runs: &[Run], snapshot_end: Index) -> Option<Run> {
     let reachable = |run: &&Run| run.from <= snapshot_end.next();
     runs.iter().rev().find(reachable).copied()
 }
@@ -89,7 +89,7 @@ mod tests {
                 read: None,
             })
             .collect();
-        let kept = keep(&runs(&parts), Index(snapshot_end));
+        let kept = run_to_keep(&runs(&parts), Index(snapshot_end));
         let kept = kept.map(|run| (run.first, run.last, run.to.0));
         assert_eq!(kept, expected, "of {parts:?}");
     }

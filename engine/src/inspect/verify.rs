@@ -4,18 +4,20 @@
 //! A segment (log file) is *live* if it is part of the log, and *dead* if a snapshot discarded it.
 //! A problem `Refuses` if the store does not open, and `FailsOnRead` if only a later read fails.
 
+use std::path::Path;
+
 use super::look::{Chunk, Found, SegmentFile, SegmentState, SnapshotFile};
 use super::problem::{Effect, Problem, ProblemKind};
 use super::runs::Part;
 use super::{Inspector, is_read_error, is_unfinished};
-use crate::bytes::SECTOR;
+use crate::bytes::{LOG_ID_AT, SECTOR};
 use crate::commit_hint;
 use crate::error::{Corruption, Error, Result};
 use crate::format::VERSION;
 use crate::hard_state::{self, Slot};
 use crate::ids::{Index, Term};
 use crate::job::run_now;
-use crate::log::segment::{self, SegmentHeader};
+use crate::log::segment::{self, GENERATION_AT, SegmentHeader};
 use crate::recovery::{LOCK, survey};
 use crate::report::Report;
 use crate::shared::reserve;
@@ -52,8 +54,9 @@ pub(super) struct Examined {
     pub problems: Vec<Problem>,
     pub garbage: Vec<(String, &'static str)>,
     pub log_id: Option<u64>,
-    /// Last index and term; (0, 0) without a snapshot.
-    pub snapshot_end: (Index, Term),
+    /// The snapshot's last index, last term and `min_generation`; all 0 without a snapshot.
+    pub snapshot_end: Index,
+    pub snapshot_term: Term,
     pub min_generation: u64,
     /// All segments, sorted by base (the index of their first record).
     pub segments: Vec<SegmentFile>,
@@ -97,7 +100,8 @@ impl Inspector {
         let opens = run_now(survey(&self.dir, &self.names));
         let mut problems = self.check_slots()?;
         let log_id = self.log_id()?;
-        let (snapshot_end, min_generation) = self.check_snapshot(log_id, &mut problems)?;
+        let snapshot = self.check_snapshot(log_id, &mut problems)?;
+        let min_generation = snapshot.map_or(0, |header| header.min_generation);
         let mut segments = self.segments(min_generation)?;
         segments.sort_by_key(|segment| match &segment.header {
             Found::Good(header) => (header.base, header.generation),
@@ -108,7 +112,8 @@ impl Inspector {
             problems,
             garbage: self.garbage(&segments),
             log_id,
-            snapshot_end,
+            snapshot_end: snapshot.map_or(Index(0), |header| header.last_index),
+            snapshot_term: snapshot.map_or(Term(0), |header| header.last_term),
             min_generation,
             segments,
             parts: Vec::new(),
@@ -154,7 +159,7 @@ impl Inspector {
         };
         for slot in &slots {
             match slot {
-                Found::Newer(found) => return refuses(version(*found)),
+                Found::Newer(found) => return refuses(too_new(*found)),
                 Found::Failed(e) => return refuses(ProblemKind::Unreadable(e.clone())),
                 Found::Good(_) | Found::Bad => {}
             }
@@ -174,30 +179,27 @@ impl Inspector {
         }
         let term = other.hard_state.term;
         let offset = number * SECTOR as u64;
-        Ok(vec![self.refuses(
-            hard_state::NAME,
-            offset,
-            ProblemKind::Slot { term },
-        )])
+        let what = ProblemKind::Slot { term };
+        Ok(vec![self.refuses(hard_state::NAME, offset, what)])
     }
 
-    /// Where the snapshot ends, and the generation below which segments are dead.
+    /// Adds the snapshot's problems. Returns its header, if there is a valid one.
     fn check_snapshot(
         &self,
         log_id: Option<u64>,
         problems: &mut Vec<Problem>,
-    ) -> Result<((Index, Term), u64)> {
+    ) -> Result<Option<snapshot::Header>> {
         let refuses = |offset, what| self.refuses(snapshot::NAME, offset, what);
         let file = match self.snapshot()? {
-            None => return Ok(Default::default()),
+            None => return Ok(None),
             Some(Found::Good(file)) => file,
             Some(other) => {
                 problems.push(match other {
-                    Found::Newer(found) => refuses(0, version(found)),
+                    Found::Newer(found) => refuses(0, too_new(found)),
                     Found::Failed(e) => refuses(0, ProblemKind::Unreadable(e)),
                     _ => refuses(0, ProblemKind::Corrupt(Corruption::SnapshotHeader)),
                 });
-                return Ok(Default::default());
+                return Ok(None);
             }
         };
         let header = &file.header;
@@ -208,12 +210,12 @@ impl Inspector {
             let what = ProblemKind::Corrupt(Corruption::SnapshotHeader);
             problems.push(refuses(SECTOR as u64, what));
         } else if log_id.is_some_and(|id| id != header.log_id) {
-            problems.push(refuses(16, ProblemKind::Corrupt(Corruption::Foreign))); // at the log ID
+            let what = ProblemKind::Corrupt(Corruption::Foreign);
+            problems.push(refuses(LOG_ID_AT, what));
         } else {
             problems.extend(self.check_chunks(&file));
         }
-        let end = (header.last_index, header.last_term);
-        Ok((end, header.min_generation))
+        Ok(Some(*header))
     }
 
     fn check_chunks(&self, file: &SnapshotFile) -> Option<Problem> {
@@ -274,27 +276,27 @@ impl Inspector {
         let mut generations: Vec<u64> = Vec::new();
         for segment in &examined.segments {
             let is_dead = segment.generation < examined.min_generation;
-            let problem = match &segment.header {
+            let (offset, what) = match &segment.header {
                 Found::Bad if is_dead => continue,
                 Found::Bad => (0, ProblemKind::Corrupt(Corruption::SegmentHeader)),
-                Found::Newer(found) => (0, version(*found)),
+                Found::Newer(found) => (0, too_new(*found)),
                 Found::Failed(e) => (0, ProblemKind::Unreadable(e.clone())),
                 Found::Good(header) if examined.log_id.is_some_and(|id| id != header.log_id) => {
-                    (16, ProblemKind::Corrupt(Corruption::Foreign)) // at the log ID
+                    (LOG_ID_AT, ProblemKind::Corrupt(Corruption::Foreign))
                 }
                 Found::Good(header) if header.file_name() != segment.name => {
                     let truth = header.file_name();
                     (0, ProblemKind::Misnamed { truth })
                 }
-                Found::Good(header) if generations.contains(&header.generation) => {
-                    (32, ProblemKind::Corrupt(Corruption::SegmentHeader)) // at the generation
-                }
+                Found::Good(header) if generations.contains(&header.generation) => (
+                    GENERATION_AT,
+                    ProblemKind::Corrupt(Corruption::SegmentHeader),
+                ),
                 Found::Good(header) => {
                     generations.push(header.generation);
                     continue;
                 }
             };
-            let (offset, what) = problem;
             let problem = self.refuses(&segment.name, offset, what);
             examined.problems.push(problem);
         }
@@ -306,13 +308,12 @@ impl Inspector {
         let Some(log_id) = examined.log_id.filter(|_| self.has(commit_hint::NAME)) else {
             return Ok(());
         };
-        let (snapshot_end, _) = examined.snapshot_end;
         let log_end = match examined.parts.last() {
             Some(last) if last.read.is_some() => last.end.prev(),
             Some(_) => return Ok(()), // the unreadable segment is reported separately
             None => Index(0),
         };
-        let end = log_end.max(snapshot_end);
+        let end = log_end.max(examined.snapshot_end);
         let what = match run_now(commit_hint::read(&self.dir, log_id)) {
             Ok(found) => match found.hint {
                 Some(hint) if hint > end => ProblemKind::Corrupt(Corruption::Committed {
@@ -321,7 +322,7 @@ impl Inspector {
                 }),
                 _ => return Ok(()),
             },
-            Err(Error::Version { found, .. }) => version(found),
+            Err(Error::Version { found, .. }) => too_new(found),
             Err(e) if is_read_error(&e) => ProblemKind::Unreadable(e),
             Err(e) => return Err(e),
         };
@@ -337,19 +338,16 @@ impl Inspector {
         if problems.iter().any(|p| p.effect == Effect::Refuses) {
             return;
         }
-        let (path, offset, what) = match error {
+        let (path, offset, what): (&Path, _, _) = match error {
             Error::Corrupt { path, offset, what } => {
-                (path.clone(), *offset, ProblemKind::Corrupt(what.clone()))
+                (path, *offset, ProblemKind::Corrupt(what.clone()))
             }
-            Error::Version { path, found, .. } => (path.clone(), 0, version(*found)),
-            Error::Io { path, .. } => (path.clone(), 0, ProblemKind::Unreadable(error.clone())),
-            _ => {
-                let path = self.dir.path().to_owned();
-                (path, 0, ProblemKind::Unreadable(error.clone()))
-            }
+            Error::Version { path, found, .. } => (path, 0, too_new(*found)),
+            Error::Io { path, .. } => (path, 0, ProblemKind::Unreadable(error.clone())),
+            _ => (self.dir.path(), 0, ProblemKind::Unreadable(error.clone())),
         };
         problems.push(Problem {
-            path,
+            path: path.to_owned(),
             offset,
             what,
             effect: Effect::Refuses,
@@ -357,7 +355,7 @@ impl Inspector {
     }
 }
 
-fn version(found: u32) -> ProblemKind {
+fn too_new(found: u32) -> ProblemKind {
     ProblemKind::Version {
         found,
         known: VERSION,

@@ -6,15 +6,13 @@ use crate::dir::Handle;
 use crate::error::Result;
 use crate::fs::Advice;
 use crate::ids::Index;
-use crate::log::record::{self, HEADER, Parsed, RecordHeader, Seed};
+use crate::log::record::{self, ALIGN, HEADER, Parsed, RecordHeader, Seed};
 use crate::log::segment::{Mark, SegmentHeader, start_mark};
 
 /// How many bytes are read at once: few enough to stay in the processor's cache.
-const READ: u64 = 256 << 10;
+const READ_BYTES: u64 = 256 << 10;
 /// The kernel is asked to read ahead by at least this many bytes, and up to twice as many.
-const AHEAD: u64 = 2 << 20;
-/// Every record begins at a multiple of this.
-const ALIGN: u64 = 8;
+const AHEAD_BYTES: u64 = 2 << 20;
 
 /// A part of a segment after its header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +49,7 @@ pub(super) struct Walk<'a> {
     window: Vec<u8>,
     window_offset: u64,
     /// A read past this offset triggers the next read-ahead.
-    ahead: u64,
+    advise_after: u64,
 }
 
 impl<'a> Walk<'a> {
@@ -65,7 +63,7 @@ impl<'a> Walk<'a> {
             next,
             window: Vec::new(),
             window_offset: 0,
-            ahead: 0,
+            advise_after: 0,
         })
     }
 
@@ -76,7 +74,7 @@ impl<'a> Walk<'a> {
             return Ok(None);
         }
         let Some((header, crc)) = self.parse(offset, Some(self.next.index))? else {
-            return self.search(offset).map(Some);
+            return self.skip_noise_or_zeros(offset).map(Some);
         };
         let follows = offset == self.next.offset
             && header.index == self.next.index
@@ -98,7 +96,7 @@ impl<'a> Walk<'a> {
     }
 
     /// There is no record at `offset`. Returns the noise or zeros there, and moves past them.
-    fn search(&mut self, offset: u64) -> Result<Piece> {
+    fn skip_noise_or_zeros(&mut self, offset: u64) -> Result<Piece> {
         let seed = self.seed.clone();
         let first = self.bytes(offset, HEADER.min((self.len - offset) as usize))?;
         let header = first
@@ -158,18 +156,18 @@ impl<'a> Walk<'a> {
 
     /// The bytes from `at` on: at least `n`, if the file has them.
     fn bytes(&mut self, at: u64, n: usize) -> Result<&[u8]> {
-        let have = (at.checked_sub(self.window_offset))
-            .and_then(|skip| self.window.get(skip as usize..))
-            .map_or(0, <[u8]>::len);
+        let window_end = self.window_offset + self.window.len() as u64;
+        let is_in_window = (self.window_offset..window_end).contains(&at);
+        let have = if is_in_window { window_end - at } else { 0 };
         let wanted = (n as u64).min(self.len - at);
-        if (have as u64) < wanted {
-            let size = READ.max(wanted).min(self.len - at);
+        if have < wanted {
+            let size = READ_BYTES.max(wanted).min(self.len - at);
             self.window.resize(size as usize, 0);
             self.window_offset = at;
-            if at + size > self.ahead {
-                self.file
-                    .advise(Advice::WillRead, self.ahead.max(at), 2 * AHEAD);
-                self.ahead = self.ahead.max(at) + AHEAD;
+            if at + size > self.advise_after {
+                let from = self.advise_after.max(at);
+                self.file.advise(Advice::WillRead, from, 2 * AHEAD_BYTES);
+                self.advise_after = from + AHEAD_BYTES;
             }
             let got = self.file.read_now(&mut self.window, at)?;
             self.window.truncate(got);

@@ -16,7 +16,7 @@ use crate::rule::rule;
 use crate::sync::{Mutex, MutexGuard, lock};
 
 /// The most bytes that `Segment::read` and `visit` read at once, except for a larger record.
-const READ: usize = 64 << 10;
+const READ_BYTES: usize = 64 << 10;
 /// A cursor reads at least one page at once: a smaller read would cost as much.
 const READ_MIN: usize = 4 << 10;
 const READ_MAX: usize = 1 << 20;
@@ -38,10 +38,10 @@ pub(crate) type SharedSegment = Arc<Segment>;
 #[derive(Debug)]
 pub(crate) struct Cursor {
     scan: Scan,
-    /// The file's length; `u64::MAX` while it is not known.
-    file_end: u64,
+    /// The file's length, once it is known.
+    file_end: Option<u64>,
     /// How many bytes are read at once.
-    read: usize,
+    read_bytes: usize,
     /// The places of all records before this one are already known.
     known: Index,
 }
@@ -76,7 +76,7 @@ impl Segment {
     }
 
     /// Remembers that records end at these positions, so that they are found faster later.
-    pub fn learn(&self, found: &[Mark]) {
+    pub fn remember_places(&self, found: &[Mark]) {
         let mut places = self.places();
         for &mark in found {
             places.push(mark);
@@ -84,8 +84,8 @@ impl Segment {
     }
 
     /// A cursor at the record `from`, or at an earlier one whose place is known. It reads about
-    /// `read` bytes at once.
-    pub fn cursor(&self, from: Index, read: usize) -> Cursor {
+    /// `read_bytes` at once.
+    pub fn cursor(&self, from: Index, read_bytes: usize) -> Cursor {
         let (scan, known) = {
             let places = self.places();
             let end = places.end();
@@ -101,8 +101,8 @@ impl Segment {
         };
         Cursor {
             scan,
-            file_end: u64::MAX,
-            read: read.clamp(READ_MIN, READ_MAX),
+            file_end: None,
+            read_bytes: read_bytes.clamp(READ_MIN, READ_MAX),
             known,
         }
     }
@@ -111,29 +111,30 @@ impl Segment {
     pub fn advance(&self, cursor: &mut Cursor) -> Result<RecordHeader> {
         loop {
             let scan = &mut cursor.scan;
-            let found = match scan.step(cursor.file_end) {
-                Scanned::End if !rule!(ReadersCheckRecords) => scan.step_unchecked(cursor.file_end),
+            let file_end = cursor.file_end.unwrap_or(u64::MAX);
+            let found = match scan.step(file_end) {
+                Scanned::End if !rule!(ReadersCheckRecords) => scan.step_unchecked(file_end),
                 found => found,
             };
             match found {
                 Scanned::Record(header) => {
                     if header.index >= cursor.known {
-                        self.learn(&[scan.next]);
+                        self.remember_places(&[scan.next]);
                     }
                     return Ok(header);
                 }
-                Scanned::Need(n) if n > cursor.read && cursor.file_end == u64::MAX => {
+                Scanned::Need(n) if n > cursor.read_bytes && cursor.file_end.is_none() => {
                     // The length is checked before anything is allocated for a record whose
                     // length field may be corrupt.
-                    cursor.file_end = self.file.len_now()?;
+                    cursor.file_end = Some(self.file.len_now()?);
                 }
                 Scanned::Need(n) => {
-                    let (offset, buf) = scan.space(n.max(cursor.read));
+                    let (offset, buf) = scan.space(n.max(cursor.read_bytes));
                     let asked = buf.len();
                     let got = self.file.read_now(buf, offset)?;
                     scan.filled(got);
                     if got < asked {
-                        cursor.file_end = offset + got as u64;
+                        cursor.file_end = Some(offset + got as u64);
                     }
                 }
                 Scanned::End => return Err(self.corrupt(scan.next.offset)),
@@ -145,8 +146,8 @@ impl Segment {
     /// `max_bytes`, but returns at least one. Checks every record on the way.
     pub fn read(&self, from: Index, to: Index, max_bytes: usize) -> Result<Vec<Entry>> {
         assert!(self.header.base <= from && from <= to);
-        let read = max_bytes.min(READ).min(self.len_of(from, to));
-        let mut cursor = self.cursor(from, read);
+        let read_bytes = max_bytes.min(READ_BYTES).min(self.len_of(from, to));
+        let mut cursor = self.cursor(from, read_bytes);
         let mut entries = Vec::new();
         let mut bytes = 0;
         while cursor.next() <= to {
@@ -182,10 +183,10 @@ impl Segment {
             (index < places.end().index).then(|| places.around(index))
         };
         let Some((first, bytes)) =
-            around.filter(|(_, bytes)| bytes.end - bytes.start <= READ as u64)
+            around.filter(|(_, bytes)| bytes.end - bytes.start <= READ_BYTES as u64)
         else {
             // The place is not known, or there is too much to read at once.
-            let mut cursor = self.cursor(index, 0);
+            let mut cursor = self.cursor(index, READ_MIN);
             loop {
                 let header = self.advance(&mut cursor)?;
                 if header.index == index {
@@ -203,7 +204,7 @@ impl Segment {
             &mut large
         };
         let got = self.file.read_now(buf, bytes.start)?;
-        match self.pick(&buf[..got], first, index) {
+        match self.find_record(&buf[..got], first, index) {
             Ok((header, frame)) => Ok(visit(header.entry(frame))),
             Err(offset) => Err(self.corrupt(bytes.start + offset)),
         }
@@ -211,7 +212,7 @@ impl Segment {
 
     /// Finds the record `index` in bytes that begin with the record `first`. The error is the
     /// offset of the bad record.
-    fn pick<'a>(
+    fn find_record<'a>(
         &self,
         bytes: &'a [u8],
         first: Index,
@@ -222,7 +223,8 @@ impl Segment {
         let mut expected = first;
         loop {
             let rest = &bytes[at..];
-            let header = (rest.first_chunk())
+            let header = rest
+                .first_chunk()
                 .and_then(|header| RecordHeader::decode_seeded(header, &seed))
                 .filter(|header| header.index == expected)
                 .ok_or(at as u64)?;
@@ -243,7 +245,7 @@ impl Segment {
         if index == self.header.base {
             return Ok(start_mark(&self.header));
         }
-        let mut cursor = self.cursor(index.prev(), 0);
+        let mut cursor = self.cursor(index.prev(), READ_MIN);
         while cursor.next() < index {
             self.advance(&mut cursor)?;
         }

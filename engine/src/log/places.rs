@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use super::record::ALIGN;
 use super::segment::Mark;
 use crate::ids::Index;
 
@@ -11,17 +12,15 @@ use crate::ids::Index;
 const BYTES_PER_PLACE: u64 = 1 << 10;
 /// An allowance in bytes, so that short records at the start of a segment have places too.
 const SLACK: u64 = 64 << 10;
-/// Every record begins at a multiple of this.
-const ALIGN: u64 = 8;
 
 /// The offset of every record, or of every second, fourth, ... one if the records are short.
 #[derive(Debug)]
 pub(crate) struct Places {
     base: Index,
-    /// The offsets of the records `base`, `base + every`, ..., divided by [`ALIGN`].
+    /// The offsets of the records `base`, `base + stride`, ..., divided by [`ALIGN`].
     known: Vec<u32>,
     /// The number of records from one known place to the next.
-    every: u64,
+    stride: u64,
     end: Mark,
 }
 
@@ -29,8 +28,8 @@ impl Places {
     pub fn new(start: Mark) -> Self {
         Places {
             base: start.index,
-            known: vec![u32::try_from(start.offset / ALIGN).expect("behind the header")],
-            every: 1,
+            known: vec![u32::try_from(start.offset / ALIGN).expect("a header is small")],
+            stride: 1,
             end: start,
         }
     }
@@ -47,7 +46,7 @@ impl Places {
         }
         self.end = mark;
         let number = mark.index - self.base;
-        if number != self.known.len() as u64 * self.every {
+        if number != self.known.len() as u64 * self.stride {
             return;
         }
         // An offset that is too large is left out: that record is found from the last known
@@ -60,7 +59,7 @@ impl Places {
                 is_kept = !is_kept;
                 is_kept
             });
-            self.every *= 2;
+            self.stride *= 2;
         }
     }
 
@@ -70,11 +69,11 @@ impl Places {
         assert!(self.base <= index && index < self.end.index);
         let offset = |place: &u32| u64::from(*place) * ALIGN;
         let last = self.known.len() as u64 - 1;
-        let place = ((index - self.base) / self.every).min(last);
+        let place = ((index - self.base) / self.stride).min(last);
         let from = offset(&self.known[place as usize]);
         let to = self.known.get(place as usize + 1).map(offset);
         (
-            self.base + place * self.every,
+            self.base + place * self.stride,
             from..to.unwrap_or(self.end.offset),
         )
     }
@@ -105,7 +104,7 @@ mod tests {
         }
         for (index, record) in (7..).zip(ends.windows(2)) {
             let (from, bytes) = places.around(Index(index));
-            assert!(from <= Index(index) && Index(index) < from + places.every);
+            assert!(from <= Index(index) && Index(index) < from + places.stride);
             assert_eq!(bytes.start, ends[(from.0 - 7) as usize]);
             assert!(record[1] <= bytes.end);
         }
@@ -116,8 +115,8 @@ mod tests {
 
     #[test]
     fn every_record_is_found() {
-        assert_eq!(check(std::iter::repeat_n(1072, 1000)).every, 1);
-        assert_eq!(check(std::iter::repeat_n(304, 10_000)).every, 4);
+        assert_eq!(check(std::iter::repeat_n(1072, 1000)).stride, 1);
+        assert_eq!(check(std::iter::repeat_n(304, 10_000)).stride, 4);
         check(std::iter::repeat_n(48, 50_000));
         check((1..2000).map(|n| n * 40));
         check((1..2000).map(|n| (2000 - n) * 40));

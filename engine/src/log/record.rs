@@ -21,18 +21,19 @@
 //! another file can be mistaken for the next one. A record can also be checked by itself. Recovery
 //! needs that to tell a torn tail from bit rot.
 
-use crate::bytes::{Get, Put};
+use crate::bytes::{CRC_BYTES, Get, Put};
 use crate::entry::{Entry, EntryKind, EntryRef};
 use crate::ids::{Index, NUMBER_MAX, Term};
 
 pub(crate) const HEADER: usize = 40;
-const CRC: usize = 4;
+/// Every record begins at a multiple of this.
+pub(crate) const ALIGN: u64 = 8;
 /// The size of the smallest frame, which has no data.
 pub(crate) const FRAME_MIN: usize = frame_len(0);
 
 /// The size of the whole frame for this much data, in bytes.
 pub(crate) const fn frame_len(data: usize) -> usize {
-    (HEADER + data + CRC).next_multiple_of(8)
+    (HEADER + data + CRC_BYTES).next_multiple_of(ALIGN as usize)
 }
 
 /// The header in front of a record's data.
@@ -95,7 +96,7 @@ impl RecordHeader {
         let prev_crc = get.u32();
         let sync_floor_delta = u64::from(get.u32());
         Some(RecordHeader {
-            data_len: (len as usize).checked_sub(HEADER + CRC)?,
+            data_len: (len as usize).checked_sub(HEADER + CRC_BYTES)?,
             kind: EntryKind::from_u8(kind)?,
             index,
             term,
@@ -149,7 +150,7 @@ pub(crate) fn encode(
         "an entry cannot be durable before it is written"
     );
     let start = out.len();
-    let len = HEADER + entry.data.len() + CRC;
+    let len = HEADER + entry.data.len() + CRC_BYTES;
     let len_field = u32::try_from(len).expect("the store refuses entries of 4 GiB");
     let mut header = [0; HEADER];
     Put::new(&mut header)
@@ -164,7 +165,7 @@ pub(crate) fn encode(
     header[6..8].copy_from_slice(&header_crc.to_le_bytes());
     out.extend_from_slice(&header);
     out.extend_from_slice(&entry.data);
-    out.resize(start + frame_len(entry.data.len()) - CRC, 0);
+    out.resize(start + frame_len(entry.data.len()) - CRC_BYTES, 0);
     let crc = seed.frame_crc(&out[start..]);
     out.extend_from_slice(&crc.to_le_bytes());
     crc
@@ -172,7 +173,7 @@ pub(crate) fn encode(
 
 /// The CRC of this complete frame; `None` if it is wrong.
 pub(crate) fn verify(frame: &[u8], seed: &Seed) -> Option<u32> {
-    let (body, found) = frame.split_last_chunk::<CRC>()?;
+    let (body, found) = frame.split_last_chunk::<CRC_BYTES>()?;
     let crc = seed.frame_crc(body);
     (*found == crc.to_le_bytes()).then_some(crc)
 }

@@ -71,7 +71,7 @@ impl Scan {
 
     /// Looks for the next record. `file_end` is the file's length, as far as it is known.
     pub fn step(&mut self, file_end: u64) -> Scanned {
-        let (bytes, available) = self.ahead(file_end);
+        let (bytes, available) = self.unparsed(file_end);
         match record::parse_guessing(bytes, available, &self.seed, self.next.index) {
             Parsed::Record { header, crc } => self.follow(header, crc),
             Parsed::Need(n) => Scanned::Need(n),
@@ -82,7 +82,7 @@ impl Scan {
 
     /// Only for planted bugs (`rule.rs`): like [`Scan::step`], but skips the data's checksum.
     pub fn step_unchecked(&mut self, file_end: u64) -> Scanned {
-        let (bytes, available) = self.ahead(file_end);
+        let (bytes, available) = self.unparsed(file_end);
         let unchecked = || {
             let header = RecordHeader::decode_seeded(bytes.first_chunk()?, &self.seed)?;
             let frame = bytes.get(..header.frame_len())?;
@@ -96,7 +96,7 @@ impl Scan {
     }
 
     /// The bytes that were read after the last record, and how many the file has there.
-    fn ahead(&self, file_end: u64) -> (&[u8], u64) {
+    fn unparsed(&self, file_end: u64) -> (&[u8], u64) {
         let at = usize::try_from(self.next.offset - self.buf_offset).expect("within the buffer");
         let bytes = &self.buf[at.min(self.filled)..self.filled];
         (bytes, file_end.saturating_sub(self.next.offset))
@@ -129,8 +129,8 @@ impl Scan {
     /// Returns the file offset to read from, and the buffer to read into. Once that is full, at
     /// least `n` bytes from the next record on are buffered. Earlier records are dropped.
     pub fn space(&mut self, n: usize) -> (u64, &mut [u8]) {
-        let used = usize::try_from(self.next.offset - self.buf_offset).expect("within the buffer");
-        let used = used.min(self.filled);
+        let at = usize::try_from(self.next.offset - self.buf_offset).expect("within the buffer");
+        let used = at.min(self.filled);
         self.buf.copy_within(used..self.filled, 0);
         self.filled -= used;
         self.buf_offset = self.next.offset;
@@ -191,10 +191,10 @@ mod tests {
     fn a_record_that_does_not_follow_ends_the_chain() {
         assert!(accepts(scan(), &record(5, 3, 77)));
         assert!(accepts(scan(), &record(5, 4, 77)), "of a later leader");
-        assert!(!accepts(scan(), &record(5, 3, 78)), "behind another one");
+        assert!(!accepts(scan(), &record(5, 3, 78)), "after another record");
         assert!(!accepts(scan(), &record(5, 2, 77)), "the term goes back");
         assert!(!accepts(scan(), &record(6, 3, 77)), "one is missing");
-        assert!(!accepts(scan(), &record(4, 3, 77)), "again");
+        assert!(!accepts(scan(), &record(4, 3, 77)), "a repeated index");
     }
 
     #[test]

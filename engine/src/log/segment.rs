@@ -33,7 +33,9 @@ const VERSION: u32 = 1;
 /// only the first version would treat those records as durable.
 const VERSION_UNPROVEN: u32 = 2;
 /// The offset of the first record.
-pub(crate) const RECORDS: u64 = SECTOR as u64;
+pub(crate) const FIRST_RECORD_AT: u64 = SECTOR as u64;
+/// The offset of the generation, for error messages.
+pub(crate) const GENERATION_AT: u64 = 32;
 
 /// The record before a segment's first one, which is in an older segment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -168,7 +170,7 @@ pub(crate) struct Mark {
 pub(crate) fn start_mark(header: &SegmentHeader) -> Mark {
     Mark {
         index: header.base,
-        offset: RECORDS,
+        offset: FIRST_RECORD_AT,
         prev_crc: header.prev.crc,
         prev_term: header.prev.term,
     }

@@ -58,10 +58,10 @@ pub(super) async fn apply(
         remove(&shared, name).await?;
     }
     let mut garbage = notes.report.garbage.clone();
-    let surplus = limit_garbage(&shared, &garbage).await?;
+    let removed = limit_garbage(&shared, &garbage).await?;
     notes.report.garbage.extend(unfinished);
     garbage.extend(copy::make_durable(&shared, &log, &mut notes).await?);
-    garbage.retain(|name| !surplus.contains(name));
+    garbage.retain(|name| !removed.contains(name));
     let had_file = names.iter().any(|name| name == hard_state::NAME);
     write_hard_state(&shared, had_file, notes.report.bad_hard_state_slot).await?;
     shared.state().garbage.names.extend(garbage);
@@ -106,11 +106,11 @@ async fn limit_garbage(shared: &Shared, garbage: &[String]) -> Result<Vec<String
     if rule!(OpensSyncBeforeTheyRemove) {
         shared.dir.sync().await?;
     }
-    let surplus: Vec<String> = segments.take(2).cloned().collect();
-    for name in &surplus {
+    let removed: Vec<String> = segments.take(2).cloned().collect();
+    for name in &removed {
         remove(shared, name).await?;
     }
-    Ok(surplus)
+    Ok(removed)
 }
 
 /// Rewrites the hard state (term and vote), because the copy that was read may be only in the page

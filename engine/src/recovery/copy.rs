@@ -82,7 +82,7 @@ pub(super) async fn make_durable(
     }
     let spans_segments = last.is_some_and(|last| from < last.header.base);
     if spans_segments {
-        seal(shared, log, link.doubtful).await?;
+        prove_copy_durable(shared, log, link.doubtful).await?;
     }
     garbage.extend_from_slice(&notes.report.torn_segments);
     notes.report.garbage.extend_from_slice(&garbage);
@@ -102,7 +102,7 @@ fn make_room(shared: &Shared) -> bool {
 
 /// Adds an empty segment, whose header states that all of the copy is durable. Otherwise the next
 /// open would write the same amount again.
-async fn seal(shared: &Shared, log: &Log, doubtful: bool) -> Result<()> {
+async fn prove_copy_durable(shared: &Shared, log: &Log, doubtful: bool) -> Result<()> {
     sometimes!(TailCopySealed);
     let base = log.end.index;
     let link = Link {
@@ -112,7 +112,7 @@ async fn seal(shared: &Shared, log: &Log, doubtful: bool) -> Result<()> {
     match copy(shared, log, base, base.prev(), link).await {
         // The copied records are durable; the next open will copy them again.
         Err(e) if e.is_no_space() && !shared.state().is_poisoned => Ok(()),
-        sealed => sealed.map(drop),
+        result => result.map(drop),
     }
 }
 
@@ -169,8 +169,7 @@ async fn copy(
         next = next + entries.len() as u64;
         new.write(&entries).await?;
     }
-    let durable_name = true;
-    let (segment, end) = new.finish(durable_name).await?;
+    let (segment, end) = new.finish(/* durable_name */ true).await?;
     let hidden = publish_segment(shared, segment, end);
     if link.doubtful && from > to {
         // The cut stays doubtful until a new entry is appended. In this segment, that entry would

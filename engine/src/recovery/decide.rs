@@ -13,7 +13,7 @@ use crate::rule::rule;
 
 /// Live and obsolete segments, as positions in the given list of headers.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Chain {
+pub(crate) struct Selection {
     /// In the order of the log. Of each, only the records before the next one's base are valid.
     pub live: Vec<usize>,
     /// Dead or hidden segments.
@@ -23,29 +23,29 @@ pub(crate) struct Chain {
 /// Finds the segments that count. Each new segment has a higher generation than all before it. It
 /// replaces the log from its base on, so it hides every record from there on in segments of lower
 /// generations. Segments below `min_generation` are dead: a snapshot replaced the whole log.
-pub(crate) fn hide(headers: &[SegmentHeader], min_generation: u64) -> Chain {
+pub(crate) fn find_live(headers: &[SegmentHeader], min_generation: u64) -> Selection {
     let mut newest_first: Vec<usize> = (0..headers.len()).collect();
     newest_first.sort_by_key(|&i| std::cmp::Reverse(headers[i].generation));
     let mut hidden_from = Index(u64::MAX);
-    let mut chain = Chain {
+    let mut selection = Selection {
         live: Vec::new(),
         garbage: Vec::new(),
     };
     for i in newest_first {
         let header = &headers[i];
         if header.generation < min_generation || header.base >= hidden_from {
-            chain.garbage.push(i);
+            selection.garbage.push(i);
         } else {
             hidden_from = header.base;
-            chain.live.push(i);
+            selection.live.push(i);
         }
     }
-    chain.live.reverse();
+    selection.live.reverse();
     if !rule!(NewerSegmentsHideOlderOnes) {
-        chain.live.append(&mut chain.garbage);
-        chain.live.sort_by_key(|&i| headers[i].base);
+        selection.live.append(&mut selection.garbage);
+        selection.live.sort_by_key(|&i| headers[i].base);
     }
-    chain
+    selection
 }
 
 /// Whether a live segment continues the one before it.
@@ -71,7 +71,7 @@ pub(crate) struct Live {
 /// The live segments that form an unbroken log: those from `first` up to, but not including,
 /// `torn`.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Followed {
+pub(crate) struct Unbroken {
     /// The first segment of the log. Those before it lie below a gap that the snapshot covers.
     pub first: usize,
     /// The first segment that is torn off: the records before it are missing, and were not known
@@ -94,24 +94,24 @@ pub(crate) enum Missing {
 
 /// Walks backwards from the newest live segment, and classifies each gap: covered by the snapshot,
 /// torn (never known to be synced), or corruption.
-pub(crate) fn follow(live: &[Live], snapshot_end: Index) -> Followed {
-    let floor = live.iter().filter_map(|segment| segment.floor).max();
-    let floor = floor.unwrap_or_default();
+pub(crate) fn find_unbroken(live: &[Live], snapshot_end: Index) -> Unbroken {
+    let floors = live.iter().filter_map(|segment| segment.floor);
+    let floor = floors.max().unwrap_or_default();
     let (mut first, mut torn) = (0, live.len());
     let mut missing = Vec::new();
     for at in (1..live.len()).rev() {
         if live[at].joint == Joint::Whole {
             continue;
         }
-        let before = live[at].base.prev();
-        if before <= snapshot_end && rule!(SnapshotsBridgeGaps) {
+        let prev_index = live[at].base.prev();
+        if prev_index <= snapshot_end && rule!(SnapshotsBridgeGaps) {
             first = at;
             break;
         }
         if live[at].joint == Joint::Broken {
             // If no header says that the missing records were synced, they were never
             // acknowledged as durable. Otherwise this is corruption.
-            if before > floor.max(snapshot_end) {
+            if prev_index > floor.max(snapshot_end) {
                 torn = at;
             } else {
                 missing.push(Missing::Records { before: at });
@@ -132,7 +132,7 @@ pub(crate) fn follow(live: &[Live], snapshot_end: Index) -> Followed {
             missing.push(Missing::Entries { from, to });
         }
     }
-    Followed {
+    Unbroken {
         first,
         torn,
         floor,
@@ -144,9 +144,11 @@ pub(crate) fn follow(live: &[Live], snapshot_end: Index) -> Followed {
 /// hold only records up to `durable`.
 pub(crate) fn first_to_read(bases: &[Index], durable: Index) -> Option<usize> {
     let last = bases.len().checked_sub(1)?;
-    let unproven = bases.iter().skip(1).position(|base| base.prev() > durable);
-    let unproven = unproven.filter(|_| rule!(RecoveryChecksWhatIsUnproven));
-    Some(unproven.unwrap_or(last))
+    if !rule!(RecoveryChecksWhatIsUnproven) {
+        return Some(last);
+    }
+    let mut ends = bases[1..].iter().map(|next_base| next_base.prev());
+    Some(ends.position(|end| end > durable).unwrap_or(last))
 }
 
 /// How far the log is known to be durable before the segment at `at` is read.
@@ -193,6 +195,8 @@ pub(crate) fn ending(next: Index, known_durable: Index, is_clean: bool) -> Endin
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+
     use super::Joint::{Broken, Whole};
     use super::*;
     use crate::log::segment::Link;
@@ -211,10 +215,13 @@ mod tests {
                 created_at_ms: 0,
             })
             .collect();
-        let chain = hide(&headers, min_generation);
-        let found: Vec<_> = chain.live.iter().map(|&i| segments[i]).collect();
+        let selection = find_live(&headers, min_generation);
+        let found: Vec<_> = selection.live.iter().map(|&i| segments[i]).collect();
         assert_eq!(found, live, "of {segments:?}");
-        assert_eq!(chain.live.len() + chain.garbage.len(), segments.len());
+        assert_eq!(
+            selection.live.len() + selection.garbage.len(),
+            segments.len()
+        );
     }
 
     #[test]
@@ -242,13 +249,13 @@ mod tests {
     /// Takes segments as (base, floor, whether it continues the one before), and the expected
     /// range of those that can be followed. Nothing may be missing.
     #[track_caller]
-    fn follows(live: &[(u64, u64, Joint)], snapshot_end: u64, range: std::ops::Range<usize>) {
-        let followed = followed(live, snapshot_end);
-        assert_eq!(followed.missing, [], "of {live:?}");
-        assert_eq!(followed.first..followed.torn, range, "of {live:?}");
+    fn check_unbroken(live: &[(u64, u64, Joint)], snapshot_end: u64, range: Range<usize>) {
+        let unbroken = unbroken(live, snapshot_end);
+        assert_eq!(unbroken.missing, [], "of {live:?}");
+        assert_eq!(unbroken.first..unbroken.torn, range, "of {live:?}");
     }
 
-    fn followed(live: &[(u64, u64, Joint)], snapshot_end: u64) -> Followed {
+    fn unbroken(live: &[(u64, u64, Joint)], snapshot_end: u64) -> Unbroken {
         let live: Vec<_> = live
             .iter()
             .map(|&(base, floor, joint)| Live {
@@ -257,32 +264,32 @@ mod tests {
                 joint,
             })
             .collect();
-        follow(&live, Index(snapshot_end))
+        find_unbroken(&live, Index(snapshot_end))
     }
 
     #[test]
     fn a_segment_after_missing_records_is_torn_off_unless_they_were_durable() {
-        follows(&[], 0, 0..0);
-        follows(&[(1, 0, Broken), (10, 9, Whole), (20, 19, Whole)], 0, 0..3);
+        check_unbroken(&[], 0, 0..0);
+        check_unbroken(&[(1, 0, Broken), (10, 9, Whole), (20, 19, Whole)], 0, 0..3);
         // The second segment never reached the disk, and no header says that it was synced.
-        follows(&[(1, 0, Broken), (20, 5, Broken), (30, 5, Whole)], 0, 0..1);
-        follows(&[(20, 5, Broken), (30, 5, Whole)], 6, 0..0);
+        check_unbroken(&[(1, 0, Broken), (20, 5, Broken), (30, 5, Whole)], 0, 0..1);
+        check_unbroken(&[(20, 5, Broken), (30, 5, Whole)], 6, 0..0);
         // The third segment's header states that the second one was durable.
-        let missing = followed(&[(1, 0, Broken), (20, 5, Broken), (30, 29, Whole)], 0).missing;
+        let missing = unbroken(&[(1, 0, Broken), (20, 5, Broken), (30, 29, Whole)], 0).missing;
         assert_eq!(missing, [Missing::Records { before: 1 }]);
-        let missing = followed(&[(20, 5, Broken), (30, 29, Whole)], 6).missing;
+        let missing = unbroken(&[(20, 5, Broken), (30, 29, Whole)], 6).missing;
         let (from, to) = (Index(7), Index(19));
         assert_eq!(missing, [Missing::Entries { from, to }]);
     }
 
     #[test]
     fn a_snapshot_covers_a_gap() {
-        follows(
+        check_unbroken(
             &[(1, 0, Broken), (20, 19, Broken), (30, 29, Whole)],
             19,
             1..3,
         );
-        follows(&[(20, 19, Broken)], 25, 0..1);
+        check_unbroken(&[(20, 19, Broken)], 25, 0..1);
     }
 
     #[test]

@@ -184,7 +184,7 @@ async fn scan_and_decide(
     let generation = generations.max().unwrap_or(0).max(min_generation);
 
     let live = without_hidden(segments, min_generation, notes);
-    let linked = follow(files, live, snapshot_end, notes).await?;
+    let linked = check_links(files, live, snapshot_end, notes).await?;
     let mut log = find_end(linked, snapshot_end, notes).await?;
     note_earlier_cut(&log, notes);
     let end = log.end.index.prev().max(snapshot_end);
@@ -209,15 +209,15 @@ fn without_hidden(
     notes: &mut Notes,
 ) -> Vec<SharedSegment> {
     let headers: Vec<_> = segments.iter().map(|s| s.header).collect();
-    let chain = decide::hide(&headers, min_generation);
-    for &i in &chain.garbage {
+    let decide::Selection { live, garbage } = decide::find_live(&headers, min_generation);
+    for i in garbage {
         let is_dead = headers[i].generation < min_generation;
         sometimes!(DeadSegment, is_dead);
         sometimes!(HiddenSegment, !is_dead);
         let why = if is_dead { "dead" } else { "hidden" };
         notes.garbage(headers[i].file_name(), why);
     }
-    chain.live.iter().map(|&i| segments[i].clone()).collect()
+    live.iter().map(|&i| segments[i].clone()).collect()
 }
 
 /// The segments, split where their chain breaks.
@@ -230,22 +230,22 @@ struct Linked {
 }
 
 /// Checks the links between segments. Fails if durable entries are missing.
-async fn follow(
+async fn check_links(
     files: &Pool,
     mut segments: Vec<SharedSegment>,
     snapshot_end: Index,
     notes: &mut Notes,
 ) -> Result<Linked> {
     let joints = scan::check_joints(&segments, snapshot_end, files.max()).await?;
-    let live: Vec<Live> = (segments.iter().zip(joints))
+    let live: Vec<Live> = std::iter::zip(&segments, joints)
         .map(|(segment, joint)| Live {
             base: segment.header.base,
             floor: Some(segment.header.floor),
             joint,
         })
         .collect();
-    let followed = decide::follow(&live, snapshot_end);
-    match followed.missing.first() {
+    let unbroken = decide::find_unbroken(&live, snapshot_end);
+    match unbroken.missing.first() {
         Some(&Missing::Records { before }) => {
             let offset = segments[before].header.prev.end;
             let file = &segments[before - 1].file;
@@ -260,8 +260,8 @@ async fn follow(
         }
         None => {}
     }
-    let torn = segments.split_off(followed.torn);
-    for covered in segments.drain(..followed.first) {
+    let torn = segments.split_off(unbroken.torn);
+    for covered in segments.drain(..unbroken.first) {
         sometimes!(GapCovered);
         let name = covered.header.file_name();
         notes.garbage(name, "below a gap that the snapshot covers");
@@ -269,7 +269,7 @@ async fn follow(
     Ok(Linked {
         live: segments,
         torn,
-        floor: followed.floor,
+        floor: unbroken.floor,
     })
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::decide::Joint;
 use super::notes::Notes;
-use crate::bytes::{SECTOR, first_nonzero};
+use crate::bytes::{LOG_ID_AT, SECTOR, first_nonzero};
 use crate::commit_hint;
 use crate::dir::{Dir, Handle, Pool};
 use crate::error::{Corruption, Error, Result};
@@ -17,16 +17,13 @@ use crate::fs::Advice;
 use crate::hard_state::{self, HardStateFile};
 use crate::ids::Index;
 use crate::log::open_segment::{Segment, SharedSegment};
-use crate::log::record::{self, HEADER, RecordHeader, Seed};
+use crate::log::record::{self, ALIGN, HEADER, RecordHeader, Seed};
 use crate::log::scan::{Scan, Scanned};
-use crate::log::segment::{self, Mark, SegmentHeader, start_mark};
+use crate::log::segment::{self, GENERATION_AT, Mark, SegmentHeader, start_mark};
 use crate::snapshot::{self, SnapshotReader};
 use crate::sometimes::sometimes;
 
 const READ_BYTES: u64 = 1 << 20;
-/// Offsets of header fields, for error messages. See `docs/format.md`.
-const LOG_ID_AT: u64 = 16;
-const GENERATION_AT: u64 = 32;
 
 /// The hard state. `None`: there was never a store here.
 pub(super) async fn read_hard_state(
@@ -41,8 +38,9 @@ pub(super) async fn read_hard_state(
         what,
     };
     if !names.iter().any(|name| name == hard_state::NAME) {
-        let is_ours = |name: &String| name == snapshot::NAME || segment::parse_name(name).is_some();
-        if names.iter().any(is_ours) {
+        let is_log_or_snapshot =
+            |name: &String| name == snapshot::NAME || segment::parse_name(name).is_some();
+        if names.iter().any(is_log_or_snapshot) {
             return Err(corrupt(0, Corruption::NoHardState));
         }
         return Ok(None);
@@ -99,10 +97,10 @@ pub(super) async fn read_segments(
     let mut segments: Vec<SharedSegment> = Vec::new();
     let mut generations = BTreeSet::new();
     let is_segment = |name: &&String| segment::parse_name(name).is_some();
-    let names: Vec<&String> = names.iter().filter(is_segment).collect();
-    for names in names.chunks(files.max()) {
+    let segment_names: Vec<&String> = names.iter().filter(is_segment).collect();
+    for batch in segment_names.chunks(files.max()) {
         let mut opened = Vec::new();
-        for name in names {
+        for name in batch {
             let file = files.dir().open(name).await?;
             // Prefetch the headers in parallel. Do not prefetch the records: the kernel's own
             // readahead for sequential reads uses larger pages.
@@ -161,8 +159,8 @@ pub(super) async fn check_joints(
         if at == advised {
             advised = at.saturating_sub(at_once);
             for pair in live[advised..=at].windows(2) {
-                let link = pair[1].header.prev.end.saturating_sub(4);
-                pair[0].file.advise(Advice::WillRead, link, 4);
+                let crc_at = pair[1].header.prev.end.saturating_sub(4);
+                pair[0].file.advise(Advice::WillRead, crc_at, 4);
             }
         }
         joints[at] = check_joint(&live[at - 1], &live[at].header).await?;
@@ -177,7 +175,7 @@ pub(super) async fn check_joints(
 pub(crate) async fn check_joint(segment: &Segment, next: &SegmentHeader) -> Result<Joint> {
     let link = next.prev;
     // A record ends with its CRC, in four bytes.
-    if link.generation != segment.header.generation || link.end < segment::RECORDS + 4 {
+    if link.generation != segment.header.generation || link.end < segment::FIRST_RECORD_AT + 4 {
         return Ok(Joint::Broken);
     }
     let mut crc = [0; 4];
@@ -211,14 +209,14 @@ pub(crate) async fn read_records(
     let mut scan = Scan::new(&segment.header);
     let mut floor = Index(0);
     loop {
-        let at = scan.next;
+        let end = scan.next;
         match scan.step(read_to) {
             Scanned::Record(header) => {
-                segment.learn(&[scan.next]);
+                segment.remember_places(&[scan.next]);
                 floor = floor.max(header.sync_floor);
             }
             Scanned::Need(n) => {
-                let want = (read_to - at.offset).min(READ_BYTES).max(n as u64);
+                let want = (read_to - end.offset).min(READ_BYTES).max(n as u64);
                 let (offset, buf) = scan.space(want as usize);
                 let asked = buf.len();
                 let got = segment.file.read(buf, offset).await?;
@@ -228,13 +226,7 @@ pub(crate) async fn read_records(
                 }
                 scan.filled(got);
             }
-            Scanned::End => {
-                return Ok(Records {
-                    end: at,
-                    len,
-                    floor,
-                });
-            }
+            Scanned::End => return Ok(Records { end, len, floor }),
         }
     }
 }
@@ -250,7 +242,7 @@ pub(crate) struct PastEnd {
 /// Looks for valid records after `end` in a file of `len` bytes. Their sync floors show whether a
 /// bad record at `end` had been durable (corruption), or may be a torn write.
 pub(crate) async fn scan_past_end(segment: &Segment, end: Mark, len: u64) -> Result<PastEnd> {
-    let mut behind = PastEnd {
+    let mut found = PastEnd {
         is_clean: true,
         floor: Index(0),
     };
@@ -266,9 +258,8 @@ pub(crate) async fn scan_past_end(segment: &Segment, end: Mark, len: u64) -> Res
             break;
         }
         if first_nonzero(bytes).is_some() {
-            behind.is_clean = false;
-            // Every record begins at a multiple of eight bytes.
-            for offset in (0..bytes.len()).step_by(8) {
+            found.is_clean = false;
+            for offset in (0..bytes.len()).step_by(ALIGN as usize) {
                 let Some(header) = bytes[offset..]
                     .first_chunk::<HEADER>()
                     .and_then(|first| RecordHeader::decode_seeded(first, &seed))
@@ -278,20 +269,18 @@ pub(crate) async fn scan_past_end(segment: &Segment, end: Mark, len: u64) -> Res
                 let frame_at = at + offset as u64;
                 let frame_len = header.frame_len();
                 let is_cut_off = frame_at + frame_len as u64 > len;
-                if is_cut_off || header.sync_floor <= behind.floor {
+                if is_cut_off || header.sync_floor <= found.floor {
                     continue;
                 }
-                let verified = if let Some(frame) = bytes.get(offset..offset + frame_len) {
-                    record::verify(frame, &seed)
+                let is_valid = if let Some(frame) = bytes.get(offset..offset + frame_len) {
+                    record::verify(frame, &seed).is_some()
                 } else {
                     let mut frame = vec![0; frame_len];
                     let got = segment.file.read(&mut frame, frame_at).await?;
-                    (got == frame_len)
-                        .then(|| record::verify(&frame, &seed))
-                        .flatten()
+                    got == frame_len && record::verify(&frame, &seed).is_some()
                 };
-                if verified.is_some() {
-                    behind.floor = header.sync_floor;
+                if is_valid {
+                    found.floor = header.sync_floor;
                 }
             }
         }
@@ -299,11 +288,11 @@ pub(crate) async fn scan_past_end(segment: &Segment, end: Mark, len: u64) -> Res
         let step = if (got as u64) < READ_BYTES {
             got
         } else {
-            got - (HEADER - 8)
+            got - (HEADER - ALIGN as usize)
         };
         at += step as u64;
     }
-    Ok(behind)
+    Ok(found)
 }
 
 /// The highest sync floor among the segment's valid records, whether they form a chain or not.

@@ -14,7 +14,7 @@ const ENTRIES_ALWAYS_ALLOWED: usize = 1 << 10;
 /// How much data of evicted entries may wait for [`Cache::take_evicted`], in bytes.
 const EVICTED_BYTES: usize = 2 << 20;
 /// How many evicted entries may wait.
-const EVICTED: usize = 4 << 10;
+const EVICTED_ENTRIES: usize = 4 << 10;
 
 /// The newest entries, up to the last one of the log. It holds at least every entry that is not
 /// in a file yet.
@@ -83,7 +83,9 @@ impl Cache {
         let (count, bytes) = self.surplus(settled);
         self.bytes -= bytes;
         let out = self.entries.drain(..count);
-        if self.evicted_bytes + bytes <= EVICTED_BYTES && self.evicted.len() + count <= EVICTED {
+        if self.evicted_bytes + bytes <= EVICTED_BYTES
+            && self.evicted.len() + count <= EVICTED_ENTRIES
+        {
             self.evicted_bytes += bytes;
             self.evicted.extend(out);
         }
@@ -188,7 +190,7 @@ mod tests {
         }
         assert_eq!(cache.entries.len(), 1024);
         assert_eq!(cache.first_index(), Some(Index(40_000 - 1023)));
-        assert!((EVICTED - 1000..=EVICTED).contains(&cache.evicted.len()));
+        assert!((EVICTED_ENTRIES - 1000..=EVICTED_ENTRIES).contains(&cache.evicted.len()));
     }
 
     #[test]

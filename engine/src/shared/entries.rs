@@ -9,7 +9,7 @@ use crate::ids::{Index, Term};
 use crate::log::open_segment::SharedSegment;
 
 /// Where an entry is.
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// The cache, at this position.
     Cached(usize),
     /// A segment (a file of the log), and the last index that may be read from it.
@@ -19,7 +19,7 @@ pub(crate) enum Place {
 impl State {
     /// Where the entry at `index` is. [`Error::Purged`] or [`Error::Unavailable`] if the log has
     /// none.
-    pub fn place(&self, index: Index) -> Result<Place> {
+    pub fn locate(&self, index: Index) -> Result<Location> {
         let first = self.first_index();
         if index < first {
             return Err(Error::Purged { first });
@@ -30,15 +30,15 @@ impl State {
             });
         }
         if let Some(at) = self.cache.position(index) {
-            return Ok(Place::Cached(at));
+            return Ok(Location::Cached(at));
         }
-        let cached = self.cache.first_index().unwrap_or(Index(u64::MAX));
+        let first_cached = self.cache.first_index().unwrap_or(Index(u64::MAX));
         // Everything below the cached entries is in a segment.
         let Some((segment, end)) = self.segment_of(index) else {
             unreachable!("{index} is neither cached nor in a segment");
         };
-        let end = end.min(cached.prev()).min(self.last_index);
-        Ok(Place::Segment(segment, end))
+        let end = end.min(first_cached.prev()).min(self.last_index);
+        Ok(Location::Segment(segment, end))
     }
 }
 
@@ -46,14 +46,14 @@ impl Shared {
     /// Passes one entry to `visit` without copying its data: the fastest way to read it.
     pub fn visit<T>(&self, index: Index, visit: impl FnOnce(EntryRef<'_>) -> T) -> Result<T> {
         let state = self.state();
-        match state.place(index)? {
-            Place::Cached(at) => {
+        match state.locate(index)? {
+            Location::Cached(at) => {
                 let entry = state.cache.iter_from(at).next().cloned();
                 drop(state); // not held while `visit` runs
                 let entry = entry.expect("the cache reaches up to the log's end");
                 Ok(visit((&entry).into()))
             }
-            Place::Segment(segment, _) => {
+            Location::Segment(segment, _) => {
                 drop(state);
                 segment.visit(index, visit)
             }
@@ -86,10 +86,10 @@ impl Shared {
         loop {
             let (segment, end) = {
                 let state = self.state();
-                match state.place(next) {
+                match state.locate(next) {
                     Err(Error::Unavailable { .. }) if !entries.is_empty() => return Ok(entries),
                     Err(e) => return Err(e),
-                    Ok(Place::Cached(at)) => {
+                    Ok(Location::Cached(at)) => {
                         for entry in state.cache.iter_from(at) {
                             bytes += entry.data.len();
                             if bytes > max_bytes && !entries.is_empty() {
@@ -99,7 +99,7 @@ impl Shared {
                         }
                         return Ok(entries);
                     }
-                    Ok(Place::Segment(segment, end)) => (segment, end),
+                    Ok(Location::Segment(segment, end)) => (segment, end),
                 }
             };
             let part = segment.read(next, end, max_bytes.saturating_sub(bytes))?;

@@ -21,10 +21,3 @@ pub(crate) struct Garbage {
     /// Files that recovery has already unlinked.
     pub files: Vec<Handle>,
 }
-
-impl Garbage {
-    /// Adds a file that is no longer needed.
-    pub fn add(&mut self, name: String) {
-        self.names.push(name);
-    }
-}

@@ -11,9 +11,9 @@ mod unsynced;
 
 use std::sync::Weak;
 
-pub(crate) use entries::Place;
+pub(crate) use entries::Location;
 pub use state::Ticket;
-pub(crate) use state::{Active, Command, Hint, Prepared, Recovered, State};
+pub(crate) use state::{Active, Hint, Prepared, QueuedBatch, Recovered, State};
 pub(crate) use unsynced::Unsynced;
 
 use crate::dir::{Dir, Pool};
@@ -60,8 +60,8 @@ impl Shared {
         }
     }
 
-    /// The state. A panic elsewhere cannot have left it half changed, because no user code runs
-    /// under the lock.
+    /// Locks the state. A panic elsewhere cannot have left it half changed, because no user code
+    /// runs in the middle of a change.
     pub fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }

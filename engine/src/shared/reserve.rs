@@ -48,8 +48,8 @@ pub(crate) struct Reserve {
     held: u64,
     /// A [`Claim`] exists.
     is_claimed: bool,
-    /// The disk is nearly full, see [`check_free_space`].
-    is_tight: bool,
+    /// The disk is nearly full, see [`update_is_nearly_full`].
+    is_nearly_full: bool,
 }
 
 impl Reserve {
@@ -64,7 +64,7 @@ impl Reserve {
     /// The size limit of a group on a nearly full disk, else `None`. Each such group must be
     /// synced, because the next open may have no space to rewrite more than one.
     pub fn group_bytes(&self) -> Option<u64> {
-        self.is_tight.then_some(self.size / GROUP_DIVISOR)
+        self.is_nearly_full.then_some(self.size / GROUP_DIVISOR)
     }
 }
 
@@ -106,10 +106,10 @@ pub(crate) async fn begin(shared: &Shared) -> Result<()> {
         space = space.saturating_add(segment.file.len().await.unwrap_or(0));
     }
     shared.state().reserve.size = wanted.min(space / DISK_DIVISOR);
-    check_free_space(shared);
-    match hold(shared).await {
+    update_is_nearly_full(shared);
+    match refill(shared).await {
         Err(e) if e.is_shortage() => Ok(()), // the writer will wait for the space
-        held => held,
+        result => result,
     }
 }
 
@@ -118,7 +118,7 @@ pub(crate) async fn begin(shared: &Shared) -> Result<()> {
 /// # Errors
 ///
 /// There is no space for that: the log has to wait.
-pub(crate) async fn hold_before(shared: &Shared, base: Index) -> Result<()> {
+pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result<()> {
     {
         let state = shared.state();
         let follows_snapshot = base.prev() <= state.snapshot_index();
@@ -127,11 +127,11 @@ pub(crate) async fn hold_before(shared: &Shared, base: Index) -> Result<()> {
             return Ok(());
         }
     }
-    hold(shared).await
+    refill(shared).await
 }
 
 /// Grows the file towards its full size. Fails with "no space" if it can't be reached now.
-async fn hold(shared: &Shared) -> Result<()> {
+async fn refill(shared: &Shared) -> Result<()> {
     if shared.state().reserve.is_whole() {
         return Ok(());
     }
@@ -189,7 +189,7 @@ pub(crate) struct Loan {
 }
 
 impl Loan {
-    pub fn none(shared: &Arc<Shared>) -> Self {
+    pub fn new(shared: &Arc<Shared>) -> Self {
         Loan {
             shared: shared.clone(),
             claim: None,
@@ -245,7 +245,7 @@ pub(crate) fn has_spare(shared: &Shared) -> bool {
 
 /// Notes and returns whether the disk is nearly full. While it is, every write must be synced: the
 /// next open might not find space to write unsynced records again.
-pub(crate) fn check_free_space(shared: &Shared) -> bool {
+pub(crate) fn update_is_nearly_full(shared: &Shared) -> bool {
     let Options {
         unsynced_bytes,
         segment_bytes,
@@ -256,7 +256,8 @@ pub(crate) fn check_free_space(shared: &Shared) -> bool {
     let unsynced = shared.state().unsynced.bytes() + segment_bytes;
     let log_bytes = unsynced.min(unsynced_bytes) + 2 * segment_bytes;
     let enough = log_bytes.saturating_add(reserve_bytes);
-    let is_tight = reserve_bytes > 0 && shared.dir.free_space().is_some_and(|free| free < enough);
-    shared.state().reserve.is_tight = is_tight;
-    is_tight
+    let is_nearly_full =
+        reserve_bytes > 0 && shared.dir.free_space().is_some_and(|free| free < enough);
+    shared.state().reserve.is_nearly_full = is_nearly_full;
+    is_nearly_full
 }

@@ -27,7 +27,7 @@ pub type Ticket = u64;
 
 /// One submitted batch, on its way to the disk.
 #[derive(Debug, Default)]
-pub(crate) struct Command {
+pub(crate) struct QueuedBatch {
     /// Set by [`State::enqueue`].
     pub ticket: Ticket,
     pub hard_state: Option<HardState>,
@@ -61,7 +61,7 @@ pub(crate) struct State {
     pub last_index: Index,
     pub last_term: Term,
     pub cache: Cache,
-    pub queue: VecDeque<Command>,
+    pub queue: VecDeque<QueuedBatch>,
     pub next_ticket: Ticket,
     /// How often a part of the log was replaced, or the whole log discarded.
     pub replacements: u64,
@@ -173,10 +173,9 @@ impl State {
 
     /// The first index that can be read.
     pub fn first_index(&self) -> Index {
-        self.live
-            .first()
-            .map_or(self.last_index.next(), |s| s.header.base)
-            .min(self.cache.first_index().unwrap_or(self.last_index.next()))
+        let next = self.last_index.next();
+        let first_in_file = self.live.first().map_or(next, |s| s.header.base);
+        first_in_file.min(self.cache.first_index().unwrap_or(next))
     }
 
     /// The last index that the snapshot covers, or 0.
@@ -198,9 +197,8 @@ impl State {
     }
 
     pub fn replace_snapshot(&mut self, snapshot: SnapshotReader) {
-        self.garbage
-            .snapshots
-            .extend(self.snapshot.replace(snapshot));
+        let replaced = self.snapshot.replace(snapshot);
+        self.garbage.snapshots.extend(replaced);
     }
 
     /// The log from this index on is going to be replaced.
@@ -214,10 +212,10 @@ impl State {
     }
 
     /// Queues a batch for the writer.
-    pub fn enqueue(&mut self, command: Command) -> Ticket {
+    pub fn enqueue(&mut self, batch: QueuedBatch) -> Ticket {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        self.queue.push_back(Command { ticket, ..command });
+        self.queue.push_back(QueuedBatch { ticket, ..batch });
         ticket
     }
 
@@ -231,7 +229,7 @@ impl State {
         self.generation
     }
 
-    pub fn check_open(&self) -> Result<()> {
+    pub fn check_not_poisoned(&self) -> Result<()> {
         if self.is_poisoned {
             Err(Error::Poisoned)
         } else {

@@ -50,9 +50,8 @@ impl Unsynced {
     /// Whether `bytes` more may be left unsynced, if the log then ends at `last` and is durable up
     /// to `durable`. Unsynced segments stay open, so `open_files` limits their number.
     pub fn has_room(&self, bytes: u64, options: &Options, durable: Index, last: Index) -> bool {
-        let limit = options.unsynced_bytes;
         self.segments.len() < options.open_files.max(1)
-            && self.bytes.saturating_add(bytes) <= limit
+            && self.bytes.saturating_add(bytes) <= options.unsynced_bytes
             && last.0.saturating_sub(durable.0) < RECORDS_MAX
     }
 
@@ -62,8 +61,8 @@ impl Unsynced {
 
     /// Notes that `bytes` of records were appended to `segment`.
     pub fn add(&mut self, segment: &SharedSegment, bytes: u64) {
-        let is_new = (self.segments.last()).is_none_or(|last| !Arc::ptr_eq(last, segment));
-        if is_new {
+        let last = self.segments.last();
+        if last.is_none_or(|last| !Arc::ptr_eq(last, segment)) {
             self.segments.push(segment.clone());
         }
         self.bytes += bytes;

@@ -1,15 +1,15 @@
 //! Encodes the header of the snapshot file, and computes the offsets in it. After the header come
 //! the membership and the data, in chunks with a CRC each. `snapshot/mod.rs` has the byte table.
 
-use crate::bytes::{Put, SECTOR, Sector, fields, seal};
+use crate::bytes::{CRC_BYTES, Put, SECTOR, Sector, fields, seal};
 use crate::ids::{Index, NUMBER_MAX, Term};
+use crate::membership::{Membership, decode_membership};
 
 const MAGIC: &[u8; 8] = b"AFTIMSNP";
 /// The version that is written. Every one up to `bytes::VERSION` can be read.
 const VERSION: u32 = 1;
 /// A membership's encoding is at most this long, in bytes.
 pub(crate) const MEMBERSHIP_BYTES_MAX: usize = 1 << 20;
-const CRC_BYTES: u64 = 4;
 
 /// The first sector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,19 +77,27 @@ impl Header {
         Ok(is_valid.then_some(header))
     }
 
+    /// Decodes the bytes after the header. `None` if they are bad.
+    pub(crate) fn membership(&self, bytes: &[u8]) -> Option<Membership> {
+        if crc32fast::hash(bytes) != self.membership_crc {
+            return None;
+        }
+        decode_membership(bytes)
+    }
+
     pub(crate) fn chunk_count(&self) -> u64 {
         self.data_len.div_ceil(u64::from(self.chunk_bytes))
     }
 
     /// How long the file must be. `None`: no file can be that long.
     pub(crate) fn file_len(&self) -> Option<u64> {
-        let crcs = self.chunk_count().checked_mul(CRC_BYTES)?;
+        let crcs = self.chunk_count().checked_mul(CRC_BYTES as u64)?;
         crcs.checked_add(self.data_len)?
             .checked_add(chunks_start(self.membership_len as usize))
     }
 
-    pub(crate) fn chunks(&self) -> Chunks {
-        Chunks {
+    pub(crate) fn chunks(&self) -> ChunkLayout {
+        ChunkLayout {
             start: chunks_start(self.membership_len as usize),
             chunk_bytes: u64::from(self.chunk_bytes),
             nonce: self.nonce,
@@ -102,17 +110,17 @@ pub(crate) fn chunks_start(membership_len: usize) -> u64 {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Chunks {
+pub(crate) struct ChunkLayout {
     pub start: u64,
     pub chunk_bytes: u64,
     pub nonce: u64,
 }
 
-impl Chunks {
+impl ChunkLayout {
     /// The offset of chunk `number` in the file; `None` if it is past what a file can hold.
     pub fn offset(&self, number: u64) -> Option<u64> {
         number
-            .checked_mul(self.chunk_bytes + CRC_BYTES)?
+            .checked_mul(self.chunk_bytes + CRC_BYTES as u64)?
             .checked_add(self.start)
     }
 

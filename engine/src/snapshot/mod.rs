@@ -28,7 +28,7 @@ mod format;
 mod reader;
 
 pub use format::Header;
-pub(crate) use format::{Chunks, MEMBERSHIP_BYTES_MAX, chunks_start};
+pub(crate) use format::{ChunkLayout, MEMBERSHIP_BYTES_MAX, chunks_start};
 pub use reader::SnapshotReader;
 
 /// The file name of the current snapshot.

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use super::format::Header;
-use crate::bytes::SECTOR;
+use crate::bytes::{CRC_BYTES, SECTOR};
 use crate::dir::{Dir, Handle};
 use crate::entry::SnapshotMeta;
 use crate::error::{Corruption, Result};
-use crate::membership::decode_membership;
 
 /// An open snapshot file, shared by its clones. It stays readable after a newer one replaces it.
 #[derive(Debug, Clone)]
@@ -44,12 +43,11 @@ impl SnapshotReader {
         if header.file_len() != Some(len) {
             return Err(file.corrupt(len, Corruption::SnapshotData));
         }
-        let mut membership = vec![0; header.membership_len as usize];
-        file.read(&mut membership, SECTOR as u64).await?;
-        let membership = (crc32fast::hash(&membership) == header.membership_crc)
-            .then(|| decode_membership(&membership))
-            .flatten()
-            .ok_or_else(|| file.corrupt(SECTOR as u64, Corruption::SnapshotHeader))?;
+        let mut bytes = vec![0; header.membership_len as usize];
+        file.read(&mut bytes, SECTOR as u64).await?;
+        let Some(membership) = header.membership(&bytes) else {
+            return Err(file.corrupt(SECTOR as u64, Corruption::SnapshotHeader));
+        };
         let meta = SnapshotMeta {
             last_index: header.last_index,
             last_term: header.last_term,
@@ -100,7 +98,7 @@ impl SnapshotReader {
         let chunks = header.chunks();
         let corrupt = |at| file.corrupt(at, Corruption::SnapshotData);
         let at = chunks.offset(number).ok_or_else(|| corrupt(u64::MAX))?;
-        let mut bytes = vec![0; len + 4];
+        let mut bytes = vec![0; len + CRC_BYTES];
         if file.read_now(&mut bytes, at)? < bytes.len() {
             return Err(corrupt(at));
         }

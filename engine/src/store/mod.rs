@@ -32,7 +32,7 @@ use crate::ids::{Index, Term};
 use crate::job::Job;
 use crate::raft::LogView;
 use crate::rule::rule;
-use crate::shared::{Command, Shared, State, Watcher};
+use crate::shared::{QueuedBatch, Shared, State, Watcher};
 use crate::sync::lock;
 use crate::{recovery, tasks};
 
@@ -129,7 +129,7 @@ impl Store {
             };
         }
         let mut state = self.shared.state();
-        state.check_open()?;
+        state.check_not_poisoned()?;
         let mut truncate_from = None;
         if let Some(first) = batch.entries.first() {
             self.check_entries(&state, &batch.entries)?;
@@ -164,12 +164,12 @@ impl Store {
         if let Some(hard_state) = batch.hard_state {
             state.hard_state = hard_state;
         }
-        let ticket = state.enqueue(Command {
+        let ticket = state.enqueue(QueuedBatch {
             hard_state: batch.hard_state,
             truncate_from,
             entries: batch.entries,
             needs_sync,
-            ..Command::default()
+            ..QueuedBatch::default()
         });
         drop(state);
         if let Some(hard_state) = batch.hard_state {
@@ -202,7 +202,7 @@ impl Store {
             Err(e) => return Err(e),
         };
         let mut state = self.shared.state();
-        state.check_open()?;
+        state.check_not_poisoned()?;
         if from <= state.snapshot_index() {
             return Err(Error::Misuse("the snapshot covers what would be truncated"));
         }
@@ -217,11 +217,11 @@ impl Store {
             term: last_term,
             vote: None,
         });
-        let ticket = state.enqueue(Command {
+        let ticket = state.enqueue(QueuedBatch {
             hard_state: older_state,
             truncate_from: truncates.then_some(from),
             needs_sync: true,
-            ..Command::default()
+            ..QueuedBatch::default()
         });
         drop(state);
         if truncates {

@@ -7,10 +7,10 @@ use crate::entry::{Entry, EntryRef};
 use crate::error::{Error, Result};
 use crate::ids::Index;
 use crate::log::open_segment::{Cursor, SharedSegment};
-use crate::shared::{Place, Shared};
+use crate::shared::{Location, Shared};
 
 /// How many bytes a [`LogScan`] reads from a file at once.
-const READ: usize = 256 << 10;
+const READ_BYTES: usize = 256 << 10;
 /// How many entries a [`LogScan`] takes from the cache at once.
 const CACHED: usize = 256;
 
@@ -99,16 +99,16 @@ impl LogScan {
         // closing it may take long.
         self.source = Source::Nothing;
         let state = self.shared.state();
-        self.source = match state.place(self.next) {
+        self.source = match state.locate(self.next) {
             Err(Error::Unavailable { .. }) => return Ok(false),
             Err(e) => return Err(e),
-            Ok(Place::Cached(at)) => Source::Cached {
+            Ok(Location::Cached(at)) => Source::Cached {
                 entries: state.cache.iter_from(at).take(CACHED).cloned().collect(),
                 returned: 0,
             },
-            Ok(Place::Segment(segment, end)) => Source::Segment {
+            Ok(Location::Segment(segment, end)) => Source::Segment {
                 // Don't reuse the old cursor: the bytes that it has read ahead may be stale.
-                cursor: Box::new(segment.cursor(self.next, READ)),
+                cursor: Box::new(segment.cursor(self.next, READ_BYTES)),
                 segment,
                 end,
             },

@@ -211,8 +211,8 @@ fn keep_open(shared: &Shared, segments: &[SharedSegment]) -> Result<()> {
         0
     };
     for (n, segment) in segments.iter().enumerate() {
-        let is_read = Arc::strong_count(segment) > 1;
-        if n < freed_in_pieces || is_read {
+        let has_reader = Arc::strong_count(segment) > 1;
+        if n < freed_in_pieces || has_reader {
             segment.file.hold()?;
         }
     }

@@ -28,7 +28,7 @@ pub(super) struct Frames<'a> {
     /// Encoded frames, up to `end`, that are not written yet.
     pub buf: &'a mut Vec<u8>,
     /// Starts write-back early. `None` if no sync is going to follow.
-    pub ahead: Option<EarlyWriteback>,
+    pub writeback: Option<EarlyWriteback>,
 }
 
 impl Frames<'_> {
@@ -38,8 +38,8 @@ impl Frames<'_> {
             assert_eq!(entry.index, self.end.index, "a batch continues the log");
             if self.buf.len() >= PIECE {
                 self.flush(file).await?;
-                if let Some(ahead) = &mut self.ahead {
-                    ahead.written(file, self.end.offset);
+                if let Some(writeback) = &mut self.writeback {
+                    writeback.written(file, self.end.offset);
                 }
             }
             let start = self.buf.len();

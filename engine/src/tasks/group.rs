@@ -4,7 +4,7 @@
 use crate::entry::{Entry, HardState};
 use crate::ids::Index;
 use crate::log::record;
-use crate::shared::{Command, Shared, Ticket};
+use crate::shared::{QueuedBatch, Shared, Ticket};
 use crate::sometimes::sometimes;
 
 /// The most data in one group, in bytes. A group has at least one batch, even a larger one.
@@ -50,10 +50,10 @@ impl Group {
         let disk_limit = state.reserve.group_bytes();
         let bytes_max = disk_limit.unwrap_or(room.clamp(GROUP_BYTES, GROUP_BYTES_ROOMY));
         let mut bytes = 0;
-        while let Some(command) = state.queue.front() {
+        while let Some(batch) = state.queue.front() {
             bytes += match disk_limit {
-                Some(_) => bytes_on_disk(&command.entries),
-                None => command.entries.iter().map(|e| e.data.len() as u64).sum(),
+                Some(_) => bytes_on_disk(&batch.entries),
+                None => batch.entries.iter().map(|e| e.data.len() as u64).sum(),
             };
             if bytes > bytes_max && !group.is_empty() {
                 break;
@@ -79,12 +79,12 @@ impl Group {
     }
 
     /// Adds the next batch. `written_index`: the last entry that is already in the segments.
-    fn add(&mut self, command: Command, written_index: Index) {
+    fn add(&mut self, batch: QueuedBatch, written_index: Index) {
         sometimes!(GroupOfBatches, !self.is_empty());
-        self.ticket = command.ticket;
-        self.hard_state = command.hard_state.or(self.hard_state);
-        self.needs_sync |= command.needs_sync || command.truncate_from.is_some();
-        if let Some(from) = command.truncate_from {
+        self.ticket = batch.ticket;
+        self.hard_state = batch.hard_state.or(self.hard_state);
+        self.needs_sync |= batch.needs_sync || batch.truncate_from.is_some();
+        if let Some(from) = batch.truncate_from {
             let keep = self.entries.partition_point(|e| e.index < from);
             sometimes!(GroupReplacesItself, keep < self.entries.len());
             self.entries.truncate(keep);
@@ -94,9 +94,9 @@ impl Group {
             }
         }
         if self.entries.is_empty() {
-            self.entries = command.entries;
+            self.entries = batch.entries;
         } else {
-            self.entries.extend(command.entries);
+            self.entries.extend(batch.entries);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::publish::{Publishing, is_newer, publish};
-use super::snapshot_writer::{SnapshotWriter, Tmp};
+use super::snapshot_writer::{SnapshotWriter, TmpGuard};
 use super::step_running;
 use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
@@ -15,7 +15,7 @@ use crate::event::{Event, Phase};
 use crate::ids::{Index, Term};
 use crate::job::{Job, Step, yield_now};
 use crate::rule::rule;
-use crate::shared::{Command, Shared, State};
+use crate::shared::{QueuedBatch, Shared, State};
 use crate::sometimes::sometimes;
 use crate::sync::{Mutex, lock};
 
@@ -69,7 +69,7 @@ impl Install {
     }
 
     /// Takes a piece at `offset`. Returns `false` if that is not the next offset wanted. After
-    /// the last piece (`done`), the steps verify the snapshot, decide whether the log is kept,
+    /// the last piece (`done`), the steps finish the file, decide whether the log is kept,
     /// and make this the current snapshot. From the push of `done` until there is an outcome,
     /// nothing may be submitted to the store.
     pub fn push(&mut self, offset: u64, data: Vec<u8>, done: bool) -> bool {
@@ -152,10 +152,10 @@ async fn receive(
     meta: SnapshotMeta,
     inbox: Arc<Mutex<Inbox>>,
 ) -> Result<Installed> {
-    shared.state().check_open()?;
+    shared.state().check_not_poisoned()?;
     shared.observe(Event::Begin(Phase::SnapshotInstall));
     let mut writer = SnapshotWriter::create(&shared, meta).await?;
-    let mut tmp = Tmp::new(&shared, &writer);
+    let mut tmp = TmpGuard::new(&shared, &writer);
     loop {
         let (piece, done) = {
             let mut inbox = lock(&inbox);
@@ -249,9 +249,9 @@ async fn make_current(
 fn ask_for_sync(shared: &Shared) {
     let mut state = shared.state();
     if state.queue.is_empty() && !state.is_writing {
-        state.enqueue(Command {
+        state.enqueue(QueuedBatch {
             needs_sync: true,
-            ..Command::default()
+            ..QueuedBatch::default()
         });
     }
 }
@@ -259,7 +259,7 @@ fn ask_for_sync(shared: &Shared) {
 /// [`State::is_drained`]; an error if the store is poisoned, or the writer waits for space.
 fn is_drained(shared: &Shared) -> Result<bool> {
     let state = shared.state();
-    state.check_open()?;
+    state.check_not_poisoned()?;
     if let Some(full) = &state.stalled {
         // The disk is full, perhaps because of the received file. Failing frees that file's space,
         // and the caller begins again later.
@@ -277,7 +277,8 @@ fn lower_durable(shared: &Shared, to: Index) {
 fn discard_log(state: &mut State, last_index: Index, last_term: Term) {
     assert!(state.is_drained(), "nothing is submitted meanwhile");
     let live = std::mem::take(&mut state.live);
-    (state.garbage.names).extend(live.iter().map(|s| s.header.file_name()));
+    let names = live.iter().map(|s| s.header.file_name());
+    state.garbage.names.extend(names);
     state.garbage.segments.extend(live);
     state.replacements += 1;
     state.pins.release_below(last_index.next());

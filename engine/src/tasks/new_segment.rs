@@ -70,11 +70,11 @@ impl<'a> NewSegment<'a> {
             let tmp = shared.tmp_name("segment");
             // List the name as garbage only on failure: the cleaner may remove it at once.
             let created = shared.dir.create_new(&tmp).await;
-            let file = created.inspect_err(|_| shared.state().garbage.add(tmp.clone()))?;
+            let file = created.inspect_err(|_| shared.state().garbage.names.push(tmp.clone()))?;
             let continues_unsynced = floor < base.prev();
             if continues_unsynced {
-                let reserved = reserve(shared, &file).await;
-                reserved.inspect_err(|_| shared.state().garbage.add(tmp.clone()))?;
+                let allocated = preallocate(shared, &file).await;
+                allocated.inspect_err(|_| shared.state().garbage.names.push(tmp.clone()))?;
             }
             (tmp, file, SyncMode::All)
         };
@@ -95,7 +95,7 @@ impl<'a> NewSegment<'a> {
                 end: start,
                 marks: Vec::new(),
                 buf,
-                ahead: Some(EarlyWriteback::new(start.offset, WRITE_BACK)),
+                writeback: Some(EarlyWriteback::new(start.offset, WRITE_BACK)),
             },
             places: Places::new(start),
         })
@@ -103,7 +103,7 @@ impl<'a> NewSegment<'a> {
 
     fn give_up(&self) {
         sometimes!(SegmentGivenUp);
-        self.shared.state().garbage.add(self.tmp.clone());
+        self.shared.state().garbage.names.push(self.tmp.clone());
     }
 
     /// Appends these entries to the segment.
@@ -121,13 +121,7 @@ impl<'a> NewSegment<'a> {
     pub async fn finish(mut self, durable_name: bool) -> Result<(SharedSegment, Mark)> {
         let flushed = self.frames.flush(&self.file).await;
         flushed.inspect_err(|_| self.give_up())?;
-        let NewSegment {
-            shared,
-            header,
-            tmp,
-            file,
-            ..
-        } = self;
+        let (shared, header, tmp, file) = (self.shared, self.header, self.tmp, self.file);
         let end = self.frames.end;
         let is_empty = end.index == header.base;
         // Always true in production.
@@ -138,12 +132,12 @@ impl<'a> NewSegment<'a> {
         }
         let name = header.file_name();
         if let Err(e) = shared.dir.rename(&tmp, &name).await {
-            shared.state().garbage.add(tmp);
+            shared.state().garbage.names.push(tmp);
             return Err(e);
         }
-        let needs_name =
+        let syncs_name =
             durable_name && (!is_empty || rule!(TruncationsAreDurableWhenAcknowledged));
-        if needs_name {
+        if syncs_name {
             shared.or_poison(shared.dir.sync().await)?;
         }
         shared.observe(Event::SegmentCreated {
@@ -158,7 +152,7 @@ impl<'a> NewSegment<'a> {
 
 /// Preallocates a whole segment, if there is space. Otherwise block allocation takes a sixth of
 /// each write's time, and a sync may find the disk full, which stops the store until a reopen.
-async fn reserve(shared: &Shared, file: &Handle) -> Result<()> {
+async fn preallocate(shared: &Shared, file: &Handle) -> Result<()> {
     match file.allocate(0, shared.options.segment_bytes).await {
         Err(e) if !e.is_no_space() => Err(e),
         _ => Ok(()),
@@ -204,14 +198,10 @@ pub(crate) fn link_before(shared: &Shared, base: Index) -> Result<Link> {
             None => unreachable!("{prev} is neither in the log nor the snapshot's end"),
         }
     };
-    let mark = match active {
+    let is_same = |active: &&Active| Arc::ptr_eq(&active.segment, &segment);
+    let mark = match active.as_ref().filter(is_same) {
         // The usual case: the log is continued, not cut. Then nothing has to be read.
-        Some(a)
-            if (a.end.index == base || !rule!(SegmentsLinkToTheCut))
-                && Arc::ptr_eq(&a.segment, &segment) =>
-        {
-            a.end
-        }
+        Some(&Active { end, .. }) if end.index == base || !rule!(SegmentsLinkToTheCut) => end,
         _ => segment.locate(base)?,
     };
     Ok(Link {

@@ -93,7 +93,7 @@ async fn prepare(shared: &Shared, allocates: bool) -> Result<()> {
     match fill(shared, &name, allocates).await {
         Ok(prepared) => shared.state().prepared = Some(prepared),
         Err(e) => {
-            shared.state().garbage.add(name);
+            shared.state().garbage.names.push(name);
             return Err(e);
         }
     }

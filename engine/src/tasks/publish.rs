@@ -29,7 +29,7 @@ pub(super) fn is_newer(shared: &Shared, last_index: Index) -> bool {
 /// store.
 pub(super) async fn publish(shared: &Shared, finished: Finished) -> Result<SnapshotReader> {
     // A sync may have failed while the file was written. It must not be followed by another.
-    shared.state().check_open()?;
+    shared.state().check_not_poisoned()?;
     let Finished {
         tmp,
         file,

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::publish::{Publishing, is_newer, publish};
-use super::snapshot_writer::{SnapshotSource, SnapshotWriter, Tmp};
+use super::snapshot_writer::{SnapshotSource, SnapshotWriter, TmpGuard};
 use crate::entry::SnapshotMeta;
 use crate::error::{Error, Result};
 use crate::event::{Event, Phase};
@@ -26,7 +26,7 @@ pub(crate) fn save(
     Job::new(async move {
         {
             let state = shared.state();
-            state.check_open()?;
+            state.check_not_poisoned()?;
             // A crash could leave a log that ends before the snapshot, and takes no more entries.
             if meta.last_index > state.durable_index {
                 return Err(Error::Misuse("the snapshot covers what is not durable"));
@@ -34,7 +34,7 @@ pub(crate) fn save(
         }
         shared.observe(Event::Begin(Phase::SnapshotSave));
         let mut writer = SnapshotWriter::create(&shared, meta).await?;
-        let mut tmp = Tmp::new(&shared, &writer);
+        let mut tmp = TmpGuard::new(&shared, &writer);
         let saved = match stream(&shared, &mut source, &mut writer).await {
             Ok(()) => sync_and_rename(&shared, writer).await,
             Err(e) => Err(e),
@@ -54,7 +54,7 @@ async fn stream(
     writer: &mut SnapshotWriter,
 ) -> Result<()> {
     while writer.pull(&mut **source).await? {
-        shared.state().check_open()?;
+        shared.state().check_not_poisoned()?;
     }
     writer.finish_data().await
 }

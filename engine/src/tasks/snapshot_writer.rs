@@ -11,7 +11,7 @@ use crate::fs::SyncMode;
 use crate::membership::encode_membership;
 use crate::shared::Shared;
 use crate::shared::reserve::Loan;
-use crate::snapshot::{self, Chunks, Header, MEMBERSHIP_BYTES_MAX, chunks_start};
+use crate::snapshot::{self, ChunkLayout, Header, MEMBERSHIP_BYTES_MAX, chunks_start};
 
 /// Write-back is started after every this many bytes, so that the final sync has less to do.
 const WRITE_BACK: u64 = 8 << 20;
@@ -25,8 +25,8 @@ pub trait SnapshotSource: Send {
 /// A state that is in memory as bytes.
 impl<T: AsRef<[u8]> + Send> SnapshotSource for io::Cursor<T> {
     fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
-        let rest = self.get_ref().as_ref();
-        let rest = &rest[(self.position() as usize).min(rest.len())..];
+        let all = self.get_ref().as_ref();
+        let rest = &all[(self.position() as usize).min(all.len())..];
         let (piece, more) = rest.split_at(max.min(rest.len()));
         out.extend_from_slice(piece);
         let (given, is_all) = (piece.len() as u64, more.is_empty());
@@ -48,11 +48,11 @@ pub(crate) struct SnapshotWriter {
     file: Handle,
     pub meta: SnapshotMeta,
     membership: Vec<u8>,
-    chunks: Chunks,
+    chunks: ChunkLayout,
     chunks_written: u64,
     /// The data of the current chunk.
     pending: Vec<u8>,
-    ahead: EarlyWriteback,
+    writeback: EarlyWriteback,
     /// Takes space from the store's emergency reserve if the disk is full.
     loan: Loan,
     data_len: u64,
@@ -60,14 +60,14 @@ pub(crate) struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Creates the temporary file. The caller guards it with a `Tmp` until it is renamed.
+    /// Creates the temporary file. The caller guards it with a `TmpGuard` until it is renamed.
     pub async fn create(shared: &Arc<Shared>, meta: SnapshotMeta) -> Result<Self> {
         let membership = encode_membership(&meta.membership);
         if membership.len() > MEMBERSHIP_BYTES_MAX {
             return Err(Error::Misuse("the membership is larger than 1 MiB"));
         }
         let tmp = shared.tmp_name(snapshot::NAME);
-        let mut loan = Loan::none(shared);
+        let mut loan = Loan::new(shared);
         let mut created = shared.dir.create_new(&tmp).await;
         if loan.make_room_after(&created).await? {
             created = shared.dir.create_new(&tmp).await;
@@ -75,7 +75,7 @@ impl SnapshotWriter {
         Ok(SnapshotWriter {
             tmp,
             file: created?,
-            chunks: Chunks {
+            chunks: ChunkLayout {
                 start: chunks_start(membership.len()),
                 chunk_bytes: shared.options.chunk_bytes.clamp(1, 1 << 30) as u64,
                 nonce: shared.host.env.random(),
@@ -84,15 +84,14 @@ impl SnapshotWriter {
             membership,
             chunks_written: 0,
             pending: Vec::new(),
-            ahead: EarlyWriteback::new(0, WRITE_BACK),
+            writeback: EarlyWriteback::new(0, WRITE_BACK),
             loan,
             data_len: 0,
             data_crc: crc32fast::Hasher::new(),
         })
     }
 
-    /// How many bytes are missing from the current chunk.
-    fn wanted(&self) -> usize {
+    fn room_in_chunk(&self) -> usize {
         (self.chunks.chunk_bytes as usize).saturating_sub(self.pending.len())
     }
 
@@ -100,10 +99,10 @@ impl SnapshotWriter {
     pub async fn push(&mut self, mut data: &[u8]) -> Result<()> {
         self.data_len += data.len() as u64;
         while !data.is_empty() {
-            let n = self.wanted().min(data.len());
+            let n = self.room_in_chunk().min(data.len());
             self.pending.extend_from_slice(&data[..n]);
             data = &data[n..];
-            if self.wanted() == 0 {
+            if self.room_in_chunk() == 0 {
                 self.write_chunk().await?;
             }
         }
@@ -114,8 +113,8 @@ impl SnapshotWriter {
     /// Returns `false` once the source has given everything.
     pub async fn pull(&mut self, source: &mut dyn SnapshotSource) -> Result<bool> {
         let before = self.pending.len();
-        let wanted = self.wanted();
-        let more = source.read(&mut self.pending, wanted);
+        let room_in_chunk = self.room_in_chunk();
+        let more = source.read(&mut self.pending, room_in_chunk);
         self.data_len += (self.pending.len() - before) as u64;
         while self.pending.len() as u64 >= self.chunks.chunk_bytes {
             // A source may give more than it was asked for.
@@ -136,7 +135,7 @@ impl SnapshotWriter {
         };
         let loan = &mut self.loan;
         loan.write_all(&self.file, &self.pending, offset).await?;
-        self.ahead
+        self.writeback
             .written(&self.file, offset + self.pending.len() as u64);
         self.pending.clear();
         self.chunks_written += 1;
@@ -183,14 +182,14 @@ impl SnapshotWriter {
 }
 
 /// A guard that hands the temporary file to the cleaner on drop, unless `keep` was called.
-pub(super) struct Tmp<'a> {
+pub(super) struct TmpGuard<'a> {
     shared: &'a Shared,
     name: Option<String>,
 }
 
-impl<'a> Tmp<'a> {
+impl<'a> TmpGuard<'a> {
     pub fn new(shared: &'a Shared, writer: &SnapshotWriter) -> Self {
-        Tmp {
+        TmpGuard {
             shared,
             name: Some(writer.tmp.clone()),
         }
@@ -202,10 +201,10 @@ impl<'a> Tmp<'a> {
     }
 }
 
-impl Drop for Tmp<'_> {
+impl Drop for TmpGuard<'_> {
     fn drop(&mut self) {
         if let Some(name) = self.name.take() {
-            self.shared.state().garbage.add(name);
+            self.shared.state().garbage.names.push(name);
         }
     }
 }

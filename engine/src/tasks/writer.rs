@@ -23,6 +23,7 @@ use std::sync::Arc;
 use super::frames::{Frames, PIECE, WRITE_BACK};
 use super::group::Group;
 use super::new_segment::{NewSegment, link_before, publish_segment};
+use super::step_running;
 use super::sync::{sync_data, sync_unsynced};
 use crate::dir::EarlyWriteback;
 use crate::entry::HardState;
@@ -72,28 +73,25 @@ impl Writer {
     ///
     /// The error that poisoned the store. Nothing more is acknowledged.
     pub fn step(&mut self) -> Result<Step> {
-        let job = if let Some(job) = &mut self.running {
-            job
-        } else {
-            self.shared.state().check_open()?;
+        if self.running.is_none() {
+            self.shared.state().check_not_poisoned()?;
             let Some(mut group) = self.stalled.take().or_else(|| Group::take(&self.shared)) else {
                 return Ok(Step::Idle);
             };
             sometimes!(GroupAfterStall, self.shared.state().stalled.is_some());
             group.frames = std::mem::take(&mut self.spare);
             let shared = self.shared.clone();
-            self.running.insert(Job::new(async move {
+            self.running = Some(Job::new(async move {
                 let mut result = write(&shared, &mut group).await;
                 if result.as_ref().is_err_and(Error::is_shortage) {
                     result = sync_earlier_groups(&shared, &mut group).await.and(result);
                 }
                 (group, result)
-            }))
-        };
-        let Some((mut group, result)) = job.step() else {
+            }));
+        }
+        let Some((mut group, result)) = step_running(&mut self.running) else {
             return Ok(Step::Ran);
         };
-        self.running = None;
         self.spare = std::mem::take(&mut group.frames);
         self.spare.clear();
         self.spare.shrink_to(2 * PIECE);
@@ -134,24 +132,24 @@ fn complete(shared: &Shared, group: &Group) {
         state.written = group.ticket;
         state.is_writing = false;
         state.stalled = None;
-        let mut written = state.written_index;
+        let mut settled = state.written_index;
         // A batch queued after this group may have replaced some of it meanwhile.
-        for from in state.queue.iter().filter_map(|c| c.truncate_from) {
-            written = written.min(from.prev());
+        for from in state.queue.iter().filter_map(|batch| batch.truncate_from) {
+            settled = settled.min(from.prev());
         }
-        sometimes!(DurableHeldBack, written < state.written_index);
-        state.settled_index = written;
+        sometimes!(DurableHeldBack, settled < state.written_index);
+        state.settled_index = settled;
         if !group.needs_sync {
             return;
         }
-        state.cache.evict(written);
+        state.cache.evict(settled);
         state.persisted = if rule!(SyncsCompleteWhatTheyCovered) {
             group.ticket
         } else {
             state.next_ticket - 1
         };
-        let previous = std::mem::replace(&mut state.durable_index, written);
-        (written, written > previous)
+        let previous = std::mem::replace(&mut state.durable_index, settled);
+        (settled, settled > previous)
     };
     if let Some(from) = group.truncated {
         shared.observe(Event::Truncated { from });
@@ -189,14 +187,13 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
     }
     // The first index at which the log changes.
     let Some(base) = group.cut.or(group.entries.first().map(|e| e.index)) else {
-        return if group.needs_sync {
-            sync_unsynced(shared).await
-        } else {
-            Ok(())
-        };
+        if group.needs_sync {
+            sync_unsynced(shared).await?;
+        }
+        return Ok(());
     };
     let active = shared.state().active.clone();
-    reserve::hold_before(shared, base).await?;
+    reserve::refill_before_append(shared, base).await?;
     match active {
         Some(active) if group.cut.is_none() && active.end.offset < shared.options.segment_bytes => {
             shared.observe(Event::Begin(Phase::Append));
@@ -205,9 +202,8 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
         }
         // A planted bug: never taken in production.
         Some(active)
-            if group
-                .cut
-                .is_some_and(|cut| cut >= active.segment.header.base)
+            if group.cut.is_some()
+                && base >= active.segment.header.base
                 && !rule!(NothingIsAppendedAfterACut) =>
         {
             shared.observe(Event::Begin(Phase::Truncate));
@@ -248,29 +244,26 @@ async fn begin_segment(shared: &Shared, base: Index, group: &mut Group) -> Resul
     let last_base = shared.state().live.last().map(|last| last.header.base);
     let hides_last = last_base.is_some_and(|last_base| last_base >= base);
     group.needs_sync |= hides_last;
-    group.needs_sync |= reserve::check_free_space(shared);
-    let durable = group.needs_sync;
-    let (floor, first) = if durable {
-        // The new header will state that everything before `base` is durable.
-        if group.cut.is_none() || rule!(TruncationsSyncWhatCameBefore) {
-            sync_unsynced(shared).await?;
-        }
-        (base.prev(), &group.entries[..])
-    } else {
-        // Only the header is written here. The first records are appended like all others.
-        (group.floor, &[][..])
-    };
-    let floor = if rule!(FloorsAreDurable) {
-        floor
-    } else {
+    group.needs_sync |= reserve::update_is_nearly_full(shared);
+    let needs_sync = group.needs_sync;
+    // After a sync, the new header can state that everything before `base` is durable.
+    if needs_sync && (group.cut.is_none() || rule!(TruncationsSyncWhatCameBefore)) {
+        sync_unsynced(shared).await?;
+    }
+    let floor = if needs_sync || !rule!(FloorsAreDurable) {
         base.prev()
+    } else {
+        group.floor
     };
     let link = link_before(shared, base)?;
-    let mut segment = NewSegment::begin(shared, base, link, floor, &mut group.frames).await?;
-    segment.write(first).await?;
-    let (segment, end) = segment.finish(durable).await?;
+    let mut new = NewSegment::begin(shared, base, link, floor, &mut group.frames).await?;
+    // Without a sync, only the header is written here, and the records are appended below.
+    if needs_sync {
+        new.write(&group.entries).await?;
+    }
+    let (segment, end) = new.finish(needs_sync).await?;
     let hidden = publish_segment(shared, segment.clone(), end);
-    if durable {
+    if needs_sync {
         shared.state().garbage.names.extend(hidden);
         return Ok(());
     }
@@ -290,12 +283,10 @@ async fn begin_segment(shared: &Shared, base: Index, group: &mut Group) -> Resul
 /// Appends to the active segment. If the group needs a sync, it is durable on return, with
 /// everything before it.
 async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()> {
-    let Active {
-        segment,
-        end: start,
-    } = active;
+    let (segment, start) = (active.segment, active.end);
     let all_synced = shared.state().unsynced.is_empty();
     let entries = &group.entries;
+    let early_writeback = || EarlyWriteback::new(start.offset, WRITE_BACK);
     let mut frames = Frames {
         seed: Seed::new(segment.header.nonce),
         floor: group.floor,
@@ -303,18 +294,18 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
         marks: Vec::with_capacity(entries.len()),
         buf: &mut group.frames,
         // If no caller waits, the kernel decides when to write.
-        ahead: (group.needs_sync).then(|| EarlyWriteback::new(start.offset, WRITE_BACK)),
+        writeback: group.needs_sync.then(early_writeback),
     };
     frames.encode(&segment.file, entries).await?;
     // Write-through makes only its own write durable. So it is not used if earlier writes are
     // unsynced.
-    let through = if group.needs_sync && all_synced {
+    let written_through = if group.needs_sync && all_synced {
         frames.write_through(&segment.file, start).await
     } else {
         None
     };
-    let is_through = through.is_some();
-    if let Some(result) = through {
+    let writes_through = written_through.is_some();
+    if let Some(result) = written_through {
         shared.or_poison(result)?;
         sometimes!(WrittenThrough);
     } else {
@@ -331,10 +322,10 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
         }
     }
     let Frames { end, marks, .. } = frames;
-    segment.learn(&marks);
+    segment.remember_places(&marks);
     let mut state = shared.state();
     state.written_index = end.index.prev();
     state.active = Some(Active { segment, end });
-    state.writes_through = is_through;
+    state.writes_through = writes_through;
     Ok(())
 }

@@ -44,7 +44,7 @@ fn prepare_first(shared: &Shared, preallocator: &mut Preallocator) -> Result<()>
     preallocator.begin();
     let is_wanted = || {
         let state = shared.lock();
-        !state.is_over() && state.submitted == state.sync_asked
+        !state.must_end() && state.submitted == state.sync_asked
     };
     while preallocator.has_work() && is_wanted() {
         if preallocator.step()? != Step::Ran {
@@ -59,14 +59,14 @@ fn prepare_first(shared: &Shared, preallocator: &mut Preallocator) -> Result<()>
 fn wait_for_work(shared: &Shared, backoffs: [&Backoff; 3]) -> bool {
     let mut state = shared.lock();
     loop {
-        if state.is_over() {
+        if state.must_end() {
             return false;
         }
         if std::mem::take(&mut state.background_is_due) {
             return true;
         }
-        let ends = backoffs.iter().filter_map(|backoff| backoff.ends);
-        state = match ends.map(Deadline::left).min() {
+        let retries = backoffs.iter().filter_map(|backoff| backoff.retry_at);
+        state = match retries.map(Deadline::left).min() {
             Some(Duration::ZERO) => return true,
             Some(left) => wait_at_most(&shared.background_has_work, &shared.state, state, left),
             None => wait(&shared.background_has_work, state),
@@ -76,14 +76,14 @@ fn wait_for_work(shared: &Shared, backoffs: [&Backoff; 3]) -> bool {
 
 /// When a stalled task is tried again. The other tasks continue meanwhile.
 struct Backoff {
-    ends: Option<Deadline>,
-    next: Duration,
+    retry_at: Option<Deadline>,
+    delay: Duration,
 }
 
 impl Backoff {
     const NONE: Backoff = Backoff {
-        ends: None,
-        next: BACKOFF_MIN,
+        retry_at: None,
+        delay: BACKOFF_MIN,
     };
 
     /// Runs one step of the task, unless it is backing off. Returns whether it made progress.
@@ -92,14 +92,14 @@ impl Backoff {
             *self = Backoff::NONE;
             return Ok(false);
         }
-        if self.ends.is_some_and(|ends| !ends.left().is_zero()) {
+        if self.retry_at.is_some_and(|at| !at.left().is_zero()) {
             return Ok(false);
         }
-        self.ends = None;
+        self.retry_at = None;
         let step = step()?;
         if step == Step::Stalled {
-            self.ends = Some(Deadline::after(self.next));
-            self.next = (2 * self.next).min(BACKOFF_MAX);
+            self.retry_at = Some(Deadline::after(self.delay));
+            self.delay = (2 * self.delay).min(BACKOFF_MAX);
         }
         Ok(step == Step::Ran)
     }
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn a_stalled_task_pauses_until_it_has_no_work() {
         let mut backoff = Backoff {
-            next: Duration::from_hours(1),
+            delay: Duration::from_hours(1),
             ..Backoff::NONE
         };
         assert!(backoff.step(true, || Ok(Step::Ran)).unwrap());

@@ -91,8 +91,7 @@ mod tests {
     fn two_environments_do_not_share_their_randomness() {
         let draw = || {
             let env = SystemEnv::unobserved().unwrap();
-            let drawn: Vec<u64> = (0..4).map(|_| env.random()).collect();
-            drawn
+            (0..4).map(|_| env.random()).collect::<Vec<_>>()
         };
         let (mut all, other) = (draw(), draw());
         all.extend(other);

@@ -102,11 +102,8 @@ mod tests {
         assert_eq!((latencies.total_us, latencies.longest_us), (927, 900));
         assert_eq!(latencies.quantile_us(0), Some(4));
         assert_eq!(latencies.quantile_us(900), Some(4));
-        assert_eq!(
-            latencies.quantile_us(901),
-            Some(900),
-            "not 1024: none took that"
-        );
+        // Capped at the longest duration, not rounded up to 1024.
+        assert_eq!(latencies.quantile_us(901), Some(900));
         assert_eq!(latencies.quantile_us(1000), Some(900));
     }
 }

@@ -43,7 +43,7 @@ pub struct Meter {
     written_bytes: AtomicU64,
     events: Events,
     /// When the current recovery began.
-    recovery: std::sync::Mutex<Option<Instant>>,
+    recovery_began: std::sync::Mutex<Option<Instant>>,
 }
 
 /// How often each event was seen.
@@ -141,11 +141,11 @@ impl Meter {
         let events = &self.events;
         let counter = match event {
             Event::Begin(Phase::Recovery) => {
-                *self.recovery() = Some(now());
+                *self.recovery_began() = Some(now());
                 return;
             }
             Event::Recovered(report) => {
-                if let Some(began) = self.recovery().take() {
+                if let Some(began) = self.recovery_began().take() {
                     let us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
                     events.recovery_us.store(us, Ordering::Relaxed);
                 }
@@ -170,8 +170,8 @@ impl Meter {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn recovery(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        let guard = self.recovery.lock();
+    fn recovery_began(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
+        let guard = self.recovery_began.lock();
         guard.unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }

@@ -72,7 +72,7 @@ use background::background_thread;
 pub use env::SystemEnv;
 pub use histogram::{BUCKETS, Latencies};
 pub use meter::{Meter, Stats};
-use shared::{PanicGuard, Shared, sleep, wait};
+use shared::{PanicGuard, Shared, wait, wait_for_ticket};
 #[cfg(feature = "tracing")]
 pub use tracer::Tracer;
 use write_group::{log_thread, write_group};
@@ -249,14 +249,14 @@ impl Threads {
             if state.sync_asked < ticket {
                 state.ask_for_sync(&self.store)?;
             }
-            if !state.is_full
+            if !state.is_stalled
                 && let Some(writer) = state.idle_writer.take()
             {
                 drop(state);
                 write_group(&self.shared, &self.store, writer, Some(ticket));
                 state = self.shared.lock();
             } else {
-                state = sleep(state, ticket);
+                state = wait_for_ticket(state, ticket);
             }
         }
     }

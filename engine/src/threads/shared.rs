@@ -33,7 +33,7 @@ pub(super) struct State {
     /// and puts it back. `None` also until the first segment is prepared.
     pub idle_writer: Option<Writer>,
     /// There was no space for the group that the writer holds. Only the log thread tries again.
-    pub is_full: bool,
+    pub is_stalled: bool,
     /// Callers that wait for a ticket while another thread writes.
     pub waiting: Vec<(Ticket, Arc<Condvar>)>,
     /// How many callers wait until less data is in flight.
@@ -92,7 +92,7 @@ impl State {
         shared.background_has_work.notify_one();
     }
 
-    pub fn is_over(&self) -> bool {
+    pub fn must_end(&self) -> bool {
         self.is_closing || self.failure.is_some()
     }
 }
@@ -104,7 +104,10 @@ pub(super) fn wait<'a>(condition: &Condvar, state: MutexGuard<'a, State>) -> Mut
 }
 
 /// Sleeps until the ticket is durable, or this thread is needed to write it.
-pub(super) fn sleep(mut state: MutexGuard<'_, State>, ticket: Ticket) -> MutexGuard<'_, State> {
+pub(super) fn wait_for_ticket(
+    mut state: MutexGuard<'_, State>,
+    ticket: Ticket,
+) -> MutexGuard<'_, State> {
     let woken = Arc::new(Condvar::new());
     state.waiting.push((ticket, woken.clone()));
     state = wait(&woken, state);

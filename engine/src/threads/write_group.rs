@@ -30,7 +30,7 @@ pub(super) fn log_thread(shared: &Shared, store: &Store) -> Result<()> {
                 continue;
             }
         }
-        if state.is_full {
+        if state.is_stalled {
             if state.is_closing {
                 // Fail instead of blocking the close: there may never be space.
                 return Err(store.stalled().unwrap_or(Error::Poisoned));
@@ -69,11 +69,11 @@ pub(super) fn offer_writer(shared: &Shared, store: &Store, writer: Writer) {
 
 /// Puts the writer back after its `last` step, and wakes the threads that can now go on.
 fn release_writer(shared: &Shared, store: &Store, writer: Writer, last: Step, own: Option<Ticket>) {
-    let is_full = last == Step::Stalled;
+    let is_stalled = last == Step::Stalled;
     let woken = {
         let mut state = shared.lock();
-        state.is_full = is_full;
-        let mut woken = state.publish(store.persisted(), store.written());
+        state.is_stalled = is_stalled;
+        let mut woken = state.record_progress(store.persisted(), store.written());
         // A new generation means that a new segment was begun. Wake the background thread to
         // prepare the next one and delete truncated ones. Waking it sooner would have made it
         // compete with this group for the disk.
@@ -86,7 +86,7 @@ fn release_writer(shared: &Shared, store: &Store, writer: Writer, last: Step, ow
             shared.has_room.notify_all();
         }
         let writes_next_group = own.is_none_or(|own| state.persisted < own);
-        if is_full {
+        if is_stalled {
             shared.log_has_work.notify_one();
         } else if !writes_next_group {
             match state.waiting.pop() {
@@ -119,7 +119,11 @@ fn run_writer(store: &Store, writer: &mut Writer) -> Result<Step> {
 
 impl State {
     /// Records the latest durable ticket and the latest written one. Returns the callers to wake.
-    pub(super) fn publish(&mut self, persisted: Ticket, written: Ticket) -> Vec<Arc<Condvar>> {
+    pub(super) fn record_progress(
+        &mut self,
+        persisted: Ticket,
+        written: Ticket,
+    ) -> Vec<Arc<Condvar>> {
         assert!(persisted >= self.persisted, "tickets never go back");
         self.persisted = persisted;
         self.submitted = self.submitted.max(written);
@@ -147,7 +151,7 @@ mod tests {
         state.in_flight.extend([(1, 10), (2, 20), (3, 30)]);
         state.in_flight_bytes = 60;
         state.waiting.extend(wakers.clone());
-        let woken = state.publish(2, 2);
+        let woken = state.record_progress(2, 2);
         assert_eq!((state.persisted, state.in_flight_bytes), (2, 30));
         assert_eq!(state.in_flight, [(3, 30)]);
         assert!(Arc::ptr_eq(&state.waiting[0].1, &wakers[2].1));
