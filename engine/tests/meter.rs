@@ -10,7 +10,7 @@ use afterimage_engine::store::{Batch, Options, Store};
 use afterimage_engine::threads::{Meter, SystemEnv, Threads};
 use afterimage_engine::{Env, Event, Host, Index};
 use afterimage_testing::{
-    Op, Switch, batch, failing, hooked_writing_through, host, meta, open_on, vote,
+    Op, Switch, batch, failing, hooked_writing_through, host, meta, open_on, vote, wait_until,
 };
 
 fn open(meter: &Arc<Meter>, fs: impl Fs + 'static, dir: &Path) -> Store {
@@ -64,9 +64,9 @@ fn a_meter_counts_what_the_disk_took() {
     threads.wait(last).unwrap();
     threads.hint_commit(Index(39));
     // The background thread purges, and writes the commit hint.
-    while meter.stats(threads.store()).segments_purged == 0 || !dir.path().join("commit").exists() {
-        std::thread::yield_now();
-    }
+    let purged = || meter.stats(threads.store()).segments_purged;
+    wait_until("a segment is purged", || purged() > 0);
+    wait_until("the hint exists", || dir.path().join("commit").exists());
     assert_eq!(meter.stats(threads.store()).truncations, 1);
     threads.close().unwrap();
 

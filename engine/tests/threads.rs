@@ -10,7 +10,7 @@ use afterimage_engine::fs::{Fs, OsBuffered, OsFs};
 use afterimage_engine::store::{Batch, Options, Report, Store};
 use afterimage_engine::threads::{SystemEnv, Threads};
 use afterimage_engine::{Entry, Error, Event, Host, Index, Phase, Term};
-use afterimage_testing::{Op, StoreExt, Switch, failing, open_on};
+use afterimage_testing::{Op, StoreExt, Switch, failing, open_on, wait_until};
 
 fn options() -> Options {
     Options {
@@ -49,9 +49,7 @@ fn what_was_appended_unsynced_is_durable_on_request() {
             last = threads.append_unsynced(batch(index).entries).unwrap();
         }
         let store = threads.store().clone();
-        while store.written() < last {
-            std::thread::yield_now();
-        }
+        wait_until("all entries are written", || store.written() >= last);
         assert!(store.persisted() < last, "{how}: no sync was requested");
         assert_eq!(store.durable_index(), Index(first - 1));
         assert!(store.status().unsynced_bytes > 0);
@@ -93,9 +91,7 @@ fn what_may_be_left_unsynced_has_a_limit() {
         last = threads.append_unsynced(batch(index).entries).unwrap();
         assert!(store.status().unsynced_bytes <= 40 << 10);
     }
-    while store.written() < last {
-        std::thread::yield_now();
-    }
+    wait_until("all entries are written", || store.written() >= last);
     // An entry takes 304 bytes on disk, so at most 134 fit in the limit of 40 KiB.
     assert!(store.durable_index() >= Index(1000 - 134));
     threads.close().unwrap();

@@ -8,6 +8,7 @@ mod hook;
 mod memory;
 mod real;
 mod store;
+mod wait;
 
 pub use data::{LAST_PIECE, MORE_PIECES, batch, entry, meta, seal, source, vote};
 pub use heap::{CountingAllocator, HeapUse, heap_of};
@@ -15,3 +16,4 @@ pub use hook::{Call, Op, Switch, failing, hooked, hooked_writing_through};
 pub use memory::Memory;
 pub use real::{files_in, host, open_on, segments};
 pub use store::{StoreExt, finish};
+pub use wait::wait_until;

@@ -8,7 +8,7 @@ use afterimage_engine::fs::OsFs;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Options, Store};
 use afterimage_engine::threads::{Meter, Threads};
-use afterimage_testing::{batch, host, meta, source};
+use afterimage_testing::{batch, host, meta, source, wait_until};
 
 use crate::limits::{CHILD, is_child};
 
@@ -51,11 +51,12 @@ fn fill(meter: &Meter, threads: &Threads) -> u64 {
         let next = threads.store().last_index().0 + 1;
         let ticket = threads.append(batch(next, 50_000)).unwrap();
         let before = stalls();
-        while threads.store().persisted() < ticket {
-            if stalls() > before + 2 {
-                return threads.store().durable_index().0;
-            }
-            std::thread::yield_now();
+        let is_durable = || threads.store().persisted() >= ticket;
+        wait_until("the batch is durable or the log stalls", || {
+            is_durable() || stalls() > before + 2
+        });
+        if !is_durable() {
+            return threads.store().durable_index().0;
         }
     }
 }

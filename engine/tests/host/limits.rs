@@ -8,7 +8,7 @@ use afterimage_engine::fs::OsFs;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::Options;
 use afterimage_engine::threads::Threads;
-use afterimage_testing::{StoreExt, batch, host, meta, open_on, source};
+use afterimage_testing::{StoreExt, batch, host, meta, open_on, source, wait_until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::open;
@@ -97,9 +97,8 @@ fn a_log_may_have_more_segments_than_a_process_has_descriptors() {
     threads
         .save_snapshot(meta(1, LAST), source(vec![1]))
         .unwrap();
-    while threads.store().first_index() < Index(LAST - 10) {
-        std::thread::yield_now();
-    }
+    let is_purged = || threads.store().first_index() >= Index(LAST - 10);
+    wait_until("the log is purged", is_purged);
     threads.close().unwrap();
 }
 

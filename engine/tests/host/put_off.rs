@@ -14,7 +14,7 @@ use afterimage_engine::store::SnapshotSource;
 use afterimage_engine::threads::Meter;
 use afterimage_engine::{Index, Step};
 use afterimage_testing::{
-    Op, StoreExt, Switch, batch, failing, hooked, host, meta, segments, source,
+    Op, StoreExt, Switch, batch, failing, hooked, host, meta, segments, source, wait_until,
 };
 
 use crate::{append, open, start};
@@ -54,16 +54,12 @@ fn check(op: Op, name: &'static str) {
         }
     }
     append(&threads, last + 1..=last + 100, 1000);
-    // Wait until the background work has caught up. If it never does, the test hangs.
     let covered = threads.store().snapshot().map_or(0, |s| s.last_index.0);
-    loop {
+    wait_until("the background work has caught up", || {
         let status = threads.store().status();
         let purged = covered == 0 || status.first_index.0 + 20 > covered;
-        if status.garbage == 0 && status.is_prepared && purged && retried.is_on() {
-            break;
-        }
-        std::thread::yield_now();
-    }
+        status.garbage == 0 && status.is_prepared && purged && retried.is_on()
+    });
     threads.close().unwrap();
 }
 
@@ -155,9 +151,8 @@ fn a_full_disk_is_not_written_to_in_vain() {
     // The entry goes into the first segment, and then a second one is to be prepared.
     append(&threads, 1..=1, 10);
     // Of four attempts only the first may write. Retries must stop at the failed `Allocate`.
-    while meter.stats(threads.store()).put_off < 4 {
-        std::thread::yield_now();
-    }
+    let put_off = || meter.stats(threads.store()).put_off;
+    wait_until("four attempts have failed", || put_off() >= 4);
     assert_eq!(
         written.load(Ordering::SeqCst),
         1,
@@ -182,9 +177,9 @@ fn a_snapshot_source_that_panics_leaves_no_file() {
     let saves = AssertUnwindSafe(|| threads.save_snapshot(meta(1, 1), Box::new(Panics)));
     assert!(catch_unwind(saves).is_err());
     let is_snapshot = |name: &OsString| name.to_string_lossy().starts_with("snapshot");
-    while OsFs.list(dir.path()).unwrap().iter().any(is_snapshot) {
-        std::thread::yield_now();
-    }
+    wait_until("the unfinished snapshot is removed", || {
+        !OsFs.list(dir.path()).unwrap().iter().any(is_snapshot)
+    });
     threads.close().unwrap();
 }
 
