@@ -44,15 +44,15 @@ fn main() -> Result<()> {
     let dir = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
     let dir = dir.as_deref().unwrap_or(env!("CARGO_TARGET_TMPDIR"));
     println!("entries of {BYTES} B in {dir}, medians of {ROUNDS} interleaved rounds");
-    for (batch, times) in WORKLOADS {
+    for (batch, syncs) in WORKLOADS {
         let here = tempfile::tempdir_in(dir)?;
-        compare(here.path(), batch, times)?;
+        compare(here.path(), batch, syncs)?;
     }
     Ok(())
 }
 
-fn compare(dir: &Path, batch: usize, times: usize) -> Result<()> {
-    let mut raw = Raw::new(&dir.join("raw"), batch, times)?;
+fn compare(dir: &Path, batch: usize, syncs: usize) -> Result<()> {
+    let mut raw = Raw::new(&dir.join("raw"), batch, syncs)?;
     let mut stepped = Stepped::new(&dir.join("stepped"))?;
     let mut threads = Threads::start(open(&dir.join("threads"))?)?;
     let names = [
@@ -66,7 +66,7 @@ fn compare(dir: &Path, batch: usize, times: usize) -> Result<()> {
         for turn in 0..contestants.len() {
             // Rotate the order, so that the same contestant is not always first.
             let who = (round + turn) % contestants.len();
-            let time = contestants[who].round(batch, times)?;
+            let time = contestants[who].round(batch, syncs)?;
             if round >= ROUNDS_UNMEASURED {
                 took[who].push(time);
             }
@@ -76,7 +76,7 @@ fn compare(dir: &Path, batch: usize, times: usize) -> Result<()> {
 
     println!("\n{batch} a sync:{:>34} {:>7}", "entries/s", "ratio");
     for (who, name) in names.into_iter().enumerate() {
-        let entries = (batch * times) as f64;
+        let entries = (batch * syncs) as f64;
         let rates = took[who].iter().map(|time| entries / time.as_secs_f64());
         let ratios = took[who]
             .iter()
@@ -98,8 +98,8 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 }
 
 trait Contestant {
-    /// Appends and syncs `batch` entries, `times` in a row. Returns the time taken.
-    fn round(&mut self, batch: usize, times: usize) -> Result<Duration>;
+    /// Appends and syncs `batch` entries, `syncs` times in a row. Returns the time taken.
+    fn round(&mut self, batch: usize, syncs: usize) -> Result<Duration>;
 }
 
 #[allow(clippy::disallowed_methods, reason = "a benchmark measures real time")]
@@ -118,9 +118,9 @@ struct Raw {
 
 impl Raw {
     #[allow(clippy::disallowed_methods, reason = "the baseline is the bare file")]
-    fn new(path: &Path, batch: usize, times: usize) -> Result<Self> {
+    fn new(path: &Path, batch: usize, syncs: usize) -> Result<Self> {
         let file = File::create(path)?;
-        let round = vec![0; batch * times * FRAME];
+        let round = vec![0; batch * syncs * FRAME];
         for n in 0..ROUNDS_UNMEASURED + ROUNDS {
             file.write_all_at(&round, (n * round.len()) as u64)?;
         }
@@ -130,10 +130,10 @@ impl Raw {
 }
 
 impl Contestant for Raw {
-    fn round(&mut self, batch: usize, times: usize) -> Result<Duration> {
+    fn round(&mut self, batch: usize, syncs: usize) -> Result<Duration> {
         let bytes = vec![7; batch * FRAME];
         timed(|| {
-            for _ in 0..times {
+            for _ in 0..syncs {
                 self.file.write_all_at(&bytes, self.at)?;
                 self.file.sync_data()?;
                 self.at += bytes.len() as u64;
@@ -179,12 +179,12 @@ impl Stepped {
 }
 
 impl Contestant for Stepped {
-    fn round(&mut self, batch: usize, times: usize) -> Result<Duration> {
+    fn round(&mut self, batch: usize, syncs: usize) -> Result<Duration> {
         // In production the background thread does this, so it is not timed.
         while self.tasks.preallocator.step()? == Step::Ran {}
         while self.tasks.cleaner.step()? == Step::Ran {}
         timed(|| {
-            for _ in 0..times {
+            for _ in 0..syncs {
                 let ticket = self.store.submit(next_batch(&self.store, batch))?;
                 while self.store.persisted() < ticket {
                     assert_eq!(self.tasks.writer.step()?, Step::Ran, "there is space");
@@ -197,9 +197,9 @@ impl Contestant for Stepped {
 
 /// The store as in production, with one caller that waits for each batch.
 impl Contestant for Threads {
-    fn round(&mut self, batch: usize, times: usize) -> Result<Duration> {
+    fn round(&mut self, batch: usize, syncs: usize) -> Result<Duration> {
         timed(|| {
-            for _ in 0..times {
+            for _ in 0..syncs {
                 let batch = next_batch(self.store(), batch);
                 self.wait(self.append(batch)?)?;
             }

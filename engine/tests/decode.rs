@@ -97,30 +97,29 @@ fn open_and_read(disk: &Memory) {
     }
 }
 
+/// Inspects the directory, and opens it. Neither may allocate much more than the files' size.
 #[track_caller]
 fn check(disk: &Memory) {
-    let contents = disk.contents();
-    let input: usize = contents.values().map(Vec::len).sum();
-    let allocated = largest(|| inspect(disk));
-    assert!(
-        allocated <= 2 * input + BUFFER_BYTES,
-        "looking at {input} bytes took {allocated}"
-    );
-    let allocated = largest(|| open_and_read(disk));
-    assert!(
-        allocated <= 2 * input + BUFFER_BYTES,
-        "opening {input} bytes took {allocated}"
-    );
+    let limit = allocation_limit(disk);
+    let allocated = largest_allocation(|| inspect(disk));
+    assert!(allocated <= limit, "inspecting: {allocated} > {limit}");
+    let allocated = largest_allocation(|| open_and_read(disk));
+    assert!(allocated <= limit, "opening: {allocated} > {limit}");
+}
+
+fn allocation_limit(disk: &Memory) -> usize {
+    let input: usize = disk.contents().values().map(Vec::len).sum();
+    2 * input + BUFFER_BYTES
 }
 
 /// The largest single allocation within `work`, in bytes.
-fn largest(work: impl FnOnce()) -> usize {
+fn largest_allocation(work: impl FnOnce()) -> usize {
     heap_of(work).1.largest
 }
 
 #[test]
 fn allocations_are_counted() {
-    let bytes = largest(|| drop(std::hint::black_box(vec![1u8; 12_345])));
+    let bytes = largest_allocation(|| drop(std::hint::black_box(vec![1u8; 12_345])));
     assert_eq!(bytes, 12_345);
 }
 
@@ -139,7 +138,7 @@ enum Damage {
     Set(Vec<u8>),
     Cut,
     Append(Vec<u8>),
-    /// Moves what follows.
+    /// Inserts bytes, which shifts the rest of the file.
     Insert(Vec<u8>),
     /// Sets bytes of a field, and then the sector's checksum.
     Field(Vec<u8>),
@@ -184,7 +183,9 @@ fn apply(bytes: &mut Vec<u8>, at: prop::sample::Index, how: &Damage) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 600, failure_persistence: None, ..ProptestConfig::default()
+    })]
 
     #[test]
     fn single_decoders_take_any_bytes(
@@ -192,7 +193,7 @@ proptest! {
         available in any::<u64>(),
         nonce in any::<u64>(),
     ) {
-        let allocated = largest(|| {
+        let allocated = largest_allocation(|| {
             if let Parsed::Need(n) = parse_record(&bytes, available, nonce) {
                 assert!(n as u64 <= available.max(40));
             }
@@ -202,7 +203,7 @@ proptest! {
             let _ = decode_membership(&bytes);
         });
         prop_assert!(allocated <= 2 * bytes.len() + 64, "{} of {}", allocated, bytes.len());
-        let allocated = largest(|| {
+        let allocated = largest_allocation(|| {
             let _ = SegmentHeader::decode(&as_header(bytes.clone(), b"AFTIMSEG"));
             let _ = Slot::decode(&as_header(bytes.clone(), b"AFTIM-HS"));
             let _ = CommitHint::decode(&as_header(bytes.clone(), b"AFTIM-CI"));
@@ -214,24 +215,24 @@ proptest! {
     }
 
     #[test]
-    fn a_directory_of_any_bytes_is_looked_at_and_opened(
+    fn a_directory_of_any_bytes_is_inspected_and_opened(
         slots in vec(any::<u8>(), 0..1100),
         header in vec(any::<u8>(), 12..100),
         records in vec(any::<u8>(), 0..3000),
         snapshot in prop::option::of(vec(any::<u8>(), 12..2000)),
-        sealed in any::<bool>(),
+        has_valid_headers in any::<bool>(),
     ) {
         let disk = Memory::default();
         let mut hard_state = slots;
-        if sealed {
-            let fields = hard_state.split_off(hard_state.len().min(100));
+        if has_valid_headers {
+            let rest = hard_state.split_off(hard_state.len().min(100));
             hard_state = as_header(hard_state, b"AFTIM-HS").to_vec();
-            hard_state.extend(fields);
+            hard_state.extend(rest);
         }
         disk.put("/log/hardstate", hard_state);
         let mut segment = as_header(header, b"AFTIMSEG").to_vec();
         segment.extend(records);
-        if sealed {
+        if has_valid_headers {
             // Use the hard state's log ID, and the base and generation of the file name below.
             let id: [u8; 8] = disk.contents()["/log/hardstate"][16..24].try_into().expect("8");
             segment[16..24].copy_from_slice(&id);
@@ -250,7 +251,7 @@ proptest! {
     }
 
     #[test]
-    fn a_spoilt_directory_is_looked_at_and_opened(
+    fn a_damaged_directory_is_inspected_and_opened(
         damages in vec(
             (any::<prop::sample::Index>(), any::<prop::sample::Index>(), damage()), 1..4),
     ) {
@@ -270,7 +271,7 @@ proptest! {
 /// A valid header says that a gigabyte follows. A reader must compare that with the file's length
 /// before it allocates.
 #[test]
-fn a_length_is_not_believed_before_the_files_own() {
+fn a_record_length_is_checked_against_the_file_length() {
     let disk = sample();
     let contents = disk.contents();
     let (name, bytes) = contents
@@ -288,7 +289,7 @@ fn a_length_is_not_believed_before_the_files_own() {
     bytes.resize(20_000, 0);
     disk.put(name, bytes);
     let store = open(&disk).expect("it is in a sealed segment");
-    let allocated = largest(|| assert!(store.entries(Index(1), 1).is_err()));
+    let allocated = largest_allocation(|| assert!(store.entries(Index(1), 1).is_err()));
     assert!(allocated <= BUFFER_BYTES, "{allocated}");
     drop(store);
     check(&disk);
@@ -296,7 +297,7 @@ fn a_length_is_not_believed_before_the_files_own() {
 
 /// A forged length after the log's last record, where recovery searches for more records.
 #[test]
-fn a_length_behind_the_end_is_not_believed() {
+fn a_forged_length_after_the_last_record_is_not_allocated() {
     let disk = sample();
     drop(open(&disk).expect("as it was written"));
     let contents = disk.contents();
@@ -311,14 +312,14 @@ fn a_length_behind_the_end_is_not_believed() {
     record.copy_from_slice(&first);
     forge_length(record, 1 << 30, nonce);
     disk.put(name, bytes);
-    let input: usize = disk.contents().values().map(Vec::len).sum();
-    let allocated = largest(|| drop(open(&disk)));
-    assert!(allocated <= 2 * input + BUFFER_BYTES, "{allocated}");
+    let limit = allocation_limit(&disk);
+    let allocated = largest_allocation(|| drop(open(&disk)));
+    assert!(allocated <= limit, "{allocated}");
 }
 
 /// A snapshot's header claims a membership of 1 MiB, more than the file has.
 #[test]
-fn the_length_of_a_membership_is_not_believed() {
+fn a_forged_membership_length_is_not_allocated() {
     let disk = sample();
     let contents = disk.contents();
     let snapshot = contents.iter().find(|(name, _)| name.ends_with("snapshot"));
@@ -341,7 +342,7 @@ fn forge_length(header: &mut [u8], len: u32, nonce: u64) {
 }
 
 #[test]
-fn the_sample_is_whole() {
+fn the_sample_is_undamaged() {
     let disk = sample();
     let fs: Arc<dyn Fs> = Arc::new(disk.clone());
     let inspector = Inspector::open(fs, Path::new(DIR)).expect("a log directory");
@@ -358,7 +359,7 @@ fn the_sample_is_whole() {
 #[test]
 fn the_numbers_of_a_header_have_limits() {
     const MAX: u64 = u64::MAX >> 1;
-    let segment = |at: usize, number: u64| {
+    let segment_ok = |at: usize, number: u64| {
         let header = SegmentHeader {
             log_id: 1,
             base: Index(3),
@@ -373,30 +374,30 @@ fn the_numbers_of_a_header_have_limits() {
     };
     let (base, generation, end) = (24, 32, 64); // offsets in the header
     for (at, lowest) in [(base, 1), (generation, 1), (end, 0)] {
-        assert!(segment(at, lowest) && segment(at, MAX));
-        assert!(lowest == 0 || !segment(at, 0));
-        assert!(!segment(at, MAX + 1) && !segment(at, u64::MAX));
+        assert!(segment_ok(at, lowest) && segment_ok(at, MAX));
+        assert!(lowest == 0 || !segment_ok(at, 0));
+        assert!(!segment_ok(at, MAX + 1) && !segment_ok(at, u64::MAX));
     }
     // Offset 76 counts the records before the base that were not known durable. Only two exist.
-    let unproven = |count: u64| segment(76, count);
-    assert!(unproven(0) && unproven(2) && !unproven(3) && !unproven(u64::from(u32::MAX)));
-    let slot = |number: u64| {
-        let slot = as_header(vec![0; SECTOR], b"AFTIM-HS");
-        Slot::decode(&with_number(slot, 24, number))
-            .unwrap()
-            .is_some()
+    let unproven_ok = |count: u64| segment_ok(76, count);
+    assert!(
+        unproven_ok(0) && unproven_ok(2) && !unproven_ok(3) && !unproven_ok(u64::from(u32::MAX))
+    );
+    let slot_ok = |number: u64| {
+        let sector = with_number(as_header(Vec::new(), b"AFTIM-HS"), 24, number); // its sequence
+        Slot::decode(&sector).unwrap().is_some()
     };
-    assert!(slot(0) && slot(MAX) && !slot(MAX + 1) && !slot(u64::MAX));
-    let hint = |number: u64| {
+    assert!(slot_ok(0) && slot_ok(MAX) && !slot_ok(MAX + 1) && !slot_ok(u64::MAX));
+    let hint_ok = |number: u64| {
         let hint = CommitHint {
             log_id: 1,
             index: Index(0),
         };
-        let hint = with_number(hint.encode(), 24, number);
-        CommitHint::decode(&hint).unwrap().is_some()
+        let sector = with_number(hint.encode(), 24, number); // its index
+        CommitHint::decode(&sector).unwrap().is_some()
     };
-    assert!(hint(0) && hint(MAX) && !hint(MAX + 1) && !hint(u64::MAX));
-    let snapshot = |at: usize, number: u64| {
+    assert!(hint_ok(0) && hint_ok(MAX) && !hint_ok(MAX + 1) && !hint_ok(u64::MAX));
+    let snapshot_ok = |at: usize, number: u64| {
         let mut header = as_header(vec![0; SECTOR], b"AFTIMSNP");
         header[12] = 1; // the size of a chunk
         let header = with_number(header, at, number);
@@ -404,17 +405,17 @@ fn the_numbers_of_a_header_have_limits() {
     };
     let (last_index, min_generation) = (24, 40);
     for at in [last_index, min_generation] {
-        assert!(snapshot(at, 0) && snapshot(at, MAX));
-        assert!(!snapshot(at, MAX + 1) && !snapshot(at, u64::MAX));
+        assert!(snapshot_ok(at, 0) && snapshot_ok(at, MAX));
+        assert!(!snapshot_ok(at, MAX + 1) && !snapshot_ok(at, u64::MAX));
     }
-    let membership = |len: u32| {
+    let membership_ok = |len: u32| {
         let mut header = as_header(vec![0; SECTOR], b"AFTIMSNP");
         header[12] = 1;
         header[60..64].copy_from_slice(&len.to_le_bytes());
         seal(&mut header);
         SnapshotHeader::decode(&header).unwrap().is_some()
     };
-    assert!(membership(1 << 20) && !membership((1 << 20) + 1));
+    assert!(membership_ok(1 << 20) && !membership_ok((1 << 20) + 1));
 }
 
 fn with_number(mut sector: Sector, at: usize, number: u64) -> Sector {

@@ -72,7 +72,7 @@ fn open(dir: &Path) -> Result<(Store, afterimage_engine::store::Report), Error> 
     Store::open(host, dir, options).run()
 }
 
-fn of_version(version: u32) -> PathBuf {
+fn version_dir(version: u32) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/v{version}"))
 }
 
@@ -118,18 +118,18 @@ fn write(name: &str, dir: &Path) {
     let (store, _) = open(dir).unwrap();
     match name {
         "empty" => {}
-        "segments" => append(&store, 1, 30),
+        "segments" => append(&store, 1, 1..=30),
         "truncated" => {
-            append(&store, 1, 20);
-            replace(&store, 2, 12, 4);
-            replace(&store, 3, 6, 9);
+            append(&store, 1, 1..=20);
+            append(&store, 2, 12..=15);
+            append(&store, 3, 6..=14);
         }
         "snapshot-gap" => {
-            append(&store, 1, 12);
+            append(&store, 1, 1..=12);
             // Save a local snapshot, then install one from a leader, which discards the log.
             store.save(meta(8), vec![8; 700]);
             finish(&mut store.receive(meta(40), vec![40; 1300]));
-            replace(&store, 7, 41, 5);
+            append(&store, 7, 41..=45);
         }
         "hard-states" => {
             for (term, vote) in [(1, Some(3)), (2, None), (5, Some(u64::MAX))] {
@@ -138,29 +138,29 @@ fn write(name: &str, dir: &Path) {
                 store.write(HardState { term, vote });
             }
         }
-        "torn" => append(&store, 1, 9),
+        "torn" => append(&store, 1, 1..=9),
         "commit-hint" => {
-            append(&store, 1, 16);
+            append(&store, 1, 1..=16);
             store.write_hint(12);
-            append(&store, 17, 8);
+            append(&store, 1, 17..=24);
             // Too little progress for another hint.
             store.write_hint(20);
         }
         "trail" => {
-            append(&store, 1, 30);
+            append(&store, 1, 1..=30);
             store.save(meta(24), vec![24; 40]);
             store.clean();
             // The start of the log is purged, but the 8 trailing entries (17 to 24) stay.
             assert!((Index(2)..=Index(17)).contains(&store.first_index()));
         }
         "snapshot-chunks" => {
-            append(&store, 1, 3);
+            append(&store, 1, 1..=3);
             // No two chunks are alike, and the last one is not whole.
             let data = (0..5 * 512 + 100).map(|i| (i / 100) as u8);
             store.save(meta(3), data.collect());
         }
         "unsynced" | "unsynced-torn" => {
-            append(&store, 1, 5);
+            append(&store, 1, 1..=5);
             for index in 6..=30 {
                 store.write_unsynced(vec![entry(1, index)]);
             }
@@ -182,12 +182,9 @@ fn write(name: &str, dir: &Path) {
     fs::remove_file(dir.join("LOCK")).unwrap();
 }
 
-fn append(store: &Store, from: u64, count: u64) {
-    replace(store, 1, from, count);
-}
-
-fn replace(store: &Store, term: u64, from: u64, count: u64) {
-    for index in from..from + count {
+/// Writes entries one by one. They replace any that the log has from the first index on.
+fn append(store: &Store, term: u64, indexes: std::ops::RangeInclusive<u64>) {
+    for index in indexes {
         store.write(vec![entry(term, index)]);
     }
 }
@@ -220,7 +217,7 @@ fn directories_of_every_version_open_and_hold_what_they_did() {
     }
     let mut bytes = 0;
     for (version, name) in DIRECTORIES {
-        let golden = of_version(version);
+        let golden = version_dir(version);
         let expected = fs::read_to_string(golden.join(format!("{name}.txt"))).unwrap();
         let copy = copy(&golden.join(name));
         let verified = Inspector::open(Arc::new(OsReadOnly), copy.path())
@@ -228,28 +225,23 @@ fn directories_of_every_version_open_and_hold_what_they_did() {
             .unwrap();
         let torn = name.ends_with("torn");
         assert_eq!(verified.is_clean(), !torn, "v{version} {name}");
+        let expected_lines = stable_lines(&expected);
         for _ in 0..2 {
             let found = listing(copy.path());
-            // Ignore the lines that an open changes: it cuts a torn tail and syncs the rest.
-            let line = |line: &&str| !line.starts_with("proven") && !line.starts_with("torn");
-            let lines = |text: &str| {
-                text.lines()
-                    .filter(line)
-                    .map(str::to_owned)
-                    .collect::<Vec<_>>()
-            };
-            assert_eq!(lines(&found), lines(&expected), "v{version} {name}");
+            assert_eq!(stable_lines(&found), expected_lines, "v{version} {name}");
             assert!(torn || !found.contains("torn true"), "v{version} {name}");
         }
-        let files = fs::read_dir(golden.join(name)).unwrap();
-        bytes += files
-            .map(|f| f.unwrap().metadata().unwrap().len())
-            .sum::<u64>();
+        for file in files_in(&golden.join(name)) {
+            bytes += file.metadata().unwrap().len();
+        }
     }
-    assert!(
-        bytes < 100_000,
-        "{bytes}: they stay in the repository permanently"
-    );
+    assert!(bytes < 100_000, "too large for the repository: {bytes}");
+}
+
+/// A listing without the lines that an open changes: it cuts a torn tail and syncs the rest.
+fn stable_lines(listing: &str) -> Vec<&str> {
+    let is_stable = |line: &&str| !line.starts_with("proven") && !line.starts_with("torn");
+    listing.lines().filter(is_stable).collect()
 }
 
 #[test]
@@ -257,59 +249,56 @@ fn this_version_still_writes_what_its_directories_hold() {
     for (version, name) in DIRECTORIES {
         let dir = tempfile::tempdir().unwrap();
         write(name, dir.path());
-        let expected = of_version(version).join(format!("{name}.txt"));
-        let expected = fs::read_to_string(expected).unwrap();
+        let path = version_dir(version).join(format!("{name}.txt"));
+        let expected = with_snapshot_proven(&fs::read_to_string(path).unwrap());
         // The files are compared byte by byte, except for the hard state: in the older directories
         // a slot does not have the CRC of the other one.
-        let golden = of_version(version).join(name);
+        let golden = version_dir(version).join(name);
         let (mut found, mut pinned) = (files(dir.path()), files(&golden));
         assert_ne!(found.remove(HARD_STATE), None);
         assert_ne!(pinned.remove(HARD_STATE), None);
         assert_eq!(newest_version(&found), version, "{name}");
         assert_eq!(found, pinned, "{name}");
-        assert_eq!(
-            listing(dir.path()),
-            with_snapshot_proven(&expected),
-            "{name}"
-        );
+        assert_eq!(listing(dir.path()), expected, "{name}");
     }
 }
 
 /// Raises the `proven` line of a stored listing to the snapshot's last index. Older listings date
 /// from before an open counted the entries in a snapshot as proven durable.
-fn with_snapshot_proven(list: &str) -> String {
-    let number = |before: &str| -> Option<u64> {
-        let (_, rest) = list.split_once(before)?;
+fn with_snapshot_proven(listing: &str) -> String {
+    let number_after = |before: &str| -> Option<u64> {
+        let (_, rest) = listing.split_once(before)?;
         rest.split(|c: char| !c.is_ascii_digit())
             .next()?
             .parse()
             .ok()
     };
-    let proven = number("proven ").expect("each list says it");
-    let covered = number("SnapshotMeta { last_index: ").unwrap_or(0);
+    let proven = number_after("proven ").expect("each list says it");
+    let covered = number_after("SnapshotMeta { last_index: ").unwrap_or(0);
     let line = format!("proven {proven}\n");
-    list.replace(&line, &format!("proven {}\n", proven.max(covered)))
+    listing.replace(&line, &format!("proven {}\n", proven.max(covered)))
 }
 
 fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
-    let files = fs::read_dir(dir).unwrap().map(|file| file.unwrap());
-    let named = |file: fs::DirEntry| file.file_name().into_string().unwrap();
-    let files = files.map(|file| (fs::read(file.path()).unwrap(), named(file)));
-    let files = files.map(|(bytes, name)| (name, bytes));
-    // This file only holds back space for a full disk.
-    files.filter(|(name, _)| name != "reserve.tmp").collect()
+    let mut files = BTreeMap::new();
+    for path in files_in(dir) {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        files.insert(name.to_owned(), fs::read(&path).unwrap());
+    }
+    files.remove("reserve.tmp"); // It only holds back space for a full disk.
+    files
 }
 
 /// The highest format version in the headers of these files.
 fn newest_version(files: &BTreeMap<String, Vec<u8>>) -> u32 {
-    let named = files.values().filter_map(|bytes| bytes.get(8..12));
-    let versions = named.map(|bytes| u32::from_le_bytes(bytes.try_into().unwrap()));
+    let fields = files.values().filter_map(|bytes| bytes.get(8..12));
+    let versions = fields.map(|bytes| u32::from_le_bytes(bytes.try_into().unwrap()));
     versions.max().unwrap_or(1)
 }
 
 fn write_golden() {
     for (version, name) in DIRECTORIES {
-        let to = of_version(version);
+        let to = version_dir(version);
         let golden = to.join(name);
         if golden.exists() {
             continue;
@@ -334,8 +323,8 @@ fn raise_version(file: &Path, sector: usize) {
 
 #[test]
 fn a_newer_version_is_refused_by_name_and_left_alone() {
-    let gap = of_version(1).join("snapshot-gap");
-    let hinted = of_version(1).join("commit-hint");
+    let gap = version_dir(1).join("snapshot-gap");
+    let hinted = version_dir(1).join("commit-hint");
     let newest = segments(&gap).pop().unwrap();
     let newest = newest.file_name().unwrap().to_str().unwrap();
     for (golden, name, sector) in [
@@ -355,9 +344,9 @@ fn a_newer_version_is_refused_by_name_and_left_alone() {
                 if *path == file && *found == VERSION + 1 && *known == VERSION),
             "{refused:?}"
         );
-        let said = refused.to_string();
+        let message = refused.to_string();
         for part in [name, &format!("version {}", VERSION + 1), "newer build"] {
-            assert!(said.contains(part), "{said}");
+            assert!(message.contains(part), "{message}");
         }
         assert_eq!(fs::read(&file).unwrap(), before);
         // The inspector reports the version too, and proposes no repair.

@@ -5,11 +5,11 @@ use std::path::Path;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::store::{Options, SnapshotSource, Store};
 use afterimage_testing::{
-    CountingAllocator, MORE_PIECES, StoreExt, batch, finish, heap_of, meta, open_on,
+    CountingAllocator, LAST_PIECE, MORE_PIECES, StoreExt, batch, finish, heap_of, meta, open_on,
 };
 
 /// The size of the snapshot's data in bytes. Deliberately not a multiple of the file's chunk size.
-const STATE: usize = (256 << 20) + 12_345;
+const STATE_BYTES: usize = (256 << 20) + 12_345;
 /// The bytes that a leader sends in one message. Deliberately not a divisor of the chunk size.
 const PIECE: usize = 100_000;
 /// The heap that an operation may use in addition to one chunk, in bytes.
@@ -25,7 +25,7 @@ struct Generated {
 impl SnapshotSource for Generated {
     fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
         let from = out.len();
-        let n = max.min(STATE - self.offset);
+        let n = max.min(STATE_BYTES - self.offset);
         // The data is a sequence of distinct 8-byte numbers, so that all chunks differ.
         let already_read = self.offset % 8;
         for number in self.offset / 8..(self.offset + n).div_ceil(8) {
@@ -36,7 +36,7 @@ impl SnapshotSource for Generated {
         out.truncate(from + n);
         self.crc.update(&out[from..]);
         self.offset += n;
-        self.offset < STATE
+        self.offset < STATE_BYTES
     }
 }
 
@@ -68,7 +68,7 @@ fn read(store: &Store, mut visit: impl FnMut(u64, Vec<u8>)) -> u32 {
         at += piece.len() as u64;
         visit(from, piece);
     }
-    assert_eq!(at, STATE as u64);
+    assert_eq!(at, STATE_BYTES as u64);
     crc.finalize()
 }
 
@@ -83,8 +83,7 @@ fn send(from: &Store, to: &Store) {
             }
         }
     });
-    let done = true;
-    assert!(install.push(install.wanted(), Vec::new(), done));
+    assert!(install.push(install.wanted(), Vec::new(), LAST_PIECE));
     finish(&mut install);
     assert!(install.outcome().unwrap().taken);
 }

@@ -24,7 +24,7 @@ fn open(meter: &Arc<Meter>, fs: impl Fs + 'static, dir: &Path) -> Store {
 }
 
 #[test]
-fn a_meter_counts_what_the_disk_took() {
+fn a_meter_counts_syncs_bytes_and_events() {
     let dir = tempfile::tempdir().unwrap();
     let meter = Arc::new(Meter::default());
     let threads = Threads::start(open(&meter, OsFs, dir.path())).unwrap();
@@ -97,14 +97,14 @@ fn a_meter_counts_a_failed_sync() {
 /// `Event::Appended` carries a checksum of each entry. That takes time to compute, so the event is
 /// built only if the environment has an observer.
 #[test]
-fn entries_are_named_only_for_those_who_listen() {
+fn appends_are_reported_only_if_there_is_an_observer() {
     assert!(!SystemEnv::unobserved().unwrap().wants_entries());
     assert!(SystemEnv::new(|_| {}).unwrap().wants_entries());
-    let named = Switch::default();
-    for listens in [false, true] {
+    let saw_append = Switch::default();
+    for has_observer in [false, true] {
         let dir = tempfile::tempdir().unwrap();
-        let seen = named.clone();
-        let env = if listens {
+        let seen = saw_append.clone();
+        let env = if has_observer {
             SystemEnv::new(move |event| {
                 if let Event::Appended { .. } = event {
                     seen.set(true);
@@ -115,12 +115,12 @@ fn entries_are_named_only_for_those_who_listen() {
         };
         let (fs, env) = (Arc::new(OsFs), Arc::new(env.unwrap()));
         let host = Arc::new(Meter::default()).host(Host { fs, env });
-        assert_eq!(host.env.wants_entries(), listens);
+        assert_eq!(host.env.wants_entries(), has_observer);
         let (store, _) = Store::open(host, dir.path(), Options::default())
             .run()
             .unwrap();
         store.submit(batch(1, 1000)).unwrap();
-        assert_eq!(named.is_on(), listens);
+        assert_eq!(saw_append.is_on(), has_observer);
     }
 }
 

@@ -139,7 +139,7 @@ fn a_roll_costs_two_syncs_and_nothing_in_the_old_segment() {
 /// Each append is one write. A roll also creates a file, whose header is durable before it has its
 /// name. The sync at the end covers each segment and the names.
 #[test]
-fn appends_without_a_sync_leave_all_of_it_to_one() {
+fn unsynced_appends_defer_their_syncs_to_the_next_synced_batch() {
     let rig = Rig::new();
     rig.prepare();
     rig.append(1, 2);
@@ -165,7 +165,7 @@ fn appends_without_a_sync_leave_all_of_it_to_one() {
 
 /// A write-through makes only its own bytes durable, not the unsynced ones before them.
 #[test]
-fn nothing_is_written_through_behind_what_is_unsynced() {
+fn an_append_after_unsynced_ones_is_not_written_through() {
     let rig = Rig::with_segments(SEGMENT_BYTES, WRITE_THROUGH);
     rig.prepare();
     rig.append(1, 1);

@@ -33,8 +33,8 @@ fn entry(index: u64) -> Entry {
 
 fn append(store: &Store, indexes: std::ops::RangeInclusive<u64>) {
     let indexes: Vec<u64> = indexes.collect();
-    for some in indexes.chunks(17) {
-        store.write(some.iter().map(|&index| entry(index)).collect::<Vec<_>>());
+    for batch in indexes.chunks(17) {
+        store.write(batch.iter().map(|&index| entry(index)).collect::<Vec<_>>());
     }
 }
 
@@ -130,7 +130,7 @@ fn a_bad_record_is_named_by_the_reads_that_reach_it() {
     file.write_all_at(&flipped, at as u64 + 5).unwrap();
     let record_header_bytes = 40;
     let offset = at as u64 - record_header_bytes;
-    let is_named = |result: Result<(), Error>| match result {
+    let names_bad_record = |result: Result<(), Error>| match result {
         Err(Error::Corrupt {
             path: named,
             offset: found,
@@ -139,17 +139,17 @@ fn a_bad_record_is_named_by_the_reads_that_reach_it() {
         _ => false,
     };
     // First with the store that wrote the records and knows their offsets, then after a reopen.
-    let mut known = Some(store);
+    let mut first_store = Some(store);
     for _ in 0..2 {
-        let store = known.take().unwrap_or_else(|| open(dir.path()));
-        assert!(is_named(store.entry(Index(bad)).map(|_| ())));
+        let store = first_store.take().unwrap_or_else(|| open(dir.path()));
+        assert!(names_bad_record(store.entry(Index(bad)).map(|_| ())));
         let mut reader = store.scan(Index(bad - 100));
         for index in bad - 100..bad {
             let read = reader.read_next().unwrap().unwrap();
             assert_eq!(read.index, Index(index));
         }
-        assert!(is_named(reader.read_next().map(|_| ())));
+        assert!(names_bad_record(reader.read_next().map(|_| ())));
         let mut reader = store.scan(Index(bad));
-        assert!(is_named(reader.read_next().map(|_| ())));
+        assert!(names_bad_record(reader.read_next().map(|_| ())));
     }
 }

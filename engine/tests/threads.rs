@@ -134,10 +134,10 @@ fn check_reopening(fs: impl Fs + 'static) {
 #[test]
 fn the_next_segment_is_prepared_as_soon_as_one_is_begun() {
     let dir = tempfile::tempdir().unwrap();
-    let (said, heard) = std::sync::mpsc::channel();
+    let (sender, receiver) = std::sync::mpsc::channel();
     let env = SystemEnv::new(move |event| {
         if matches!(event, Event::End(Phase::Prepare)) {
-            said.send(()).unwrap();
+            sender.send(()).unwrap();
         }
     });
     let host = Host {
@@ -146,16 +146,16 @@ fn the_next_segment_is_prepared_as_soon_as_one_is_begun() {
     };
     let (store, _) = Store::open(host, dir.path(), options()).run().unwrap();
     let threads = Threads::start(store).unwrap();
-    let prepared = |which: &str| {
-        let heard = heard.recv_timeout(Duration::from_mins(1));
-        assert!(heard.is_ok(), "{which} is not prepared");
+    let wait_for_prepared = |which: &str| {
+        let event = receiver.recv_timeout(Duration::from_mins(1));
+        assert!(event.is_ok(), "{which} is not prepared");
     };
-    prepared("the first");
+    wait_for_prepared("the first");
     for index in 1..=200 {
         let segments = threads.store().status().segments;
         threads.wait(threads.queue(batch(index)).unwrap()).unwrap();
         if threads.store().status().segments > segments {
-            prepared("the next");
+            wait_for_prepared("the next");
         }
     }
     assert!(threads.store().status().segments > 3);
@@ -195,7 +195,7 @@ fn a_waiting_caller_writes_the_queued_batches() {
 
 /// `queue` blocks while too much data is in flight, so a failure shows as a hang.
 #[test]
-fn a_full_queue_is_written_although_nobody_waits() {
+fn a_full_queue_is_written_without_a_waiting_caller() {
     let dir = tempfile::tempdir().unwrap();
     let threads = start(OsFs, dir.path());
     let data: Arc<[u8]> = vec![7; 8 << 20].into();
@@ -210,7 +210,7 @@ fn a_full_queue_is_written_although_nobody_waits() {
 }
 
 #[test]
-fn closing_waits_for_what_was_handed_over() {
+fn closing_waits_for_all_submitted_batches() {
     let dir = tempfile::tempdir().unwrap();
     let threads = start(OsFs, dir.path());
     for index in 1..=50 {

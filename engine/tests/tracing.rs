@@ -36,7 +36,7 @@ impl Visit for Line {
 }
 
 impl Notes {
-    fn say(&self, line: String) {
+    fn push(&self, line: String) {
         self.lines.lock().unwrap().push(line);
     }
 
@@ -53,7 +53,7 @@ impl Subscriber for Notes {
         let id = self.next.fetch_add(1, Ordering::Relaxed) + 1;
         let name = span.metadata().name();
         self.open.lock().unwrap().push((id, name));
-        self.say(format!("+{name}"));
+        self.push(format!("+{name}"));
         Id::from_u64(id)
     }
     fn record(&self, _: &Id, _: &Record<'_>) {}
@@ -61,7 +61,7 @@ impl Subscriber for Notes {
     fn event(&self, event: &tracing::Event<'_>) {
         let mut line = Line::default();
         event.record(&mut line);
-        self.say(format!("{} {}", event.metadata().level(), line.0));
+        self.push(format!("{} {}", event.metadata().level(), line.0));
     }
     fn enter(&self, _: &Id) {}
     fn exit(&self, _: &Id) {}
@@ -69,7 +69,7 @@ impl Subscriber for Notes {
         let mut open = self.open.lock().unwrap();
         if let Some(at) = open.iter().position(|(other, _)| *other == id.into_u64()) {
             let (_, name) = open.remove(at);
-            self.say(format!("-{name}"));
+            self.push(format!("-{name}"));
         }
         true
     }
@@ -92,12 +92,12 @@ fn append(store: &Store, writer: &mut Writer, index: u64) -> Result<(), Error> {
 }
 
 #[test]
-fn a_stores_life_is_told() {
+fn each_phase_of_a_store_is_traced() {
     let notes = Notes::default();
-    tracing::subscriber::with_default(notes.clone(), || life(&notes));
+    tracing::subscriber::with_default(notes.clone(), || check_notes(&notes));
 }
 
-fn life(notes: &Notes) {
+fn check_notes(notes: &Notes) {
     let dir = tempfile::tempdir().unwrap();
     let sync_fails = Switch::default();
     let (store, _) = open(&sync_fails, dir.path());

@@ -33,9 +33,8 @@ impl Memory {
 
     /// The bytes of each file, by its path.
     pub fn contents(&self) -> BTreeMap<String, Vec<u8>> {
-        let files = lock(&self.0);
-        let files = files.iter();
-        files
+        lock(&self.0)
+            .iter()
             .map(|(name, bytes)| (name.to_string_lossy().into_owned(), lock(bytes).clone()))
             .collect()
     }

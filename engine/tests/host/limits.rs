@@ -35,18 +35,18 @@ fn limit(resource: Resource, to: u64) {
 
 /// If `Threads::start` can't spawn its second thread, it must end the first and release the store.
 #[test]
-fn threads_of_which_the_system_gives_only_one_do_not_start() {
+fn a_start_that_can_spawn_only_one_thread_fails_cleanly() {
     const STACK: u64 = 1 << 30;
     if !is_child() {
         let stack = STACK.to_string();
-        let test = "limits::threads_of_which_the_system_gives_only_one_do_not_start";
+        let test = "limits::a_start_that_can_spawn_only_one_thread_fails_cleanly";
         assert!(in_child(test, &[("RUST_MIN_STACK", &stack)]).success());
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     let store = open(host(OsFs), dir.path());
-    let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
-    let pages: u64 = pages.split(' ').next().unwrap().parse().unwrap();
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
+    let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
     // Room for one stack, and for half of another.
     limit(Resource::As, 4096 * pages + STACK + STACK / 2);
     assert!(Threads::start(store).is_err());
@@ -130,5 +130,5 @@ fn a_segment_that_is_purged_while_it_is_read_stays_readable() {
         last += 1;
         assert_eq!(entry.index, Index(last));
     }
-    assert!(last >= 100, "it ended behind {last}"); // a segment holds about 100 entries
+    assert!(last >= 100, "it ended after {last}"); // a segment holds about 100 entries
 }

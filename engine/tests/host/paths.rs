@@ -76,13 +76,8 @@ fn a_process_that_starts_others_can_open_its_store_again() {
                 assert!(Command::new("true").status().unwrap().success());
             }
         });
-        for _ in 0..300 {
-            let opened = open_on(OsFs, dir.path(), Options::default());
-            if let Err(error) = opened {
-                is_over.store(true, Ordering::SeqCst);
-                panic!("{error}");
-            }
-        }
+        let error = (0..300).find_map(|_| open_on(OsFs, dir.path(), Options::default()).err());
         is_over.store(true, Ordering::SeqCst);
+        assert!(error.is_none(), "{error:?}");
     });
 }

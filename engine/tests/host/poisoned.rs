@@ -33,10 +33,7 @@ fn a_failed_snapshot_fails_the_close() {
         threads.queue(batch(2, 100)).unwrap();
     });
     let closed = threads.close().unwrap_err();
-    assert!(
-        closed.to_string().contains("injected"),
-        "the cause: {closed}"
-    );
+    assert!(closed.to_string().contains("injected"), "{closed}");
 }
 
 #[test]

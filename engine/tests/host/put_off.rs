@@ -20,7 +20,7 @@ use afterimage_testing::{
 use crate::{append, open, start};
 
 /// Appends must go on when the background thread's `op` fails once on a file named `name*`.
-fn check(op: Op, name: &'static str) {
+fn check_is_retried(op: Op, name: &'static str) {
     let dir = tempfile::tempdir().unwrap();
     let fails = Switch::default();
     let retried = Switch::default();
@@ -43,6 +43,7 @@ fn check(op: Op, name: &'static str) {
     let threads = start(meter.host(host(fs)), dir.path());
     append(&threads, 1..=20, 1000);
     fails.set(true);
+    // Give each background task work, until one of them meets the failure.
     let mut last = 20;
     while meter.stats(threads.store()).put_off == 0 {
         last += 1;
@@ -64,13 +65,13 @@ fn check(op: Op, name: &'static str) {
 }
 
 #[test]
-fn a_commit_hint_that_can_not_be_written_ends_nothing() {
-    check(Op::Write, "commit");
+fn a_commit_hint_that_can_not_be_written_is_retried() {
+    check_is_retried(Op::Write, "commit");
 }
 
 #[test]
-fn garbage_that_can_not_be_removed_ends_nothing() {
-    check(Op::Unlink, "log-");
+fn garbage_that_can_not_be_removed_is_retried() {
+    check_is_retried(Op::Unlink, "log-");
 }
 
 #[test]
@@ -94,22 +95,21 @@ fn a_purge_that_is_put_off_is_counted_when_it_succeeds() {
 }
 
 #[test]
-fn a_segment_that_can_not_be_prepared_ends_nothing() {
-    check(Op::Create, "segment-");
+fn a_segment_that_can_not_be_prepared_is_retried() {
+    check_is_retried(Op::Create, "segment-");
 }
 
 /// Running out of file descriptors only delays appends, because no written data is at risk.
 #[test]
-fn a_want_of_descriptors_makes_the_log_wait() {
+fn running_out_of_descriptors_only_delays_appends() {
     const EMFILE: i32 = 24;
     let dir = tempfile::tempdir().unwrap();
     let failures_left = Arc::new(AtomicU64::new(0));
     let fails = failures_left.clone();
     let fs = hooked(Arc::new(OsFs), move |call| {
-        let take = |n: u64| n.checked_sub(1);
-        let must_fail = call.op == Op::Create
-            && (fails.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take)).is_ok();
-        if must_fail {
+        let decrement = |n: u64| n.checked_sub(1);
+        let take_failure = || fails.fetch_update(Ordering::SeqCst, Ordering::SeqCst, decrement);
+        if call.op == Op::Create && take_failure().is_ok() {
             Err(io::Error::from_raw_os_error(EMFILE))
         } else {
             Ok(())
@@ -153,11 +153,7 @@ fn a_full_disk_is_not_written_to_in_vain() {
     // Of four attempts only the first may write. Retries must stop at the failed `Allocate`.
     let put_off = || meter.stats(threads.store()).put_off;
     wait_until("four attempts have failed", || put_off() >= 4);
-    assert_eq!(
-        written.load(Ordering::SeqCst),
-        1,
-        "space is asked for first"
-    );
+    assert_eq!(written.load(Ordering::SeqCst), 1, "a retry wrote zeros");
     threads.close().unwrap();
 }
 

@@ -25,7 +25,7 @@ pub fn open(dir: &Path) -> Result<(Store, Report)> {
 }
 
 /// The data of the snapshot that ends at `index`.
-pub fn state(index: u64) -> Vec<u8> {
+pub fn snapshot_data(index: u64) -> Vec<u8> {
     vec![index as u8; 9000 + (index % 5000) as usize]
 }
 
@@ -44,11 +44,11 @@ pub fn run(dir: &Path, seed: u64) {
     print_line(&format!("open {}", report.last_index));
     let threads = Arc::new(Threads::start(store).expect("threads"));
     // A second thread waits for each batch and prints its lines, so that several are in flight.
-    let (waiting, queue) = mpsc::sync_channel::<(u64, Vec<String>)>(16);
+    let (to_waiter, queue) = mpsc::sync_channel::<(u64, Vec<String>)>(16);
     let waiter = threads.clone();
-    let waits = std::thread::Builder::new().spawn(move || {
+    let waiter_thread = std::thread::Builder::new().spawn(move || {
         for (ticket, lines) in queue {
-            waiter.wait(ticket).expect("the disk is well");
+            waiter.wait(ticket).expect("no I/O error");
             for line in &lines {
                 print_line(line);
             }
@@ -59,42 +59,44 @@ pub fn run(dir: &Path, seed: u64) {
     // The lines for unsynced batches. They are printed after the next sync.
     let mut unsynced: Vec<String> = Vec::new();
     for step in 0.. {
-        let dice = draw((seed << 32) | step);
+        // Each choice of this step is derived from this one number.
+        let random = draw((seed << 32) | step);
         let snapshot = threads.store().snapshot().map_or(0, |s| s.last_index.0);
-        let from = next.saturating_sub((dice >> 40) % 5);
-        if dice.is_multiple_of(11) && from < next && from > snapshot + 1 {
+        let from = next.saturating_sub((random >> 40) % 5);
+        if random.is_multiple_of(11) && from < next && from > snapshot + 1 {
             // A new leader replaces the end of the log.
             term += 1;
             next = from;
             print_line(&format!("replace {next} {term}"));
         }
-        if dice.is_multiple_of(37) && next > snapshot + 60 {
+        if random.is_multiple_of(37) && next > snapshot + 60 {
             save(&threads, next - 40);
         }
-        let count = 1 + (dice >> 8) % 8;
-        let hard_state = vote(term, term % 3);
-        let hard_state = (threads.store().hard_state() != hard_state).then_some(hard_state);
+        let count = 1 + (random >> 8) % 8;
+        let voted = vote(term, term % 3);
+        let hard_state = (threads.store().hard_state() != voted).then_some(voted);
         let entries = (next..next + count).map(|i| entry(term, i)).collect();
-        let line = format!("ack {next} {term} {count}");
+        unsynced.push(format!("ack {next} {term} {count}"));
         next += count;
         // With an even seed only about one batch in 200 is synced, so whole segments stay unsynced.
-        if seed.is_multiple_of(2) && hard_state.is_none() && !(dice >> 48).is_multiple_of(200) {
-            threads.append_unsynced(entries).expect("the disk is well");
-            unsynced.push(line);
+        if seed.is_multiple_of(2) && hard_state.is_none() && !(random >> 48).is_multiple_of(200) {
+            threads.append_unsynced(entries).expect("no I/O error");
             continue;
         }
         let batch = Batch {
             hard_state,
             entries,
         };
-        let ticket = threads.append(batch).expect("the disk is well");
-        unsynced.push(line);
+        let ticket = threads.append(batch).expect("no I/O error");
         let lines = std::mem::take(&mut unsynced);
-        if waiting.send((ticket, lines)).is_err() {
+        if to_waiter.send((ticket, lines)).is_err() {
             break; // the other thread panicked
         }
     }
-    waits.expect("a thread").join().expect("the disk is well");
+    waiter_thread
+        .expect("a thread")
+        .join()
+        .expect("no I/O error");
 }
 
 fn save(threads: &Threads, upto: u64) {
@@ -107,8 +109,8 @@ fn save(threads: &Threads, upto: u64) {
         last_term: store.term(Index(upto)).expect("it is in the log"),
         membership: Membership::of([NodeId(0), NodeId(1), NodeId(2)]),
     };
-    let saved = threads.save_snapshot(meta, source(state(upto)));
-    if saved.expect("the disk is well") {
+    let saved = threads.save_snapshot(meta, source(snapshot_data(upto)));
+    if saved.expect("no I/O error") {
         print_line(&format!("snapshot {upto}"));
     }
 }

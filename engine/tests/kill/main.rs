@@ -14,25 +14,20 @@ mod disk;
 mod parent;
 
 use std::path::Path;
-use std::process::ExitCode;
 
 use afterimage_engine::{Entry, Index, Term};
 
 const NAME: &str = "what_was_acknowledged_survives_the_kill_of_its_process";
 const ROUNDS_DEFAULT: u64 = 20;
 
-fn main() -> ExitCode {
+fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args[..] {
-        ["child", dir, seed] => {
-            child::run(Path::new(dir), seed.parse().expect("a number"));
-            ExitCode::SUCCESS
-        }
+        ["child", dir, seed] => child::run(Path::new(dir), seed.parse().expect("a number")),
         ["rounds" | "shutdowns", n] => {
             let shuts_down = args[0] == "shutdowns";
             parent::run(n.parse().expect("a number of rounds"), shuts_down);
-            ExitCode::SUCCESS
         }
         _ => {
             // Called by `cargo test`, with libtest's arguments: options, and filters on the name.
@@ -43,7 +38,6 @@ fn main() -> ExitCode {
                 parent::run(ROUNDS_DEFAULT, shuts_down);
                 println!("test {NAME} ... ok");
             }
-            ExitCode::SUCCESS
         }
     }
 }

@@ -14,7 +14,7 @@ use afterimage_engine::store::Store;
 use afterimage_engine::{Error, Index};
 use afterimage_testing::StoreExt;
 
-use super::child::{open, state};
+use super::child::{open, snapshot_data};
 use super::disk::Disk;
 use super::{draw, entry};
 
@@ -33,33 +33,31 @@ struct Promises {
 
 impl Promises {
     /// Records one line of a child's output. Returns how many entries the line acknowledges.
-    fn take(&mut self, line: &str) -> u64 {
+    fn record(&mut self, line: &str) -> u64 {
         let words: Vec<&str> = line.split(' ').collect();
         let number = |at: usize| words[at].parse::<u64>().expect(line);
         match words[0] {
-            "open" => {
-                self.replaced.clear();
-                0
-            }
+            "open" => self.replaced.clear(),
             "replace" => {
                 self.entries.split_off(&number(1));
                 self.replaced.push((number(1), number(2)));
-                0
             }
-            "snapshot" => {
-                self.snapshot = self.snapshot.max(number(1));
-                0
-            }
+            "snapshot" => self.snapshot = self.snapshot.max(number(1)),
             "ack" => {
                 let (from, term, count) = (number(1), number(2), number(3));
-                let gone = |index| self.replaced.iter().any(|&(k, t)| k <= index && term < t);
-                let kept = (from..from + count).take_while(|&index| !gone(index));
+                let newer = self
+                    .replaced
+                    .iter()
+                    .filter(|&&(_, new_term)| new_term > term);
+                let replaced_from = newer.map(|&(first, _)| first).min().unwrap_or(u64::MAX);
+                let kept = from..replaced_from.min(from + count);
                 self.entries.extend(kept.map(|index| (index, term)));
                 self.term = self.term.max(term);
-                count
+                return count;
             }
-            _ => panic!("the child says {line:?}"),
+            _ => panic!("unexpected output: {line:?}"),
         }
+        0
     }
 }
 
@@ -124,13 +122,13 @@ fn run_child(dir: &Path, round: u64, disk: Option<&Disk>, promises: &mut Promise
         if killed && disk.is_some() && !whole.starts_with("replace") {
             continue;
         }
-        acknowledged += promises.take(whole);
+        acknowledged += promises.record(whole);
         bytes_read += n as u64;
     }
     let status = child.wait().expect("it was ours");
     assert!(killed, "round {round}: the child ended by itself: {status}");
     if let Some(disk) = disk {
-        disk.start_again();
+        disk.remount();
     }
     acknowledged
 }
@@ -140,11 +138,11 @@ fn check_is_locked(dir: &Path, pid: u32) {
     let holder = format!("process {pid}");
     match open(dir) {
         Err(Error::Locked { holder: found, .. }) => assert_eq!(found, holder),
-        other => panic!("opened, or not for the lock: {other:?}"),
+        other => panic!("expected `Locked`: {other:?}"),
     }
     match Inspector::open(Arc::new(OsReadOnly), dir) {
         Err(Error::Locked { holder: found, .. }) => assert_eq!(found, holder),
-        other => panic!("opened, or not for the lock: {other:?}"),
+        other => panic!("expected `Locked`: {other:?}"),
     }
 }
 
@@ -154,8 +152,8 @@ fn check_dir(dir: &Path, round: u64, promises: &Promises) {
         return;
     }
     let inspector = Inspector::open(Arc::new(OsReadOnly), dir)
-        .unwrap_or_else(|e| panic!("round {round}: the dead hold no lock: {e}"));
-    let verified = inspector.verify().expect("the disk is well");
+        .unwrap_or_else(|e| panic!("round {round}: can't inspect after the kill: {e}"));
+    let verified = inspector.verify().expect("no I/O error");
     let heals = verified.problems.iter().all(|p| p.effect == Effect::Heals);
     assert!(heals, "round {round}: {verified:#?}");
     drop(inspector);
@@ -169,7 +167,7 @@ fn check_dir(dir: &Path, round: u64, promises: &Promises) {
     assert!(report.hard_state.term.0 >= promises.term, "round {round}");
     check_log(&store, round, snapshot, promises);
     if let Some((_, data)) = store.read_snapshot().expect("every chunk is right") {
-        assert_eq!(data, state(snapshot));
+        assert_eq!(data, snapshot_data(snapshot));
     }
 }
 

@@ -65,6 +65,7 @@ impl Env for TestEnv {
     fn now_ms(&self) -> i64 {
         0
     }
+    /// splitmix64.
     fn random(&self) -> u64 {
         let z = self
             .random
@@ -224,13 +225,11 @@ impl Cluster {
         panic!("never: {what}");
     }
 
+    /// The leader with the highest term among the nodes that are not cut off.
     pub fn leader(&self) -> Option<NodeId> {
-        let reachable = self
-            .nodes
+        self.nodes
             .iter()
-            .filter(|(id, _)| !self.cut_off.contains(id));
-        let leaders = reachable.filter(|(_, node)| node.is_leader());
-        leaders
+            .filter(|(id, node)| node.is_leader() && !self.cut_off.contains(id))
             .max_by_key(|(_, node)| node.term())
             .map(|(&id, _)| id)
     }
@@ -245,20 +244,15 @@ impl Cluster {
         let leader = self.wait_for_leader();
         for _ in 0..100 {
             let answer = self.node(leader).change_membership(change).unwrap();
-            if let Ok((index, _)) = answer {
-                self.run_until("the change is committed", |cluster| {
-                    cluster.nodes[&leader].commit_index() >= index
-                });
-                return;
+            match answer {
+                Ok((index, _)) => {
+                    return self.run_until("the change is committed", |cluster| {
+                        cluster.nodes[&leader].commit_index() >= index
+                    });
+                }
+                Err(Refused::NotCaughtUp(_) | Refused::CommitUnknown) => self.round(),
+                Err(refused) => panic!("{refused:?}"),
             }
-            assert!(
-                matches!(
-                    answer,
-                    Err(Refused::NotCaughtUp(_) | Refused::CommitUnknown)
-                ),
-                "{answer:?}"
-            );
-            self.round();
         }
         panic!("never made: {change:?}");
     }
@@ -308,17 +302,15 @@ impl Cluster {
     }
 
     /// Runs until the state machine of every member has these commands.
-    pub fn check(&mut self, applied: &[u8]) {
+    pub fn run_until_applied(&mut self, applied: &[u8]) {
         self.run_until("all members agree", |cluster| {
-            let states = cluster.nodes.values();
-            states
-                .map(|node| &node.machine().applied[..])
-                .all(|state| state == applied)
+            let mut nodes = cluster.nodes.values();
+            nodes.all(|node| node.machine().applied == applied)
         });
     }
 
     /// How often the node has restored its state from a snapshot since it was opened.
-    pub fn restored(&self, id: NodeId) -> usize {
+    pub fn restore_count(&self, id: NodeId) -> usize {
         let events = self.envs[&id].events.lock().unwrap();
         let restored = |event: &&Event| matches!(event, Event::Restored { .. });
         events.iter().filter(restored).count()
@@ -326,7 +318,7 @@ impl Cluster {
 }
 
 /// The answer of a state machine that has applied these commands.
-pub fn state(applied: &[u8]) -> Vec<u8> {
+pub fn answer_after(applied: &[u8]) -> Vec<u8> {
     Chain {
         applied: applied.to_vec(),
     }

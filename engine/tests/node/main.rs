@@ -2,8 +2,7 @@
 //! power cuts are tested in the simulator.
 //!
 //! The state machine concatenates its commands, and is snapshotted every 50 entries.
-//! `command(client, sequence, body)` returns its answer; `state(bytes)` is the answer after those
-//! bytes, and `check(bytes)` runs until all nodes have applied exactly those.
+//! `command(client, sequence, body)` returns its answer.
 
 mod cluster;
 
@@ -11,35 +10,38 @@ use afterimage_engine::NodeId;
 use afterimage_engine::node::{Reply, RequestKind};
 use afterimage_engine::raft::{Change, LogView};
 
-use cluster::{Cluster, state};
+use cluster::{Cluster, answer_after};
 
 #[test]
 fn a_member_alone_serves() {
     let mut cluster = Cluster::new(1);
-    assert_eq!(cluster.command(1, 1, b"a"), state(b"a"));
-    assert_eq!(cluster.query(), state(b"a"));
+    assert_eq!(cluster.command(1, 1, b"a"), answer_after(b"a"));
+    assert_eq!(cluster.query(), answer_after(b"a"));
     cluster.restart_all();
-    assert_eq!(cluster.command(1, 2, b"b"), state(b"ab"));
+    assert_eq!(cluster.command(1, 2, b"b"), answer_after(b"ab"));
 }
 
 #[test]
 fn all_members_apply_the_same_commands() {
     let mut cluster = Cluster::new(3);
-    assert_eq!(cluster.query(), state(b""));
+    assert_eq!(cluster.query(), answer_after(b""));
     let mut applied = Vec::new();
     for n in 0..40 {
         applied.push(n);
-        assert_eq!(cluster.command(1, u64::from(n), &[n]), state(&applied));
-        assert_eq!(cluster.query(), state(&applied));
+        assert_eq!(
+            cluster.command(1, u64::from(n), &[n]),
+            answer_after(&applied)
+        );
+        assert_eq!(cluster.query(), answer_after(&applied));
     }
-    cluster.check(&applied);
+    cluster.run_until_applied(&applied);
 }
 
 #[test]
 fn a_follower_refuses_and_names_the_leader() {
     let mut cluster = Cluster::new(3);
     cluster.command(1, 1, b"a");
-    cluster.check(b"a");
+    cluster.run_until_applied(b"a");
     let leader = cluster.leader().unwrap();
     for follower in cluster.members.clone() {
         if follower == leader {
@@ -52,7 +54,7 @@ fn a_follower_refuses_and_names_the_leader() {
             assert_eq!(reply, Some(vec![Reply::NotLeader { leader }]));
         }
     }
-    cluster.check(b"a");
+    cluster.run_until_applied(b"a");
 }
 
 #[test]
@@ -63,7 +65,7 @@ fn a_retried_command_applies_once() {
     assert_eq!(cluster.command(1, 1, b"a"), first);
     cluster.restart_all();
     assert_eq!(cluster.command(1, 1, b"a"), first);
-    cluster.check(b"ab");
+    cluster.run_until_applied(b"ab");
 }
 
 #[test]
@@ -74,26 +76,26 @@ fn a_restart_brings_back_snapshot_and_log() {
     for &n in &applied[1..] {
         cluster.command(1, u64::from(n), &[n]);
     }
-    cluster.check(&applied);
+    cluster.run_until_applied(&applied);
     cluster.restart_all();
     for id in cluster.members.clone() {
-        assert_eq!(cluster.restored(id), 1, "{id} had a snapshot");
+        assert_eq!(cluster.restore_count(id), 1, "{id} had a snapshot");
     }
-    assert_eq!(cluster.query(), state(&applied));
+    assert_eq!(cluster.query(), answer_after(&applied));
     // A retry of a command that the snapshot covers: the answer comes from the restored session.
     assert_eq!(cluster.command(7, 1, &[0]), first);
-    cluster.check(&applied);
+    cluster.run_until_applied(&applied);
 }
 
 #[test]
 fn a_member_that_fell_behind_the_log_gets_the_snapshot() {
     let mut cluster = Cluster::new(3);
     cluster.command(1, 0, &[0]);
-    cluster.check(&[0]);
+    cluster.run_until_applied(&[0]);
     let leader = cluster.leader().unwrap();
     let members = cluster.members.clone();
-    let behind = members.into_iter().find(|&id| id != leader).unwrap();
-    cluster.cut_off.insert(behind);
+    let straggler = members.into_iter().find(|&id| id != leader).unwrap();
+    cluster.cut_off.insert(straggler);
     let mut applied = vec![0, 1];
     let first = cluster.command(7, 1, &[1]);
     for n in 2..=200 {
@@ -101,27 +103,27 @@ fn a_member_that_fell_behind_the_log_gets_the_snapshot() {
         cluster.command(1, u64::from(n), &[n]);
     }
     let leader = cluster.leader().unwrap();
-    let last = cluster.node(behind).store().last_index();
+    let last = cluster.node(straggler).store().last_index();
     assert!(cluster.node(leader).store().first_index() > last.next());
-    assert_eq!(cluster.restored(behind), 0);
+    assert_eq!(cluster.restore_count(straggler), 0);
     cluster.cut_off.clear();
-    cluster.check(&applied);
-    assert!(cluster.restored(behind) > 0);
+    cluster.run_until_applied(&applied);
+    assert!(cluster.restore_count(straggler) > 0);
     // The client sessions came with the snapshot: otherwise it would apply this retry again.
     assert_eq!(cluster.command(7, 1, &[1]), first);
     applied.push(201);
     cluster.command(2, 1, &[201]);
-    cluster.check(&applied);
+    cluster.run_until_applied(&applied);
     cluster.restart_all();
-    assert_eq!(cluster.query(), state(&applied));
-    cluster.check(&applied);
+    assert_eq!(cluster.query(), answer_after(&applied));
+    cluster.run_until_applied(&applied);
 }
 
 /// The old leader takes `lost` commands while it is cut off, and the new one commits `won`. After
 /// the partition, all lost ones get `Reply::Unknown`, even those past the new log's end. The first
 /// case catches up by entries, the second by a snapshot.
 #[test]
-fn a_deposed_leaders_clients_learn_that_it_does_not_know() {
+fn a_deposed_leader_replies_unknown_to_its_pending_commands() {
     for (lost, won) in [(8, 1), (300, 120)] {
         let mut cluster = Cluster::new(3);
         cluster.command(1, 1, b"a");
@@ -137,14 +139,14 @@ fn a_deposed_leaders_clients_learn_that_it_does_not_know() {
         assert!(!cluster.replies.contains_key(&(2, 1)), "no reply yet");
         cluster.cut_off.clear();
         let mut applied = [b"a".to_vec(), vec![b'b'; won as usize]].concat();
-        cluster.check(&applied);
-        assert_eq!(cluster.restored(deposed) > 0, won > 1);
+        cluster.run_until_applied(&applied);
+        assert_eq!(cluster.restore_count(deposed) > 0, won > 1);
         for client in clients {
             let replies = cluster.replies.get(&(client, 1));
             assert_eq!(replies, Some(&vec![Reply::Unknown]), "{client} of {lost}");
         }
         applied.extend(b"lost");
-        assert_eq!(cluster.command(2, 1, b"lost"), state(&applied));
+        assert_eq!(cluster.command(2, 1, b"lost"), answer_after(&applied));
     }
 }
 
@@ -161,15 +163,15 @@ fn a_cluster_moves_to_other_nodes_one_by_one() {
         cluster.change(Change::AddLearner(id));
         cluster.change(Change::Promote(id));
     }
-    cluster.check(&applied);
+    cluster.run_until_applied(&applied);
     for id in [2, 3].map(NodeId) {
-        assert!(cluster.restored(id) > 0, "{id} began with a snapshot");
+        assert!(cluster.restore_count(id) > 0, "{id} began with a snapshot");
     }
     // The changed membership must survive a restart.
     cluster.restart_all();
     applied.push(200);
     cluster.command(1, 200, &[200]);
-    cluster.check(&applied);
+    cluster.run_until_applied(&applied);
     for id in cluster.members.clone() {
         assert_eq!(cluster.node(id).membership().voters, [1, 2, 3].map(NodeId));
     }
@@ -185,7 +187,7 @@ fn a_cluster_moves_to_other_nodes_one_by_one() {
     assert!(!cluster.node(first).is_leader());
     cluster.cut_off.insert(first);
     applied.push(201);
-    assert_eq!(cluster.command(1, 201, &[201]), state(&applied));
+    assert_eq!(cluster.command(1, 201, &[201]), answer_after(&applied));
     assert_ne!(cluster.leader(), Some(first));
 }
 
@@ -193,10 +195,9 @@ fn a_cluster_moves_to_other_nodes_one_by_one() {
 fn a_command_during_a_handover_is_sent_to_the_target() {
     let mut cluster = Cluster::new(3);
     cluster.command(1, 1, b"a");
-    cluster.check(b"a");
+    cluster.run_until_applied(b"a");
     let leader = cluster.leader().unwrap();
-    let to = cluster.members.iter().copied().find(|&id| id != leader);
-    let to = to.unwrap();
+    let to = *cluster.members.iter().find(|&&id| id != leader).unwrap();
     cluster.cut_off.insert(to);
     let answer = cluster.node(leader).transfer_leadership(to).unwrap();
     assert_eq!(answer, Ok(()));
@@ -208,5 +209,5 @@ fn a_command_during_a_handover_is_sent_to_the_target() {
         cluster.round();
     }
     assert_eq!(cluster.leader(), Some(leader));
-    assert_eq!(cluster.command(1, 2, b"b"), state(b"ab"));
+    assert_eq!(cluster.command(1, 2, b"b"), answer_after(b"ab"));
 }

@@ -58,7 +58,7 @@ fn a_hard_state_write_that_stopped_anywhere_leaves_the_newest() {
 /// The newest slot is damaged after it was acknowledged, so its vote is lost. The store opens only
 /// with `accept_bad_slot`. Each open then reports the loss until a newer hard state is written.
 #[test]
-fn a_hard_state_that_went_bad_stays_in_doubt() {
+fn a_damaged_slot_is_reported_until_the_next_hard_state() {
     let rig = Rig::new();
     rig.store.write(vote(5, 5));
     rig.store.write(vote(6, 6));
@@ -81,14 +81,14 @@ fn a_hard_state_that_went_bad_stays_in_doubt() {
     };
     let store = open(Arc::new(OsFs), dir.path(), &seen, accepting).unwrap();
     let rig = Rig { store, seen, dir };
-    assert!(rig.has_seen(in_doubt));
+    assert!(rig.has_seen(reports_bad_slot));
     let rig = rig.reopened();
-    assert!(rig.has_seen(in_doubt));
+    assert!(rig.has_seen(reports_bad_slot));
     assert_eq!(rig.store.hard_state().term, Term(5));
     rig.store.write(vote(7, 7));
-    assert!(!rig.reopened().has_seen(in_doubt));
+    assert!(!rig.reopened().has_seen(reports_bad_slot));
 }
 
-fn in_doubt(event: &Event) -> bool {
+fn reports_bad_slot(event: &Event) -> bool {
     matches!(event, Event::Recovered(report) if report.bad_hard_state_slot)
 }

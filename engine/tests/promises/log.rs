@@ -5,7 +5,7 @@
 use super::*;
 
 #[test]
-fn a_batch_that_would_break_the_log_is_refused_and_the_next_best_is_taken() {
+fn invalid_batches_are_refused_and_the_store_stays_usable() {
     let rig = Rig::with_ten_entries();
     rig.store.save(meta(2, 4), vec![7; 10]);
     let before = rig.store.status();
@@ -60,7 +60,7 @@ fn a_truncation_below_an_installed_snapshot_is_refused() {
 
 /// Batches that wait for the writer form one group, and take effect in their order.
 #[test]
-fn what_waits_is_written_together() {
+fn queued_batches_are_written_together() {
     let rig = Rig::with_ten_entries();
     rig.seen.lock().unwrap().clear();
     let mut last = Ticket::default();

@@ -107,17 +107,14 @@ fn open(
 
 /// A batch of entries with 100 bytes each.
 fn entries(term: u64, indexes: std::ops::RangeInclusive<u64>) -> Batch {
-    Batch::from(
-        indexes
-            .map(|index| entry(term, index, 100))
-            .collect::<Vec<_>>(),
-    )
+    let entries: Vec<_> = indexes.map(|index| entry(term, index, 100)).collect();
+    Batch::from(entries)
 }
 
 #[track_caller]
 fn assert_misuse<T>(result: Result<T, Error>, why: &str) {
     match result {
-        Err(Error::Misuse(said)) => assert!(said.contains(why), "{said}"),
+        Err(Error::Misuse(message)) => assert!(message.contains(why), "{message}"),
         Err(other) => panic!("{other}"),
         Ok(_) => panic!("accepted: {why}"),
     }

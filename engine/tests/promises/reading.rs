@@ -43,7 +43,7 @@ fn a_reader_keeps_to_one_history() {
 /// cache, from one file, and from several.
 #[test]
 fn as_many_entries_are_read_as_fit() {
-    let many = || {
+    let sixty_entries = || {
         let rig = Rig::new();
         for index in 1..=60 {
             rig.store.write(entries(2, index..=index));
@@ -55,22 +55,23 @@ fn as_many_entries_are_read_as_fit() {
     for (rig, from) in [
         (Rig::with_ten_entries(), 1),
         (Rig::with_ten_entries().reopened(), 1),
-        (many(), 51),
-        (many(), 45),
-        (many().reopened(), 1),
-        (many().reopened(), 20),
+        (sixty_entries(), 51),
+        (sixty_entries(), 45),
+        (sixty_entries().reopened(), 1),
+        (sixty_entries().reopened(), 20),
     ] {
         for (limit, count) in limits_and_counts {
             let read = rig.store.entries(Index(from), limit).unwrap();
             assert_eq!(read.len(), count, "{limit} from {from}");
         }
     }
-    let all = many().reopened().store.entries(Index(1), 5999).unwrap();
+    let rig = sixty_entries().reopened();
+    let all = rig.store.entries(Index(1), 5999).unwrap();
     assert_eq!(all.len(), 59);
 }
 
 #[test]
-fn the_cache_answers_for_what_it_has_alone() {
+fn cached_entries_never_come_from_the_disk() {
     let rig = Rig::with_ten_entries();
     let indexes = |from, end, bytes| {
         let cached = rig.store.cached_entries(Index(from), Index(end), bytes)?;
@@ -83,7 +84,7 @@ fn the_cache_answers_for_what_it_has_alone() {
         assert_eq!(indexes(4, 11, bytes), Some((4..4 + count).collect()));
     }
     assert_eq!(indexes(4, 4, 10_000), Some(vec![]));
-    assert_eq!(indexes(11, 12, 10_000), Some(vec![]), "behind the end");
+    assert_eq!(indexes(11, 12, 10_000), Some(vec![]), "past the end");
     rig.store.write(entries(2, 11..=15));
     assert_eq!(rig.store.status().cached_bytes, CACHE_BYTES);
     assert_eq!(indexes(5, 16, 10_000), None, "on the disk");
@@ -107,7 +108,7 @@ fn there_is_nothing_to_read_beyond_the_ends() {
 
 /// The file is truncated to `left` bytes while the store is open. Each way to read reports it.
 #[test]
-fn a_segment_that_ends_too_early_is_named() {
+fn a_truncated_segment_is_reported_as_corrupt() {
     type Read = fn(&Store) -> Result<(), Error>;
     let ways: [Read; 3] = [
         |store| (1..=10).try_for_each(|n| store.entry(Index(n)).map(drop)),
@@ -150,7 +151,7 @@ fn the_readers_are_counted() {
 
 /// A snapshot install discards the log. The reader fails, although the new log has an entry 10 too.
 #[test]
-fn a_reader_does_not_go_on_in_the_log_behind_an_install() {
+fn a_reader_fails_after_an_install_discards_the_log() {
     let rig = Rig::with_ten_entries();
     let mut reader = rig.store.reader(Index(9)).unwrap();
     assert_eq!(reader.read(1000).unwrap().len(), 2);

@@ -101,11 +101,8 @@ fn a_membership_beyond_the_limit_is_refused() {
     let mut accepted = 0;
     for voters in most - 3..=most + 1 {
         let rig = Rig::with_ten_entries();
-        match rig
-            .store
-            .save_snapshot(members(voters), source(vec![8; 10]))
-            .run()
-        {
+        let data = source(vec![8; 10]);
+        match rig.store.save_snapshot(members(voters), data).run() {
             Ok(taken) => {
                 assert!(taken);
                 accepted = voters;
@@ -121,7 +118,7 @@ fn a_membership_beyond_the_limit_is_refused() {
 /// Between the rename and the sync of the directory it is unknown which snapshot a crash would
 /// leave.
 #[test]
-fn a_save_that_is_dropped_before_it_is_known_poisons() {
+fn a_save_dropped_after_its_rename_poisons_the_store() {
     let rig = Rig::with_ten_entries();
     let has_name = || OsFs.open(&rig.dir.path().join("snapshot")).is_ok();
     let mut save = rig.store.save_snapshot(meta(2, 9), source(vec![8; 10]));

@@ -72,7 +72,7 @@ fn the_cleaner_frees_what_left_the_cache() {
 /// Each open copies the log's tail to a new segment. The replaced segments must not pile up, even
 /// if the store is always closed before its cleaner runs.
 #[test]
-fn opens_that_never_come_to_clean_do_not_fill_the_disk() {
+fn repeated_opens_without_cleaning_do_not_fill_the_disk() {
     let mut rig = Rig::with_ten_entries();
     let mut most = 0;
     for _ in 0..30 {

@@ -29,6 +29,10 @@ impl Image {
         self.snapshot.as_ref().map(|(meta, _)| meta)
     }
 
+    pub fn snapshot_index(&self) -> Index {
+        self.meta().map_or(Index(0), |meta| meta.last_index)
+    }
+
     /// Appends `entries`, replacing any existing ones from the first one's index on.
     pub fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else {
@@ -57,7 +61,7 @@ impl Image {
     /// The membership in effect at `index`, with the index that set it: the latest change in the
     /// log after the snapshot, or else the snapshot's own.
     pub fn membership_at(&self, index: Index) -> Option<(Index, Membership)> {
-        let covered = self.meta().map_or(Index(0), |meta| meta.last_index);
+        let covered = self.snapshot_index();
         let mut entries = self.entries.iter().rev();
         let change = entries.find(|entry| {
             covered < entry.index && entry.index <= index && entry.kind == EntryKind::Membership

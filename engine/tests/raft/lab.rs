@@ -14,6 +14,7 @@ use crate::member::{Member, Out};
 use crate::oracle::Oracle;
 
 pub const ELECTION_TICKS: u32 = 10;
+const HEARTBEAT_TICKS: u32 = 2;
 /// Passed to Raft in place of a random number. It selects the longest election timeout, so that a
 /// member campaigns only when a test wants it.
 const MAX_JITTER: u64 = ELECTION_TICKS as u64 - 1;
@@ -23,7 +24,7 @@ pub struct Lab {
     /// Sent and not delivered, in order.
     pub wire: Vec<Message>,
     /// Members whose messages are lost, in both directions.
-    cut: BTreeSet<u64>,
+    isolated: BTreeSet<u64>,
     /// Members whose writes become durable only when the test calls `persist` or `persist_one`.
     slow: BTreeSet<u64>,
     /// Whether a fully received snapshot is installed only when the test calls `finish_install`.
@@ -49,7 +50,7 @@ impl Lab {
                     membership.clone()
                 },
                 election_ticks: ELECTION_TICKS,
-                heartbeat_ticks: 2,
+                heartbeat_ticks: HEARTBEAT_TICKS,
                 append_bytes_max: 10,
                 inflight_max: 4,
             });
@@ -59,7 +60,7 @@ impl Lab {
         Lab {
             members: (1..=voters + spares).map(start).collect(),
             wire: Vec::new(),
-            cut: BTreeSet::new(),
+            isolated: BTreeSet::new(),
             slow: BTreeSet::new(),
             holds_installs: false,
             oracle: Oracle::default(),
@@ -83,6 +84,12 @@ impl Lab {
         indexes
             .map(|index| view.entry(Index(index)).term.0)
             .collect()
+    }
+
+    /// The bodies of the undelivered messages from `id`.
+    pub fn sent_by(&self, id: u64) -> Vec<Body> {
+        let sent = self.wire.iter().filter(|message| message.from.0 == id);
+        sent.map(|message| message.body.clone()).collect()
     }
 
     /// Runs `call` on the member's Raft and its log, then handles the resulting output.
@@ -111,7 +118,7 @@ impl Lab {
         if let Some(piece) = out.piece {
             member.take_piece(&piece);
             if !piece.done {
-                let more = member.stored(&mut self.oracle, &piece);
+                let more = member.piece_stored(&mut self.oracle, &piece);
                 self.carry_out(id, more);
             } else if !self.holds_installs {
                 self.finish_install(id);
@@ -124,7 +131,7 @@ impl Lab {
 
     /// Makes all pending writes of the member durable.
     pub fn persist(&mut self, id: u64) {
-        while self.members[&id].has_unwritten() {
+        while self.members[&id].has_pending_batches() {
             self.persist_one(id);
         }
     }
@@ -161,7 +168,8 @@ impl Lab {
         self.wire = later;
         let count = now.len();
         for message in now {
-            let lost = self.cut.contains(&message.from.0) || self.cut.contains(&message.to.0);
+            let lost =
+                self.isolated.contains(&message.from.0) || self.isolated.contains(&message.to.0);
             if !lost && self.members[&message.to.0].raft.is_some() {
                 self.step(message);
             }
@@ -169,40 +177,45 @@ impl Lab {
         count
     }
 
-    pub fn settle(&mut self) {
+    pub fn deliver_all(&mut self) {
         while self.deliver(|_| true) > 0 {}
     }
 
     /// Ticks `id` until it asks for pre-votes; delivers nothing. First ticks the other followers
     /// until their leases expire: they refuse votes soon after hearing from a leader.
     pub fn campaign(&mut self, id: u64) {
-        let leased = |member: &&Member| {
-            let core = member.raft.as_ref();
-            core.is_some_and(|core| core.leader().is_some() && !core.is_leader())
-        };
-        let others = self.members.values().filter(leased);
-        let others: Vec<u64> = others.map(|member| member.id.0).collect();
-        for other in others.into_iter().filter(|&other| other != id) {
-            self.tick(other, ELECTION_TICKS);
+        for other in 1..=self.members.len() as u64 {
+            let follows = |core: &Raft| core.leader().is_some() && !core.is_leader();
+            if other != id && self.members[&other].raft.as_ref().is_some_and(follows) {
+                self.tick(other, ELECTION_TICKS);
+            }
         }
-        let asks = |message: &Message| {
+        let is_pre_vote = |message: &Message| {
             message.from.0 == id && matches!(message.body, Body::PreVote { .. })
         };
-        while !self.wire.iter().any(asks) && !self.members[&id].is_leader() {
+        while !self.wire.iter().any(is_pre_vote) && !self.members[&id].is_leader() {
             self.tick(id, 1);
+        }
+    }
+
+    /// Stops as soon as `id` has won, so that its first appends are still undelivered.
+    pub fn campaign_until_leader(&mut self, id: u64) {
+        self.campaign(id);
+        while !self.members[&id].is_leader() {
+            self.deliver(|_| true);
         }
     }
 
     pub fn elect(&mut self, id: u64) {
         self.campaign(id);
-        self.settle();
+        self.deliver_all();
         assert!(self.members[&id].is_leader(), "{:?}", self.core(id));
     }
 
     /// Lets the leader `id` send heartbeats, and delivers all resulting messages.
-    pub fn beat(&mut self, id: u64) {
-        self.tick(id, 2);
-        self.settle();
+    pub fn heartbeat(&mut self, id: u64) {
+        self.tick(id, HEARTBEAT_TICKS);
+        self.deliver_all();
     }
 
     pub fn propose(&mut self, id: u64, bytes: usize) {
@@ -213,7 +226,7 @@ impl Lab {
     }
 
     /// Proposes an entry to `id`. Returns whether it was accepted.
-    pub fn proposes(&mut self, id: u64) -> bool {
+    pub fn try_propose(&mut self, id: u64) -> bool {
         let propose =
             |raft: &mut Raft, log: &Image| raft.propose(EntryKind::Command, [7].into(), 0, log);
         self.call(id, propose).is_ok()
@@ -229,8 +242,8 @@ impl Lab {
     pub fn change_and_settle(&mut self, id: u64, change: Change) {
         let answer = self.change(id, change);
         assert_eq!(answer, Ok(()), "{change:?}");
-        self.settle();
-        self.beat(id);
+        self.deliver_all();
+        self.heartbeat(id);
         assert!(!self.core(id).change_is_pending(), "{change:?}");
     }
 
@@ -245,12 +258,12 @@ impl Lab {
         asked.expect("it leads");
     }
 
-    pub fn cut(&mut self, ids: &[u64]) {
-        self.cut.extend(ids);
+    pub fn isolate(&mut self, ids: &[u64]) {
+        self.isolated.extend(ids);
     }
 
     pub fn heal(&mut self) {
-        self.cut.clear();
+        self.isolated.clear();
     }
 
     pub fn slow(&mut self, id: u64) {
@@ -296,19 +309,13 @@ pub fn entry(index: u64, term: u64) -> Entry {
     Entry::command(Index(index), Term(term), [index as u8])
 }
 
-pub fn append(prev: (u64, u64), commit: u64, entries: Vec<Entry>) -> Body {
+pub fn append((prev_index, prev_term): (u64, u64), commit: u64, entries: Vec<Entry>) -> Body {
     Body::Append {
-        prev_index: Index(prev.0),
-        prev_term: Term(prev.1),
+        prev_index: Index(prev_index),
+        prev_term: Term(prev_term),
         commit: Index(commit),
         entries,
     }
-}
-
-/// The bodies of the undelivered messages from `id`.
-pub fn bodies(lab: &Lab, id: u64) -> Vec<Body> {
-    let sent = lab.wire.iter().filter(|message| message.from == NodeId(id));
-    sent.map(|message| message.body.clone()).collect()
 }
 
 pub fn vote_request(last_index: u64, last_term: u64) -> Body {

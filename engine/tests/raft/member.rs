@@ -12,9 +12,8 @@ use afterimage_engine::{
     Entry, EntryKind, HardState, Index, Membership, NodeId, Result as EngineResult, SnapshotMeta,
 };
 
-use crate::oracle::{Oracle, apply};
-
 use crate::image::Image;
+use crate::oracle::{Oracle, apply};
 
 /// Bytes of a snapshot in one message.
 const PIECE_BYTES: usize = 16;
@@ -38,7 +37,9 @@ pub struct Member {
     /// The batches that are in `view` but not yet on `disk`, oldest first.
     queue: VecDeque<Batch>,
     pub applied: Index,
+    /// The state machine: a hash of the applied entries.
     state: u64,
+    /// The snapshot that is being received, with its data so far.
     install: Option<(SnapshotMeta, Vec<u8>)>,
 }
 
@@ -46,7 +47,7 @@ pub struct Member {
 #[derive(Default)]
 pub struct Out {
     pub messages: Vec<Message>,
-    /// A received piece of a snapshot. Pass it to `take_piece`. Then call `stored`, or
+    /// A received piece of a snapshot. Pass it to `take_piece`. Then call `piece_stored`, or
     /// `finish_install` if it is the last one.
     pub piece: Option<SnapshotPiece>,
     pub reads: Vec<ReadState>,
@@ -107,7 +108,7 @@ impl Member {
 
     fn write(&mut self, batch: &Batch, oracle: &mut Oracle) {
         if let Some(hard_state) = batch.hard_state {
-            oracle.hard_state(self.id, hard_state);
+            oracle.hard_state_written(self.id, hard_state);
             self.disk.hard_state = hard_state;
         }
         self.disk.append(&batch.entries);
@@ -130,7 +131,7 @@ impl Member {
             oracle.event(self.id, event, &self.view);
         }
         let out = self.handle(ready, old_commit, oracle);
-        oracle.leads(self.id, self.core());
+        oracle.check_steps_down(self.id, self.core());
         (answer, out)
     }
 
@@ -157,7 +158,7 @@ impl Member {
             }
         }
         for message in &out.messages {
-            oracle.sends(message, &self.disk);
+            oracle.check_message(message, &self.disk);
         }
         for read in ready.snapshot_reads {
             out.messages.push(self.read_snapshot(read));
@@ -172,7 +173,7 @@ impl Member {
 
     fn submit(&mut self, entries: &[Entry], hard_state: Option<HardState>, oracle: &mut Oracle) {
         if let Some(first) = entries.first() {
-            assert!(!self.is_finishing(), "entries during an install");
+            assert!(!self.has_whole_snapshot(), "entries during an install");
             let prev = self.view.term(first.index.prev()).unwrap();
             oracle.appended(self.id, prev, entries);
             if self.is_leader() {
@@ -195,13 +196,8 @@ impl Member {
     /// The core's membership must be the newest one in its log.
     fn check_membership(&self) {
         let (_, logged) = self.membership_at(self.view.last_index());
-        let counts = self.core().membership();
-        if *counts != logged {
-            panic!(
-                "membership-as-logged: {} counts by {counts:?}, logged is {logged:?}",
-                self.id
-            );
-        }
+        let in_use = self.core().membership();
+        assert_eq!(*in_use, logged, "membership-as-logged: {}", self.id);
     }
 
     /// Checks that a leader changes the membership only after the previous change, and an entry of
@@ -210,24 +206,18 @@ impl Member {
         if entry.kind != EntryKind::Membership {
             return;
         }
-        let (former, _) = self.membership_at(entry.index.prev());
+        let (id, index) = (self.id, entry.index);
+        let (previous, _) = self.membership_at(index.prev());
         let commit = self.core().commit_index();
-        if former > commit {
-            panic!(
-                "one-change-at-a-time: {}: {former}, then {}",
-                self.id, entry.index
-            );
-        }
-        let committed = self.view.term(commit).unwrap();
-        if committed != entry.term {
-            panic!(
-                "changes-after-own-commit: {} in {}, committed in {committed}",
-                self.id, entry.term
-            );
-        }
+        assert!(
+            previous <= commit,
+            "one-change-at-a-time: {id}: {previous}, then {index}"
+        );
+        let commit_term = self.view.term(commit).unwrap();
+        assert_eq!(commit_term, entry.term, "changes-after-own-commit: {id}");
     }
 
-    fn is_finishing(&self) -> bool {
+    fn has_whole_snapshot(&self) -> bool {
         matches!(&self.install, Some((_, data)) if snapshot_state(data).is_some())
     }
 
@@ -248,7 +238,7 @@ impl Member {
         while self.applied < upto {
             self.applied = self.applied.next();
             self.state = apply(self.state, self.view.entry(self.applied).id());
-            oracle.state(self.id, self.applied, self.state);
+            oracle.check_state(self.id, self.applied, self.state);
         }
     }
 
@@ -260,7 +250,7 @@ impl Member {
             let batch = self.queue.pop_front().unwrap();
             self.write(&batch, oracle);
             for message in &batch.after_persist {
-                oracle.sends(message, &self.disk);
+                oracle.check_message(message, &self.disk);
             }
             out.messages.extend(batch.after_persist);
             done = Some(batch.seq);
@@ -271,24 +261,19 @@ impl Member {
         out
     }
 
-    pub fn has_unwritten(&self) -> bool {
+    pub fn has_pending_batches(&self) -> bool {
         !self.queue.is_empty()
     }
 
     /// Saves a snapshot of what is applied, and purges the entries before its last one.
     pub fn save_snapshot(&mut self) {
         let last_index = self.applied;
-        if self.view.meta().map_or(Index(0), |meta| meta.last_index) >= last_index {
+        if self.view.snapshot_index() >= last_index {
             return;
         }
         let membership = self.core().membership_at(last_index).clone();
         let (_, logged) = self.membership_at(last_index);
-        if membership != logged {
-            panic!(
-                "snapshot-of-its-time: {} saves {membership:?}, logged is {logged:?}",
-                self.id
-            );
-        }
+        assert_eq!(membership, logged, "snapshot-of-its-time: {}", self.id);
         let meta = SnapshotMeta {
             last_index,
             last_term: self.view.term(last_index).unwrap(),
@@ -333,7 +318,7 @@ impl Member {
     }
 
     /// Tells the core that a piece, not the last one, is stored.
-    pub fn stored(&mut self, oracle: &mut Oracle, piece: &SnapshotPiece) -> Out {
+    pub fn piece_stored(&mut self, oracle: &mut Oracle, piece: &SnapshotPiece) -> Out {
         let offset = piece.offset + piece.data.len() as u64;
         let (from, last) = (piece.from, piece.meta.last_index);
         let call = |raft: &mut Raft, _: &Image| {
@@ -348,8 +333,7 @@ impl Member {
         // Like the real store, write the queued batches first.
         let mut out = self.persist(usize::MAX, oracle);
         let (meta, data) = self.install.take().expect("a piece came");
-        let newest = self.view.meta().map_or(Index(0), |meta| meta.last_index);
-        if newest >= meta.last_index {
+        if self.view.snapshot_index() >= meta.last_index {
             let call = |raft: &mut Raft, _: &Image| {
                 raft.snapshot_failed();
                 Ok(())
@@ -358,12 +342,12 @@ impl Member {
             return out;
         }
         let state = snapshot_state(&data).expect("the last piece came");
-        oracle.state(self.id, meta.last_index, state);
-        let kept = self.view.term(meta.last_index).ok() == Some(meta.last_term)
+        oracle.check_state(self.id, meta.last_index, state);
+        let keeps_log = self.view.term(meta.last_index).ok() == Some(meta.last_term)
             && Rule::InstallsKeepALongerLog.is_kept();
         for image in [&mut self.view, &mut self.disk] {
             image.snapshot = Some((meta.clone(), data.clone()));
-            if !kept {
+            if !keeps_log {
                 image.discard(meta.last_index);
             }
         }
@@ -371,7 +355,7 @@ impl Member {
             (self.applied, self.state) = (meta.last_index, state);
         }
         oracle.installs += 1;
-        let call = |raft: &mut Raft, log: &Image| raft.snapshot_installed(&meta, kept, log);
+        let call = |raft: &mut Raft, log: &Image| raft.snapshot_installed(&meta, keeps_log, log);
         out.add(self.call(oracle, call).1);
         self.check_membership();
         out

@@ -28,7 +28,7 @@ pub struct Oracle {
     handed_over: BTreeSet<Term>,
     /// Snapshots that were installed.
     pub installs: u64,
-    /// How many leaders were elected in such terms.
+    /// How many leaders were elected after a leadership transfer.
     pub handovers: u64,
 }
 
@@ -79,9 +79,9 @@ impl Oracle {
     }
 
     /// A leader whose removal is committed must have stepped down.
-    pub fn leads(&mut self, id: NodeId, core: &Raft) {
-        let takes_part = core.membership().voters.contains(&id);
-        if core.is_leader() && !takes_part && !core.change_is_pending() {
+    pub fn check_steps_down(&mut self, id: NodeId, core: &Raft) {
+        let is_voter = core.membership().voters.contains(&id);
+        if core.is_leader() && !is_voter && !core.change_is_pending() {
             panic!(
                 "removed-leader-steps-down: {id} leads {:?}",
                 core.membership()
@@ -92,13 +92,11 @@ impl Oracle {
     /// Member `id` appends `entries` after an entry of the term `prev`.
     pub fn appended(&mut self, id: NodeId, mut prev: Term, entries: &[Entry]) {
         for entry in entries {
-            let here = (entry.id(), prev);
+            let appended = (entry.id(), prev);
             // The same index and term imply, entry by entry, the same log before it.
-            let there = *self
-                .entries
-                .entry((entry.index, entry.term))
-                .or_insert(here);
-            assert_eq!(here, there, "log-matching: {id} and another");
+            let key = (entry.index, entry.term);
+            let first_seen = *self.entries.entry(key).or_insert(appended);
+            assert_eq!(appended, first_seen, "log-matching: {id} and another");
             prev = entry.term;
         }
     }
@@ -119,14 +117,14 @@ impl Oracle {
     }
 
     /// Checks the state machine of `id` after it has applied the entries up to `index`.
-    pub fn state(&self, id: NodeId, index: Index, state: u64) {
+    pub fn check_state(&self, id: NodeId, index: Index, state: u64) {
         if index > Index(0) && self.states.get(index.0 as usize - 1) != Some(&state) {
             panic!("state-machine-safety: {id} has another state after {index}");
         }
     }
 
     /// Checks that everything a message promises is durable on its sender's `disk`.
-    pub fn sends(&mut self, message: &Message, disk: &Image) {
+    pub fn check_message(&mut self, message: &Message, disk: &Image) {
         if let Body::Vote { handover: true, .. } = message.body {
             self.handed_over.insert(message.term);
         }
@@ -154,8 +152,8 @@ impl Oracle {
         }
     }
 
-    /// The disk of `id` took a hard state.
-    pub fn hard_state(&mut self, id: NodeId, new: HardState) {
+    /// Checks that the durable term of `id` never decreases, and that its vote in a term stays.
+    pub fn hard_state_written(&mut self, id: NodeId, new: HardState) {
         let old = self.hard_states.insert(id, new).unwrap_or_default();
         let same_vote = old.vote.is_none() || old.vote == new.vote;
         if new.term < old.term || (new.term == old.term && !same_vote) {

@@ -9,15 +9,15 @@ use super::*;
 fn a_log_that_ends_before_its_commit_hint_is_refused() {
     let dir = log();
     open(dir.path()).unwrap().0.write_hint(9);
-    let (_, report) = decides(dir.path(), "commit hint: 9");
+    let (_, report) = open_expecting(dir.path(), "commit hint: 9");
     assert_eq!(report.commit_hint, Index(9));
-    let last = lose_the_end(dir.path());
+    let last = remove_last_segment(dir.path());
     let file = dir.path().join("commit");
     let lost = Corruption::Committed {
         from: last.next(),
         to: Index(9),
     };
-    refuses(dir.path(), &file, 24, lost); // 24: the offset of the hint's index field
+    assert_refused(dir.path(), &file, 24, lost); // 24: the offset of the hint's index field
     // Without the hint, the loss can't be detected.
     fs::remove_file(file).unwrap();
     assert_eq!(open(dir.path()).unwrap().1.last_index, last);
@@ -25,7 +25,7 @@ fn a_log_that_ends_before_its_commit_hint_is_refused() {
 
 /// A hint file that belongs to another log, is zeroed, or is empty counts as no hint.
 #[test]
-fn a_commit_hint_that_is_none_is_written_over() {
+fn an_invalid_commit_hint_is_ignored_and_overwritten() {
     let dir = log();
     let file = dir.path().join("commit");
     let foreign = CommitHint {
@@ -34,7 +34,7 @@ fn a_commit_hint_that_is_none_is_written_over() {
     };
     for bytes in [foreign.encode().to_vec(), vec![0; SECTOR], Vec::new()] {
         fs::write(&file, bytes).unwrap();
-        let (store, report) = decides(dir.path(), "commit hint: torn, none");
+        let (store, report) = open_expecting(dir.path(), "commit hint: torn, none");
         assert_eq!(report.commit_hint, Index(0));
         // The next hint replaces the invalid one.
         store.write_hint(3);

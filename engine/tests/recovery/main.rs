@@ -52,15 +52,13 @@ fn log() -> tempfile::TempDir {
 /// Like `log`, with a snapshot up to entry `last`. No segment is purged.
 fn log_with_snapshot(last: u64) -> tempfile::TempDir {
     let dir = log();
-    open(dir.path())
-        .unwrap()
-        .0
-        .save(meta(1, last), vec![7; 1000]);
+    let (store, _) = open(dir.path()).unwrap();
+    store.save(meta(1, last), vec![7; 1000]);
     dir
 }
 
 /// Removes the last segment, and each copy that an open made of it. Returns the new last index.
-fn lose_the_end(dir: &Path) -> Index {
+fn remove_last_segment(dir: &Path) -> Index {
     let base = header(&segments(dir).pop().unwrap()).base;
     for segment in segments(dir) {
         if header(&segment).base == base {
@@ -98,7 +96,7 @@ fn assert_corrupt(error: Error, file: &Path, at: u64, because: Corruption) {
 
 /// Checks that an open refuses with this corruption at this offset, and changes nothing.
 #[track_caller]
-fn refuses(dir: &Path, file: &Path, at: u64, because: Corruption) {
+fn assert_refused(dir: &Path, file: &Path, at: u64, because: Corruption) {
     let before = contents(dir);
     assert_corrupt(open(dir).unwrap_err(), file, at, because);
     assert!(contents(dir) == before, "it changed something");
@@ -106,10 +104,14 @@ fn refuses(dir: &Path, file: &Path, at: u64, because: Corruption) {
 
 /// Opens the store, and checks that one of the reported decisions contains `what`.
 #[track_caller]
-fn decides(dir: &Path, what: &str) -> (Store, Report) {
+fn open_expecting(dir: &Path, what: &str) -> (Store, Report) {
     let (store, report) = open(dir).unwrap();
-    let said = |line: &String| line.contains(what);
-    assert!(report.decisions.iter().any(said), "{:?}", report.decisions);
+    let has_it = |line: &String| line.contains(what);
+    assert!(
+        report.decisions.iter().any(has_it),
+        "{:?}",
+        report.decisions
+    );
     (store, report)
 }
 
@@ -118,13 +120,13 @@ fn a_log_without_its_hard_state_is_refused() {
     let dir = log();
     let file = dir.path().join("hardstate");
     fs::remove_file(&file).unwrap();
-    refuses(dir.path(), &file, 0, Corruption::NoHardState);
+    assert_refused(dir.path(), &file, 0, Corruption::NoHardState);
     // A snapshot without a hard state is refused too.
     for segment in segments(dir.path()) {
         fs::remove_file(segment).unwrap();
     }
     fs::write(dir.path().join("snapshot"), b"").unwrap();
-    refuses(dir.path(), &file, 0, Corruption::NoHardState);
+    assert_refused(dir.path(), &file, 0, Corruption::NoHardState);
 }
 
 #[test]
@@ -133,7 +135,7 @@ fn two_bad_slots_are_refused() {
     let file = dir.path().join("hardstate");
     flip(&file, 40);
     flip(&file, SECTOR + 40);
-    refuses(dir.path(), &file, 0, Corruption::HardState);
+    assert_refused(dir.path(), &file, 0, Corruption::HardState);
 }
 
 #[test]
@@ -145,7 +147,7 @@ fn a_file_of_another_log_is_refused() {
         // Keep the foreign file's name, so that only the log ID is wrong.
         let foreign = dir.path().join(theirs.file_name().unwrap());
         fs::copy(&theirs, &foreign).unwrap();
-        refuses(dir.path(), &foreign, 16, Corruption::Foreign); // 16: the log ID field
+        assert_refused(dir.path(), &foreign, 16, Corruption::Foreign); // 16: the log ID field
         fs::remove_file(&foreign).unwrap();
         fs::write(ours, original).unwrap();
     }
@@ -157,7 +159,7 @@ fn a_segment_whose_header_is_bad_is_refused() {
     let dir = log();
     let file = &segments(dir.path())[1];
     flip(file, 30);
-    refuses(dir.path(), file, 0, Corruption::SegmentHeader);
+    assert_refused(dir.path(), file, 0, Corruption::SegmentHeader);
 }
 
 #[test]
@@ -170,7 +172,7 @@ fn a_segment_under_another_name_is_refused() {
     };
     let moved = dir.path().join(named.file_name());
     fs::rename(file, &moved).unwrap();
-    refuses(dir.path(), &moved, 0, Corruption::SegmentHeader);
+    assert_refused(dir.path(), &moved, 0, Corruption::SegmentHeader);
 }
 
 #[test]
@@ -183,7 +185,7 @@ fn two_segments_of_one_generation_are_refused() {
     };
     let path = dir.path().join(twin.file_name());
     fs::write(&path, twin.encode()).unwrap();
-    refuses(dir.path(), &path, 32, Corruption::SegmentHeader); // 32: the generation field
+    assert_refused(dir.path(), &path, 32, Corruption::SegmentHeader); // 32: the generation field
 }
 
 #[test]
@@ -193,7 +195,7 @@ fn a_log_that_begins_too_late_is_refused() {
     let to = header(&segments[1]).base.prev();
     fs::remove_file(&segments[0]).unwrap();
     let gap = Corruption::Gap { from: Index(1), to };
-    refuses(dir.path(), dir.path(), 0, gap);
+    assert_refused(dir.path(), dir.path(), 0, gap);
 }
 
 #[test]
@@ -202,17 +204,17 @@ fn a_missing_segment_in_the_middle_is_refused() {
     let segments = segments(dir.path());
     fs::remove_file(&segments[1]).unwrap();
     let end = header(&segments[2]).prev.end;
-    refuses(dir.path(), &segments[0], end, Corruption::BrokenChain);
+    assert_refused(dir.path(), &segments[0], end, Corruption::BrokenChain);
 }
 
 #[test]
-fn a_segment_that_is_not_the_one_continued_is_refused() {
+fn a_segment_that_does_not_match_its_successors_header_is_refused() {
     let dir = log();
     let segments = segments(dir.path());
     let end = header(&segments[1]).prev.end;
     // Damage the last record's CRC, which the next segment's header repeats.
     flip(&segments[0], end as usize - 1);
-    refuses(dir.path(), &segments[0], end, Corruption::BrokenChain);
+    assert_refused(dir.path(), &segments[0], end, Corruption::BrokenChain);
 }
 
 #[test]
@@ -221,20 +223,18 @@ fn a_missing_segment_below_the_snapshots_end_is_garbage() {
     let segments = segments(dir.path());
     fs::remove_file(&segments[1]).unwrap();
     let first = header(&segments[2]).base;
-    let (store, report) = decides(dir.path(), "below a gap that the snapshot covers");
+    let (store, report) = open_expecting(dir.path(), "below a gap that the snapshot covers");
     assert_eq!((report.first_index, report.last_index), (first, Index(9)));
     assert_eq!(store.entries(Index(9), 1000).unwrap().len(), 1);
 }
 
 #[test]
-fn a_log_that_ends_below_the_snapshot_begins_anew_behind_it() {
+fn a_log_that_ends_before_the_snapshot_restarts_after_it() {
     let dir = log_with_snapshot(9);
-    lose_the_end(dir.path());
-    let (store, report) = decides(dir.path(), "the log begins anew");
-    assert_eq!(
-        (report.first_index, report.last_index),
-        (Index(10), Index(9))
-    );
+    remove_last_segment(dir.path());
+    let (store, report) = open_expecting(dir.path(), "the log begins anew");
+    assert_eq!(report.first_index, Index(10));
+    assert_eq!(report.last_index, Index(9));
     append(&store, 10..=11);
     drop(store);
     assert_eq!(open(dir.path()).unwrap().1.last_index, Index(11));
@@ -252,14 +252,13 @@ fn a_log_that_ends_where_the_snapshot_does_is_kept() {
 /// A bad last record may be a torn write, or a durable record that rotted. Each open reports this
 /// as `ambiguous_tail`, until a new entry is appended.
 #[test]
-fn the_doubt_about_a_tail_ends_with_the_next_append() {
+fn an_ambiguous_tail_is_reported_until_the_next_append() {
     let dir = tempfile::tempdir().unwrap();
     append(&open(dir.path()).unwrap().0, 1..=2);
     let path = segments(dir.path()).pop().unwrap();
-    let mut bytes = fs::read(&path).unwrap();
+    let bytes = fs::read(&path).unwrap();
     let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-    bytes[last] ^= 1;
-    fs::write(&path, bytes).unwrap();
+    flip(&path, last);
     for _ in 0..2 {
         let (_, report) = open(dir.path()).unwrap();
         assert_eq!(report.last_index, Index(1));
@@ -279,12 +278,10 @@ fn a_discarded_segment_counts_for_nothing_even_if_its_header_is_bad() {
     drop(store);
     let left = segments(dir.path());
     flip(&left[0], 30);
-    let (store, report) = decides(dir.path(), "dead, its header is bad");
+    let (store, report) = open_expecting(dir.path(), "dead, its header is bad");
     assert!(report.decisions.iter().any(|line| line.ends_with(": dead")));
-    assert_eq!(
-        (report.first_index, report.last_index),
-        (Index(21), Index(20))
-    );
+    assert_eq!(report.first_index, Index(21));
+    assert_eq!(report.last_index, Index(20));
     // The cleaner deletes all dead segments, including the damaged one.
     store.clean();
     assert!(segments(dir.path()).is_empty(), "of {left:?}");
@@ -297,7 +294,7 @@ fn what_was_truncated_stays_hidden_though_its_file_is_there() {
     store.truncate_suffix(Index(2)).unwrap();
     store.write_submitted();
     drop(store);
-    let (_, report) = decides(dir.path(), ": hidden");
+    let (_, report) = open_expecting(dir.path(), ": hidden");
     assert_eq!(report.last_index, Index(1));
 }
 
@@ -307,13 +304,13 @@ fn a_bad_snapshot_is_refused_where_it_is_bad() {
     let file = dir.path().join("snapshot");
     let whole = fs::read(&file).unwrap();
     flip(&file, 100);
-    refuses(dir.path(), &file, 0, Corruption::SnapshotHeader);
+    assert_refused(dir.path(), &file, 0, Corruption::SnapshotHeader);
     fs::write(&file, &whole).unwrap();
     flip(&file, SECTOR);
-    refuses(dir.path(), &file, SECTOR as u64, Corruption::SnapshotHeader);
+    assert_refused(dir.path(), &file, SECTOR as u64, Corruption::SnapshotHeader);
     fs::write(&file, &whole[..whole.len() - 1]).unwrap();
     let len = whole.len() as u64 - 1;
-    refuses(dir.path(), &file, len, Corruption::SnapshotData);
+    assert_refused(dir.path(), &file, len, Corruption::SnapshotData);
     // A bad data chunk is found only when it is read. Each has 256 bytes and a 4-byte CRC.
     fs::write(&file, &whole).unwrap();
     let second_chunk = 2 * SECTOR + 256 + 4;
@@ -326,7 +323,7 @@ fn a_bad_snapshot_is_refused_where_it_is_bad() {
 }
 
 #[test]
-fn rot_in_a_closed_segment_is_named_by_whoever_reads_it() {
+fn rot_in_a_closed_segment_is_reported_by_each_read() {
     let dir = log();
     let file = &segments(dir.path())[0];
     flip(file, SECTOR + 100);
@@ -343,15 +340,12 @@ fn rot_in_a_closed_segment_is_named_by_whoever_reads_it() {
 #[test]
 fn unfinished_files_are_removed() {
     let dir = log();
-    let tmp = dir.path().join("segment-0123456789abcdef.tmp");
+    let name = "segment-0123456789abcdef.tmp";
+    let tmp = dir.path().join(name);
     fs::write(&tmp, b"anything").unwrap();
     let foreign = dir.path().join("README");
     fs::write(&foreign, b"not ours").unwrap();
     let (_, report) = open(dir.path()).unwrap();
-    assert!(
-        report
-            .garbage
-            .contains(&"segment-0123456789abcdef.tmp".to_owned())
-    );
+    assert!(report.garbage.contains(&name.to_owned()));
     assert!(!tmp.exists() && foreign.exists());
 }

@@ -60,10 +60,12 @@ fn sizes() -> impl Strategy<Value = Vec<Vec<usize>>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 80, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 80, failure_persistence: None, ..ProptestConfig::default()
+    })]
 
     #[test]
-    fn what_was_durable_is_refused_and_what_was_not_is_cut(
+    fn a_bad_record_is_cut_off_unless_it_is_proven_durable(
         batches in sizes(),
         // The bits to flip, as (record, byte, bit); then perhaps a place to truncate the file.
         bad in vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), 0..8u8), 1..3),
@@ -76,11 +78,11 @@ proptest! {
         }
         drop(store);
         let path = segment(dir.path());
-        let whole = fs::read(&path).unwrap();
-        let written = records(&whole);
+        let original = fs::read(&path).unwrap();
+        let written = records(&original);
         prop_assert_eq!(written.len(), batches.iter().flatten().count());
 
-        let mut bytes = whole.clone();
+        let mut bytes = original.clone();
         for (which, at, bit) in &bad {
             let (from, header) = which.get(&written);
             bytes[from + at.index(header.frame_len())] ^= 1 << bit;
@@ -93,32 +95,31 @@ proptest! {
 
         let is_good = |(from, header): &(usize, RecordHeader)| {
             let frame = *from..from + header.frame_len();
-            bytes.get(frame.clone()) == Some(&whole[frame])
+            bytes.get(frame.clone()) == Some(&original[frame])
         };
-        let last = written.iter().position(|record| !is_good(record));
-        let last = last.unwrap_or(written.len());
-        let later = written.iter().skip(last).filter(|record| is_good(record));
+        let good_prefix = written.iter().take_while(|record| is_good(record)).count();
+        let later = written.iter().skip(good_prefix).filter(|record| is_good(record));
         let floor = later.map(|(_, header)| header.sync_floor).max();
-        let index = Index(last as u64 + 1);
-        let was_durable = floor.is_some_and(|floor| floor >= index);
-        let end = written.get(last).map(|(from, _)| *from as u64);
+        let first_bad = Index(good_prefix as u64 + 1);
+        let was_durable = floor.is_some_and(|floor| floor >= first_bad);
+        let end = written.get(good_prefix).map(|(from, _)| *from as u64);
         match open(dir.path()) {
             Err(Error::Corrupt { path: named, offset, what: Corruption::DurableRecord }) => {
-                prop_assert!(was_durable, "{} was refused", index);
+                prop_assert!(was_durable, "{} was refused", first_bad);
                 prop_assert_eq!((named, Some(offset)), (path.clone(), end));
                 prop_assert_eq!(fs::read(&path).unwrap(), bytes, "it was touched");
             }
             Err(e) => prop_assert!(false, "{}", e),
             Ok((store, report)) => {
-                prop_assert!(!was_durable, "{} was cut", index);
-                prop_assert_eq!(store.last_index(), index.prev());
+                prop_assert!(!was_durable, "{} was cut", first_bad);
+                prop_assert_eq!(store.last_index(), first_bad.prev());
                 // Only non-zero bytes after the last good record count as a torn tail.
                 let rest = end.map_or(&[][..], |end| bytes.get(end as usize..).unwrap_or(&[]));
                 let is_torn = rest.iter().any(|byte| *byte != 0);
                 let torn = is_torn.then(|| (path.clone(), end.unwrap()));
                 prop_assert_eq!(report.torn_tail, torn);
                 prop_assert_eq!(report.ambiguous_tail, is_torn);
-                for (entry, size) in (1..index.0).zip(batches.iter().flatten()) {
+                for (entry, size) in (1..first_bad.0).zip(batches.iter().flatten()) {
                     let data = store.entry(Index(entry)).unwrap().data;
                     prop_assert_eq!(data.len(), *size);
                     prop_assert!(data.iter().all(|byte| *byte == entry as u8));

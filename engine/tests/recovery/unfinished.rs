@@ -70,7 +70,7 @@ fn a_large_unfinished_file_loses_its_name_at_once_and_its_space_by_the_cleaner()
 
 /// The cleaner frees it even if it has nothing else to do, because a writer may wait for the space.
 #[test]
-fn the_space_is_work_for_the_cleaner_by_itself() {
+fn an_otherwise_idle_cleaner_frees_the_space() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path(), OsFs));
     let zeros = vec![0; SEGMENT_BYTES as usize];

@@ -121,7 +121,7 @@ fn a_log_whose_durable_beginning_is_gone_is_refused() {
 /// A segment may hide the replaced entries of older ones. Once it is purged, only its successors
 /// hide them. So it is not purged until the names of its successors are durable.
 #[test]
-fn nothing_is_purged_in_front_of_what_is_not_durable() {
+fn a_segment_is_purged_only_when_its_successors_are_durable() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = open(dir.path()).unwrap();
     append(&store, 1..=2);

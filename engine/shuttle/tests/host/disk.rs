@@ -1,5 +1,5 @@
 //! The simulated disk for tests under `shuttle`, which explores thread interleavings. Each open of
-//! a file and each change of the disk first yields to other threads. One of them is made to fail.
+//! a file and each change of the disk first yields to other threads. One such operation fails.
 
 use std::io::ErrorKind;
 use std::sync::Arc;

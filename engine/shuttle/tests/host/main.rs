@@ -67,7 +67,7 @@ impl Workload {
     /// Appends the next entry and waits for it. `wakes`: whether submitting wakes the log's thread.
     fn append(&self, wakes: bool) {
         // Shuttle can't see a std mutex, so blocking on it would hang the test.
-        let handed_over = {
+        let submitted = {
             let Ok(mut last) = self.last.try_lock() else {
                 return thread::yield_now();
             };
@@ -82,7 +82,7 @@ impl Workload {
                 (ticket, *last)
             })
         };
-        if let Ok((ticket, index)) = handed_over
+        if let Ok((ticket, index)) = submitted
             && self.threads.wait(ticket).is_ok()
         {
             self.acked.fetch_max(index, Ordering::SeqCst);
@@ -91,12 +91,8 @@ impl Workload {
 
     fn save(&self) {
         let last = self.threads.store().durable_index().0;
-        if last > 0
-            && self
-                .threads
-                .save_snapshot(meta(last), Box::new(std::io::Cursor::new([1])))
-                .is_ok()
-        {
+        let data = Box::new(std::io::Cursor::new([1]));
+        if last > 0 && self.threads.save_snapshot(meta(last), data).is_ok() {
             self.acked.fetch_max(last, Ordering::SeqCst);
         }
     }
@@ -123,7 +119,7 @@ fn run_concurrently(work: &Arc<Workload>, tasks: &[fn(&Workload)]) {
 }
 
 #[test]
-fn nobody_waits_for_ever_and_nothing_acknowledged_is_lost() {
+fn no_thread_hangs_and_nothing_acknowledged_is_lost() {
     try_interleavings(500, || {
         let disk = SimFs::new(SEED);
         let ops_until_fault = Arc::new(AtomicU64::new(u64::MAX));

@@ -1,6 +1,5 @@
 //! Membership changes and leadership transfers (*handovers*), on a `Lab`: a cluster driven by hand.
-//! `cut` disconnects servers until `heal`. `settle` delivers all messages, and `beat(id)` has that
-//! leader send heartbeats first. `propose(id, 8)` proposes 8 bytes.
+//! `heartbeat(id)` also delivers all messages. `propose(id, 8)` proposes 8 bytes.
 
 use afterimage_engine::raft::{Body, Change, LogView, NotLeader, Refused};
 use afterimage_engine::{Index, NodeId, Role, Term};
@@ -16,7 +15,7 @@ fn voters(lab: &Lab, id: u64) -> Vec<u64> {
 fn led_by_1(voters: u64, spares: u64) -> Lab {
     let mut lab = Lab::new(voters, spares);
     lab.elect(1);
-    lab.beat(1);
+    lab.heartbeat(1);
     lab
 }
 
@@ -26,7 +25,7 @@ fn a_server_joins_as_a_learner_and_is_promoted() {
     for _ in 0..5 {
         lab.propose(1, 8);
     }
-    lab.settle();
+    lab.deliver_all();
     // The new server will have to catch up by installing this snapshot.
     lab.save_snapshot(1);
     let n4 = NodeId(4);
@@ -42,13 +41,13 @@ fn a_server_joins_as_a_learner_and_is_promoted() {
         assert_eq!(voters(&lab, id), [1, 2, 3, 4]);
     }
     // The quorum is now three of four, so 1 and 4 can't commit alone.
-    lab.cut(&[2, 3]);
+    lab.isolate(&[2, 3]);
     lab.propose(1, 8);
     let commit = lab.core(1).commit_index();
-    lab.beat(1);
+    lab.heartbeat(1);
     assert_eq!(lab.core(1).commit_index(), commit);
     lab.heal();
-    lab.beat(1);
+    lab.heartbeat(1);
     assert_eq!(lab.core(1).commit_index(), commit.next());
 }
 
@@ -57,20 +56,20 @@ fn a_learner_that_lags_is_not_promoted() {
     let mut lab = led_by_1(3, 1);
     let n4 = NodeId(4);
     lab.change_and_settle(1, Change::AddLearner(n4));
-    lab.cut(&[4]);
+    lab.isolate(&[4]);
     lab.propose(1, 8);
-    lab.beat(1);
+    lab.heartbeat(1);
     let promote = Change::Promote(n4);
     assert_eq!(lab.change(1, promote), Err(Refused::NotCaughtUp(n4)));
     lab.heal();
-    lab.beat(1);
+    lab.heartbeat(1);
     assert_eq!(lab.change(1, promote), Ok(()));
 }
 
 #[test]
 fn changes_come_one_at_a_time() {
     let mut lab = led_by_1(3, 2);
-    lab.cut(&[2, 3]);
+    lab.isolate(&[2, 3]);
     assert_eq!(lab.change(1, Change::AddLearner(NodeId(4))), Ok(()));
     let index = lab.member(1).view.last_index();
     for change in [Change::AddLearner(NodeId(5)), Change::Remove(NodeId(2))] {
@@ -78,12 +77,12 @@ fn changes_come_one_at_a_time() {
         assert_eq!(refused, Err(Refused::ChangePending { index }));
     }
     lab.heal();
-    lab.beat(1);
+    lab.heartbeat(1);
     assert_eq!(lab.change(1, Change::Remove(NodeId(2))), Ok(()));
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_by_name() {
+fn invalid_changes_are_refused_with_their_reason() {
     let mut lab = led_by_1(2, 1);
     let n = NodeId;
     let not_leader = Refused::NotLeader(NotLeader { leader: Some(n(1)) });
@@ -110,29 +109,26 @@ fn what_makes_no_sense_is_refused_by_name() {
 #[test]
 fn a_new_leader_changes_nothing_before_it_commits() {
     let mut lab = led_by_1(4, 1);
-    lab.cut(&[1, 5]);
+    lab.isolate(&[1, 5]);
     assert_eq!(lab.change(1, Change::AddLearner(NodeId(5))), Ok(()));
-    lab.campaign(2);
-    while !lab.member(2).is_leader() {
-        lab.deliver(|_| true);
-    }
+    lab.campaign_until_leader(2);
     let remove = Change::Remove(NodeId(4));
     assert_eq!(lab.change(2, remove), Err(Refused::CommitUnknown));
-    lab.settle();
+    lab.deliver_all();
     assert_eq!(lab.change(2, remove), Ok(()));
     // Leader 2 has committed in its own term, so 1 can't be elected with its uncommitted change.
-    lab.settle();
+    lab.deliver_all();
     assert_eq!(lab.core(2).membership().voters.len(), 3);
     lab.heal();
-    lab.beat(2);
+    lab.heartbeat(2);
     assert_eq!(voters(&lab, 1), [1, 2, 3]);
     assert_eq!(lab.core(1).membership().learners, []);
 }
 
 #[test]
-fn a_truncated_change_is_undone_and_a_restart_finds_what_counts() {
+fn a_truncated_change_is_undone_and_a_restart_restores_the_membership() {
     let mut lab = led_by_1(3, 0);
-    lab.cut(&[1]);
+    lab.isolate(&[1]);
     assert_eq!(lab.change(1, Change::Remove(NodeId(3))), Ok(()));
     assert_eq!(voters(&lab, 1), [1, 2]);
     lab.crash(1);
@@ -140,8 +136,8 @@ fn a_truncated_change_is_undone_and_a_restart_finds_what_counts() {
     assert_eq!(voters(&lab, 1), [1, 2], "it was durable");
     lab.elect(2);
     lab.heal();
-    lab.beat(2);
-    lab.beat(2);
+    lab.heartbeat(2);
+    lab.heartbeat(2);
     assert_eq!(voters(&lab, 1), [1, 2, 3]);
     lab.change_and_settle(2, Change::Remove(NodeId(3)));
     lab.save_snapshot(1);
@@ -153,17 +149,17 @@ fn a_truncated_change_is_undone_and_a_restart_finds_what_counts() {
 #[test]
 fn a_leader_that_removes_itself_leads_until_that_is_committed() {
     let mut lab = led_by_1(3, 0);
-    lab.cut(&[3]);
+    lab.isolate(&[3]);
     assert_eq!(lab.change(1, Change::Remove(NodeId(1))), Ok(()));
-    lab.beat(1);
+    lab.heartbeat(1);
     // The leader no longer counts itself, and 2 alone is not a majority of 2 and 3.
     assert!(lab.member(1).is_leader());
     assert!(lab.core(1).change_is_pending());
     lab.heal();
-    lab.beat(1);
+    lab.heartbeat(1);
     assert_eq!(lab.core(1).role(), Role::Follower);
     // It told the voter with the longest log to take over.
-    lab.settle();
+    lab.deliver_all();
     let leaders = [2, 3].map(|id| lab.member(id).is_leader());
     assert!(leaders.contains(&true), "{leaders:?}");
     assert_eq!(lab.core(2).term(), Term(2));
@@ -173,9 +169,9 @@ fn a_leader_that_removes_itself_leads_until_that_is_committed() {
 
 /// Figure 4.6 of the Raft thesis: the removal is uncommitted, and only the removed server can win.
 #[test]
-fn a_server_whose_removal_is_open_still_campaigns() {
+fn a_server_whose_removal_is_uncommitted_still_campaigns() {
     let mut lab = led_by_1(2, 0);
-    lab.cut(&[2]);
+    lab.isolate(&[2]);
     assert_eq!(lab.change(1, Change::Remove(NodeId(1))), Ok(()));
     lab.crash(1);
     lab.wire.clear();
@@ -183,7 +179,7 @@ fn a_server_whose_removal_is_open_still_campaigns() {
     assert_eq!(voters(&lab, 1), [2]);
     lab.heal();
     lab.campaign(1);
-    lab.settle();
+    lab.deliver_all();
     // 1 won, committed its removal, and handed over.
     assert_eq!(lab.core(1).commit_index(), Index(3));
     assert!(lab.member(2).is_leader() && !lab.member(1).is_leader());
@@ -192,10 +188,10 @@ fn a_server_whose_removal_is_open_still_campaigns() {
 
 /// etcd #8501: 2 must vote, although it has not yet received its own promotion.
 #[test]
-fn a_learner_votes_for_whoever_knows_that_it_was_promoted() {
+fn a_learner_votes_before_it_learns_of_its_promotion() {
     let mut lab = led_by_1(1, 1);
     lab.change_and_settle(1, Change::AddLearner(NodeId(2)));
-    lab.cut(&[2]);
+    lab.isolate(&[2]);
     assert_eq!(lab.change(1, Change::Promote(NodeId(2))), Ok(()));
     lab.crash(1);
     lab.wire.clear();
@@ -203,21 +199,21 @@ fn a_learner_votes_for_whoever_knows_that_it_was_promoted() {
     lab.heal();
     assert_eq!(voters(&lab, 2), [1]);
     lab.elect(1);
-    lab.beat(1);
+    lab.heartbeat(1);
     assert_eq!(voters(&lab, 2), [1, 2]);
     assert!(!lab.core(1).change_is_pending());
 }
 
 #[test]
-fn a_removed_server_disturbs_nobody() {
+fn a_removed_server_does_not_disrupt_the_cluster() {
     let mut lab = led_by_1(4, 0);
-    lab.cut(&[4]);
+    lab.isolate(&[4]);
     assert_eq!(lab.change(1, Change::Remove(NodeId(4))), Ok(()));
-    lab.beat(1);
+    lab.heartbeat(1);
     lab.heal();
     for _ in 0..20 {
         lab.tick(4, ELECTION_TICKS);
-        lab.beat(1);
+        lab.heartbeat(1);
     }
     assert_eq!(lab.core(4).role(), Role::PreCandidate);
     assert!(lab.member(1).is_leader());
@@ -230,26 +226,26 @@ fn a_removed_server_disturbs_nobody() {
 fn the_leadership_changes_hands_at_once() {
     let mut lab = led_by_1(3, 0);
     // The target lags, so it must catch up before `TimeoutNow` tells it to campaign.
-    lab.cut(&[2]);
+    lab.isolate(&[2]);
     lab.propose(1, 8);
-    lab.settle();
+    lab.deliver_all();
     lab.heal();
     assert_eq!(lab.hand_over(1, 2), Ok(()));
     assert!(!lab.wire.iter().any(|sent| sent.body == Body::TimeoutNow));
-    lab.beat(1);
-    lab.settle();
+    lab.heartbeat(1);
+    lab.deliver_all();
     assert!(lab.member(2).is_leader());
     assert_eq!(lab.core(2).term(), Term(2));
     assert_eq!(lab.oracle.handovers, 1);
     lab.propose(2, 8);
-    lab.settle();
+    lab.deliver_all();
     assert_eq!(lab.core(2).commit_index(), Index(4));
 }
 
 #[test]
 fn a_handover_refuses_proposals_and_gives_up() {
     let mut lab = led_by_1(3, 0);
-    lab.cut(&[2]);
+    lab.isolate(&[2]);
     lab.propose(1, 8);
     assert_eq!(lab.hand_over(1, 2), Ok(()));
     let to = NodeId(2);
@@ -258,12 +254,12 @@ fn a_handover_refuses_proposals_and_gives_up() {
         let change = lab.change(1, Change::Remove(to));
         assert_eq!(change, refused, "after {tick} ticks");
         assert_eq!(lab.hand_over(1, 3), refused);
-        assert!(!lab.proposes(1));
+        assert!(!lab.try_propose(1));
         lab.tick(1, 1);
-        lab.settle();
+        lab.deliver_all();
     }
     assert!(lab.member(1).is_leader());
-    assert!(lab.proposes(1));
+    assert!(lab.try_propose(1));
 }
 
 /// Shows that the test above can fail: with the rule broken on purpose, the proposal is accepted.
@@ -272,17 +268,17 @@ fn a_handover_refuses_proposals_and_gives_up() {
 fn a_proposal_in_a_handover_is_found() {
     let _broken = afterimage_engine::rule::Rule::NothingIsProposedInAHandover.broken();
     let mut lab = elected(3);
-    lab.beat(1);
-    lab.cut(&[2]);
+    lab.heartbeat(1);
+    lab.isolate(&[2]);
     lab.propose(1, 8);
     assert_eq!(lab.hand_over(1, 2), Ok(()));
-    assert!(lab.proposes(1), "the scenario above would not see it");
+    assert!(lab.try_propose(1), "the scenario above would not see it");
 }
 
 #[test]
-fn a_late_timeout_now_is_nobodys_order() {
+fn a_stale_timeout_now_is_ignored() {
     let mut lab = elected(3);
-    lab.beat(1);
+    lab.heartbeat(1);
     // `TimeoutNow` is ignored if it comes from a non-leader, or from an older term.
     for (from, term) in [(3, 1), (1, 0)] {
         let order = crate::lab::message(from, 2, term, Body::TimeoutNow);

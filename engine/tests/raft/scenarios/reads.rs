@@ -1,6 +1,5 @@
 //! Linearizable reads: a leader grants one only after a quorum has answered later heartbeats.
 //! `elected(3)` is a cluster led by 1. `read(node, context)` requests a read with the ID `context`.
-//! `cut` disconnects nodes, `settle` delivers all messages, and `beat` sends heartbeats first.
 
 use afterimage_engine::Index;
 use afterimage_engine::raft::{Body, Message};
@@ -10,19 +9,19 @@ use crate::lab::{ELECTION_TICKS, Lab, elected};
 #[test]
 fn a_read_at_a_deposed_leader_fails() {
     let mut lab = elected(3);
-    lab.cut(&[1]);
+    lab.isolate(&[1]);
     lab.read(1, 1);
-    lab.settle();
+    lab.deliver_all();
     lab.elect(2);
     lab.propose(2, 8);
-    lab.settle();
+    lab.deliver_all();
     assert!(lab.granted.is_empty());
     for _ in 0..ELECTION_TICKS {
-        lab.beat(1);
+        lab.heartbeat(1);
     }
     assert_eq!(lab.failed, [1]);
     lab.read(2, 2);
-    lab.settle();
+    lab.deliver_all();
     assert_eq!(
         (lab.granted[0].context, lab.granted[0].index),
         (2, Index(3))
@@ -33,11 +32,8 @@ fn a_read_at_a_deposed_leader_fails() {
 fn a_read_waits_for_the_new_leaders_first_commit() {
     let mut lab = elected(3);
     lab.propose(1, 8);
-    lab.settle();
-    lab.campaign(2);
-    while !lab.member(2).is_leader() {
-        lab.deliver(|_| true);
-    }
+    lab.deliver_all();
+    lab.campaign_until_leader(2);
     // The new leader has entry 2, but does not know yet that it is committed.
     assert!(lab.core(2).commit_index() < Index(2));
     lab.read(2, 1);
@@ -45,7 +41,7 @@ fn a_read_waits_for_the_new_leaders_first_commit() {
     lab.deliver(heartbeats);
     lab.deliver(heartbeats);
     assert!(lab.granted.is_empty());
-    lab.settle();
+    lab.deliver_all();
     assert_eq!(lab.granted[0].index, Index(3)); // the new leader's blank entry
 }
 
@@ -57,13 +53,8 @@ fn a_round_under_way_does_not_confirm_a_later_read() {
     lab.deliver(|_| true);
     lab.read(1, 2);
     lab.deliver(|message| message.body == Body::HeartbeatReply { round: 1 });
-    let contexts = |lab: &Lab| {
-        lab.granted
-            .iter()
-            .map(|read| read.context)
-            .collect::<Vec<_>>()
-    };
+    let contexts = |lab: &Lab| Vec::from_iter(lab.granted.iter().map(|read| read.context));
     assert_eq!(contexts(&lab), [1]);
-    lab.settle();
+    lab.deliver_all();
     assert_eq!(contexts(&lab), [1, 2]);
 }

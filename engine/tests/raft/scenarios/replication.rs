@@ -1,14 +1,14 @@
 //! Replication: which entries a follower takes or replaces, and when they are committed.
 //!
 //! A `lab` is a cluster of Raft cores driven by hand. In `elected(n)`, member 1 leads and has
-//! written entry 1. Messages wait on `wire` until `deliver` or `settle`; `beat` runs a heartbeat
-//! round; a `slow` disk writes only on `persist`. Arguments: `propose(id, bytes)`, `entry(index,
+//! written entry 1. Messages wait on `wire` until `deliver`, `deliver_all` or `heartbeat`.
+//! A `slow` disk writes only on `persist`. Arguments: `propose(id, bytes)`, `entry(index,
 //! term)`, `message(from, to, term, body)`, `append((prev_index, prev_term), commit, entries)`.
 
 use afterimage_engine::raft::{Body, LogView};
 use afterimage_engine::{Index, Term};
 
-use crate::lab::{accepted, append, bodies, elected, entry, lab, message};
+use crate::lab::{accepted, append, elected, entry, lab, message};
 
 #[test]
 fn a_cluster_of_one_leads_commits_and_reads() {
@@ -25,10 +25,7 @@ fn an_old_terms_entry_is_not_committed_by_counting() {
     let mut lab = lab(5);
     lab.step(message(5, 1, 1, append((0, 0), 0, vec![entry(1, 1)])));
     // Deliver only until member 1 wins, so that its appends stay undelivered.
-    lab.campaign(1);
-    while !lab.member(1).is_leader() {
-        lab.deliver(|_| true);
-    }
+    lab.campaign_until_leader(1);
     assert_eq!(lab.terms(1), [1, 2]);
     for (match_index, commit) in [(1, 0), (2, 2)] {
         for from in [2, 3] {
@@ -41,34 +38,34 @@ fn an_old_terms_entry_is_not_committed_by_counting() {
 #[test]
 fn a_deposed_leaders_tail_is_replaced() {
     let mut lab = elected(3);
-    lab.cut(&[1]);
+    lab.isolate(&[1]);
     for _ in 0..3 {
         lab.propose(1, 8);
     }
     assert_eq!(lab.core(1).durable_index(), Index(4));
     lab.elect(2);
     lab.propose(2, 8);
-    lab.settle();
+    lab.deliver_all();
     lab.heal();
     // While its disk is slow, nothing that was replaced counts as durable.
     lab.slow(1);
-    lab.beat(2);
+    lab.heartbeat(2);
     lab.persist(1);
-    lab.beat(2);
+    lab.heartbeat(2);
     assert_eq!(lab.terms(1), [1, 2, 2]);
     assert_eq!(lab.core(1).durable_index(), Index(1));
     lab.persist(1);
     assert_eq!(lab.core(1).durable_index(), Index(3));
-    lab.beat(2);
+    lab.heartbeat(2);
     assert_eq!(lab.core(1).commit_index(), Index(3));
 }
 
 #[test]
-fn a_batch_on_its_way_does_not_claim_what_was_replaced() {
+fn entries_replaced_during_their_write_do_not_count_as_durable() {
     let mut lab = lab(3);
     let old = (1..=5).map(|index| entry(index, 1)).collect();
     lab.step(message(1, 3, 1, append((0, 0), 0, old)));
-    assert_eq!(bodies(&lab, 3), [accepted(5)]);
+    assert_eq!(lab.sent_by(3), [accepted(5)]);
     lab.slow(3);
     let more = (6..=9).map(|index| entry(index, 1)).collect();
     lab.step(message(1, 3, 1, append((5, 1), 0, more)));
@@ -79,16 +76,16 @@ fn a_batch_on_its_way_does_not_claim_what_was_replaced() {
     lab.persist_one(3);
     assert_eq!(lab.core(3).durable_index(), Index(3));
     // No reply is sent in term 2 before that term is durable.
-    assert_eq!(bodies(&lab, 3), []);
+    assert_eq!(lab.sent_by(3), []);
     lab.persist_one(3);
     assert_eq!(lab.core(3).durable_index(), Index(4));
-    assert_eq!(bodies(&lab, 3), [accepted(3), accepted(4)]);
+    assert_eq!(lab.sent_by(3), [accepted(3), accepted(4)]);
 }
 
 #[test]
 fn a_whole_conflicting_term_is_skipped_at_once() {
     let mut lab = elected(3);
-    lab.cut(&[1]);
+    lab.isolate(&[1]);
     for _ in 0..100 {
         lab.propose(1, 8);
     }
@@ -96,7 +93,7 @@ fn a_whole_conflicting_term_is_skipped_at_once() {
     for _ in 0..100 {
         lab.propose(2, 8);
     }
-    lab.settle();
+    lab.deliver_all();
     // A new leader first assumes that each follower's log is as long as its own.
     lab.crash(2);
     lab.start(2);
@@ -106,7 +103,7 @@ fn a_whole_conflicting_term_is_skipped_at_once() {
     for _ in 0..3 {
         lab.tick(3, 2);
         while !lab.wire.is_empty() {
-            let sent = bodies(&lab, 1);
+            let sent = lab.sent_by(1);
             let rejected = |body: &&Body| matches!(body, Body::AppendRejected { .. });
             rejections += sent.iter().filter(rejected).count();
             lab.deliver(|_| true);
@@ -122,8 +119,8 @@ fn a_purged_prev_is_no_conflict() {
     for _ in 0..9 {
         lab.propose(1, 1);
     }
-    lab.settle();
-    lab.beat(1);
+    lab.deliver_all();
+    lab.heartbeat(1);
     lab.save_snapshot(3);
     lab.crash(3);
     lab.start(3);
@@ -133,7 +130,7 @@ fn a_purged_prev_is_no_conflict() {
     assert!(first > Index(4) && lab.core(3).commit_index() < last.next());
     let old = lab.member(1).view.entries(Index(4), usize::MAX).unwrap();
     lab.step(message(1, 3, 1, append((3, 1), 10, old)));
-    assert_eq!(bodies(&lab, 3), [accepted(last.0)]);
+    assert_eq!(lab.sent_by(3), [accepted(last.0)]);
     assert_eq!(lab.core(3).commit_index(), Index(10));
     assert_eq!(lab.member(3).view.first_index(), first);
 }
@@ -164,7 +161,7 @@ fn lost_appends_are_sent_again() {
     }
     lab.wire.clear();
     for _ in 0..4 {
-        lab.beat(1);
+        lab.heartbeat(1);
     }
     for id in 1..=3 {
         assert_eq!(lab.core(id).commit_index(), Index(7));
@@ -185,7 +182,7 @@ fn a_follower_skips_its_own_newer_terms_at_once() {
         hint_index: Index(1),
         hint_term: Term(1),
     };
-    assert_eq!(bodies(&lab, 2), [rejected]);
+    assert_eq!(lab.sent_by(2), [rejected]);
 }
 
 #[test]

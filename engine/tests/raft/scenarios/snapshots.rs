@@ -1,23 +1,20 @@
 //! Tests the transfer of a snapshot to a *straggler*: a follower that needs purged entries.
 //!
-//! A `Lab` is a cluster driven by hand, whose oracle checks Raft's invariants. `cut` isolates
-//! members, `settle` delivers all messages, `beat` sends heartbeats and settles, and `bodies` lists
-//! a member's undelivered messages. `message` takes from, to, term and body.
+//! A `Lab` is a cluster driven by hand, whose oracle checks Raft's invariants. `heartbeat` also
+//! delivers all messages. `step` delivers one `message(from, to, term, body)`.
 
 use afterimage_engine::Role;
 use afterimage_engine::raft::Body;
 
-use crate::lab::{
-    ELECTION_TICKS, Lab, accepted, append, bodies, elected, entry, message, vote_request,
-};
+use crate::lab::{ELECTION_TICKS, Lab, accepted, append, elected, entry, message, vote_request};
 
 /// A cluster of three in which 3 needs the snapshot of 1.
 fn lab_with_a_straggler() -> Lab {
     let mut lab = elected(3);
-    lab.cut(&[3]);
+    lab.isolate(&[3]);
     for _ in 0..20 {
         lab.propose(1, 4);
-        lab.settle();
+        lab.deliver_all();
     }
     lab.save_snapshot(1);
     lab.save_snapshot(2);
@@ -35,13 +32,13 @@ fn is_up_to_date(lab: &Lab, id: u64) -> bool {
 fn a_straggler_gets_the_snapshot_and_goes_on() {
     let mut lab = lab_with_a_straggler();
     for _ in 0..3 {
-        lab.beat(1);
+        lab.heartbeat(1);
     }
     assert_eq!(lab.oracle.installs, 1);
     assert!(is_up_to_date(&lab, 3));
     lab.propose(1, 4);
-    lab.settle();
-    lab.beat(1);
+    lab.deliver_all();
+    lab.heartbeat(1);
     assert!(is_up_to_date(&lab, 3));
     assert_eq!(lab.oracle.installs, 1);
 }
@@ -50,7 +47,7 @@ fn a_straggler_gets_the_snapshot_and_goes_on() {
 fn a_transfer_survives_a_restart_and_a_newer_snapshot() {
     let mut lab = lab_with_a_straggler();
     let pieces_requested = |lab: &Lab| {
-        let sent = bodies(lab, 3);
+        let sent = lab.sent_by(3);
         let wanted = |body: &&Body| matches!(body, Body::SnapshotWanted { .. });
         sent.iter().filter(wanted).count()
     };
@@ -60,13 +57,13 @@ fn a_transfer_survives_a_restart_and_a_newer_snapshot() {
     }
     // The receiver restarts in mid-transfer. While it is down, the leader saves a newer snapshot.
     lab.crash(3);
-    lab.settle();
+    lab.deliver_all();
     lab.propose(1, 4);
-    lab.settle();
+    lab.deliver_all();
     lab.save_snapshot(1);
     lab.start(3);
     for _ in 0..ELECTION_TICKS {
-        lab.beat(1);
+        lab.heartbeat(1);
     }
     assert_eq!(lab.member(3).view.snapshot, lab.member(1).view.snapshot);
     assert_eq!(lab.oracle.installs, 1);
@@ -88,7 +85,7 @@ fn a_snapshot_that_tells_nothing_new_is_answered_with_progress() {
     lab.crash(2);
     lab.start(2);
     lab.step(message(1, 2, 1, body));
-    assert_eq!(bodies(&lab, 2), [accepted(last.0)]);
+    assert_eq!(lab.sent_by(2), [accepted(last.0)]);
     assert_eq!(lab.oracle.installs, 0);
 }
 
@@ -108,29 +105,29 @@ fn pieces_of_two_leaders_do_not_make_one_snapshot() {
     };
     lab.step(message(1, 3, 1, piece(0)));
     lab.step(message(1, 3, 1, piece(4)));
-    assert_eq!(bodies(&lab, 3), [wanted(4), wanted(8)]);
+    assert_eq!(lab.sent_by(3), [wanted(4), wanted(8)]);
     lab.wire.clear();
     lab.step(message(2, 3, 2, piece(8)));
     lab.step(message(2, 3, 2, piece(0)));
-    assert_eq!(bodies(&lab, 3), [wanted(0), wanted(4)]);
+    assert_eq!(lab.sent_by(3), [wanted(0), wanted(4)]);
 }
 
 #[test]
-fn an_install_that_finishes_is_left_alone() {
+fn a_member_that_is_finishing_an_install_only_votes() {
     let mut lab = lab_with_a_straggler();
     lab.holds_installs = true;
-    lab.beat(1);
+    lab.heartbeat(1);
     let before = lab.terms(3);
     // While its install is held at the last piece, 3 neither campaigns nor accepts entries ...
     lab.tick(3, 3 * ELECTION_TICKS);
     assert_eq!(lab.core(3).role(), Role::Follower);
     lab.step(message(2, 3, 2, append((1, 1), 1, vec![entry(2, 2)])));
-    assert_eq!(bodies(&lab, 3), []);
+    assert_eq!(lab.sent_by(3), []);
     assert_eq!(lab.terms(3), before);
     // ... but it votes.
     lab.tick(3, ELECTION_TICKS);
     lab.step(message(2, 3, 3, vote_request(30, 2)));
-    assert_eq!(bodies(&lab, 3), [Body::VoteReply { granted: true }]);
+    assert_eq!(lab.sent_by(3), [Body::VoteReply { granted: true }]);
     lab.finish_install(3);
     let (meta, _) = lab.member(3).view.snapshot.clone().unwrap();
     assert_eq!(lab.core(3).commit_index(), meta.last_index);
@@ -156,9 +153,9 @@ fn a_late_snapshot_in_the_place_of_a_longer_log_is_found() {
 fn late_snapshot() {
     let mut lab = lab_with_a_straggler();
     let (meta, data) = lab.member(1).view.snapshot.clone().unwrap();
-    lab.cut(&[3]);
+    lab.isolate(&[3]);
     lab.propose(1, 4);
-    lab.settle();
+    lab.deliver_all();
     assert!(lab.core(1).commit_index() > meta.last_index);
     let (offset, done) = (0, true);
     let late = Body::Snapshot {
@@ -171,6 +168,6 @@ fn late_snapshot() {
     lab.start(2);
     lab.step(message(1, 2, 1, late));
     lab.heal();
-    lab.cut(&[1]);
+    lab.isolate(&[1]);
     lab.elect(2);
 }
