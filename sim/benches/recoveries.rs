@@ -145,18 +145,13 @@ fn best(images: &[Image<'_>], work: impl Fn(&Image<'_>)) -> f64 {
 
 fn main() {
     let captures = workload();
-    let images: Vec<Image<'_>> = captures
-        .iter()
-        .flat_map(|capture| {
-            (0..IMAGES_PER_POINT).map(move |seed| {
-                let report = capture.disk.fork().power_cut(&Fates::Random(seed));
-                Image {
-                    capture,
-                    keep: report.keep,
-                }
-            })
-        })
-        .collect();
+    let mut images = Vec::new();
+    for capture in &captures {
+        for seed in 0..IMAGES_PER_POINT {
+            let keep = capture.disk.fork().power_cut(&Fates::Random(seed)).keep;
+            images.push(Image { capture, keep });
+        }
+    }
     println!("{} images at {} crash points", images.len(), captures.len());
     let row = |what: &str, work: &dyn Fn(&Image<'_>)| {
         let us = best(&images, work);

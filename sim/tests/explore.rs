@@ -64,6 +64,7 @@ fn the_engine_survives_every_crash_of_every_workload() {
         assert!(counts.recoveries > counts.distinct_images);
         assert!(counts.states > counts.recoveries);
     }
+    // The documentation quotes these totals, and must stay up to date.
     let page = include_str!("../../docs/explore.md").replace(',', "");
     let row = totals.map(|sum| sum.to_string()).join(" | ");
     assert!(

@@ -43,13 +43,13 @@ fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
         // `plan_before_crash` is the failing plan without its last crash.
         let plan = found.plan_before_crash.as_ref().expect("one power cut");
         let (recording, explained) = explained(plan, Some(planted), Level::TwoFlips, 1).unwrap();
-        let findings = explained.findings.iter();
-        let syncs = findings.filter(|found| found.kind == Kind::MissingSync);
-        let syncs: Vec<String> = syncs
+        let findings = &explained.findings;
+        let syncs: Vec<String> = findings
+            .iter()
+            .filter(|found| found.kind == Kind::MissingSync)
             .flat_map(|found| &found.missing)
             .map(|missing| role(&missing.path))
             .collect();
-        let findings = &explained.findings;
         let report = Report {
             recording: &recording,
             findings,

@@ -31,7 +31,7 @@ fn open(disk: &SimFs, trailing_entries: u64) -> Store {
 }
 
 /// Snapshot data that is different for each term and last index.
-fn state(term: u64, last: u64) -> Vec<u8> {
+fn snapshot_data(term: u64, last: u64) -> Vec<u8> {
     [term, last].map(u64::to_le_bytes).concat().repeat(30)
 }
 
@@ -139,7 +139,7 @@ impl Workload<'_> {
         if last > self.covered {
             let upto = self.rng.between(self.covered + 1, last);
             let term = self.log[upto as usize - 1].term.0;
-            self.store.save(meta(term, upto), state(term, upto));
+            self.store.save(meta(term, upto), snapshot_data(term, upto));
             self.took_snapshot(term, upto);
         }
     }
@@ -149,7 +149,7 @@ impl Workload<'_> {
         self.drain();
         self.term += 1;
         let last = self.log.len() as u64 + self.rng.between(1, 5);
-        let data = state(self.term, last);
+        let data = snapshot_data(self.term, last);
         finish(&mut self.store.receive(meta(self.term, last), data));
         let placeholder = EntryId {
             index: Index(0),
@@ -166,7 +166,7 @@ impl Workload<'_> {
     fn took_snapshot(&mut self, term: u64, last: u64) {
         self.covered = last;
         if let Some(reader) = self.store.open_snapshot().unwrap() {
-            self.snapshots.push((reader, state(term, last)));
+            self.snapshots.push((reader, snapshot_data(term, last)));
         }
     }
 
@@ -197,11 +197,15 @@ impl Workload<'_> {
         let reading = &mut self.readings[at];
         let next = reading.from + reading.read.len() as u64;
         assert_eq!(reading.reader.next_index(), Index(next));
-        let before = reading.read.last().copied();
-        let follows = before.is_none_or(|id| self.log.get(id.index.0 as usize - 1) == Some(&id));
+        let last_read = reading.read.last().copied();
+        let is_still_in_log =
+            last_read.is_none_or(|id| self.log.get(id.index.0 as usize - 1) == Some(&id));
         match reading.reader.read(max_bytes) {
             Ok(entries) => {
-                assert!(follows, "{next}: what it read before is not there any more");
+                assert!(
+                    is_still_in_log,
+                    "{next}: what it read before is not there any more"
+                );
                 let found: Vec<_> = entries.iter().map(Entry::id).collect();
                 let log = self.log.get(next as usize - 1..).unwrap_or_default();
                 assert!(log.starts_with(&found), "{found:?} of {log:?}");
@@ -212,8 +216,8 @@ impl Workload<'_> {
                 return;
             }
             Err(Error::Replaced { index }) => {
-                assert_eq!(Some(index), before.map(|id| id.index));
-                assert!(!follows, "{index} is still there");
+                assert_eq!(Some(index), last_read.map(|id| id.index));
+                assert!(!is_still_in_log, "{index} is still there");
                 self.tally.replaced += 1;
             }
             Err(Error::Purged { .. }) => {
@@ -247,14 +251,14 @@ impl Workload<'_> {
     }
 
     fn read_snapshots(&mut self) {
-        let newest = self.snapshots.len();
+        let count = self.snapshots.len();
         for (n, (reader, expected)) in self.snapshots.iter().enumerate() {
             let mut data = Vec::new();
             while data.len() < expected.len() {
                 data.extend(reader.read(data.len() as u64).unwrap());
             }
-            assert!(data == *expected, "a snapshot became another");
-            self.tally.outlived += u64::from(n + 1 < newest);
+            assert!(data == *expected, "a snapshot's data changed");
+            self.tally.outlived += u64::from(n + 1 < count);
         }
         if self.rng.below(2) == 0 {
             self.snapshots.clear();
@@ -297,18 +301,11 @@ fn a_reader_reads_one_history_to_its_end_whatever_is_purged() {
         assert_eq!((found, store.last_index()), (expected, Index(last)));
     }
     println!("{tally:?}");
-    let Tally {
-        pinned,
-        replaced,
-        purged,
-        released,
-        outlived,
-    } = tally;
-    assert!(
-        [pinned, replaced, purged, released, outlived]
-            .iter()
-            .all(|&n| n > 100)
-    );
+    assert!(tally.pinned > 100);
+    assert!(tally.replaced > 100);
+    assert!(tally.purged > 100);
+    assert!(tally.released > 100);
+    assert!(tally.outlived > 100);
 }
 
 /// The first index after a purge up to 50 that keeps this many entries (the *trail*).
@@ -318,7 +315,7 @@ fn first_after_purge(trailing_entries: u64) -> u64 {
     for index in 1..=60 {
         store.write(batch(index, 90));
     }
-    store.save(meta(1, 50), state(1, 50));
+    store.save(meta(1, 50), snapshot_data(1, 50));
     store.clean();
     store.first_index().0
 }

@@ -68,17 +68,15 @@ fn check(name: &str, expected: &[Expected], members: &[&str], files: Option<&str
 /// Checks that no step of the plan was skipped, and that the expected lines come in order.
 fn check_order(trace: &str, expected: &[Expected]) -> Result<(), String> {
     let mut lines = trace.lines().map(words);
-    if let Some(line) = lines
-        .clone()
-        .find(|line| line.starts_with("step") && line.contains("skip"))
-    {
+    let is_skipped_step = |line: &String| line.starts_with("step") && line.contains("skip");
+    if let Some(line) = lines.clone().find(is_skipped_step) {
         return Err(line);
     }
-    let mut never = Vec::new();
+    let mut forbidden = Vec::new();
     for expectation in expected {
         let awaited = match expectation {
             Not(what) => {
-                never.push(*what);
+                forbidden.push(*what);
                 continue;
             }
             Then(what) => *what,
@@ -88,11 +86,11 @@ fn check_order(trace: &str, expected: &[Expected]) -> Result<(), String> {
             if line.starts_with(awaited) {
                 break;
             }
-            if let Some(what) = never.iter().find(|what| line.starts_with(**what)) {
+            if let Some(what) = forbidden.iter().find(|what| line.starts_with(**what)) {
                 return Err(format!("`{what}` before `{awaited}`"));
             }
         }
-        never.clear();
+        forbidden.clear();
     }
     Ok(())
 }
@@ -119,11 +117,9 @@ fn shorten(trace: &str, members: &[&str], files: Option<&str>) -> String {
     for line in trace.lines() {
         // These lines say what a power cut kept and lost. They are shown if the cut is.
         let is_fate = line.starts_with("                  ");
-        shows = if is_fate {
-            shows
-        } else {
-            is_shown(line, members, files)
-        };
+        if !is_fate {
+            shows = is_shown(line, members, files);
+        }
         if shows {
             kept.push_str(line);
             kept.push('\n');
@@ -141,21 +137,17 @@ fn is_shown(line: &str, members: &[&str], files: Option<&str>) -> bool {
         return !ROUTINE_EVENTS.contains(&first);
     }
     let verb = words.next().unwrap_or_default();
-    let is_file = line
-        .split_whitespace()
-        .nth(2)
-        .is_some_and(|n| n.starts_with('.'));
+    // Only file operations have a number, like `.3`, after the time and the node.
+    let op_number = line.split_whitespace().nth(2).unwrap_or_default();
     if !members.contains(&first) {
         return false;
     }
-    if is_file {
+    if op_number.starts_with('.') {
         let named = files.is_some_and(|name| line.contains(name));
         return named || line.contains("CRASH") || line.contains("FAULT");
     }
-    let is_routine = verb == "send"
-        && words
-            .nth(1)
-            .is_some_and(|kind| ROUTINE_MESSAGES.contains(&kind));
+    let message_kind = words.nth(1).unwrap_or_default(); // as in `n1 send n2 heartbeat`
+    let is_routine = verb == "send" && ROUTINE_MESSAGES.contains(&message_kind);
     !is_routine && !ROUTINE_EVENTS.contains(&verb)
 }
 

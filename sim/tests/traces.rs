@@ -93,7 +93,8 @@ traces! {
     unsynced_sync: "unsynced-sync" => Verdict::Pass;
     unsynced_stall: "unsynced-stall" => Verdict::Pass;
     unsynced_stall_at_roll: "unsynced-stall-at-roll" => Verdict::Pass;
-    purge_unsynced_planted: "purge-unsynced" with "snapshot-name-not-synced" => Verdict::Fail(Invariant::RecoveryAvailable);
+    purge_unsynced_planted: "purge-unsynced" with "snapshot-name-not-synced"
+        => Verdict::Fail(Invariant::RecoveryAvailable);
 }
 
 /// These bugs are planted in the engine's own code, which needs the feature `mutants`.
@@ -102,8 +103,11 @@ mod planted {
     use super::*;
 
     traces! {
-        purge_early: "purge-early" with "clean-before-snapshot" => Verdict::Fail(Invariant::RecoveryAvailable);
-        rot_in_the_middle: "rot-in-the-middle" with "cut-durable-record" => Verdict::Fail(Invariant::CorruptionReported);
-        rot_at_the_end: "rot-at-the-end" with "silent-torn-tail" => Verdict::Fail(Invariant::CorruptionReported);
+        purge_early: "purge-early" with "clean-before-snapshot"
+            => Verdict::Fail(Invariant::RecoveryAvailable);
+        rot_in_the_middle: "rot-in-the-middle" with "cut-durable-record"
+            => Verdict::Fail(Invariant::CorruptionReported);
+        rot_at_the_end: "rot-at-the-end" with "silent-torn-tail"
+            => Verdict::Fail(Invariant::CorruptionReported);
     }
 }

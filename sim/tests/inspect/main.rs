@@ -6,7 +6,7 @@
 mod damage;
 mod history;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -83,10 +83,10 @@ fn open(disk: &SimFs) -> (Result<Report>, Option<Result<Contents>>) {
 }
 
 fn refuses(verified: &Verified) -> bool {
-    has(verified, Effect::Refuses)
+    has_problem(verified, Effect::Refuses)
 }
 
-fn has(verified: &Verified, effect: Effect) -> bool {
+fn has_problem(verified: &Verified, effect: Effect) -> bool {
     verified.problems.iter().any(|p| p.effect == effect)
 }
 
@@ -96,31 +96,26 @@ fn check_verify(disk: &SimFs, what: &str) -> Verified {
     let (opened, contents) = open(disk);
     assert_eq!(refuses(&verified), opened.is_err(), "{what}: {verified:#?}");
     // No place is reported twice.
-    let mut places: Vec<_> = verified
-        .problems
-        .iter()
-        .map(|p| (&p.path, p.offset))
-        .collect();
-    places.sort();
-    places.dedup();
-    assert_eq!(
-        places.len(),
-        verified.problems.len(),
-        "{what}: {verified:#?}"
-    );
+    let mut places = BTreeSet::new();
+    for problem in &verified.problems {
+        let is_new = places.insert((&problem.path, problem.offset));
+        assert!(is_new, "{what}: {verified:#?}");
+    }
     match (&verified.opens, &opened) {
-        (Ok(said), Ok(report)) => {
-            assert_eq!(said.first_index, report.first_index, "{what}");
-            assert_eq!(said.last_index, report.last_index, "{what}");
-            assert_eq!(said.hard_state, report.hard_state, "{what}");
-            assert_eq!(said.snapshot, report.snapshot, "{what}");
-            assert_eq!(said.proven_index, report.proven_index, "{what}");
-            assert_eq!(said.torn_tail, report.torn_tail, "{what}");
-            assert_eq!(said.ambiguous_tail, report.ambiguous_tail, "{what}");
-            assert_eq!(said.bad_hard_state_slot, report.bad_hard_state_slot);
+        (Ok(predicted), Ok(report)) => {
+            assert_eq!(predicted.first_index, report.first_index, "{what}");
+            assert_eq!(predicted.last_index, report.last_index, "{what}");
+            assert_eq!(predicted.hard_state, report.hard_state, "{what}");
+            assert_eq!(predicted.snapshot, report.snapshot, "{what}");
+            assert_eq!(predicted.proven_index, report.proven_index, "{what}");
+            assert_eq!(predicted.torn_tail, report.torn_tail, "{what}");
+            assert_eq!(predicted.ambiguous_tail, report.ambiguous_tail, "{what}");
+            assert_eq!(predicted.bad_hard_state_slot, report.bad_hard_state_slot);
         }
-        (Err(said), Err(error)) => assert_eq!(said.to_string(), error.to_string(), "{what}"),
-        (said, opened) => panic!("{what}: {said:?} but {opened:?}"),
+        (Err(predicted), Err(error)) => {
+            assert_eq!(predicted.to_string(), error.to_string(), "{what}");
+        }
+        (predicted, opened) => panic!("{what}: {predicted:?} but {opened:?}"),
     }
     if let Err(Error::Corrupt { path, offset, .. }) = &opened {
         let named =
@@ -128,10 +123,10 @@ fn check_verify(disk: &SimFs, what: &str) -> Verified {
         assert!(verified.problems.iter().any(named), "{what}: {verified:#?}");
     }
     if let Some(contents) = contents {
-        let lurks = has(&verified, Effect::FailsOnRead);
+        let read_fails = has_problem(&verified, Effect::FailsOnRead);
         assert_eq!(
             contents.is_err(),
-            lurks,
+            read_fails,
             "{what}: {contents:?} {verified:#?}"
         );
     }
@@ -168,7 +163,7 @@ fn check_repair(disk: &SimFs, verified: &Verified, what: &str) -> Repair {
         files.into_values().collect::<Vec<_>>()
     };
     let original = files(disk, "raft/");
-    let repair = repair(&repaired, "/backup").expect("the disk is well");
+    let repair = repair(&repaired, "/backup").expect("no I/O error");
     let changes = !repair.actions.is_empty();
     assert_eq!(
         verified.is_clean(),
@@ -176,18 +171,10 @@ fn check_repair(disk: &SimFs, verified: &Verified, what: &str) -> Repair {
         "{what}: {repair:#?}"
     );
     if !repair.is_possible() {
-        assert_eq!(
-            files(&repaired, "raft/"),
-            original,
-            "{what}: it changed something"
-        );
+        assert_eq!(files(&repaired, "raft/"), original, "{what}: changed");
         return repair;
     }
-    assert_eq!(
-        files(&repaired, "backup/"),
-        original,
-        "{what}: no true backup"
-    );
+    assert_eq!(files(&repaired, "backup/"), original, "{what}: bad backup");
     // The repair must survive a power cut that loses everything unsynced.
     repaired.power_cut(&Fates::Lose);
     let after = check_verify(&repaired, what);
@@ -238,8 +225,8 @@ fn verify_says_what_an_open_does_with_rot_and_repair_mends_it() {
     for seed in 0..1500 {
         let disk = history::crashed(seed);
         let mut rng = SimRng::new(seed, "damage");
-        let done = damage::damage(&disk, &mut rng);
-        let what = format!("seed {seed}, {done:?}");
+        let damages = damage::damage(&disk, &mut rng);
+        let what = format!("seed {seed}, {damages:?}");
         if !has_files(&disk) {
             continue;
         }
@@ -256,19 +243,19 @@ fn verify_says_what_an_open_does_with_rot_and_repair_mends_it() {
 fn cases(verified: &Verified, repair: &Repair) -> Vec<&'static str> {
     let outcomes = [
         ("refuses", refuses(verified)),
-        ("lurks", has(verified, Effect::FailsOnRead)),
-        ("heals", has(verified, Effect::Heals)),
+        ("fails on read", has_problem(verified, Effect::FailsOnRead)),
+        ("heals", has_problem(verified, Effect::Heals)),
         ("not mended", !repair.is_possible()),
         ("mended", repair.is_possible() && refuses(verified)),
     ];
-    let outcomes = outcomes.iter().filter(|(_, holds)| *holds);
+    let shown = outcomes.iter().filter(|(_, holds)| *holds);
     let actions = repair.actions.iter().map(|action| match action {
         Action::EndLog { .. } => "log ended",
         Action::Remove { why, .. } if why.contains("covers") => "covered file removed",
         Action::Remove { .. } => "other file removed",
         Action::RewriteSlot { .. } => "slot rewritten",
     });
-    outcomes.map(|(case, _)| *case).chain(actions).collect()
+    shown.map(|(case, _)| *case).chain(actions).collect()
 }
 
 /// A power cut may come before any of the store's files has a name.
@@ -286,12 +273,12 @@ fn a_power_cut_in_a_repair_leaves_what_can_be_repaired() {
         if !disk.cached_files().contains_key("raft/hardstate") {
             continue;
         }
-        let whole = disk.fork();
-        let proposed = repair(&whole, "/backup").expect("the disk is well");
+        let uninterrupted = disk.fork();
+        let proposed = repair(&uninterrupted, "/backup").expect("no I/O error");
         if !proposed.is_possible() || proposed.actions.is_empty() {
             continue;
         }
-        let (_, expected) = open(&whole);
+        let (_, expected) = open(&uninterrupted);
         for nth in 1.. {
             let cut = disk.fork();
             cut.arm_crash(CrashTrigger {
@@ -299,11 +286,10 @@ fn a_power_cut_in_a_repair_leaves_what_can_be_repaired() {
                 nth,
                 point: CrashPoint::ALL[nth as usize % 3],
             });
-            let result = repair(&cut, "/backup");
+            let _ = repair(&cut, "/backup");
             if !cut.crash_fired() {
                 break;
             }
-            drop(result);
             cut.power_cut(&Fates::Random(seed * 1000 + nth));
             cuts += 1;
             let what = format!("seed {seed}, cut {nth}, {proposed:#?}");
@@ -326,7 +312,7 @@ fn a_power_cut_in_a_repair_leaves_what_can_be_repaired() {
 /// If the snapshot is gone and the log lacks the entries that it covered, the data is lost for
 /// good. No repair may be offered.
 #[test]
-fn a_log_behind_a_lost_snapshot_is_not_mended() {
+fn a_log_whose_snapshot_is_lost_is_not_repaired() {
     let mut seen = 0;
     for seed in 0..300 {
         let disk = history::crashed(seed);
@@ -371,7 +357,7 @@ fn a_backup_that_does_not_fit_changes_nothing() {
 }
 
 #[test]
-fn whoever_holds_the_directory_is_named() {
+fn the_error_for_a_locked_directory_names_the_holder() {
     let disk = SimFs::new(1);
     let fs = disk.boot();
     let host = Host {

@@ -44,7 +44,7 @@ mod chance {
     }
 
     #[test]
-    fn what_differs_from_run_to_run_is_named() {
+    fn nondeterminism_is_reported_with_the_message_that_differs() {
         let failure = Campaign::new().seeds(1).run::<Clock>().failure.unwrap();
         assert_eq!(failure.verdict, Verdict::Nondeterministic, "{failure}");
         assert!(failure.trace.contains("Ticks("), "{failure}");

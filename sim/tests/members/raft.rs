@@ -36,8 +36,9 @@ struct Message(u64, Body);
 
 impl Wire for Message {
     fn claim(&self, from: NodeId, to: NodeId) -> Claim {
-        let term = Term(self.0);
-        match &self.1 {
+        let Message(term, body) = self;
+        let term = Term(*term);
+        match body {
             Body::Vote { .. } => Claim::Votes(term, from),
             Body::Voted { granted: true } => Claim::Votes(term, to),
             Body::Append { prev, entries, .. } => {
@@ -189,7 +190,7 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
         self.change_role(self.term + 1, Role::Candidate, None);
         self.vote_for(self.start.id);
         self.votes = BTreeSet::from([self.start.id]);
-        let last = self.last();
+        let last = self.last_term_and_index();
         self.send_all(out, Body::Vote { last });
     }
 
@@ -197,18 +198,18 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
         if term > self.term {
             self.change_role(term, Role::Follower, None);
         }
-        let current = term == self.term;
+        let is_current_term = term == self.term;
         let answer = match body {
             Body::Vote { last } => {
-                let free = self.vote.is_none_or(|vote| vote == from);
-                let granted = current && free && last >= self.last();
+                let may_vote = self.vote.is_none_or(|vote| vote == from);
+                let granted = is_current_term && may_vote && last >= self.last_term_and_index();
                 if granted {
                     self.vote_for(from);
                 }
                 Body::Voted { granted }
             }
             Body::Voted { granted } => {
-                if current && granted && self.role == Role::Candidate {
+                if is_current_term && granted && self.role == Role::Candidate {
                     self.votes.insert(from);
                     if self.votes.len() * 2 > self.start.members.len() {
                         self.change_role(term, Role::Leader, Some(self.start.id));
@@ -219,7 +220,7 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
                 }
                 return;
             }
-            Body::Append { .. } if !current => Body::Appended { upto: Err(0) },
+            Body::Append { .. } if !is_current_term => Body::Appended { upto: Err(0) },
             Body::Append {
                 prev: (prev_term, prev_index),
                 entries,
@@ -245,7 +246,7 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
                 Body::Appended { upto: Ok(upto) }
             }
             Body::Appended { upto } => {
-                if current && self.role == Role::Leader {
+                if is_current_term && self.role == Role::Leader {
                     let known = self.known.entry(from).or_default();
                     *known = upto.unwrap_or_else(|index| index);
                     if upto.is_ok() {
@@ -262,10 +263,10 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
 
     /// Commits the highest index that a majority has, if that entry is from the current term.
     fn advance_commit(&mut self) {
-        let mut all: Vec<u64> = self.known.values().copied().collect();
-        all.push(self.log.len() as u64);
-        all.sort_unstable_by(|a, b| b.cmp(a));
-        if let Some(&index) = all.get(self.start.members.len() / 2)
+        let mut log_lengths: Vec<u64> = self.known.values().copied().collect();
+        log_lengths.push(self.log.len() as u64);
+        log_lengths.sort_unstable_by(|a, b| b.cmp(a));
+        if let Some(&index) = log_lengths.get(self.start.members.len() / 2)
             && self.term_at(index) == Some(self.term)
         {
             self.commit_to(index);
@@ -348,11 +349,9 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
         }
     }
 
-    fn last(&self) -> (u64, u64) {
-        (
-            self.log.last().map_or(0, |entry| entry.term),
-            self.log.len() as u64,
-        )
+    fn last_term_and_index(&self) -> (u64, u64) {
+        let term = self.log.last().map_or(0, |entry| entry.term);
+        (term, self.log.len() as u64)
     }
 
     // --- the journal

@@ -37,14 +37,14 @@ struct Server {
     waiting: BTreeMap<u64, (u64, u64)>,
 }
 
-const NUMBERS_AGAIN: &str = "numbers-again";
+const REUSES_NUMBERS: &str = "numbers-again";
 const TRUSTS_CACHE: &str = "trusts-cache";
 
 impl Member for Server {
     const NAME: &'static str = "vault";
     type Message = Message;
     const MUTANTS: &'static [MutantInfo] = &[
-        MutantInfo::of_member(NUMBERS_AGAIN, "each life numbers its requests from 1"),
+        MutantInfo::of_member(REUSES_NUMBERS, "each life numbers its requests from 1"),
         MutantInfo::of_member(TRUSTS_CACHE, "what a start reads is taken for durable"),
     ];
 
@@ -55,6 +55,7 @@ impl Member for Server {
             Err(e) if e.kind() == ErrorKind::NotFound => None,
             old => Some(old?),
         };
+        // Replay the file: one command a line, up to the first torn one.
         let mut service = Service::default();
         let (mut end, mut commands) = (0, 0);
         let bytes = old.clone().unwrap_or_default();
@@ -82,7 +83,7 @@ impl Member for Server {
             file
         };
         Ok(Server {
-            number: if start.has(NUMBERS_AGAIN) {
+            number: if start.has(REUSES_NUMBERS) {
                 0
             } else {
                 // A random start, so that late answers to an earlier life match no new request.
@@ -157,7 +158,7 @@ fn without_mistakes_nothing_is_lost() {
 fn trust_in_the_cache_after_a_failed_sync_is_named() {
     let campaign = Campaign::new().members(2).seeds(1000);
     let failure = campaign.mutant(TRUSTS_CACHE).run::<Server>().failure;
-    let failure = failure.expect("its cache lies");
+    let failure = failure.expect("the bug is found");
     assert_eq!(
         failure.hint,
         Some(Safeguard::HonestCache.hint()),
@@ -178,9 +179,9 @@ fn an_answer_to_an_earlier_life_is_named() {
     };
     let campaign = Campaign::new();
     (1..=5).for_each(|seed| campaign.replay::<Server>(&plan(seed)).assert());
-    let campaign = campaign.mutant(NUMBERS_AGAIN);
+    let campaign = campaign.mutant(REUSES_NUMBERS);
     let mut failures = (1..=5).filter_map(|seed| campaign.replay::<Server>(&plan(seed)).failure);
-    let failure = failures.next().expect("numbers come again");
+    let failure = failures.next().expect("the bug is found");
     assert_eq!(
         failure.hint,
         Some(Safeguard::NoOldAnswers.hint()),

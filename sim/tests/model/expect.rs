@@ -24,7 +24,7 @@ impl List {
         let at = index.checked_sub(self.base + 1)?;
         self.items.get(at as usize).copied()
     }
-    pub fn cut(&mut self, last: u64) {
+    pub fn truncate_after(&mut self, last: u64) {
         self.items.truncate(last.saturating_sub(self.base) as usize);
     }
 }
@@ -93,7 +93,7 @@ impl Expect {
     pub fn submit(&mut self, ticket: u64, from: u64, items: &[Item], vote: Option<Vote>) {
         let mut next = self.newest().clone();
         next.ticket = ticket;
-        next.log.cut(from - 1);
+        next.log.truncate_after(from - 1);
         next.log.items.extend(items);
         next.vote = vote.unwrap_or(next.vote);
         next.from = from;
@@ -143,7 +143,7 @@ impl Expect {
     fn check_no_gap_after_snapshot(&self, found: &Found) -> Result<(), String> {
         let covered = found.snapshot.map_or(0, |s| s.last);
         if found.log.base > covered {
-            return Err(format!("the log begins behind {}", found.log.base));
+            return Err(format!("the log begins after {}", found.log.base));
         }
         Ok(())
     }
@@ -152,22 +152,19 @@ impl Expect {
     /// state is expected.
     pub fn recovered(&mut self, found: &Found) -> Result<(), String> {
         self.check_no_gap_after_snapshot(found)?;
-        let newer = [self.save, self.install];
-        let newer = newer
-            .into_iter()
-            .flatten()
-            .filter(|s| s.last > self.covered());
-        if found.snapshot != self.snapshot && !newer.into_iter().any(|s| found.snapshot == Some(s))
-        {
+        // The snapshot is the durable one, or a newer one that was being written.
+        let was_in_progress = [self.save, self.install].contains(&found.snapshot);
+        let is_newer = found.snapshot.is_some_and(|s| s.last > self.covered());
+        if found.snapshot != self.snapshot && !(was_in_progress && is_newer) {
             return Err(format!("{:?}, not {:?}", found.snapshot, self.snapshot));
         }
-        let discarded = self.install.filter(|&install| {
+        let discarding_install = self.install.filter(|&install| {
             found.snapshot == Some(install)
                 && found.snapshot != self.snapshot
                 && found.snapshot != self.save
                 && self.discards(install)
         });
-        let version = match discarded {
+        let version = match discarding_install {
             Some(install) => {
                 if found.log.last() != install.last || !found.log.items.is_empty() {
                     return Err(format!("{:?} is left of a discarded log", found.log));
@@ -179,7 +176,7 @@ impl Expect {
                 }
                 version
             }
-            None => self.find(found)?,
+            None => self.matching_version(found)?,
         };
         *self = Expect {
             versions: vec![Version {
@@ -195,18 +192,20 @@ impl Expect {
     }
 
     /// The first version of which the found log can be a prefix, cut to that prefix.
-    fn find(&self, found: &Found) -> Result<Version, String> {
+    fn matching_version(&self, found: &Found) -> Result<Version, String> {
         // Durable entries must survive up to here: no pending batch so far replaces them.
-        let mut must = self.versions[0].log.last();
+        let mut must_survive = self.versions[0].log.last();
         let mut why = String::new();
         let covered = found.snapshot.map_or(0, |s| s.last);
         for (at, version) in self.versions.iter().enumerate() {
             if at > 0 {
-                must = must.min(version.from - 1);
+                must_survive = must_survive.min(version.from - 1);
             }
             let last = found.log.last();
-            let fits = if last < must.max(covered) {
-                Err(format!("the log ends at {last}, and {must} was durable"))
+            let fits = if last < must_survive.max(covered) {
+                Err(format!(
+                    "the log ends at {last}, and {must_survive} was durable"
+                ))
             } else {
                 check_is_part_of(&found.log, &version.log)
             };
@@ -220,7 +219,7 @@ impl Expect {
                 continue;
             }
             let mut version = version.clone();
-            version.log.cut(last);
+            version.log.truncate_after(last);
             version.vote = found.vote;
             return Ok(version);
         }

@@ -115,33 +115,22 @@ fn cut() -> impl Strategy<Value = Cut> {
 }
 
 pub fn op() -> impl Strategy<Value = Op> {
+    use OpKind::{Create, Read, Rename, Sync, SyncDir, Unlink, Write};
     let depth = prop_oneof![3 => Just(0u64), 1 => 1u64..6];
     let size = select(vec![0usize, 8, 100, 464, 700, 2000]);
+    let error = || select(vec![FaultKind::Eio, FaultKind::Enospc]);
     let fault = prop_oneof![
-        (
-            select(vec![OpKind::Sync, OpKind::SyncDir]),
-            select(vec![FaultKind::Eio, FaultKind::Enospc])
-        ),
-        (
-            select(vec![
-                OpKind::Write,
-                OpKind::Create,
-                OpKind::Rename,
-                OpKind::Unlink
-            ]),
-            select(vec![FaultKind::Eio, FaultKind::Enospc])
-        ),
-        (
-            select(vec![OpKind::Read, OpKind::Write]),
-            Just(FaultKind::Short)
-        ),
-        (Just(OpKind::Read), Just(FaultKind::Eio)),
+        (select(vec![Sync, SyncDir]), error()),
+        (select(vec![Write, Create, Rename, Unlink]), error()),
+        (select(vec![Read, Write]), Just(FaultKind::Short)),
+        (Just(Read), Just(FaultKind::Eio)),
     ];
     prop_oneof![
         10 => (depth, vec(size, 1..4)).prop_map(|(depth, sizes)| Op::Append { depth, sizes }),
         1 => (1u64..8).prop_map(|depth| Op::Truncate { depth }),
         2 => (0u64..3, 1u64..4).prop_map(|(later, vote)| Op::HardState { later, vote }),
-        3 => (0u64..5, select(vec![0usize, 100, 1500])).prop_map(|(back, bytes)| Op::Save { back, bytes }),
+        3 => (0u64..5, select(vec![0usize, 100, 1500]))
+            .prop_map(|(back, bytes)| Op::Save { back, bytes }),
         2 => (-4i64..5, any::<bool>(), select(vec![0usize, 100, 1500]))
             .prop_map(|(offset, agrees, bytes)| Op::Install { offset, agrees, bytes }),
         10 => (1u32..25, any::<u64>()).prop_map(|(steps, order)| Op::Run { steps, order }),

@@ -35,7 +35,7 @@ pub struct Rig {
     disk: SimFs,
     env: Arc<CountingEnv>,
     options: Options,
-    up: Option<Running>,
+    running: Option<Running>,
     expect: Expect,
     /// Entries up to this index count as committed, so no operation may replace them.
     applied: u64,
@@ -43,9 +43,9 @@ pub struct Rig {
     /// The seed that decides which unsynced writes survive the next power cut.
     fates: u64,
     /// A stack of power cuts: each coming open arms one.
-    recovery: Vec<Cut>,
+    recovery_cuts: Vec<Cut>,
     /// The disk has no unsynced writes.
-    settled: bool,
+    is_all_synced: bool,
     /// A log of crashes and recoveries, for the failure message.
     story: String,
 }
@@ -58,13 +58,13 @@ impl Rig {
             disk: SimFs::new(seed),
             env: Arc::default(),
             options,
-            up: None,
+            running: None,
             expect: Expect::new(),
             applied: 0,
             term: 1,
             fates: 0,
-            recovery: Vec::new(),
-            settled: true,
+            recovery_cuts: Vec::new(),
+            is_all_synced: true,
             story: String::new(),
         }
     }
@@ -86,46 +86,39 @@ impl Rig {
         self.disk.limit_space(None);
         self.disk.disarm_fails();
         self.disk.disarm_crash();
-        self.recovery.clear();
+        self.recovery_cuts.clear();
         self.drain(0)?;
         self.check()?;
         self.disk.power_cut(&Fates::Lose);
-        self.settled = true;
+        self.is_all_synced = true;
         self.open()?;
         self.check()
     }
 
     fn op(&mut self, op: &Op) -> Checked {
         match op {
-            Op::Append { depth, sizes } => self.append(*depth, sizes),
-            Op::Truncate { depth } => self.truncate(*depth),
-            Op::HardState { later, vote } => self.vote(*later, *vote),
-            Op::Save { back, bytes } => self.save(*back, *bytes),
+            Op::Append { depth, sizes } => self.append(*depth, sizes)?,
+            Op::Truncate { depth } => self.truncate(*depth)?,
+            Op::HardState { later, vote } => self.vote(*later, *vote)?,
+            Op::Save { back, bytes } => self.save(*back, *bytes)?,
             Op::Install {
                 offset,
                 agrees,
                 bytes,
-            } => self.install(*offset, *agrees, *bytes),
+            } => self.install(*offset, *agrees, *bytes)?,
             Op::Run { steps, order } => {
                 for step in 0..*steps {
                     self.step(hash(&[*order, u64::from(step)]))?;
                 }
-                Ok(())
             }
-            Op::Drain { order } => self.drain(*order),
-            Op::Cut(cut) => {
-                self.arm(cut);
-                Ok(())
-            }
+            Op::Drain { order } => self.drain(*order)?,
+            Op::Cut(cut) => self.arm_cut(cut),
             Op::Kill { recovery } => {
-                self.recovery.extend(recovery.iter().cloned());
-                self.close();
-                self.open()
+                self.recovery_cuts.extend(recovery.iter().cloned());
+                self.kill();
+                self.open()?;
             }
-            Op::CutRecovery(cut) => {
-                self.recovery.push(cut.clone());
-                Ok(())
-            }
+            Op::CutRecovery(cut) => self.recovery_cuts.push(cut.clone()),
             Op::Fail { kind, nth, fault } => {
                 self.disk.arm_fail(FailTrigger {
                     pattern: Pattern {
@@ -135,25 +128,18 @@ impl Rig {
                     nth: *nth,
                     fault: *fault,
                 });
-                Ok(())
             }
-            Op::Full { bytes } => {
-                self.disk.limit_space(Some(*bytes));
-                Ok(())
-            }
+            Op::Full { bytes } => self.disk.limit_space(Some(*bytes)),
             Op::Space => {
                 self.disk.limit_space(None);
-                match self.up {
-                    Some(_) => Ok(()),
-                    None => self.open(),
+                if self.running.is_none() {
+                    self.open()?;
                 }
             }
-            Op::Evict => {
-                self.disk.evict();
-                Ok(())
-            }
-            Op::Check => self.check(),
+            Op::Evict => _ = self.disk.evict(),
+            Op::Check => self.check()?,
         }
+        Ok(())
     }
 }
 
@@ -161,8 +147,8 @@ impl Rig {
 impl Rig {
     /// The open store, if it may be given batches.
     fn writable(&self) -> Option<Store> {
-        let up = self.up.as_ref()?;
-        up.install.is_none().then(|| up.store.clone())
+        let running = self.running.as_ref()?;
+        running.install.is_none().then(|| running.store.clone())
     }
 
     fn append(&mut self, depth: u64, sizes: &[usize]) -> Checked {
@@ -184,7 +170,7 @@ impl Rig {
         match store.submit(batch) {
             Ok(ticket) => self.expect.submit(ticket, from, &items, None),
             // The term of the entry before could not be read.
-            Err(e) if is_fault(&e) => return self.died(&e),
+            Err(e) if is_injected_fault(&e) => return self.reopen_after(&e),
             Err(e) => return Err(format!("refused: {e}")),
         }
         Ok(())
@@ -198,7 +184,7 @@ impl Rig {
         let from = (last + 1).saturating_sub(depth).max(self.applied + 1);
         match store.truncate_suffix(Index(from)) {
             Ok(ticket) => self.expect.submit(ticket, from, &[], None),
-            Err(e) if is_fault(&e) => return self.died(&e),
+            Err(e) if is_injected_fault(&e) => return self.reopen_after(&e),
             Err(e) => return Err(format!("refused: {e}")),
         }
         self.term += 1;
@@ -210,11 +196,9 @@ impl Rig {
             return Ok(());
         };
         let now = self.expect.newest().vote;
-        let vote = match (later, now.vote) {
-            (0, NO_VOTE) => vote,
-            (0, same) => same,
-            _ => vote,
-        };
+        // A vote does not change within its term.
+        let has_voted = later == 0 && now.vote != NO_VOTE;
+        let vote = if has_voted { now.vote } else { vote };
         let next = Vote {
             term: now.term + later,
             vote,
@@ -227,20 +211,17 @@ impl Rig {
     }
 
     fn save(&mut self, back: u64, bytes: usize) -> Checked {
-        let Some(up) = &mut self.up else {
+        let Some(running) = &mut self.running else {
             return Ok(());
         };
         let durable = &self.expect.versions[0].log;
-        let upto = up.store.durable_index().0.saturating_sub(back);
-        if up.save.is_some() || upto <= self.expect.covered() || upto <= durable.base {
+        let upto = running.store.durable_index().0.saturating_sub(back);
+        if running.save.is_some() || upto <= self.expect.covered() || upto <= durable.base {
             return Ok(());
         }
         // Saving would commit `upto`, which the snapshot being installed might contradict.
-        if self
-            .expect
-            .install
-            .is_some_and(|install| upto >= install.last)
-        {
+        let installing = self.expect.install;
+        if installing.is_some_and(|install| upto >= install.last) {
             return Ok(());
         }
         // The model must agree with the store that `upto` is durable.
@@ -255,8 +236,8 @@ impl Rig {
             term: item.term,
             bytes,
         };
-        let source = std::io::Cursor::new(snapshot.data());
-        up.save = Some(up.store.save_snapshot(snapshot.meta(), Box::new(source)));
+        let source = afterimage_testing::source(snapshot.data());
+        running.save = Some(running.store.save_snapshot(snapshot.meta(), source));
         self.expect.save = Some(snapshot);
         self.applied = self.applied.max(upto);
         Ok(())
@@ -266,11 +247,11 @@ impl Rig {
     fn install(&mut self, offset: i64, agrees: bool, bytes: usize) -> Checked {
         let newest = &self.expect.newest().log;
         let last = newest.last().saturating_add_signed(offset).max(1);
-        let Some(up) = &mut self.up else {
+        let Some(running) = &mut self.running else {
             return Ok(());
         };
         // A leader's snapshot never contradicts what was applied.
-        if up.install.is_some() || last <= self.applied {
+        if running.install.is_some() || last <= self.applied {
             return Ok(());
         }
         let ours = newest.get(last).filter(|_| agrees).map(|item| item.term);
@@ -279,12 +260,12 @@ impl Rig {
             self.term
         });
         let snapshot = Snapshot { last, term, bytes };
-        let mut install = up.store.install(snapshot.meta());
+        let mut install = running.store.install(snapshot.meta());
         let data = snapshot.data();
         let half = data.len() / 2;
         install.push(0, data[..half].to_vec(), MORE_PIECES);
         install.push(half as u64, data[half..].to_vec(), LAST_PIECE);
-        up.install = Some(install);
+        running.install = Some(install);
         self.expect.install = Some(snapshot);
         Ok(())
     }
@@ -296,27 +277,28 @@ impl Rig {
     fn step(&mut self, draw: u64) -> Result<bool, String> {
         const SAVE: u64 = 3;
         const INSTALL: u64 = 4;
-        let Some(up) = &mut self.up else {
+        let Some(running) = &mut self.running else {
             return Ok(false);
         };
         let mut installed = false;
-        let mut saved = None;
-        let result = match draw % 5 {
-            0 => up.tasks.writer.step(),
-            1 => up.tasks.cleaner.step(),
-            2 => up.tasks.preallocator.step(),
-            SAVE => match up.save.as_mut().map(Job::step) {
+        let mut save_outcome = None;
+        let task = draw % 5;
+        let result = match task {
+            0 => running.tasks.writer.step(),
+            1 => running.tasks.cleaner.step(),
+            2 => running.tasks.preallocator.step(),
+            SAVE => match running.save.as_mut().map(Job::step) {
                 None => Ok(Step::Idle),
                 Some(None) => Ok(Step::Ran),
                 Some(Some(result)) => {
-                    up.save = None;
+                    running.save = None;
                     result.map(|taken| {
-                        saved = Some(taken);
+                        save_outcome = Some(taken);
                         Step::Ran
                     })
                 }
             },
-            _ => match up.install.as_mut() {
+            _ => match running.install.as_mut() {
                 None => Ok(Step::Idle),
                 Some(install) => {
                     let result = install.step();
@@ -324,20 +306,20 @@ impl Rig {
                         installed = outcome.taken;
                     }
                     if result.is_err() || install.outcome().is_some() {
-                        up.install = None;
+                        running.install = None;
                     }
                     result
                 }
             },
         };
-        let persisted = up.store.persisted();
+        let persisted = running.store.persisted();
         if self.disk.crash_fired() {
             self.lose_power();
             self.open()?;
             return Ok(true);
         }
         self.expect.persisted(persisted);
-        if let Some(taken) = saved {
+        if let Some(taken) = save_outcome {
             self.saved(taken)?;
         }
         if installed && let Some(install) = self.expect.install.take() {
@@ -347,12 +329,13 @@ impl Rig {
         match result {
             Ok(step) => Ok(step == Step::Ran),
             Err(e) => {
-                let poisoned = self.up.as_ref().is_some_and(|up| up.store.is_poisoned());
-                if poisoned || !is_fault(&e) {
-                    self.died(&e)?;
-                } else if draw % 5 == SAVE {
+                let running = self.running.as_ref();
+                let poisoned = running.is_some_and(|running| running.store.is_poisoned());
+                if poisoned || !is_injected_fault(&e) {
+                    self.reopen_after(&e)?;
+                } else if task == SAVE {
                     self.expect.save = None;
-                } else if draw % 5 == INSTALL {
+                } else if task == INSTALL {
                     self.expect.install = None;
                 }
                 Ok(true)
@@ -392,7 +375,7 @@ impl Rig {
         Ok(())
     }
 
-    fn arm(&mut self, cut: &Cut) {
+    fn arm_cut(&mut self, cut: &Cut) {
         self.fates = cut.fates;
         self.disk.arm_crash(CrashTrigger {
             pattern: Pattern::any(),
@@ -401,25 +384,25 @@ impl Rig {
         });
     }
 
-    fn close(&mut self) {
-        self.up = None;
+    fn kill(&mut self) {
+        self.running = None;
         self.disk.kill();
     }
 
     fn lose_power(&mut self) {
-        self.up = None;
+        self.running = None;
         let report = self.disk.power_cut(&Fates::Random(self.fates));
-        self.settled = true;
+        self.is_all_synced = true;
         self.note("power cut", &report.fates);
     }
 
     /// Reopens the store after an error, keeping the page cache. The error must be an injected one.
-    fn died(&mut self, error: &Error) -> Checked {
+    fn reopen_after(&mut self, error: &Error) -> Checked {
         self.note("died", &error.to_string());
-        if !is_fault(error) {
+        if !is_injected_fault(error) {
             return Err(format!("no fault explains: {error}"));
         }
-        self.close();
+        self.kill();
         self.open()
     }
 
@@ -435,18 +418,18 @@ impl Rig {
     fn open(&mut self) -> Checked {
         loop {
             let before = self.disk.fork();
-            let settled = std::mem::take(&mut self.settled);
-            if let Some(cut) = self.recovery.pop() {
-                self.arm(&cut);
+            let is_all_synced = std::mem::take(&mut self.is_all_synced);
+            if let Some(cut) = self.recovery_cuts.pop() {
+                self.arm_cut(&cut);
             }
             let store = match self.try_open() {
                 Some(Ok(store)) => store,
                 Some(Err(e)) => {
                     self.note("refused", &e.to_string());
-                    if !is_fault(&e) {
+                    if !is_injected_fault(&e) {
                         return Err(format!("it does not open: {e}"));
                     }
-                    self.close();
+                    self.kill();
                     if e.is_no_space() {
                         return Ok(()); // until there is space again
                     }
@@ -459,20 +442,20 @@ impl Rig {
             };
             let found = match read(&store) {
                 Ok(found) => found,
-                Err(e) if is_fault(&e) => {
-                    self.close();
+                Err(e) if is_injected_fault(&e) => {
+                    self.kill();
                     continue;
                 }
                 Err(e) => return Err(format!("it does not read back: {e}")),
             };
             self.note("found", &found);
-            if settled {
+            if is_all_synced {
                 self.check_interrupted_open(&before, &found)?;
             }
             self.expect.recovered(&found)?;
             self.applied = self.expect.covered();
             self.term += 1;
-            self.up = Some(Running {
+            self.running = Some(Running {
                 tasks: store.tasks(),
                 store,
                 save: None,
@@ -521,12 +504,12 @@ impl Rig {
     }
 
     fn check(&mut self) -> Checked {
-        let Some(up) = &self.up else {
+        let Some(running) = &self.running else {
             return Ok(());
         };
-        match read(&up.store) {
+        match read(&running.store) {
             Ok(found) => self.expect.check_live(&found),
-            Err(e) if is_fault(&e) => self.died(&e),
+            Err(e) if is_injected_fault(&e) => self.reopen_after(&e),
             Err(e) => Err(format!("it does not read back: {e}")),
         }
     }
@@ -545,7 +528,7 @@ fn open_job(
 }
 
 /// Whether an injected fault explains the error. `Poisoned` is assumed to follow from one.
-fn is_fault(error: &Error) -> bool {
+fn is_injected_fault(error: &Error) -> bool {
     match error {
         Error::Io { source, .. } => is_injected(source),
         Error::Poisoned => true,

@@ -26,21 +26,21 @@ pub fn crashed_dirs() -> Vec<Crashed> {
         end(&rig);
         all.push(Crashed { name, rig, acked });
     };
-    add("torn", Rig::new(), used, tear);
-    add("torn, hint and trail", Rig::hinted(), used, tear);
-    add("torn, written through", Rig::hinted(), used, |rig| {
+    add("torn", Rig::new(), used_log, tear);
+    add("torn, hint and trail", Rig::hinted(), used_log, tear);
+    add("torn, written through", Rig::hinted(), used_log, |rig| {
         tear(rig);
         rig.disk.direct_io(true);
     });
-    add("killed", Rig::hinted(), used, |rig| rig.disk.kill());
-    add("all kept", Rig::hinted(), used, |rig| {
+    add("killed", Rig::hinted(), used_log, |rig| rig.disk.kill());
+    add("all kept", Rig::hinted(), used_log, |rig| {
         rig.disk.power_cut(&Fates::KeepAll);
     });
-    add("discarded", Rig::new(), discarded, tear);
-    add("discarded, killed", Rig::hinted(), discarded, |rig| {
+    add("discarded", Rig::new(), discarded_log, tear);
+    add("discarded, killed", Rig::hinted(), discarded_log, |rig| {
         rig.disk.kill();
     });
-    add("no hint", Rig::hinted(), used, |rig| {
+    add("no hint", Rig::hinted(), used_log, |rig| {
         rig.disk.power_cut(&Fates::KeepAll);
         rig.rot("commit", 0);
     });
@@ -48,7 +48,7 @@ pub fn crashed_dirs() -> Vec<Crashed> {
         accept_bad_slot: true,
         ..Rig::hinted().options
     };
-    add("a bad slot", Rig::with(accepting), used, |rig| {
+    add("a bad slot", Rig::with(accepting), used_log, |rig| {
         rig.disk.power_cut(&Fates::KeepAll);
         // Recovery reports only the newer of the hard state's two slots as bad, so find that one.
         let sector = (0..2).find(|&sector| {
@@ -102,7 +102,7 @@ fn abandon(store: Store) {
 }
 
 /// A log with a truncation, a vote, a snapshot and a commit hint, which was never cleaned.
-fn used(rig: &Rig) -> Acked {
+fn used_log(rig: &Rig) -> Acked {
     let store = rig.open().unwrap();
     let mut acked = Acked::default();
     // Entries are (term, index). Those of term 2 replace the whole last segment.
@@ -116,17 +116,17 @@ fn used(rig: &Rig) -> Acked {
     for _ in 0..2 {
         store.write(vote(3, 2));
     }
-    acked.hard_state_is(vote(3, 2));
+    acked.set_hard_state(vote(3, 2));
     assert!(save(&store, 2, 16).unwrap());
-    acked.snapshot_is(16);
+    acked.set_snapshot(16);
     store.write_hint(17);
-    acked.log_is(&store);
+    acked.add_log(&store);
     abandon(store);
     acked
 }
 
 /// A log that a leader's snapshot replaced, with two new entries after that snapshot.
-fn discarded(rig: &Rig) -> Acked {
+fn discarded_log(rig: &Rig) -> Acked {
     let store = rig.open().unwrap();
     let mut acked = Acked::default();
     for index in 1..=16 {
@@ -134,9 +134,9 @@ fn discarded(rig: &Rig) -> Acked {
     }
     let mut install = install(&store, 4, 30);
     finish(&mut install);
-    acked.snapshot_is(30);
+    acked.set_snapshot(30);
     write(&store, &[(5, 31), (5, 32)]);
-    acked.log_is(&store);
+    acked.add_log(&store);
     abandon(store);
     acked
 }
@@ -169,22 +169,19 @@ fn the_directories_hold_each_kind_of_leftover() {
         );
         let (store, report) = crashed.rig.fork().opening().run().unwrap();
         crashed.acked.check(&store, crashed.name);
+        let snapshot = store.snapshot();
+        let has_trail = snapshot.is_some_and(|s| report.first_index <= s.last_index);
         let seen = [
             (report.torn_tail.is_some(), "torn tail"),
             (report.bad_hard_state_slot, "bad slot"),
             (report.commit_hint > Index(0), "commit hint"),
             (report.snapshot.is_some(), "snapshot"),
-            (
-                store
-                    .snapshot()
-                    .is_some_and(|s| report.first_index <= s.last_index),
-                "trail",
-            ),
+            (has_trail, "trail"),
         ];
         kinds.extend(seen.iter().filter(|(is, _)| *is).map(|(_, kind)| kind));
-        let said = report.decisions.join("\n");
+        let decisions = report.decisions.join("\n");
         let words = [": hidden", ": dead", "written again", "hint: torn"];
-        kinds.extend(words.into_iter().filter(|word| said.contains(word)));
+        kinds.extend(words.into_iter().filter(|word| decisions.contains(word)));
     }
     let expected = [
         ": dead",

@@ -32,34 +32,34 @@ fn fill_and_recover(sectors: u64, options: &Options, kills: usize) -> Result<(),
     let mut acked = Acked::default();
     for round in 0..4 {
         let what = format!("{sectors} sectors, {kills} kills, round {round}");
-        let full = |when: &str, e| format!("{what}, {when}: {e}");
+        let stuck = |when: &str, e| format!("{what}, {when}: {e}");
         for _ in 0..=kills {
-            let store = rig.open().map_err(|e| full("open", e))?;
+            let store = rig.open().map_err(|e| stuck("open", e))?;
             acked.check(&store, &what);
             // The log must not take the space that the open has freed for a moment.
             fill(&store, &mut store.writer(), &what);
-            acked.log_to(&store, store.durable_index());
+            acked.add_log_up_to(&store, store.durable_index());
             drop(store);
             rig.disk.kill();
         }
-        let store = rig.open().map_err(|e| full("open", e))?;
+        let store = rig.open().map_err(|e| stuck("open", e))?;
         let mut writer = store.writer();
         fill(&store, &mut writer, &what);
         let last = store.durable_index();
         assert!(
-            save(&store, 1, last.0).map_err(|e| full("save", e))?,
+            save(&store, 1, last.0).map_err(|e| stuck("save", e))?,
             "{what}"
         );
-        acked.snapshot_is(last.0);
-        acked.log_to(&store, last);
+        acked.set_snapshot(last.0);
+        acked.add_log_up_to(&store, last);
         drop((store, writer));
         for _ in 0..kills {
             rig.disk.kill();
-            let store = rig.open().map_err(|e| full("open behind the save", e))?;
+            let store = rig.open().map_err(|e| stuck("open after the save", e))?;
             acked.check(&store, &what);
         }
         rig.disk.kill();
-        let store = rig.open().map_err(|e| full("open behind the save", e))?;
+        let store = rig.open().map_err(|e| stuck("open after the save", e))?;
         let mut writer = store.writer();
         submit(&store, &[(1, last.0 + 1)]).unwrap();
         drain(&mut writer).unwrap();
@@ -67,7 +67,7 @@ fn fill_and_recover(sectors: u64, options: &Options, kills: usize) -> Result<(),
         if drain(&mut writer).unwrap() || store.durable_index() <= last {
             return Err(format!("{what}: still waits"));
         }
-        acked.log_to(&store, store.durable_index());
+        acked.add_log_up_to(&store, store.durable_index());
         drop((store, writer));
         rig.disk.kill();
     }
@@ -85,14 +85,14 @@ fn a_log_that_has_filled_its_disk_is_purged_and_goes_on() {
 }
 
 #[test]
-fn a_log_that_holds_nothing_back_is_stuck() {
-    let none = Options {
+fn a_log_without_a_reserve_gets_stuck() {
+    let no_reserve = Options {
         reserve_bytes: 0,
         ..Options::default()
     };
     for sectors in 120..220 {
         assert!(
-            fill_and_recover(sectors, &none, 0).is_err(),
+            fill_and_recover(sectors, &no_reserve, 0).is_err(),
             "{sectors} sectors"
         );
     }
@@ -110,7 +110,7 @@ fn a_segment_that_a_full_disk_cut_short_does_not_block_later_opens() {
         let mut writer = store.writer();
         let entries: Vec<_> = (1..=16).map(|index| (1, index)).collect();
         write(&store, &entries);
-        acked.log_is(&store);
+        acked.add_log(&store);
         // Room for the header, and for nothing after it.
         rig.disk.limit_space(Some(512));
         store.submit_unsynced(vec![entry(1, 17)]).unwrap();
@@ -156,7 +156,7 @@ fn a_batch_that_met_a_full_disk_does_not_come_back_after_an_open_without_it() {
             rig.disk.limit_space(Some(room));
             let batch = (17..=40).map(|index| entry(1, index)).collect();
             store.submit_unsynced(batch).unwrap();
-            let is_over = (0..steps).any(|_| writer.step().unwrap() == Step::Stalled);
+            let is_last_case = (0..steps).any(|_| writer.step().unwrap() == Step::Stalled);
             drop((store, writer));
             rig.disk.kill();
             rig.disk.limit_space(None);
@@ -169,7 +169,7 @@ fn a_batch_that_met_a_full_disk_does_not_come_back_after_an_open_without_it() {
                 let what = format!("room for {room} bytes, {steps} steps, seed {seed}");
                 assert_eq!(terms(&after.open().unwrap()), found, "{what}");
             }
-            if is_over {
+            if is_last_case {
                 break;
             }
         }
@@ -203,7 +203,7 @@ fn a_snapshot_that_is_given_up_returns_what_it_took_from_the_reserve() {
         fill(&store, &mut writer, &what);
         let mut install = store.install(meta(1, 10_000));
         assert!(install.push(0, vec![5; 8000], MORE_PIECES));
-        let is_over = (0..steps).any(|_| install.step().unwrap() == Step::Idle);
+        let is_last_case = (0..steps).any(|_| install.step().unwrap() == Step::Idle);
         drop(install);
         store.clean();
         fill(&store, &mut writer, &what);
@@ -213,7 +213,7 @@ fn a_snapshot_that_is_given_up_returns_what_it_took_from_the_reserve() {
         drain(&mut writer).unwrap();
         store.clean();
         assert!(!drain(&mut writer).unwrap(), "{what}: still waits");
-        if is_over {
+        if is_last_case {
             assert!(steps > 5, "{steps}");
             break;
         }

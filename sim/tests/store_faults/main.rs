@@ -1,6 +1,6 @@
 //! Injects single faults into one store on a simulated disk, and checks that acknowledged data
 //! survives. `Rig` (`rig.rs`) holds the disk: `rig.fail(pattern, n, fault)` fails the n-th matching
-//! operation, and `rig.cut()` loses all unsynced data. Entries are given as `(term, index)`.
+//! operation, and `rig.cut_power()` loses all unsynced data. Entries are given as `(term, index)`.
 //! `drain` runs the writer, and returns whether it stalled for lack of space.
 
 mod crashed;
@@ -28,7 +28,7 @@ fn a_directory_is_durable_in_its_parent_before_anything_is_promised() {
     let store = rig.open().unwrap();
     write(&store, &[(1, 1), (1, 2)]);
     assert_eq!(store.durable_index(), Index(2));
-    rig.cut();
+    rig.cut_power();
     assert_eq!(terms(&rig.open().unwrap()), [1, 1]);
 }
 
@@ -44,7 +44,7 @@ fn check_next_append(rig: &Rig, store: Store, what: &str) {
 }
 
 #[test]
-fn a_directory_that_has_no_space_for_a_snapshots_name_poisons() {
+fn a_failed_directory_sync_in_an_install_poisons_the_store() {
     for fault in [FaultKind::Enospc, FaultKind::Eio] {
         let rig = Rig::new();
         let store = rig.open().unwrap();
@@ -80,7 +80,7 @@ fn a_poisoned_store_publishes_no_snapshot() {
 }
 
 #[test]
-fn an_install_dropped_behind_its_rename_poisons() {
+fn an_install_dropped_after_its_rename_poisons_the_store() {
     let rig = Rig::new();
     let store = rig.open().unwrap();
     write(&store, &[(1, 1), (1, 2), (1, 3)]);
@@ -159,7 +159,7 @@ fn a_commit_hint_whose_file_is_there_after_an_error_is_written_in_the_end() {
 /// The hard state's two slots are written in turn, so a corrupt one may have held the latest vote.
 /// The open refuses it, unless it is known to be the older slot or `accept_bad_slot` is set.
 #[test]
-fn a_bad_slot_of_the_hard_state_is_refused_unless_told() {
+fn a_bad_slot_of_the_hard_state_is_refused_by_default() {
     for (slot, must_refuse) in [(0, true), (1, false)] {
         let mut rig = Rig::new();
         drop(rig.open().unwrap());

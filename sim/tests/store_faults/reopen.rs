@@ -1,7 +1,7 @@
 //! Opens directories that a crash left, with an I/O error or a full disk at each operation of the
 //! open. A failed open must not change what the next one recovers.
 //!
-//! A `Rig` is the fixture with the simulated disk. `reported_faults` are those that return an error.
+//! A `Rig` holds the simulated disk. `reported_faults` are those that return an error.
 //! `check_works` checks that a store has all acknowledged data, and can still be written.
 
 use afterimage_engine::raft::LogView;
@@ -112,7 +112,7 @@ fn a_fault_at_any_operation_of_an_open_changes_nothing_for_the_next() {
                     check_error(&opened, fault, &what);
                     let is_read_only = rig.disk.is_read_only();
                     drop(opened);
-                    rig.die(evicts);
+                    rig.kill(evicts);
                     let again = rig.opening().run();
                     let again = again.unwrap_or_else(|e| panic!("{what}: {e}"));
                     // A read-only disk needs a restart of the machine, which loses unsynced data.
@@ -129,7 +129,7 @@ fn a_fault_at_any_operation_of_an_open_changes_nothing_for_the_next() {
 
 /// Each open fails one operation later than the previous one, on the files that that one left.
 #[test]
-fn opens_that_fail_one_after_the_other_come_to_the_same() {
+fn repeated_failed_opens_do_not_change_what_is_recovered() {
     for crashed in crashed_dirs() {
         let fault_free = crashed.rig.fork();
         let before = fault_free.disk.op_count();
@@ -168,11 +168,11 @@ fn an_open_on_a_full_disk_fails_clearly_or_waits_with_its_work() {
     let (mut failed, mut waited) = (0, 0);
     for crashed in crashed_dirs() {
         let expected = found(&crashed.rig.fork().opening().run().unwrap());
-        let mut steps = crashed.rig.fork().opening();
-        let steps = (1..).find(|_| steps.step().is_some()).unwrap();
-        let at_each = (1..=steps).map(|nth| (nth, 0));
-        let with_some = (1..40).map(|sectors| (1, sectors));
-        for (nth, sectors) in at_each.chain(with_some) {
+        let mut opening = crashed.rig.fork().opening();
+        let steps = (1..).find(|_| opening.step().is_some()).unwrap();
+        let full_at_each_step = (1..=steps).map(|nth| (nth, 0));
+        let nearly_full_at_start = (1..40).map(|sectors| (1, sectors));
+        for (nth, sectors) in full_at_each_step.chain(nearly_full_at_start) {
             let what = format!("{}, {sectors} sectors from step {nth} on", crashed.name);
             let rig = crashed.rig.fork();
             // A direct write that lacks space would count as a failed sync.
@@ -188,7 +188,7 @@ fn an_open_on_a_full_disk_fails_clearly_or_waits_with_its_work() {
                 failed += 1;
                 rig.disk.kill();
                 opened = rig.opening().run();
-                assert!(rig.disk.cached_files().len() <= files, "{what}: litters");
+                assert!(rig.disk.cached_files().len() <= files, "{what}: more files");
             }
             let mut acked = crashed.acked.clone();
             let again = if let Ok((store, report)) = opened {
@@ -220,10 +220,10 @@ fn waits_for_space(rig: &Rig, store: &Store, acked: &mut Acked, what: &str) -> b
     assert_eq!(store.status().is_stalled, waited, "{what}");
     rig.disk.limit_space(None);
     assert!(!drain(&mut writer).unwrap(), "{what}");
-    acked.log_is(store);
+    acked.add_log(store);
     // The recovered entries must be durable by now, not only the new ones.
     let after = rig.fork();
-    after.cut();
+    after.cut_power();
     acked.check(&after.open().unwrap(), what);
     waited
 }

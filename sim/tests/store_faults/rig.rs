@@ -105,19 +105,19 @@ impl Rig {
     }
 
     /// A power cut that loses everything unsynced.
-    pub fn cut(&self) {
+    pub fn cut_power(&self) {
         self.disk.power_cut(&Fates::Lose);
     }
 
     /// Kills the process, and cuts the power if the filesystem went read-only. `evicts`: also drops
     /// cached pages, so that reads show what a failed sync left on the disk.
-    pub fn die(&self, evicts: bool) {
+    pub fn kill(&self, evicts: bool) {
         self.disk.kill();
         if evicts {
             self.disk.evict();
         }
         if self.disk.is_read_only() {
-            self.cut();
+            self.cut_power();
         }
     }
 }
@@ -191,39 +191,39 @@ pub struct Acked {
     snapshot: u64,
     hard_state: HardState,
     /// A later one that was submitted and not acknowledged: either may be found.
-    asked: Option<HardState>,
+    submitted_hard_state: Option<HardState>,
 }
 
 impl Acked {
     /// The entries from `index` on are about to be replaced, so they are no longer promised.
-    pub fn replace_from(&mut self, index: u64) {
+    pub fn withdraw_from(&mut self, index: u64) {
         self.terms.truncate(index as usize - 1);
     }
 
-    pub fn log_is(&mut self, store: &Store) {
+    pub fn add_log(&mut self, store: &Store) {
         assert_eq!(store.durable_index(), store.last_index());
-        self.log_to(store, store.last_index());
+        self.add_log_up_to(store, store.last_index());
     }
 
     /// Notes the store's entries up to `last` as acknowledged.
-    pub fn log_to(&mut self, store: &Store, last: Index) {
+    pub fn add_log_up_to(&mut self, store: &Store, last: Index) {
         self.terms.resize(last.0 as usize, 0);
         for i in store.first_index().0..=last.0 {
             self.terms[i as usize - 1] = store.term(Index(i)).unwrap().0;
         }
     }
 
-    pub fn snapshot_is(&mut self, last: u64) {
+    pub fn set_snapshot(&mut self, last: u64) {
         self.snapshot = last;
     }
 
-    pub fn asks(&mut self, hard_state: HardState) {
-        self.asked = Some(hard_state);
+    pub fn allow_hard_state(&mut self, hard_state: HardState) {
+        self.submitted_hard_state = Some(hard_state);
     }
 
-    pub fn hard_state_is(&mut self, hard_state: HardState) {
+    pub fn set_hard_state(&mut self, hard_state: HardState) {
         self.hard_state = hard_state;
-        self.asked = None;
+        self.submitted_hard_state = None;
     }
 
     pub fn check(&self, store: &Store, what: &str) {
@@ -240,7 +240,7 @@ impl Acked {
         }
         let hard_state = store.hard_state();
         assert!(
-            hard_state == self.hard_state || Some(hard_state) == self.asked,
+            hard_state == self.hard_state || Some(hard_state) == self.submitted_hard_state,
             "{what}: {hard_state:?}, {self:?}"
         );
         check_reads(store, what);
@@ -276,29 +276,24 @@ pub fn check_works(rig: &Rig, store: Store, acked: &Acked, what: &str) {
     let voted = vote(99, 2);
     store.submit(Batch::from(voted)).unwrap();
     assert!(!drain(&mut writer).unwrap(), "{what}: stalls");
-    acked.hard_state_is(voted);
-    acked.log_is(&store);
+    acked.set_hard_state(voted);
+    acked.add_log(&store);
     let last = store.last_index().0 - 3;
     assert!(save(&store, 90, last).unwrap(), "{what}");
-    acked.snapshot_is(last);
+    acked.set_snapshot(last);
     store.clean();
     // No stray file remains, not even from an earlier process.
     let live = store.status().segments;
     let is_not_segment = |name: &&String| !name.ends_with(".seg");
     let files = rig.disk.cached_files();
     let others: Vec<_> = files.keys().filter(is_not_segment).collect();
-    let expected = [
-        "raft/LOCK",
-        "raft/commit",
-        "raft/hardstate",
-        "raft/snapshot",
-    ];
-    let expected: Vec<_> = (expected.iter())
-        .filter(|name| rig.options.commit_hint_every > 0 || **name != "raft/commit")
-        .collect();
+    let mut expected = vec!["raft/LOCK", "raft/hardstate", "raft/snapshot"];
+    if rig.options.commit_hint_every > 0 {
+        expected.insert(1, "raft/commit");
+    }
     assert_eq!(others, expected, "{what}");
     assert_eq!(files.len() - others.len(), live, "{what}");
-    acked.log_is(&store);
+    acked.add_log(&store);
     drop((store, writer));
     for fates in [Fates::Lose, Fates::Random(1)] {
         let after = rig.fork();

@@ -2,8 +2,8 @@
 //! at each of its file operations. What was acknowledged must survive.
 //!
 //! `Acked` is the model of what must survive. Before a request runs, the workload withdraws from it
-//! what the request may replace (`replace_from`, `asks`). Once the request is durable, it adds the
-//! result (`log_is`, `hard_state_is`, `snapshot_is`). An entry is written as (term, index).
+//! what the request may replace. Once the request is durable, it adds the result. An entry is
+//! written as (term, index).
 
 use afterimage_engine::Error;
 use afterimage_engine::raft::LogView;
@@ -22,37 +22,28 @@ struct Workload<'a> {
     tasks: Tasks,
 }
 
-impl<'a> Workload<'a> {
-    fn new(store: &'a Store, disk: &'a SimFs, acked: &'a mut Acked) -> Self {
-        Workload {
-            store,
-            disk,
-            acked,
-            tasks: store.tasks(),
-        }
-    }
-
+impl Workload<'_> {
     fn write(&mut self, entries: &[(u64, u64)]) -> Result<(), Error> {
         submit(self.store, entries)?;
-        self.acked.replace_from(entries[0].1);
+        self.acked.withdraw_from(entries[0].1);
         self.run_writer()?;
-        self.acked.log_is(self.store);
+        self.acked.add_log(self.store);
         self.clean()
     }
 
     fn truncate(&mut self, from: u64) -> Result<(), Error> {
         self.store.truncate_suffix(Index(from))?;
-        self.acked.replace_from(from);
+        self.acked.withdraw_from(from);
         self.run_writer()?;
-        self.acked.log_is(self.store);
+        self.acked.add_log(self.store);
         self.clean()
     }
 
     fn vote(&mut self, hard_state: HardState) -> Result<(), Error> {
         self.store.submit(Batch::from(hard_state))?;
-        self.acked.asks(hard_state);
+        self.acked.allow_hard_state(hard_state);
         self.run_writer()?;
-        self.acked.hard_state_is(hard_state);
+        self.acked.set_hard_state(hard_state);
         Ok(())
     }
 
@@ -69,13 +60,11 @@ impl<'a> Workload<'a> {
     }
 
     fn clean(&mut self) -> Result<(), Error> {
-        // It tries again what it could not remove.
-        let mut failed = false;
-        while self.tasks.cleaner.has_work() {
-            match self.tasks.cleaner.step() {
-                Err(e) => return Err(e),
-                Ok(Step::Stalled) if failed => break,
-                Ok(step) => failed |= step == Step::Stalled,
+        // The cleaner retries a failed removal forever, so stop at its second stall.
+        let mut stalls = 0;
+        while stalls < 2 && self.tasks.cleaner.has_work() {
+            if self.tasks.cleaner.step()? == Step::Stalled {
+                stalls += 1;
             }
         }
         Ok(())
@@ -91,7 +80,7 @@ impl<'a> Workload<'a> {
     }
 
     /// Writes the commit hint. Errors are ignored here too.
-    fn commit(&mut self, index: u64) {
+    fn write_hint(&mut self, index: u64) {
         self.store.hint_commit(Index(index));
         while self.tasks.hint_writer.has_work() {
             if !matches!(self.tasks.hint_writer.step(), Ok(Step::Ran)) {
@@ -101,15 +90,18 @@ impl<'a> Workload<'a> {
     }
 
     fn save(&mut self, term: u64, last: u64) -> Result<(), Error> {
-        if false_if_full(save(self.store, term, last))? {
-            self.acked.snapshot_is(last);
+        match save(self.store, term, last) {
+            Ok(true) => self.acked.set_snapshot(last),
+            Err(e) if !e.is_no_space() => return Err(e),
+            // The snapshot was not newer, or the disk is full: go on without it.
+            _ => {}
         }
         self.clean()
     }
 
     fn install(&mut self, term: u64, last: u64) -> Result<(), Error> {
         let mut install = install(self.store, term, last);
-        self.acked.replace_from(last + 1);
+        self.acked.withdraw_from(last + 1);
         while install.outcome().is_none() {
             match install.step() {
                 Err(e) if e.is_no_space() => break,
@@ -117,8 +109,8 @@ impl<'a> Workload<'a> {
             };
         }
         if install.outcome().is_some() {
-            self.acked.snapshot_is(last);
-            self.acked.log_is(self.store);
+            self.acked.set_snapshot(last);
+            self.acked.add_log(self.store);
         }
         Ok(())
     }
@@ -127,35 +119,32 @@ impl<'a> Workload<'a> {
 /// Appends, votes, truncations, rolls, a save, an install, commit hints and cleaning. Notes in
 /// `acked` what is acknowledged.
 fn run_workload(store: &Store, disk: &SimFs, acked: &mut Acked) -> Result<(), Error> {
-    let mut work = Workload::new(store, disk, acked);
+    let mut work = Workload {
+        store,
+        disk,
+        acked,
+        tasks: store.tasks(),
+    };
     work.vote(vote(1, 1))?;
     work.write(&[(1, 1), (1, 2), (1, 3)])?;
     work.prepare();
-    work.commit(3);
+    work.write_hint(3);
     work.write(&[(1, 4), (1, 5), (1, 6), (1, 7), (1, 8)])?;
     work.vote(vote(2, 3))?;
     work.write(&[(2, 6), (2, 7)])?;
     let group: Vec<_> = (8..=15).map(|index| (2, index)).collect();
     work.write(&group)?;
-    work.commit(9);
+    work.write_hint(9);
     work.write(&[(2, 16), (2, 17), (2, 18)])?;
     work.save(2, 12)?;
     work.write(&[(3, 18), (3, 19)])?;
     work.truncate(19)?;
-    work.commit(17);
+    work.write_hint(17);
     work.install(4, 18)?;
     let next = store.last_index().0 + 1;
     work.write(&[(4, next), (4, next + 1)])?;
-    work.commit(next);
+    work.write_hint(next);
     work.vote(vote(5, 2))
-}
-
-/// A save that finds the disk full changes nothing: the workload goes on without it.
-fn false_if_full(result: Result<bool, Error>) -> Result<bool, Error> {
-    match result {
-        Err(e) if e.is_no_space() => Ok(false),
-        other => other,
-    }
 }
 
 /// Two configurations that differ in their file operations.
@@ -167,11 +156,11 @@ fn setups() -> [Rig; 2] {
 
 /// The number of file operations of the workload without faults.
 fn operations(setup: &Rig) -> u64 {
-    let whole = setup.fork();
-    let store = whole.open().unwrap();
-    run_workload(&store, &whole.disk, &mut Acked::default()).unwrap();
+    let fault_free = setup.fork();
+    let store = fault_free.open().unwrap();
+    run_workload(&store, &fault_free.disk, &mut Acked::default()).unwrap();
     drop(store);
-    whole.disk.op_count()
+    fault_free.disk.op_count()
 }
 
 #[test]
@@ -197,7 +186,7 @@ fn a_fault_at_any_single_operation_breaks_no_promise() {
                         rig.disk.kill();
                         assert!(rig.open().is_err(), "{what}");
                     }
-                    rig.die(evicts);
+                    rig.kill(evicts);
                     let store = rig.open().unwrap_or_else(|e| panic!("{what}: {e}"));
                     check_works(&rig, store, &acked, &what);
                 }
@@ -211,7 +200,7 @@ fn a_fault_at_any_single_operation_breaks_no_promise() {
 /// segment or a commit hint is skipped. Direct I/O is left out, because there a failed write stops
 /// the store like a failed sync.
 #[test]
-fn a_disk_that_is_full_from_any_sector_on_stops_nobody_for_good() {
+fn a_full_disk_of_any_size_only_delays_the_workload() {
     for (i, setup) in [Rig::new(), Rig::hinted()].iter().enumerate() {
         for sectors in 0.. {
             let what = format!("setup {i}, room for {sectors} sectors");
@@ -241,7 +230,7 @@ fn a_disk_that_is_full_from_any_sector_on_stops_nobody_for_good() {
     }
 }
 
-/// Every log that an open may come to is a prefix of one of these: `run_workload`
+/// The terms of every recovered log are a prefix of one of these: `run_workload`
 /// replaces a suffix twice, and discards the log once.
 const LOGS: [&[u64]; 4] = [
     &[1, 1, 1, 1, 1, 1, 1, 1],
@@ -262,15 +251,12 @@ fn check_is_no_mixture(store: &Store, what: &str) {
     );
 }
 
-/// Opens until nothing cuts the open off any more, at a later operation each
-/// time: what each attempt left is what the next one finds.
+/// Cuts the power at the first operation of an open, at the second of the next open, and so on,
+/// until an open completes.
 fn open_through_cuts(rig: &Rig, seed: u64) -> Store {
     for nth in 1.. {
-        rig.arm_cut(
-            "*",
-            nth,
-            CrashPoint::ALL[(seed + nth) as usize % CrashPoint::ALL.len()],
-        );
+        let point = CrashPoint::ALL[(seed + nth) as usize % CrashPoint::ALL.len()];
+        rig.arm_cut("*", nth, point);
         let opened = rig.open();
         if !rig.disk.crash_fired() {
             rig.disk.disarm_crash();
@@ -298,9 +284,9 @@ fn a_power_cut_at_any_operation_and_in_each_open_after_it_breaks_no_promise() {
                 continue;
             }
             fired = true;
-            let fates = [Fates::Lose, Fates::KeepAll];
-            let fates = fates.into_iter().chain((0..30).map(Fates::Random));
-            for (seed, fates) in (0..).zip(fates) {
+            let extremes = [Fates::Lose, Fates::KeepAll];
+            let all_fates = extremes.into_iter().chain((0..30).map(Fates::Random));
+            for (seed, fates) in (0..).zip(all_fates) {
                 let after = rig.fork();
                 after.disk.power_cut(&fates);
                 let what = format!("{point} {nth}, {fates:?}");
