@@ -53,24 +53,24 @@ impl State {
         }
         let end = offset + len;
         if matches!(how, Allocate::Collapse | Allocate::Insert) {
-            let file = self.peek(inode);
+            let file = self.file(inode);
             check_shift(file.cache_len, how, offset, len)?;
             check_end(file.cache_len, len)?;
         }
         let needs_space = !matches!(how, Allocate::PunchHole | Allocate::Collapse);
-        if needs_space && self.fits(inode, offset, len as usize) < len as usize {
+        if needs_space && self.bytes_that_fit(inode, offset, len as usize) < len as usize {
             return Err(attempt.inject(FaultKind::Enospc));
         }
         let op = attempt.op;
         let mut freed = std::mem::take(&mut self.freed);
         let dropped = |sector, data| freed.push(sector, data);
-        let file = self.file(inode);
+        let file = self.touch(inode);
         match how {
-            Allocate::Extend | Allocate::KeepLen => file.reserve(sectors(offset..end)),
+            Allocate::Extend | Allocate::KeepLen => file.reserve(sectors_covering(offset..end)),
             Allocate::PunchHole => file.punch(op, offset..end, dropped),
             Allocate::ZeroRange { .. } => {
                 file.punch(op, offset..end, dropped);
-                file.reserve(sectors(offset..end));
+                file.reserve(sectors_covering(offset..end));
             }
             Allocate::Collapse => file.shift(op, offset, Shift::TowardsStart(len)),
             Allocate::Insert => file.shift(op, offset, Shift::AwayFromStart(len)),
@@ -100,7 +100,7 @@ fn check_shift(file_len: u64, how: Allocate, offset: u64, len: u64) -> io::Resul
     }
 }
 
-fn sectors(bytes: Range<u64>) -> Range<u32> {
+fn sectors_covering(bytes: Range<u64>) -> Range<u32> {
     let size = SECTOR as u64;
     (bytes.start / size) as u32..bytes.end.div_ceil(size) as u32
 }
@@ -122,11 +122,8 @@ impl Inode {
 
     /// The number of sectors that take space.
     pub fn allocated(&self) -> u64 {
-        let reserved = self.reserved.iter().map(|range| {
-            let written = self.cache.range(range.clone()).count();
-            range.len() as u64 - written as u64
-        });
-        self.cache.allocated() + reserved.sum::<u64>()
+        let unwritten = |range: &Range<u32>| range.len() - self.cache.range(range.clone()).count();
+        self.cache.allocated() + self.reserved.iter().map(unwritten).sum::<usize>() as u64
     }
 
     pub fn is_hole(&self, sector: u32) -> bool {
@@ -143,11 +140,11 @@ impl Inode {
         if freed.is_empty() {
             return self.write_zeros(op, range);
         }
-        let before = self.pending.len();
+        let versions_before = self.pending.len();
         let was_reserved = self.reserved.overlaps(&sectors_of(&freed));
         self.reserved.remove(sectors_of(&freed));
         self.erase(op, range, dropped);
-        if was_reserved || self.pending.len() > before {
+        if was_reserved || self.pending.len() > versions_before {
             self.record_len(op, self.cache_len, self.cache_len, freed);
         }
     }

@@ -1,13 +1,13 @@
 //! Simulates the side effects of a sync: the changes that become durable besides the file's data.
 //!
-//! The *log* here is the filesystem's journal. If all files share one (`MetadataLog::Whole`, as on ext4),
-//! committing it also persists earlier names and lengths of other files. With `Tear::Journal`
-//! (`data=journal`), it holds their data, too. A change is *pending* until it is durable.
+//! The *log* here is the filesystem's journal. If all files share one, as on ext4, committing it
+//! also persists earlier names and lengths of other files. With `Tear::Journal` (`data=journal`),
+//! it holds their data, too. A change is *pending* until it is durable.
 
 use afterimage_fs::SyncMode;
 
 use super::OpKind;
-use super::keep::{OpId, Part};
+use super::keep::OpId;
 use super::names::NameOp;
 use super::pending::FilePending;
 use super::profile::{MetadataLog, Tear};
@@ -32,32 +32,31 @@ impl State {
         if profile.log != MetadataLog::Whole {
             return Commit::Nothing;
         }
-        let file = self.peek(inode);
+        let file = self.file(inode);
         if profile.tear == Tear::Journal && file.has_pending() {
             return Commit::All;
         }
         let pending = FilePending::of(inode, file, self);
         // Writing the data adds log entries if it allocates blocks or sets a length not yet logged.
-        let adds_length = pending.length_is_logged.contains(&false);
+        let adds_length = pending.stages.iter().any(|stage| !stage.is_logged);
         let mut blocks = pending.facts.iter().map(|facts| facts.block);
         if adds_length || blocks.any(|block| block == BlockChange::Added) {
             return Commit::All;
         }
+        // Otherwise the log is written up to the last entry that the file needs.
+        let mut last = file.lengths.iter().map(|length| length.op).max();
         // The log also has the time of the file's last change. A data sync does not need it.
         let needs_times = mode == SyncMode::All;
-        let lengths = file.lengths.iter().map(|length| length.op);
-        let changes = file
-            .pending
-            .iter()
-            .filter(|_| needs_times)
-            .map(|version| version.op);
-        let names = self.names.pending.iter();
-        let names = names.filter(|op| op.change.names(inode));
-        let names = names.filter(|op| {
-            let created = op.change.kind == OpKind::Create;
-            needs_times || profile.data_sync_persists_rename || created
-        });
-        let last = lengths.chain(changes).chain(names.map(|op| op.op)).max();
+        if needs_times {
+            last = last.max(file.pending.iter().map(|version| version.op).max());
+        }
+        let needs_renames = needs_times || profile.data_sync_persists_rename;
+        for name_op in &self.names.pending {
+            let change = &name_op.change;
+            if change.binds_file(inode) && (needs_renames || change.kind == OpKind::Create) {
+                last = last.max(Some(name_op.op));
+            }
+        }
         last.map_or(Commit::Nothing, Commit::Until)
     }
 
@@ -75,19 +74,17 @@ impl State {
             (MetadataLog::Whole, Commit::All) => self.write_log(|_| true),
             (MetadataLog::Whole, Commit::Until(last)) => self.write_log(|op| op <= last),
             (MetadataLog::None | MetadataLog::File, _) => {
-                let above = self.names.cache.up_from(self.peek(inode).name.dir);
+                let above = self.names.cache.with_ancestors(self.file(inode).name.dir);
                 self.persist_names(None, |NameOp { change, .. }| {
-                    change.names(inode) || change.creates(&above)
+                    change.binds_file(inode) || change.creates(&above)
                 });
             }
         }
         self.delete_unused();
     }
 
-    /// Makes the chosen names durable, and what must persist with them. `dir`: see
-    /// [`Namespace::sync`].
-    ///
-    /// [`Namespace::sync`]: super::names::Namespace::sync
+    /// Makes the chosen names durable, and what must persist with them. `dir`: the directory that
+    /// is being synced, if this is a directory sync.
     pub fn persist_names(&mut self, dir: Option<u64>, mut chosen: impl FnMut(&NameOp) -> bool) {
         if self.profile.log != MetadataLog::Whole {
             return self.persist_only_names(dir, chosen);
@@ -96,7 +93,7 @@ impl State {
         let last = pending.filter(|op| chosen(op)).map(|op| op.op).max();
         if let Some(last) = last {
             match self.profile.tear {
-                Tear::Journal => self.write_journal(last),
+                Tear::Journal => self.write_log_with_data(last),
                 _ => self.write_log(|op| op <= last),
             }
         }
@@ -112,10 +109,10 @@ impl State {
     }
 
     /// Commits a log that also holds data, up to the operation `last`.
-    fn write_journal(&mut self, last: OpId) {
+    fn write_log_with_data(&mut self, last: OpId) {
         self.persist_only_names(None, |pending| pending.op <= last);
         for inode in self.pending_inodes() {
-            self.file(inode).sync_until(last);
+            self.touch(inode).sync_until(last);
             self.after_sync(inode);
         }
     }
@@ -125,7 +122,7 @@ impl State {
         self.persist_only_names(None, |pending| written(pending.op));
         for inode in self.pending_inodes() {
             if let Some((index, len)) = self.logged_len(inode, &written) {
-                self.file(inode).persist_len(index, len);
+                self.touch(inode).persist_len(index, len);
                 self.after_sync(inode);
             }
         }
@@ -134,7 +131,7 @@ impl State {
     /// The last length of the file that the written part of the log has: its index in
     /// [`Inode::lengths`](super::inode::Inode::lengths), and its number of bytes.
     fn logged_len(&self, inode: u64, written: impl Fn(OpId) -> bool) -> Option<(usize, u64)> {
-        let file = self.peek(inode);
+        let file = self.file(inode);
         let frees = file.frees();
         let mut newest_first = (0..file.lengths.len()).rev();
         newest_first.find_map(|index| {
@@ -142,9 +139,9 @@ impl State {
             if !written(length.op) {
                 return None;
             }
-            let stages: Vec<(Part, u64, bool)> = length.stages(file, &frees, &self.profile);
-            let logged = stages.iter().rfind(|(.., is_journaled)| *is_journaled);
-            logged.map(|(_, len, _)| (index, *len))
+            let stages = length.stages(file, &frees, &self.profile);
+            let logged = stages.iter().rfind(|stage| stage.is_logged)?;
+            Some((index, logged.len))
         })
     }
 }

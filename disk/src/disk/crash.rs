@@ -15,7 +15,7 @@ use super::keep::{OpId, Part, Unit};
 use super::operate::Draw;
 use super::pending::{Chain, FilePending, Pending};
 use super::profile::{FreshBlock, MetadataLog};
-use super::report::{CrashReport, ReportWriter, SectorFate, shown};
+use super::report::{CrashReport, ReportWriter, SectorFate};
 use super::resolve::{FileOutcome, Outcome};
 use super::state::State;
 use super::tree::{Name, Node, Tree};
@@ -30,24 +30,24 @@ impl State {
         let fates = if self.read_only { &Fates::Lose } else { fates };
         let pending = Pending::of(self);
         let mut chooser = Chooser::new(fates, self.profile.fresh, || pending.latest());
-        let mut outcome = pending.outcome();
+        let mut outcome = pending.undecided_outcome();
         pending.resolve_names(&self.profile, &mut chooser, &mut outcome);
         let names = self.names.outcome(&outcome.names);
-        self.durable_hash ^= names.delta.others;
-        let changed = names.delta.paths(|inode| self.peek(inode).paths);
+        self.durable_hash ^= names.delta.non_files;
+        let new_paths = names.delta.paths(|inode| self.file(inode).paths);
         for (file, outcome) in pending.files.iter().zip(&mut outcome.files) {
-            outcome.has_name = self.paths_left(file.inode, &changed).links > 0;
+            outcome.has_name = self.paths_left(file.inode, &new_paths).links > 0;
         }
         pending.resolve_files(&self.profile, &mut chooser, &mut outcome);
-        self.apply(&pending, &outcome, names.tree, &changed, with_report)
+        self.apply(&pending, &outcome, names.tree, &new_paths, with_report)
     }
 
-    /// The paths that the file has after the power cut. `changed`: the files whose paths differ
+    /// The paths that the file has after the power cut. `new_paths`: the files whose paths differ
     /// from the durable ones.
-    fn paths_left(&self, inode: u64, changed: &[(u64, Paths)]) -> Paths {
-        match changed.binary_search_by_key(&inode, |(inode, _)| *inode) {
-            Ok(index) => changed[index].1,
-            Err(_) => self.peek(inode).paths,
+    fn paths_left(&self, inode: u64, new_paths: &[(u64, Paths)]) -> Paths {
+        match new_paths.binary_search_by_key(&inode, |(inode, _)| *inode) {
+            Ok(index) => new_paths[index].1,
+            Err(_) => self.file(inode).paths,
         }
     }
 
@@ -58,7 +58,7 @@ impl State {
         pending: &Pending,
         outcome: &Outcome,
         mut tree: Tree,
-        changed: &[(u64, Paths)],
+        new_paths: &[(u64, Paths)],
         with_report: bool,
     ) -> CrashReport {
         let mut report = ReportWriter::new(self.boot, with_report);
@@ -69,41 +69,29 @@ impl State {
                 report.add_kept_unit(op.unit());
             }
         }
-        // Collect the files that the cut may change.
-        let mut inodes: Vec<u64> = changed.iter().map(|(inode, _)| *inode).collect();
-        for (_, node) in self.names.pending_bindings() {
-            inodes.extend(node.file());
-            // If a directory is lost, all that is in it is lost.
-            if let Some(dir) = node.dir().filter(|dir| tree.dir_path(*dir).is_none()) {
-                tree.drop_dir(dir, &mut |file| inodes.push(file));
-            }
-        }
-        inodes.extend(self.touched().map(|(inode, _)| inode));
-        inodes.extend(&self.nameless);
-        inodes.sort_unstable();
-        inodes.dedup();
+        let inodes = self.affected_files(&mut tree, new_paths);
 
         // A newly allocated block may show the data of a freed one (see `garbage`). Blocks freed by
         // this cut are collected in a copy, so that one file's content can't depend on another's.
         let mut freed = self.freed.clone();
-        let mut fates = pending.files.iter().zip(&outcome.files).peekable();
+        let mut outcomes = pending.files.iter().zip(&outcome.files).peekable();
         for id in inodes {
-            let fate = fates.next_if(|(file, _)| file.inode == id);
-            let paths = self.paths_left(id, changed);
+            let of_file = outcomes.next_if(|(file, _)| file.inode == id);
+            let paths = self.paths_left(id, new_paths);
             let name = if with_report {
-                cached.path(&self.peek(id).name)
+                cached.path(&self.file(id).name)
             } else {
                 String::new()
             };
             if paths.links == 0 {
-                report_deleted(self.peek(id), &name, &mut report);
-                freed.push_all(&self.peek(id).cache);
+                report_deleted(self.file(id), &name, &mut report);
+                freed.push_all(&self.file(id).cache);
                 self.forget(id);
                 continue;
             }
             let mut inode = self.inodes[&id].clone();
             let file = Arc::make_mut(&mut inode);
-            if let Some((pending, outcome)) = fate {
+            if let Some((pending, outcome)) = of_file {
                 let cut = FileCut {
                     state: self,
                     name: &name,
@@ -124,20 +112,37 @@ impl State {
         report.finish()
     }
 
+    /// The files that the cut may change, sorted. Also drops the lost directories from `tree`.
+    fn affected_files(&self, tree: &mut Tree, new_paths: &[(u64, Paths)]) -> Vec<u64> {
+        let mut inodes: Vec<u64> = new_paths.iter().map(|(inode, _)| *inode).collect();
+        for (_, node) in self.names.pending_bindings() {
+            inodes.extend(node.file());
+            // If a directory is lost, all that is in it is lost.
+            if let Some(dir) = node.dir().filter(|dir| tree.dir_path(*dir).is_none()) {
+                tree.drop_dir(dir, &mut |file| inodes.push(file));
+            }
+        }
+        inodes.extend(&self.touched);
+        inodes.extend(&self.nameless);
+        inodes.sort_unstable();
+        inodes.dedup();
+        inodes
+    }
+
     /// A name that the file has on the disk now: its latest one, if that persisted.
     fn name_left(&self, tree: &Tree, inode: u64) -> Name {
         let leads_there = |name: &Name| {
             let node = tree.get(name.dir, &name.entry);
             node.and_then(Node::file) == Some(inode)
         };
-        let latest = &self.peek(inode).name;
+        let latest = &self.file(inode).name;
         if leads_there(latest) {
             return latest.clone();
         }
         let mut pending = self.names.pending_bindings().map(|(name, _)| name);
-        let changed = pending.find(|name| leads_there(name)).cloned();
+        let earlier = pending.find(|name| leads_there(name)).cloned();
         // Otherwise the name is a hard link that no pending operation mentions.
-        let name = changed.or_else(|| tree.name_of(inode));
+        let name = earlier.or_else(|| tree.name_of(inode));
         name.expect("a file with a path has a name")
     }
 
@@ -178,8 +183,8 @@ impl FileCut<'_> {
         let mut fates = Vec::with_capacity(versions.len());
         for (chain, pick) in self.pending.chains.iter().zip(&self.outcome.picks) {
             let note = self.apply_pick(file, *chain, *pick, &versions, report);
-            let of_sector = self.pending.versions(&versions, *chain);
-            for (index, version) in of_sector.enumerate() {
+            for index in 0..chain.range().len() {
+                let version = &versions[self.pending.version_index(*chain, index)];
                 let kept = matches!(pick, Some(Pick::Version(latest)) if index <= *latest);
                 let note = if kept { "" } else { note };
                 fates.push(SectorFate {
@@ -197,8 +202,8 @@ impl FileCut<'_> {
 
     /// If the power cut lost the operation that freed blocks, the file still has them.
     fn apply_frees(&self, file: &mut Inode) {
-        let last = (self.outcome.length).map(|index| self.pending.lengths[index].unit.op);
-        let persists = |length: &Length| Some(shown(self.state.boot, length.unit()).op) <= last;
+        let last = self.chosen_length().map(|(unit, _)| unit.op);
+        let persists = |length: &Length| Some(length.unit().for_plans(self.state.boot).op) <= last;
         let mut durable = file.lengths.take();
         let lost = durable.split_off(durable.partition_point(persists));
         file.free_reserved(&durable);
@@ -243,19 +248,20 @@ impl FileCut<'_> {
         note
     }
 
+    /// The pending length that the file gets, and its number of bytes.
+    fn chosen_length(&self) -> Option<(Unit, u64)> {
+        let (pending, index) = (self.pending, self.outcome.length?);
+        Some((pending.lengths[index].unit, pending.stages[index].len))
+    }
+
     fn report_lengths(&self, file: &Inode, report: &mut ReportWriter) {
-        let chosen = self.outcome.length.map(|index| {
-            let unit = self.pending.lengths[index].unit;
-            (unit, self.pending.lens[index])
-        });
+        let chosen = self.chosen_length();
         let mut before = file.disk_len;
         for length in file.lengths.iter() {
-            let op = length.op;
-            let part = Part::Size;
-            let complete = shown(self.state.boot, Unit { op, part });
+            let complete = length.unit().for_plans(self.state.boot);
             let (kept, note) = match chosen {
                 // The file got a length from the middle of this write.
-                Some((unit, len)) if unit.op == complete.op && unit.part != part => {
+                Some((unit, len)) if unit.op == complete.op && unit.part != Part::Size => {
                     (false, format!("at {len}"))
                 }
                 Some((unit, _)) => (unit >= complete, String::new()),

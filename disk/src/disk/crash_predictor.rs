@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use super::SimFs;
 use super::fates::{Chooser, Fates, Pick};
-use super::hash::file_part;
-use super::image::{SECTOR, SectorData, sector_part, sector_part_within};
+use super::hash::file_share;
+use super::image::{SECTOR, SectorData, sector_share, sector_share_within};
 use super::inode::Inode;
 use super::keep::{Keep, Unit};
 use super::pending::{Chain, FilePending, Pending};
@@ -56,7 +56,7 @@ pub struct CrashPredictor {
 #[derive(Debug)]
 enum File {
     /// Only its names may change.
-    AtRest { len: u64, content_hash: u64 },
+    Synced { len: u64, content_hash: u64 },
     /// `index`: its index in [`Pending::files`].
     Pending { index: usize, hashes: FileHashes },
 }
@@ -85,16 +85,22 @@ struct LengthHashes {
 #[derive(Debug)]
 struct SectorHashes {
     durable: u64,
-    /// For each version: (its hash, the hash of the garbage shown if only its allocation persists).
-    versions: Vec<(u64, u64)>,
+    versions: Vec<VersionHashes>,
+}
+
+#[derive(Debug)]
+struct VersionHashes {
+    data: u64,
+    /// The hash of what the sector shows if only its allocation persists.
+    garbage: u64,
 }
 
 impl SectorHashes {
     fn get(&self, pick: Pick) -> u64 {
         match pick {
             Pick::Durable => self.durable,
-            Pick::Version(index) => self.versions[index].0,
-            Pick::Garbage(index) => self.versions[index].1,
+            Pick::Version(index) => self.versions[index].data,
+            Pick::Garbage(index) => self.versions[index].garbage,
         }
     }
 }
@@ -123,14 +129,14 @@ impl CrashPredictor {
     /// possible one, as they do for `Fates::Explicit`.
     pub fn hash(&mut self, kept: &[bool]) -> u64 {
         assert_eq!(kept.len(), self.units.len(), "one for each unit");
-        self.resolve(&mut Chooser::by_index(kept, self.profile.fresh))
+        self.predict(&mut Chooser::by_index(kept, self.profile.fresh))
     }
 
     /// The same for any fates.
     pub fn hash_of(&mut self, fates: &Fates) -> u64 {
         let latest = || self.pending.latest();
         let mut chooser = Chooser::new(fates, self.profile.fresh, latest);
-        self.resolve(&mut chooser)
+        self.predict(&mut chooser)
     }
 
     /// The subset in the form that a plan uses.
@@ -140,7 +146,7 @@ impl CrashPredictor {
         chosen.map(|(unit, _)| *unit).collect()
     }
 
-    fn resolve(&mut self, chooser: &mut Chooser<'_>) -> u64 {
+    fn predict(&mut self, chooser: &mut Chooser<'_>) -> u64 {
         let profile = &self.profile;
         self.pending
             .resolve_names(profile, chooser, &mut self.outcome);
@@ -158,10 +164,10 @@ impl CrashPredictor {
                 continue;
             }
             let (len, content) = match file {
-                File::AtRest { len, content_hash } => (*len, *content_hash),
+                File::Synced { len, content_hash } => (*len, *content_hash),
                 File::Pending { index, hashes } => hashes.choose(&self.outcome.files[*index]),
             };
-            disk_hash ^= file_part(paths.hash, len, content);
+            disk_hash ^= file_share(paths.hash, len, content);
         }
         // `image_hash` combines the hashes of disk and cache, which are equal after a power cut.
         hash(&[disk_hash, disk_hash])
@@ -190,27 +196,26 @@ impl FileHashes {
 impl CrashPredictor {
     pub(super) fn of(state: &State) -> Self {
         if state.read_only {
-            // The filesystem is read-only, so all pending effects are lost: there is nothing to
-            // choose.
+            // All pending effects are lost, so there is nothing to choose.
             let mut lost = state.fork();
-            let with_report = false;
-            lost.power_cut(&Fates::Lose, with_report);
+            lost.power_cut(&Fates::Lose, /* with_report */ false);
             return CrashPredictor::of(&lost);
         }
         let mut pending = Pending::of(state);
         let units = pending.units(&state.profile);
-        pending.number(&units, &state.profile);
-        let inodes = pending.files.iter().map(|file| file.inode);
-        let (names, files) = Slots::of(state, inodes);
-        let files = files.into_iter().map(|inode| {
-            let file = state.peek(inode);
-            let files = &pending.files;
-            match files.binary_search_by_key(&inode, |file| file.inode) {
+        pending.assign_indexes(&units, &state.profile);
+        let (names, inodes) = Slots::of(state, pending.files.iter().map(|file| file.inode));
+        let files = inodes.into_iter().map(|inode| {
+            let file = state.file(inode);
+            match pending
+                .files
+                .binary_search_by_key(&inode, |file| file.inode)
+            {
                 Ok(index) => File::Pending {
                     index,
-                    hashes: FileHashes::of(state, &files[index], file),
+                    hashes: FileHashes::of(state, &pending.files[index], file),
                 },
-                Err(_) => File::AtRest {
+                Err(_) => File::Synced {
                     len: file.disk_len,
                     content_hash: file.disk_hash(),
                 },
@@ -219,7 +224,7 @@ impl CrashPredictor {
         CrashPredictor {
             profile: state.profile,
             files: files.collect(),
-            outcome: pending.outcome(),
+            outcome: pending.undecided_outcome(),
             units,
             names,
             pending,
@@ -234,25 +239,24 @@ impl FileHashes {
         let chain_index = |sector| chains.binary_search_by_key(&sector, |chain| chain.sector);
         // XOR over the durable sectors without pending versions.
         let unchanged = chains.iter().fold(file.disk.hash(), |all, chain| {
-            all ^ sector_part(file.disk.get(chain.sector), chain.sector)
+            all ^ sector_share(file.disk.get(chain.sector), chain.sector)
         });
-        let lens = std::iter::once(&file.disk_len).chain(&pending.lens);
+        let pending_lens = pending.stages.iter().map(|stage| stage.len);
+        let lens = std::iter::once(file.disk_len).chain(pending_lens);
         let by_length = lens.map(|len| {
             let (last, within) = ((len / SECTOR as u64) as u32, len % SECTOR as u64);
             let last_chain = chain_index(last).ok().filter(|_| within > 0);
-            let past_end = file.hash_past(*len, |sector| chain_index(sector).is_err());
+            let past_end = file.hash_past(len, |sector| chain_index(sector).is_err());
             LengthHashes {
-                len: *len,
+                len,
                 unchanged: unchanged ^ past_end,
-                last_sector: last_chain.map(|index| (index, hashes(chains[index], *len))),
+                last_sector: last_chain.map(|index| (index, hashes(chains[index], len))),
             }
         });
+        let whole_sectors = chains.iter().map(|chain| hashes(*chain, u64::MAX));
         FileHashes {
             by_length: by_length.collect(),
-            sectors: chains
-                .iter()
-                .map(|chain| hashes(*chain, u64::MAX))
-                .collect(),
+            sectors: whole_sectors.collect(),
         }
     }
 }
@@ -265,16 +269,20 @@ fn sector_hashes(
     chain: Chain,
     len: u64,
 ) -> SectorHashes {
-    let hash = |data: Option<&Arc<SectorData>>| sector_part_within(data, chain.sector, len);
-    let indexes = pending.version_indexes[chain.range()].iter();
-    let versions = indexes.map(|index| &file.pending[*index as usize]);
-    let hashes = versions.zip(pending.chain(chain)).map(|(version, effect)| {
-        let garbage = match effect.as_garbage(state.profile.fresh) {
-            Some(_) => hash(state.garbage(version).as_ref()),
-            None => 0,
-        };
-        (hash(version.data.as_ref()), garbage)
-    });
+    let hash = |data: Option<&Arc<SectorData>>| sector_share_within(data, chain.sector, len);
+    let hashes = pending
+        .chain(chain)
+        .iter()
+        .enumerate()
+        .map(|(index, effect)| {
+            let version = &file.pending[pending.version_index(chain, index)];
+            let garbage = match effect.as_garbage(state.profile.fresh) {
+                Some(_) => hash(state.garbage(version).as_ref()),
+                None => 0,
+            };
+            let data = hash(version.data.as_ref());
+            VersionHashes { data, garbage }
+        });
     SectorHashes {
         durable: hash(file.disk.get(chain.sector)),
         versions: hashes.collect(),

@@ -19,7 +19,7 @@ use super::state::State;
 use super::{FaultKind, OpKind, Pattern};
 use crate::rng::hash;
 
-const BITS: u64 = SECTOR as u64 * 8;
+const SECTOR_BITS: u64 = SECTOR as u64 * 8;
 
 /// Damage to one durable sector. What the fields leave open is chosen at random.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,8 +88,7 @@ impl Inode {
     }
 
     fn is_pending(&self, sector: u32) -> bool {
-        let mut pending = self.pending.iter();
-        pending.any(|version| version.sector == sector)
+        self.pending.iter().any(|version| version.sector == sector)
     }
 
     fn is_unreadable(&self, sector: u32) -> bool {
@@ -142,12 +141,9 @@ fn drawn<T>(items: &[T], draw: u64) -> Option<&T> {
 /// A bit of one of the bytes that are not 0, if there are any: most of a sector may be padding that
 /// is never read.
 fn drawn_bit(bytes: &[u8; SECTOR], draw: u64) -> u64 {
-    let all = (0..).zip(bytes);
-    let used: Vec<u64> = all
-        .filter_map(|(index, byte)| (*byte != 0).then_some(index))
-        .collect();
+    let nonzero: Vec<usize> = (0..SECTOR).filter(|index| bytes[*index] != 0).collect();
     let byte_draw = hash(&[draw, 1]);
-    let byte = drawn(&used, byte_draw).map_or(byte_draw % SECTOR as u64, |byte| *byte);
+    let byte = drawn(&nonzero, byte_draw).map_or(byte_draw % SECTOR as u64, |byte| *byte as u64);
     byte * 8 + hash(&[draw, 2]) % 8
 }
 
@@ -156,11 +152,11 @@ impl State {
     pub fn damage(&mut self, damage: &Damage, draw: u64) -> Option<Damage> {
         let targets = self.possible_targets(&damage.file, damage.sector);
         let (name, inode, sector) = drawn(&targets, hash(&[draw, 0]))?.clone();
-        let mut bytes = *self.peek(inode).disk.get(sector)?.bytes();
+        let mut bytes = *self.file(inode).disk.get(sector)?.bytes();
         let bit = match damage.kind {
             DamageKind::Rot => {
                 let any_bit = || drawn_bit(&bytes, draw);
-                let bit = damage.bit.map_or_else(any_bit, u64::from) % BITS;
+                let bit = damage.bit.map_or_else(any_bit, u64::from) % SECTOR_BITS;
                 bytes[bit as usize / 8] ^= 1 << (bit % 8);
                 Some(bit as u32)
             }
@@ -169,7 +165,7 @@ impl State {
         // A fresh allocation: `is_unreadable` compares pointers to detect a later overwrite.
         let data = Some(SectorData::unshared(bytes));
         let may_be_cached = self.boot > 0;
-        let file = self.file(inode);
+        let file = self.touch(inode);
         file.decay_to(sector, data.clone());
         if damage.kind == DamageKind::Unreadable {
             file.unreadable.insert(sector, data);
@@ -198,13 +194,10 @@ impl State {
             if !pattern.matches(OpKind::Read, &name) {
                 continue;
             }
-            let file = self.peek(inode);
+            let file = self.file(inode);
             for (sector, data) in file.disk.iter() {
                 let is_within = start_of(sector) < file.disk_len;
-                let is_wanted = match wanted {
-                    Some(wanted) => sector == wanted,
-                    None => !data.is_zero(),
-                };
+                let is_wanted = wanted.map_or(!data.is_zero(), |wanted| sector == wanted);
                 if is_within && is_wanted {
                     targets.push((name.clone(), inode, sector));
                 }
@@ -216,28 +209,28 @@ impl State {
     /// Drops one of the sectors that this sync would write, as if it had been written. If the fault
     /// is `Misdirected`, the data overwrites another sector.
     pub fn lose_sector(&mut self, attempt: &mut Attempt, inode: u64) {
-        let versions = self.peek(inode).latest_versions();
+        let file = self.file(inode);
+        let mut to_write: Vec<usize> = file.latest_versions().into_values().collect();
         // Pages whose sync had failed count as clean, so this sync does not write them.
-        let is_written = |index: &usize| !self.peek(inode).pending[*index].sync_failed;
-        let versions: Vec<usize> = versions.into_values().filter(is_written).collect();
-        let Some(lost) = drawn(&versions, self.draw(Draw::LostSector, attempt, 0)) else {
-            return; // The sync has nothing to write.
+        to_write.retain(|index| !file.pending[*index].sync_failed);
+        let Some(index) = drawn(&to_write, self.draw(Draw::LostSector, attempt, 0)) else {
+            return;
         };
-        let lost = self.peek(inode).pending[*lost].clone();
+        let lost = file.pending[*index].clone();
         if attempt.fault == Some(FaultKind::Misdirected) {
             let Some((other, sector)) = self.other_sector(attempt, inode, lost.sector) else {
                 return;
             };
-            self.file(other).decay_to(sector, lost.data);
+            self.touch(other).decay_to(sector, lost.data);
             self.update_hash(other);
         }
-        let file = self.file(inode);
+        let file = self.touch(inode);
         file.pending.retain(|version| version.sector != lost.sector);
         file.hidden_damage.insert(lost.sector);
         attempt.injected = attempt.fault;
     }
 
-    /// Draws a durable sector other than this one.
+    /// Draws a durable sector other than this one. Returns its inode and its number.
     fn other_sector(&self, attempt: &Attempt, inode: u64, sector: u32) -> Option<(u64, u32)> {
         let mut others = self.possible_targets("*", None);
         others.retain(|(_, file, index)| (*file, *index) != (inode, sector));

@@ -4,7 +4,7 @@
 use std::ops::ControlFlow;
 
 use super::SimFs;
-use super::image::{Image, SECTOR, start_of};
+use super::image::{SECTOR, start_of};
 use super::tree::{Node, Special};
 
 /// A path, and what it leads to.
@@ -44,7 +44,7 @@ impl SimFs {
             let kind = match node {
                 Node::Dir(_) => Kind::Dir,
                 Node::File(id) => {
-                    let file = state.peek(*id);
+                    let file = state.file(*id);
                     let (len, hash) = (file.cache_len, file.cache.hash());
                     Kind::File { len, hash }
                 }
@@ -77,12 +77,17 @@ impl SimFs {
     ) -> ControlFlow<B> {
         let (image, len) = {
             let state = self.disk.state();
-            let file = state.peek(file);
+            let file = state.file(file);
             (file.cache.clone(), file.cache_len)
         };
         let mut extent = Vec::new();
         let mut from = 0;
-        for (offset, bytes) in nonzero_sectors(&image, len) {
+        for (sector, data) in image.iter().filter(|(_, data)| !data.is_zero()) {
+            let offset = start_of(sector);
+            if offset >= len {
+                break;
+            }
+            let bytes = &data.bytes()[..(len - offset).min(SECTOR as u64) as usize];
             let next = from + extent.len() as u64;
             if !extent.is_empty() && (next != offset || extent.len() + bytes.len() > max) {
                 visit(from, &extent)?;
@@ -99,14 +104,4 @@ impl SimFs {
             visit(from, &extent)
         }
     }
-}
-
-fn nonzero_sectors(image: &Image, len: u64) -> impl Iterator<Item = (u64, &[u8])> {
-    let written = image.iter().filter(|(_, data)| !data.is_zero());
-    let written = written.map(|(sector, data)| (start_of(sector), data));
-    let inside = written.take_while(move |(offset, _)| *offset < len);
-    inside.map(move |(offset, data)| {
-        let size = (len - offset).min(SECTOR as u64) as usize;
-        (offset, &data.bytes()[..size])
-    })
 }

@@ -46,10 +46,7 @@ pub(super) struct Chooser<'a> {
 
 /// [`Fates`], prepared for one power cut.
 #[derive(Debug)]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "there is only one at a time, on the stack"
-)]
+#[allow(clippy::large_enum_variant, reason = "only one exists at a time")]
 enum Policy<'a> {
     Lose,
     KeepAll,
@@ -230,15 +227,9 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    /// Which of its pending lengths a file gets, including those from the middle of a write.
-    /// `None`: the durable one.
-    pub fn length(&mut self, lengths: &[Effect]) -> Option<usize> {
-        self.version(lengths)
-    }
-
     /// What a sector gets. `versions`: its pending ones, oldest first.
     pub fn sector(&mut self, versions: &[Effect]) -> Pick {
-        let kept = self.version(versions);
+        let kept = self.latest_kept(versions);
         // A lost version may have allocated a block for the sector, and that may survive by itself.
         let first_lost = kept.map_or(0, |kept| kept + 1);
         let mut allocating =
@@ -275,8 +266,8 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    /// The latest of these versions that survives. `None`: all are lost.
-    fn version(&mut self, versions: &[Effect]) -> Option<usize> {
+    /// The latest of these versions, of a sector or a length, that survives. `None`: all are lost.
+    pub fn latest_kept(&mut self, versions: &[Effect]) -> Option<usize> {
         let latest = versions.len().checked_sub(1)?;
         let Policy::Random {
             rng,

@@ -11,6 +11,13 @@ use super::profile::MetadataLog;
 use super::state::State;
 use super::tree::{Name, Node};
 
+/// What a new handle knows of its file.
+pub(super) struct Opened {
+    pub inode: u64,
+    /// How many syncs of the file have failed so far. This handle does not report those.
+    pub failed_syncs: u64,
+}
+
 impl State {
     pub fn next_id(&mut self) -> u64 {
         self.next_id += 1;
@@ -23,8 +30,7 @@ impl State {
         id
     }
 
-    /// The file, for reading.
-    pub fn peek(&self, inode: u64) -> &Inode {
+    pub fn file(&self, inode: u64) -> &Inode {
         match self.inodes.get(&inode) {
             Some(file) => file,
             None => panic!("inode {inode} is gone while a handle or a name refers to it"),
@@ -32,15 +38,15 @@ impl State {
     }
 
     /// The file, for a change of its content. Marks it as *touched*: a power cut may change it.
-    pub fn file(&mut self, inode: u64) -> &mut Inode {
+    pub fn touch(&mut self, inode: u64) -> &mut Inode {
         if !self.touched.contains(&inode) {
             self.touched.insert(inode);
         }
-        self.inode(inode)
+        self.file_mut(inode)
     }
 
     /// The file, for bookkeeping such as link counts. Does not mark it as touched.
-    pub fn inode(&mut self, inode: u64) -> &mut Inode {
+    pub fn file_mut(&mut self, inode: u64) -> &mut Inode {
         match self.inodes.get_mut(&inode) {
             Some(file) => Arc::make_mut(file),
             None => panic!("inode {inode} is gone while a handle or a name refers to it"),
@@ -49,7 +55,7 @@ impl State {
 
     /// The files whose content a power cut may change, with their numbers.
     pub fn touched(&self) -> impl Iterator<Item = (u64, &Inode)> {
-        self.touched.iter().map(|inode| (*inode, self.peek(*inode)))
+        self.touched.iter().map(|inode| (*inode, self.file(*inode)))
     }
 
     pub fn pending_files(&self) -> impl Iterator<Item = (u64, &Inode)> {
@@ -81,14 +87,20 @@ impl State {
     /// To be called when content of the file may have become durable.
     pub fn after_sync(&mut self, inode: u64) {
         self.update_hash(inode);
-        if self.peek(inode).is_at_rest() {
+        if self.file(inode).content_survives_power_cut() {
             self.touched.remove(&inode);
         }
     }
 
     /// Applies a name operation to the cache, where it is pending until it is durable. Each
     /// `Binding` is one changed directory entry: a rename has two.
-    pub fn change(&mut self, op: OpId, kind: OpKind, first: Binding, second: Option<Binding>) {
+    pub fn change_names(
+        &mut self,
+        op: OpId,
+        kind: OpKind,
+        first: Binding,
+        second: Option<Binding>,
+    ) {
         let change = Change {
             kind,
             first,
@@ -96,12 +108,12 @@ impl State {
         };
         for binding in change.bindings() {
             if let Some(Node::File(inode)) = binding.old {
-                let file = self.inode(inode);
+                let file = self.file_mut(inode);
                 file.links -= 1;
                 file.pending_names += 1;
             }
             if let Some(Node::File(inode)) = binding.new {
-                let file = self.inode(inode);
+                let file = self.file_mut(inode);
                 file.name = binding.name.clone();
                 file.links += 1;
                 file.pending_names += 1;
@@ -109,7 +121,7 @@ impl State {
         }
         let old = change.bindings().filter_map(|binding| binding.old.as_ref());
         for inode in old.filter_map(Node::file) {
-            if self.peek(inode).links == 0 {
+            if self.file(inode).links == 0 {
                 self.unlinked(inode);
             }
         }
@@ -121,8 +133,8 @@ impl State {
     fn unlinked(&mut self, inode: u64) {
         // With a journal, its blocks are free only once the unlink is durable: see `delete_unused`.
         if self.profile.log == MetadataLog::None {
-            let file = self.inode(inode);
-            file.freed = true;
+            let file = self.file_mut(inode);
+            file.blocks_freed = true;
             let image = file.cache.clone();
             self.freed.push_all(&image);
         }
@@ -133,26 +145,25 @@ impl State {
         let bindings = change.bindings();
         let nodes = bindings.flat_map(|binding| binding.old.iter().chain(&binding.new));
         for inode in nodes.filter_map(Node::file) {
-            self.inode(inode).pending_names -= 1;
+            self.file_mut(inode).pending_names -= 1;
             self.maybe_unused.push(inode);
         }
     }
 
-    /// Counts a new handle of the file. Returns the inode and how many syncs of it have failed so
-    /// far: this handle does not report those.
-    pub fn opened(&mut self, inode: u64) -> (u64, u64) {
+    pub fn add_handle(&mut self, inode: u64) -> Opened {
         *self.open.entry(inode).or_default() += 1;
-        (inode, self.peek(inode).failed_syncs)
+        Opened {
+            inode,
+            failed_syncs: self.file(inode).failed_syncs,
+        }
     }
 
-    /// To be called when a handle was dropped.
-    pub fn closed(&mut self, inode: u64) {
-        let handles = self.open.get_mut(&inode);
-        let handles = handles.expect("a handle that is open has been counted");
+    pub fn remove_handle(&mut self, inode: u64) {
+        let handles = self.open.get_mut(&inode).expect("the handle was counted");
         *handles -= 1;
         if *handles == 0 {
             self.open.remove(&inode);
-            if self.peek(inode).links == 0 {
+            if self.file(inode).links == 0 {
                 self.maybe_unused.push(inode);
                 self.delete_unused();
             }
@@ -170,9 +181,9 @@ impl State {
             if file.links > 0 || file.pending_names > 0 {
                 continue;
             }
-            if !file.freed {
+            if !file.blocks_freed {
                 self.freed.push_all(&file.disk);
-                Arc::make_mut(file).freed = true;
+                Arc::make_mut(file).blocks_freed = true;
             }
             if self.open.contains_key(&id) {
                 self.nameless.insert(id);

@@ -56,6 +56,7 @@ impl Freed {
             .iter()
             .filter(|(index, _)| *index == sector)
             .collect();
+        // The low bits of `draw` choose the case, and the high ones the sector.
         let pick = (draw >> 8) as usize;
         let (_, data) = match draw % 8 {
             0..=4 if !same_place.is_empty() => same_place[pick % same_place.len()],
@@ -66,7 +67,6 @@ impl Freed {
     }
 }
 
-/// Random bytes.
 fn noise(draw: u64) -> Arc<SectorData> {
     let mut bytes = [0; SECTOR];
     for (n, word) in (0..).zip(bytes.chunks_exact_mut(8)) {

@@ -1,5 +1,5 @@
 //! The hash of all names and contents on a simulated disk, by which a search recognizes crash
-//! states that it has seen. It is the XOR of one *part* per file, directory and special file
+//! states that it has seen. It is the XOR of one *share* per file, directory and special file
 //! (symlink, FIFO, socket), so it can be updated incrementally. Paths are given as hashes here.
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -18,25 +18,25 @@ pub(super) fn entry_hash(entry: &str) -> u64 {
     xxh3_64(entry.as_bytes())
 }
 
-pub(super) fn dir_part(path: u64) -> u64 {
+pub(super) fn dir_share(path: u64) -> u64 {
     hash(&[path])
 }
 
 /// `special`: the hash of the special file itself.
-pub(super) fn special_part(path: u64, special: u64) -> u64 {
+pub(super) fn special_share(path: u64, special: u64) -> u64 {
     hash(&[path, special])
 }
 
 /// `paths`: the XOR of the hashes of all its paths.
-pub(super) fn file_part(paths: u64, len: u64, content: u64) -> u64 {
+pub(super) fn file_share(paths: u64, len: u64, content: u64) -> u64 {
     hash(&[paths, len, content])
 }
 
 /// Which paths appear and disappear when names change.
 #[derive(Debug, Default)]
 pub(super) struct Delta {
-    /// The XOR of the parts of the directories and special files that appeared or disappeared.
-    pub others: u64,
+    /// The XOR of the shares of the directories and special files that appeared or disappeared.
+    pub non_files: u64,
     pub files: Vec<PathChange>,
 }
 

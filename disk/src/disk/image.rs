@@ -113,7 +113,7 @@ impl Image {
         };
         let old = std::mem::replace(&mut Arc::make_mut(group)[index], data);
         let new = &group[index];
-        self.hash ^= sector_part(old.as_ref(), sector) ^ sector_part(new.as_ref(), sector);
+        self.hash ^= sector_share(old.as_ref(), sector) ^ sector_share(new.as_ref(), sector);
         self.allocated = self.allocated + u64::from(new.is_some()) - u64::from(old.is_some());
         if new.is_none() && group.iter().all(Option::is_none) {
             self.groups.remove(&number);
@@ -122,7 +122,7 @@ impl Image {
 
     /// The allocated sectors in order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (u32, &Arc<SectorData>)> {
-        self.groups.iter().flat_map(allocated)
+        self.groups.iter().flat_map(sectors_in_group)
     }
 
     /// The allocated sectors in this range.
@@ -131,7 +131,7 @@ impl Image {
         sectors: Range<u32>,
     ) -> impl DoubleEndedIterator<Item = (u32, &Arc<SectorData>)> {
         let groups = sectors.start / GROUP..sectors.end.div_ceil(GROUP);
-        let all = self.groups.range(groups).flat_map(allocated);
+        let all = self.groups.range(groups).flat_map(sectors_in_group);
         all.filter(move |(sector, _)| sectors.contains(sector))
     }
 
@@ -166,14 +166,9 @@ impl Image {
     pub fn truncate(&mut self, len: u64, mut dropped: impl FnMut(u32, Arc<SectorData>)) {
         let last = (len / SECTOR as u64) as u32;
         let within = (len % SECTOR as u64) as usize;
-        let past: Vec<u32> = self
-            .range(last..u32::MAX)
-            .map(|(sector, _)| sector)
-            .collect();
-        for sector in past.into_iter().rev() {
-            let Some(data) = self.get(sector).cloned() else {
-                continue;
-            };
+        let tail = self.range(last..u32::MAX).rev();
+        let from_the_end: Vec<_> = tail.map(|(sector, data)| (sector, data.clone())).collect();
+        for (sector, data) in from_the_end {
             if sector > last || within == 0 {
                 self.set(sector, None);
                 dropped(sector, data);
@@ -194,12 +189,11 @@ impl Image {
     }
 }
 
-/// The index of a sector in its group.
 fn index_in_group(sector: u32) -> usize {
     (sector % GROUP) as usize
 }
 
-fn allocated<'a>(
+fn sectors_in_group<'a>(
     (number, group): (&'a u32, &'a Arc<Group>),
 ) -> impl DoubleEndedIterator<Item = (u32, &'a Arc<SectorData>)> {
     let first = number * GROUP;
@@ -208,21 +202,21 @@ fn allocated<'a>(
 }
 
 /// What the sector contributes to the hash of its image.
-pub(super) fn sector_part(sector: Option<&Arc<SectorData>>, index: u32) -> u64 {
+pub(super) fn sector_share(sector: Option<&Arc<SectorData>>, index: u32) -> u64 {
     match sector {
         Some(data) if data.hash != 0 => mix(data.hash, u64::from(index)),
         _ => 0,
     }
 }
 
-/// Like `sector_part`, in a file of `len` bytes: bytes past its end do not count.
-pub(super) fn sector_part_within(sector: Option<&Arc<SectorData>>, index: u32, len: u64) -> u64 {
+/// Like `sector_share`, in a file of `len` bytes: bytes past its end do not count.
+pub(super) fn sector_share_within(sector: Option<&Arc<SectorData>>, index: u32, len: u64) -> u64 {
     match (sector, len.saturating_sub(start_of(index))) {
         (_, 0) => 0,
         (Some(data), within) if within < SECTOR as u64 => {
-            sector_part(Some(&data.truncated(within as usize)), index)
+            sector_share(Some(&data.truncated(within as usize)), index)
         }
-        _ => sector_part(sector, index),
+        _ => sector_share(sector, index),
     }
 }
 
@@ -308,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_zeroes_the_rest_of_its_sector() {
+    fn a_truncation_zeroes_the_rest_of_its_sector() {
         let mut image = Image::default();
         (0..3).for_each(|n| image.set(n, sector(7)));
         let mut dropped = Vec::new();

@@ -1,10 +1,10 @@
 //! Hashes a simulated disk, so that a search can recognise a state that it has already checked.
 //!
-//! The durable hash is an XOR of parts, one *share* for each file, and is updated with each change.
+//! The durable hash is an XOR with one *share* for each file, and is updated with each change.
 //! The hash of the page cache is derived from it, by replacing the shares of the changed files.
 
-use super::hash::{Delta, file_part};
-use super::image::{SECTOR, sector_part, sector_part_within};
+use super::hash::{Delta, file_share};
+use super::image::{SECTOR, sector_share, sector_share_within};
 use super::inode::Inode;
 use super::state::State;
 use crate::rng::hash;
@@ -15,18 +15,16 @@ impl State {
         let mut cache_hash = self.durable_hash;
         let all_persist = vec![true; self.names.pending.len()];
         let names = self.names.outcome(&all_persist);
-        cache_hash ^= names.delta.others;
-        let renamed = names.delta.paths(|inode| self.peek(inode).paths);
-        let written = self.touched().filter(|(inode, _)| {
-            let known = renamed.binary_search_by_key(inode, |(inode, _)| *inode);
-            known.is_err()
-        });
-        let written: Vec<_> = written.map(|(inode, file)| (inode, file.paths)).collect();
-        for (inode, paths) in renamed.iter().chain(&written) {
-            let file = self.peek(*inode);
+        cache_hash ^= names.delta.non_files;
+        let renamed = names.delta.paths(|inode| self.file(inode).paths);
+        let is_renamed = |id| renamed.binary_search_by_key(&id, |(id, _)| *id).is_ok();
+        let touched = self.touched().map(|(inode, file)| (inode, file.paths));
+        let only_written = touched.filter(|(inode, _)| !is_renamed(*inode));
+        for (inode, paths) in renamed.iter().copied().chain(only_written) {
+            let file = self.file(inode);
             cache_hash ^= file.hash_share;
             if paths.links > 0 {
-                cache_hash ^= file_part(paths.hash, file.cache_len, file.cache.hash());
+                cache_hash ^= file_share(paths.hash, file.cache_len, file.cache.hash());
             }
         }
         hash(&[self.durable_hash, cache_hash])
@@ -34,19 +32,19 @@ impl State {
 
     /// To be called when the durable content of the file, or its paths, may have changed.
     pub fn update_hash(&mut self, inode: u64) {
-        let file = self.peek(inode);
+        let file = self.file(inode);
         let share = file.current_hash_share();
         if share != file.hash_share {
             self.durable_hash ^= share ^ file.hash_share;
-            self.inode(inode).hash_share = share;
+            self.file_mut(inode).hash_share = share;
         }
     }
 
     /// To be called when names on the disk have changed.
     pub fn update_paths(&mut self, delta: Delta) {
-        self.durable_hash ^= delta.others;
-        for (inode, paths) in delta.paths(|inode| self.peek(inode).paths) {
-            self.inode(inode).paths = paths;
+        self.durable_hash ^= delta.non_files;
+        for (inode, paths) in delta.paths(|inode| self.file(inode).paths) {
+            self.file_mut(inode).paths = paths;
             self.update_hash(inode);
         }
     }
@@ -57,7 +55,7 @@ impl Inode {
     pub fn current_hash_share(&self) -> u64 {
         match self.paths.links {
             0 => 0,
-            _ => file_part(self.paths.hash, self.disk_len, self.disk_hash()),
+            _ => file_share(self.paths.hash, self.disk_len, self.disk_hash()),
         }
     }
 
@@ -73,10 +71,13 @@ impl Inode {
     /// What the durable bytes past `len` add to the hash of all durable sectors. Only those sectors
     /// count for which `counted` returns true. Usually there are none.
     pub fn hash_past(&self, len: u64, counted: impl Fn(u32) -> bool) -> u64 {
-        let sectors = self.disk.range((len / SECTOR as u64) as u32..u32::MAX);
-        let sectors = sectors.filter(|(sector, _)| counted(*sector));
-        sectors.fold(0, |all, (sector, data)| {
-            all ^ sector_part(Some(data), sector) ^ sector_part_within(Some(data), sector, len)
-        })
+        let mut hash = 0;
+        for (sector, data) in self.disk.range((len / SECTOR as u64) as u32..u32::MAX) {
+            if counted(sector) {
+                hash ^= sector_share(Some(data), sector);
+                hash ^= sector_share_within(Some(data), sector, len);
+            }
+        }
+        hash
     }
 }

@@ -85,7 +85,7 @@ pub(super) struct Inode {
     pub pending_names: u32,
     /// Whether the file was deleted, so that newly allocated blocks may show its content. On a
     /// journaling filesystem, that is only once the file has no durable name.
-    pub freed: bool,
+    pub blocks_freed: bool,
     pub disk: Image,
     pub disk_len: u64,
     /// The disk may have sectors past `disk_len`.
@@ -216,8 +216,8 @@ impl Inode {
         let size = SECTOR as u64;
         let first = (range.start / size) as u32;
         let end = u32::try_from(range.end.div_ceil(size)).unwrap_or(u32::MAX);
-        let erased = self.cache.range(first..end);
-        let erased: Vec<_> = erased.map(|(index, data)| (index, data.clone())).collect();
+        let sectors = self.cache.range(first..end);
+        let erased: Vec<_> = sectors.map(|(at, data)| (at, data.clone())).collect();
         for (sector, old) in erased {
             let start = u64::from(sector) * size;
             let from = range.start.saturating_sub(start).min(size) as usize;
@@ -247,9 +247,9 @@ impl Inode {
 
     /// The blocks that pending operations freed.
     pub fn frees(&self) -> Frees {
-        let lengths = self.lengths.iter();
-        let freeing = lengths.filter(|length| !length.freed.is_empty());
-        freeing
+        self.lengths
+            .iter()
+            .filter(|length| !length.freed.is_empty())
             .map(|length| (length.op, length.freed.clone()))
             .collect()
     }
@@ -273,16 +273,8 @@ impl Inode {
         self.cache.read(&mut buf[..len], offset);
         len
     }
-}
 
-/// The sectors of these blocks.
-pub(super) fn sectors_of(blocks: &Range<u32>) -> Range<u32> {
-    blocks.start * SECTORS..blocks.end.saturating_mul(SECTORS)
-}
-
-impl Inode {
-    /// Whether a power cut would leave the content as it is.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn content_survives_power_cut(&self) -> bool {
         !self.has_pending() && self.failed_syncs == 0 && self.hidden_damage.is_empty()
     }
 
@@ -292,7 +284,7 @@ impl Inode {
         self.paths = paths;
         self.name = name;
         self.pending_names = 0;
-        self.freed = false;
+        self.blocks_freed = false;
         self.cache = self.disk.clone();
         self.cache_len = self.disk_len;
         self.has_sectors_past_end = false;
@@ -302,4 +294,9 @@ impl Inode {
         self.failed_syncs = 0;
         self.hidden_damage.clear();
     }
+}
+
+/// The sectors of these blocks.
+pub(super) fn sectors_of(blocks: &Range<u32>) -> Range<u32> {
+    blocks.start * SECTORS..blocks.end.saturating_mul(SECTORS)
 }

@@ -7,15 +7,14 @@
 use std::collections::BTreeMap;
 
 use super::image::{Sector, block_of};
-use super::inode::{Inode, Length, Version, sectors_of};
+use super::inode::{Frees, Inode, Length, Version, sectors_of};
 use super::keep::OpId;
 
 impl Inode {
     /// Makes data and length durable, except for versions whose sync failed.
     pub fn sync(&mut self) {
         if self.has_failed_versions {
-            let with_len = true;
-            return self.sync_some(|_| true, with_len);
+            return self.sync_some(|_| true, /* with_len */ true);
         }
         for version in self.pending.take() {
             self.disk.set(version.sector, version.data);
@@ -58,18 +57,22 @@ impl Inode {
                 written.push(sector);
             }
         }
-        // `written` is sorted, because the loop was in the order of the sectors.
-        self.pending
-            .retain(|version| written.binary_search(&version.sector).is_err());
-        self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
+        self.drop_versions_of(&written);
         if with_len {
             self.sync_len();
         }
     }
 
+    /// Forgets the pending versions of these sectors, which must be sorted.
+    fn drop_versions_of(&mut self, sectors: &[u32]) {
+        self.pending
+            .retain(|version| sectors.binary_search(&version.sector).is_err());
+        self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
+    }
+
     /// Makes durable what the operations up to `last` did to the file.
     pub fn sync_until(&mut self, last: OpId) {
-        // Both lists are in the order of the operations.
+        // Sets the later changes aside, syncs the others, and puts the later ones back.
         let mut pending = self.pending.take();
         let later = pending.split_off(pending.partition_point(|version| version.op <= last));
         let mut lengths = self.lengths.take();
@@ -86,7 +89,7 @@ impl Inode {
     /// complete. The freeing of blocks by this or an earlier operation becomes durable with it.
     pub fn persist_len(&mut self, index: usize, len: u64) {
         let op = self.lengths[index].op;
-        let freed = self.frees();
+        let frees = self.frees();
         let mut lengths = self.lengths.take();
         self.disk_len = len;
         self.has_sectors_past_end = true;
@@ -97,27 +100,32 @@ impl Inode {
         }
         self.free_reserved(&lengths);
         self.lengths.extend(later);
-        // The latest removal of each freed sector becomes durable, and replaces all earlier
-        // versions.
+        self.persist_frees(op, &frees);
+    }
+
+    /// Persists the changes by which the operations up to `op` freed blocks. The latest such change
+    /// of a sector becomes durable, and replaces all its earlier versions.
+    fn persist_frees(&mut self, op: OpId, frees: &Frees) {
         let is_freed = |version: &Version| {
             let block = block_of(version.sector);
-            let mut freed = freed.iter().take_while(|(by, _)| *by <= op);
+            let mut freed = frees.iter().take_while(|(by, _)| *by <= op);
             version.without_write
                 && version.op <= op
                 && freed.any(|(_, blocks)| blocks.contains(&block))
         };
-        let mut last: BTreeMap<u32, (OpId, Sector)> = BTreeMap::new();
+        let mut removals: BTreeMap<u32, (OpId, Sector)> = BTreeMap::new();
         for version in self.pending.iter().filter(|version| is_freed(version)) {
-            last.insert(version.sector, (version.op, version.data.clone()));
+            removals.insert(version.sector, (version.op, version.data.clone()));
         }
-        if last.is_empty() {
+        if removals.is_empty() {
             return;
         }
         self.pending.retain(|version| {
-            last.get(&version.sector)
+            removals
+                .get(&version.sector)
                 .is_none_or(|(removal, _)| version.op > *removal)
         });
-        for (sector, (_, data)) in last {
+        for (sector, (_, data)) in removals {
             self.disk.set(sector, data);
         }
     }
@@ -149,10 +157,7 @@ impl Inode {
                 evicted.push(sector);
             }
         }
-        self.pending
-            .retain(|version| evicted.binary_search(&version.sector).is_err());
-        // A version whose sync failed may remain under a newer write.
-        self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
+        self.drop_versions_of(&evicted);
         self.cache.truncate(self.cache_len, |_, _| ());
         // The disk may still have sectors past the end whose removal was lost.
         self.has_sectors_past_end = true;

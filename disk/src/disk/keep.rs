@@ -121,6 +121,16 @@ pub struct Unit {
     pub part: Part,
 }
 
+impl Unit {
+    /// The id that plans and reports use, in which the `running` incarnation has number 0.
+    pub(super) fn for_plans(mut self, running: u32) -> Unit {
+        if self.op.boot == running {
+            self.op.boot = 0;
+        }
+        self
+    }
+}
+
 /// Which pending effects survive a power cut. Everything else is lost. The text form is at the top
 /// of this file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -305,13 +315,11 @@ impl Parser<'_> {
     }
 
     fn eat(&mut self, token: &str) -> bool {
-        match self.rest.strip_prefix(token) {
-            Some(rest) => {
-                self.rest = rest;
-                true
-            }
-            None => false,
-        }
+        let Some(rest) = self.rest.strip_prefix(token) else {
+            return false;
+        };
+        self.rest = rest;
+        true
     }
 
     fn expect(&mut self, token: &'static str) -> Result<(), &'static str> {
@@ -349,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_keep_is_refused() {
+    fn invalid_text_is_refused() {
         for text in [
             "",
             "all",

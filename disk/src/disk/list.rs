@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_a_vector() {
+    fn a_list_behaves_like_a_vector() {
         for len in [0, 1, 63, 64, 65, 128, 300] {
             let mut list = List::default();
             list.extend(0..len);

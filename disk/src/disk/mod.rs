@@ -139,7 +139,8 @@ impl SimFs {
     /// [`Fs`].
     pub fn process(&self) -> Process {
         let epoch = self.disk.state().boot();
-        Process::new(self.disk.clone(), epoch)
+        let disk = self.disk.clone();
+        Process { disk, epoch }
     }
 
     /// The process dies, but the machine keeps running: the cache survives. Called after an armed
@@ -155,14 +156,12 @@ impl SimFs {
     ///
     /// If an error made the filesystem read-only, all pending effects are lost, whatever the fates.
     pub fn power_cut(&self, fates: &Fates) -> CrashReport {
-        let with_report = true;
-        self.disk.state().power_cut(fates, with_report)
+        self.disk.state().power_cut(fates, /* with_report */ true)
     }
 
     /// The same without the report, in about half the time.
     pub fn power_cut_unreported(&self, fates: &Fates) {
-        let with_report = false;
-        self.disk.state().power_cut(fates, with_report);
+        self.disk.state().power_cut(fates, /* with_report */ false);
     }
 
     /// Everything that is pending, in the order of the operations: the units that
@@ -280,16 +279,7 @@ impl SimFs {
 
     /// Copies of the disk from before the mutating operations since the last call.
     pub fn take_captures(&self) -> Vec<Capture> {
-        let captures = std::mem::take(&mut self.disk.state().captures);
-        let captures = captures.into_iter().map(|capture| Capture {
-            disk: SimFs::of(capture.state),
-            n: capture.n,
-            kind: capture.kind,
-            path: capture.path,
-            to: capture.to,
-            mark: capture.mark,
-        });
-        captures.collect()
+        std::mem::take(&mut self.disk.state().captures)
     }
 
     /// Sets the mark of all later captures: any number that tells the caller when each was taken.
@@ -356,8 +346,6 @@ fn files(
     names: &Tree,
     content: impl Fn(&inode::Inode) -> Vec<u8>,
 ) -> BTreeMap<String, Vec<u8>> {
-    let files = names.files().into_iter();
-    files
-        .map(|(name, inode)| (name, content(state.peek(inode))))
-        .collect()
+    let with_content = |(path, inode)| (path, content(state.file(inode)));
+    names.files().into_iter().map(with_content).collect()
 }

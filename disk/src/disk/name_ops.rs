@@ -10,6 +10,7 @@ use std::io::{self, ErrorKind};
 
 use afterimage_fs::Held;
 
+use super::files::Opened;
 use super::names::{Binding, NameOp};
 use super::operate::{Attempt, Draw};
 use super::state::State;
@@ -30,14 +31,13 @@ impl State {
         Ok(inode)
     }
 
-    /// Creates a file and opens it. Like the other functions that open a file, it returns the inode
-    /// and the number of its failed syncs so far.
-    pub fn create_new(&mut self, attempt: &mut Attempt, path: &str) -> io::Result<(u64, u64)> {
+    /// Creates a file and opens it.
+    pub fn create_new(&mut self, attempt: &mut Attempt, path: &str) -> io::Result<Opened> {
         let inode = self.create(attempt, path)?;
         self.open_created(attempt, inode)
     }
 
-    pub fn create_unnamed(&mut self, attempt: &mut Attempt) -> io::Result<(u64, u64)> {
+    pub fn create_unnamed(&mut self, attempt: &mut Attempt) -> io::Result<Opened> {
         self.check_room(attempt)?;
         let inode = self.add_file(Name {
             dir: ROOT,
@@ -47,16 +47,16 @@ impl State {
         self.open_created(attempt, inode)
     }
 
-    fn open_created(&mut self, attempt: &mut Attempt, inode: u64) -> io::Result<(u64, u64)> {
+    fn open_created(&mut self, attempt: &mut Attempt, inode: u64) -> io::Result<Opened> {
         if attempt.fault == Some(FaultKind::EioDone) {
             // The file was created, but the caller gets an error instead of a handle.
             return Err(attempt.inject(FaultKind::EioDone));
         }
-        Ok(self.opened(inode))
+        Ok(self.add_handle(inode))
     }
 
     fn check_room(&self, attempt: &mut Attempt) -> io::Result<()> {
-        match self.room() {
+        match self.free_sectors() {
             Some(0) => Err(attempt.inject(FaultKind::Enospc)),
             _ => Ok(()),
         }
@@ -95,7 +95,7 @@ impl State {
 
     /// Gives an open file a name. This is not possible if the file was deleted.
     pub fn link_file(&mut self, attempt: &Attempt, inode: u64, to: &str) -> io::Result<()> {
-        let file = self.peek(inode);
+        let file = self.file(inode);
         if file.links == 0 && *file.name.entry != *UNNAMED {
             return Err(ErrorKind::NotFound.into());
         }
@@ -106,7 +106,7 @@ impl State {
 
     fn bind(&mut self, attempt: &Attempt, kind: OpKind, name: Name, node: Node) {
         let first = Binding::new(name, None, Some(node));
-        self.change(attempt.op, kind, first, None);
+        self.change_names(attempt.op, kind, first, None);
     }
 
     fn vacant_name(&self, path: &str) -> io::Result<Name> {
@@ -126,9 +126,9 @@ impl State {
 
 /// Existing names.
 impl State {
-    pub fn open(&mut self, path: &str) -> io::Result<(u64, u64)> {
+    pub fn open(&mut self, path: &str) -> io::Result<Opened> {
         let inode = self.file_named(path)?;
-        Ok(self.opened(inode))
+        Ok(self.add_handle(inode))
     }
 
     fn file_named(&self, path: &str) -> io::Result<u64> {
@@ -141,13 +141,14 @@ impl State {
     }
 
     /// The name at a path, and what it leads to.
-    fn named(&self, path: &str) -> io::Result<(Name, Node)> {
+    fn existing_name(&self, path: &str) -> io::Result<(Name, Node)> {
         if path.is_empty() {
             return Err(ErrorKind::ResourceBusy.into());
         }
         let (dir, entry) = self.names.cache.parent_and_name(path)?;
-        let node = self.names.cache.get(dir, entry);
-        let node = node.ok_or(ErrorKind::NotFound)?.clone();
+        let Some(node) = self.names.cache.get(dir, entry).cloned() else {
+            return Err(ErrorKind::NotFound.into());
+        };
         let entry = entry.into();
         Ok((Name { dir, entry }, node))
     }
@@ -159,7 +160,7 @@ impl State {
         // Both directories must exist before their entries are checked.
         self.names.cache.parent_and_name(from)?;
         let (dir, entry) = self.names.cache.parent_and_name(to)?;
-        let (old_name, node) = self.named(from)?;
+        let (old_name, node) = self.existing_name(from)?;
         let replaced = self.names.cache.get(dir, entry).cloned();
         if replaced.as_ref() == Some(&node) {
             // Both names belong to the same file: they stay as they are.
@@ -180,13 +181,13 @@ impl State {
         let entry = entry.into();
         let first = Binding::new(old_name, Some(node.clone()), None);
         let second = Some(Binding::new(Name { dir, entry }, replaced, Some(node)));
-        self.change(attempt.op, OpKind::Rename, first, second);
+        self.change_names(attempt.op, OpKind::Rename, first, second);
         Ok(())
     }
 
     pub fn exchange(&mut self, attempt: &Attempt, a: &str, b: &str) -> io::Result<()> {
-        let (one, of_one) = self.named(a)?;
-        let (other, of_other) = self.named(b)?;
+        let (one, of_one) = self.existing_name(a)?;
+        let (other, of_other) = self.existing_name(b)?;
         for (name, node) in [(&one, &of_other), (&other, &of_one)] {
             if matches!(node, Node::Dir(moved) if self.is_within(name.dir, *moved)) {
                 return Err(ErrorKind::InvalidInput.into());
@@ -197,13 +198,13 @@ impl State {
         }
         let first = Binding::new(one, Some(of_one.clone()), Some(of_other.clone()));
         let second = Some(Binding::new(other, Some(of_other), Some(of_one)));
-        self.change(attempt.op, OpKind::Exchange, first, second);
+        self.change_names(attempt.op, OpKind::Exchange, first, second);
         Ok(())
     }
 
     /// Whether `dir` is the directory `other`, or is below it.
     fn is_within(&self, dir: u64, other: u64) -> bool {
-        self.names.cache.up_from(dir).contains(&other)
+        self.names.cache.with_ancestors(dir).contains(&other)
     }
 
     pub fn unlink(&mut self, attempt: &Attempt, path: &str) -> io::Result<()> {
@@ -222,9 +223,9 @@ impl State {
     }
 
     fn unbind(&mut self, attempt: &Attempt, kind: OpKind, path: &str) -> io::Result<()> {
-        let (name, node) = self.named(path)?;
+        let (name, node) = self.existing_name(path)?;
         let first = Binding::new(name, Some(node), None);
-        self.change(attempt.op, kind, first, None);
+        self.change_names(attempt.op, kind, first, None);
         Ok(())
     }
 
@@ -239,8 +240,8 @@ impl State {
     /// The names in a directory, in an order that the seed chooses and that differs each time.
     pub fn list(&mut self, attempt: &Attempt, dir: &str) -> io::Result<Vec<OsString>> {
         let dir = self.names.cache.find_dir(dir)?;
-        let names = self.names.cache.entries(dir);
-        let mut names: Vec<OsString> = names.map(|(name, _)| (&**name).into()).collect();
+        let entries = self.names.cache.entries(dir);
+        let mut names: Vec<OsString> = entries.map(|(name, _)| (&**name).into()).collect();
         SimRng::new(self.draw(Draw::List, attempt, 0), "list").shuffle(&mut names);
         Ok(names)
     }
@@ -251,7 +252,7 @@ impl State {
         // In profiles where syncing a file also persists its name, syncing a directory persists its
         // own name and the creation of its ancestors.
         let (own_node, above) = if self.profile.sync_persists_name {
-            (Some(Node::Dir(dir)), self.names.cache.up_from(dir))
+            (Some(Node::Dir(dir)), self.names.cache.with_ancestors(dir))
         } else {
             (None, Vec::new())
         };
@@ -274,9 +275,5 @@ impl State {
             return Err(Held { by }.into());
         }
         Ok(inode)
-    }
-
-    pub fn unlock(&mut self, inode: u64) {
-        self.locks.remove(&inode);
     }
 }

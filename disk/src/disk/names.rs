@@ -69,8 +69,7 @@ impl Change {
         self.bindings().any(|binding| binding.name.dir == dir)
     }
 
-    /// Whether the operation gave this file a name.
-    pub fn names(&self, inode: u64) -> bool {
+    pub fn binds_file(&self, inode: u64) -> bool {
         self.binds(&Node::File(inode))
     }
 
@@ -184,7 +183,7 @@ impl Namespace {
     pub fn change(&mut self, order: NameOrder, op: OpId, change: Change) {
         let mut builds_on = Vec::new();
         if order == NameOrder::Free {
-            builds_on = self.needed_by(&change);
+            builds_on = self.dependencies_of(&change);
             for binding in change.bindings() {
                 self.latest.insert(binding.name.clone(), op);
             }
@@ -198,23 +197,23 @@ impl Namespace {
     }
 
     /// The pending operations that a new one builds on: see the top of this file.
-    fn needed_by(&self, change: &Change) -> Vec<OpId> {
+    fn dependencies_of(&self, change: &Change) -> Vec<OpId> {
         let names = change.bindings().map(|binding| &binding.name);
         let mut needed: Vec<OpId> = names
             .filter_map(|name| self.latest.get(name).copied())
             .collect();
         let removed = change.removed_dir();
-        let moves = change.moves_a_directory();
-        let mut above: Vec<Node> = Vec::new();
+        let moves_dir = change.moves_a_directory();
+        let mut target_dirs: Vec<Node> = Vec::new();
         for dir in change.moves_into() {
-            above.extend(self.cache.up_from(dir).into_iter().map(Node::Dir));
+            target_dirs.extend(self.cache.with_ancestors(dir).into_iter().map(Node::Dir));
         }
-        if moves || removed.is_some() || !above.is_empty() {
+        if moves_dir || removed.is_some() || !target_dirs.is_empty() {
             let of_directories = self.pending.iter().filter(|earlier| {
                 let earlier = &earlier.change;
-                moves && earlier.moves_a_directory()
+                moves_dir && earlier.moves_a_directory()
                     || removed.is_some_and(|dir| earlier.is_in(dir))
-                    || above.iter().any(|dir| earlier.binds(dir))
+                    || target_dirs.iter().any(|dir| earlier.binds(dir))
             });
             needed.extend(of_directories.map(|earlier| earlier.op));
         }
@@ -261,19 +260,24 @@ impl Namespace {
                 pending.push_back(Arc::new(removal));
                 op = Arc::new(new_name);
             }
-            apply(&mut self.disk, &op.change, &mut durable.delta);
-            for binding in op.change.bindings().filter(|binding| binding.changes()) {
-                if self.latest.get(&binding.name) == Some(&op.op) {
-                    self.latest.remove(&binding.name);
-                }
-            }
-            if let Some(dir) = op.change.removed_dir() {
-                self.disk.drop_dir(dir, &mut |_| ());
-            }
+            self.persist(&op, &mut durable.delta);
             durable.ops.push(op);
         }
         self.pending = pending;
         durable
+    }
+
+    /// Applies one operation to the durable names.
+    fn persist(&mut self, op: &NameOp, delta: &mut Delta) {
+        apply(&mut self.disk, &op.change, delta);
+        for binding in op.change.bindings().filter(|binding| binding.changes()) {
+            if self.latest.get(&binding.name) == Some(&op.op) {
+                self.latest.remove(&binding.name);
+            }
+        }
+        if let Some(dir) = op.change.removed_dir() {
+            self.disk.drop_dir(dir, &mut |_| ());
+        }
     }
 
     /// Like [`keep_earlier`], but looks only at the kept operations: a sync may keep few of many.
@@ -289,10 +293,8 @@ impl Namespace {
 
     /// The indexes in `self.pending` of those `ops` that are still pending.
     fn pending_indexes(&self, ops: &[OpId]) -> impl Iterator<Item = usize> {
-        let indexes = ops
-            .iter()
-            .map(|op| self.pending.binary_search_by_key(op, |op| op.op));
-        indexes.filter_map(Result::ok)
+        let index_of = |id| self.pending.binary_search_by_key(id, |op| op.op).ok();
+        ops.iter().filter_map(index_of)
     }
 
     /// The names that are left if only the operations in `kept` happened. Directories that no path

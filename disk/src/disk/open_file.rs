@@ -21,7 +21,7 @@ pub struct OpenFile {
     pub(super) opened_as: Arc<str>,
     /// The file's count of failed syncs when this handle was opened or last synced. As on Linux,
     /// each handle reports a newer failure once.
-    pub(super) seen: Mutex<u64>,
+    pub(super) seen_failures: Mutex<u64>,
 }
 
 impl OpenFile {
@@ -105,7 +105,10 @@ impl File for OpenFile {
     /// Both modes persist data and length. Depending on the mode, a filesystem may also commit
     /// other pending changes.
     fn sync(&self, mode: SyncMode) -> io::Result<()> {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self
+            .seen_failures
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         self.operate(OpKind::Sync, 0, 0, |disk, attempt| {
             disk.sync(attempt, self.inode, mode, &mut seen)
         })
@@ -129,7 +132,7 @@ impl Drop for OpenFile {
     fn drop(&mut self) {
         let mut disk = self.disk.state();
         if disk.is_live(self.epoch) {
-            disk.closed(self.inode);
+            disk.remove_handle(self.inode);
         }
     }
 }

@@ -10,13 +10,10 @@ use std::sync::Arc;
 
 use super::error::DiskError;
 use super::keep::OpId;
-use super::state::{Capture, State};
+use super::state::State;
 use super::trigger::can_be_short;
-use super::{CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord};
+use super::{Capture, CrashPoint, FaultKind, OpKind, OpOutcome, OpRecord, SimFs};
 use crate::rng::hash;
-
-/// The root's name in records and patterns.
-const DOT: &str = ".";
 
 /// What a random number is used for. Numbers for different uses are independent.
 #[derive(Clone, Copy)]
@@ -58,7 +55,7 @@ pub(super) struct Call<'a> {
 pub(super) struct Attempt {
     pub op: OpId,
     /// Its number among all operations, which seeds its random choices.
-    call: u64,
+    number: u64,
     /// The fault that the operation meets.
     pub fault: Option<FaultKind>,
     /// The power is cut in the middle of the operation.
@@ -104,7 +101,7 @@ impl State {
                 boot: self.boot,
                 n: self.mutations,
             },
-            call: self.calls,
+            number: self.calls,
             // The power is cut, so the caller never learns of an error.
             fault: fault.filter(|_| crash.is_none()),
             torn: crash == Some(CrashPoint::Mid),
@@ -119,7 +116,7 @@ impl State {
             }
             _ => true,
         };
-        let is_refused = self.read_only && call.kind.mutates() && !self.exists_already(call);
+        let is_read_only = self.read_only && call.kind.mutates() && !self.exists_already(call);
         // Looked up first, because an unlink removes the name by which the file is found.
         let file = if self.recording {
             self.file_of(call.on)
@@ -127,7 +124,7 @@ impl State {
             None
         };
         let result = match attempt.fault {
-            _ if is_refused => Err(DiskError::ReadOnly.into()),
+            _ if is_read_only => Err(DiskError::ReadOnly.into()),
             Some(FaultKind::Erofs) => {
                 self.read_only = true;
                 Err(attempt.inject(FaultKind::Erofs))
@@ -177,7 +174,7 @@ impl State {
 
     fn capture(&mut self, call: Call<'_>) {
         let capture = Capture {
-            state: self.fork(),
+            disk: SimFs::of(self.fork()),
             n: self.mutations,
             kind: call.kind,
             path: self.name_of(call.on).into(),
@@ -195,7 +192,7 @@ impl State {
 
     pub fn name_of<'a>(&'a self, on: On<'a>) -> Cow<'a, str> {
         match on {
-            On::Path("") => DOT.into(),
+            On::Path("") => ".".into(),
             On::Path(path) => path.into(),
             On::File { inode, opened_as } => match self.inodes.get(&inode) {
                 Some(file) => self.names.cache.path(&file.name).into(),
@@ -229,7 +226,7 @@ impl State {
     /// A random number from the seed, the operation's number, `purpose` and `index`. No generator
     /// state is involved, so earlier draws do not change it.
     pub fn draw(&self, purpose: Draw, attempt: &Attempt, index: u64) -> u64 {
-        hash(&[self.seed, purpose as u64, attempt.call, index])
+        hash(&[self.seed, purpose as u64, attempt.number, index])
     }
 }
 
@@ -244,10 +241,9 @@ fn can_tear(kind: OpKind) -> bool {
 /// Whether the operation's body simulates this fault. Otherwise `operate` returns the error.
 fn body_handles(kind: OpKind, fault: FaultKind) -> bool {
     match fault {
-        FaultKind::Short => true,
+        FaultKind::Short | FaultKind::Lost | FaultKind::Misdirected => true,
         FaultKind::Eio => matches!(kind, OpKind::Write | OpKind::Sync),
         FaultKind::Enospc => kind == OpKind::Sync,
-        FaultKind::Lost | FaultKind::Misdirected => true,
         // `operate` has separate cases for these.
         FaultKind::Erofs | FaultKind::EioDone => false,
     }

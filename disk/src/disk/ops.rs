@@ -25,10 +25,10 @@ impl State {
         offset: u64,
     ) -> io::Result<usize> {
         let len = self.short_len(attempt, buf.len());
-        self.peek(inode)
+        self.file(inode)
             .check_read(offset, len)
             .map_err(|bad| attempt.unreadable(bad))?;
-        let read = self.peek(inode).read(&mut buf[..len], offset);
+        let read = self.file(inode).read(&mut buf[..len], offset);
         attempt.len = read as u64;
         Ok(read)
     }
@@ -46,11 +46,12 @@ impl State {
             return Err(attempt.inject(FaultKind::Eio));
         }
         let len = self.short_len(attempt, bytes.len());
-        self.peek(inode)
+        self.file(inode)
             .check_write(offset, len)
             .map_err(|bad| attempt.unreadable(bad))?;
-        let fits = self.fits(inode, offset, len);
+        let fits = self.bytes_that_fit(inode, offset, len);
         if fits < len {
+            // The fault is recorded even if the caller only sees a short write.
             let error = attempt.inject(FaultKind::Enospc);
             if fits == 0 {
                 return Err(error);
@@ -61,7 +62,7 @@ impl State {
         let is_torn = attempt.torn && self.profile.log == MetadataLog::None;
         let mut coins = is_torn.then(|| SimRng::new(self.draw(Draw::Torn, attempt, 0), "write"));
         let lands = |_| coins.as_mut().is_none_or(|coins| coins.below(2) == 1);
-        self.file(inode)
+        self.touch(inode)
             .write(attempt.op, offset, &bytes[..fits], lands);
         attempt.len = fits as u64;
         Ok(fits)
@@ -77,7 +78,7 @@ impl State {
             _ => 0,
         };
         let op = attempt.op;
-        let file = self.file(inode);
+        let file = self.touch(inode);
         file.write(op, offset, bytes, |index| u64::from(index) < landed);
         file.grow(op, offset, offset + bytes.len() as u64);
     }
@@ -92,11 +93,11 @@ impl State {
     }
 
     /// How many of `len` bytes from `offset` on there is space for.
-    pub fn fits(&self, inode: u64, offset: u64, len: usize) -> usize {
-        let Some(mut room) = self.room() else {
+    pub fn bytes_that_fit(&self, inode: u64, offset: u64, len: usize) -> usize {
+        let Some(mut room) = self.free_sectors() else {
             return len;
         };
-        let file = self.peek(inode);
+        let file = self.file(inode);
         let mut fits = 0;
         for Piece { sector, len, .. } in pieces(offset, len) {
             if file.is_hole(sector) {
@@ -111,7 +112,7 @@ impl State {
     }
 
     /// Sectors that can still be allocated; `None`: no limit.
-    pub fn room(&self) -> Option<u64> {
+    pub fn free_sectors(&self) -> Option<u64> {
         Some(self.sector_limit?.saturating_sub(self.allocated()))
     }
 
@@ -128,13 +129,13 @@ impl State {
     }
 
     pub fn len(&self, inode: u64) -> u64 {
-        self.peek(inode).cache_len
+        self.file(inode).cache_len
     }
 
     pub fn set_len(&mut self, attempt: &Attempt, inode: u64, len: u64) -> io::Result<()> {
         check_end(0, len)?;
         let mut freed = std::mem::take(&mut self.freed);
-        let file = self.file(inode);
+        let file = self.touch(inode);
         file.set_len(attempt.op, len, |sector, data| freed.push(sector, data));
         self.freed = freed;
         Ok(())
@@ -156,13 +157,13 @@ impl State {
         if attempt.torn {
             let mut coins = SimRng::new(self.draw(Draw::Torn, attempt, 0), "sync");
             let keeps_length = coins.below(2) == 1;
-            self.file(inode)
+            self.touch(inode)
                 .sync_some(|_| coins.below(2) == 1, keeps_length);
             self.update_hash(inode);
             return Ok(());
         }
         let commit = self.commit_of_sync(inode, mode);
-        let file = self.file(inode);
+        let file = self.touch(inode);
         if let Some(fault @ (FaultKind::Eio | FaultKind::Enospc)) = attempt.fault {
             file.fail_sync();
             *seen = file.failed_syncs;
@@ -171,7 +172,7 @@ impl State {
         if attempt.fault.is_some_and(FaultKind::is_latent) {
             self.lose_sector(attempt, inode);
         }
-        let file = self.file(inode);
+        let file = self.touch(inode);
         file.sync();
         let seen_before = std::mem::replace(seen, file.failed_syncs);
         self.after_sync(inode);
@@ -188,7 +189,7 @@ impl State {
             return;
         }
         for inode in self.pending_inodes() {
-            self.file(inode).sync();
+            self.touch(inode).sync();
             self.after_sync(inode);
         }
         self.persist_only_names(None, |_| true);
@@ -197,11 +198,11 @@ impl State {
 
     /// Cuts the power in the middle of a sync of the filesystem: each name and each file has become
     /// durable or not.
-    pub fn sync_some(&mut self, attempt: &Attempt) {
+    pub fn sync_all_torn(&mut self, attempt: &Attempt) {
         let mut coins = SimRng::new(self.draw(Draw::Torn, attempt, 0), "sync_all");
         for inode in self.pending_inodes() {
             if coins.below(2) == 1 {
-                self.file(inode).sync();
+                self.touch(inode).sync();
                 self.after_sync(inode);
             }
         }
@@ -211,10 +212,10 @@ impl State {
 
     /// Implements `SimFs::evict`. Returns whether reads may now show other data.
     pub fn evict(&mut self) -> bool {
-        let inodes: Vec<u64> = self.touched().map(|(inode, _)| inode).collect();
+        let inodes: Vec<u64> = self.touched.iter().copied().collect();
         let mut has_changed = false;
         for inode in inodes {
-            has_changed |= self.file(inode).evict();
+            has_changed |= self.touch(inode).evict();
         }
         has_changed
     }

@@ -2,15 +2,14 @@
 //!
 //! A *pending effect* is a change that a process already sees, but that no sync has made durable.
 //! The changes themselves are in `names.rs` and `inode.rs`. A [`Unit`] is the id of an effect. The
-//! *log* is the filesystem's journal ([`MetadataLog`]). *Garbage* is the old content that a newly allocated
-//! block shows if the allocation persists and the data does not; that outcome has its own unit.
+//! *log* is the filesystem's journal. *Garbage* is the old content that a newly allocated block
+//! shows if the allocation persists and the data does not; that outcome has its own unit.
 
 use super::image::{BLOCK, block_of, start_of};
 use super::inode::{Frees, Inode, Length, Version};
 use super::keep::{OpId, Part, Unit};
 use super::names::NameOp;
 use super::profile::{FreshBlock, Growth, MetadataLog, Profile, Tear};
-use super::report::shown;
 use super::rules::BlockChange;
 use super::state::State;
 
@@ -22,7 +21,7 @@ pub(super) struct Effect {
     /// Whether it allocates a block for its sector.
     pub allocates: bool,
     /// The index of its unit in [`Pending::units`]. Like the next field, it is 0 until
-    /// [`Pending::number`] has been called.
+    /// [`Pending::assign_indexes`] has been called.
     pub unit_index: u32,
     /// The same for its garbage unit; 0 if it has none.
     pub garbage_index: u32,
@@ -60,10 +59,10 @@ impl Chain {
 pub(super) struct FilePending {
     pub inode: u64,
     pub durable_len: u64,
-    /// The file's pending sizes, oldest first, including those from the middle of a write.
+    /// The file's pending lengths, oldest first, including those from the middle of a write.
     pub lengths: Vec<Effect>,
-    /// For each of `lengths`, the size in bytes.
-    pub lens: Vec<u64>,
+    /// The details of each of `lengths`.
+    pub stages: Vec<Stage>,
     /// The versions of all sectors, sorted by sector. Those of one sector are in order, the oldest
     /// first.
     pub sectors: Vec<Effect>,
@@ -71,13 +70,20 @@ pub(super) struct FilePending {
     pub version_indexes: Vec<u32>,
     /// One for each sector that has pending versions, in order.
     pub chains: Vec<Chain>,
-    /// For each length, whether it is an entry of the filesystem's log.
-    pub length_is_logged: Vec<bool>,
     /// For each of `sectors`, what the rules of a profile with a log need to know. Empty without a
     /// log.
     pub facts: Vec<SectorFacts>,
     /// The writes that made the file longer, in order.
     pub growing_writes: Vec<OpId>,
+}
+
+/// A length that a power cut may leave: the one after an operation, or one from its middle.
+#[derive(Debug)]
+pub(super) struct Stage {
+    part: Part,
+    pub len: u64,
+    /// Whether it is an entry of the filesystem's log.
+    pub is_logged: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -101,16 +107,17 @@ pub(super) struct Pending {
 
 impl Pending {
     pub fn of(state: &State) -> Self {
-        let pending = &state.names.pending;
-        let names = pending
-            .iter()
-            .map(|op| Effect::new(shown(state.boot, op.unit())));
-        let files = state.pending_files();
-        let files = files.map(|(inode, file)| FilePending::of(inode, file, state));
+        let name_effect = |op: &NameOp| Effect::new(op.unit().for_plans(state.boot));
+        let file_effects = |(inode, file)| FilePending::of(inode, file, state);
         Pending {
-            names: names.collect(),
+            names: state
+                .names
+                .pending
+                .iter()
+                .map(|op| name_effect(op))
+                .collect(),
             builds_on: state.names.builds_on(state.profile.names),
-            files: files.collect(),
+            files: state.pending_files().map(file_effects).collect(),
         }
     }
 
@@ -119,7 +126,8 @@ impl Pending {
         let mut units: Vec<Unit> = self.names.iter().map(|name| name.unit).collect();
         for file in &self.files {
             units.extend(file.lengths.last().map(|length| length.unit));
-            units.extend(file.chains.iter().map(|chain| file.latest(*chain).unit));
+            let latest = |chain: &Chain| file.sectors[chain.to as usize - 1].unit;
+            units.extend(file.chains.iter().map(latest));
         }
         units
     }
@@ -139,7 +147,7 @@ impl Pending {
     }
 
     /// Gives each effect its indexes in `units`.
-    pub fn number(&mut self, units: &[Unit], profile: &Profile) {
+    pub fn assign_indexes(&mut self, units: &[Unit], profile: &Profile) {
         let index_of = |unit: &Unit| match units.binary_search(unit) {
             Ok(index) => index as u32,
             Err(_) => panic!("{unit:?} is pending and not among the units"),
@@ -159,16 +167,16 @@ impl FilePending {
         let log = state.profile.log;
         let frees = file.frees();
         let mut growing_writes = Vec::new();
-        let (mut lengths, mut lens, mut length_is_logged) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut lengths, mut stages) = (Vec::new(), Vec::new());
         for length in file.lengths.iter() {
-            let op = shown(state.boot, length.unit()).op;
+            let op = length.unit().for_plans(state.boot).op;
             if length.grew_from < length.len {
                 growing_writes.push(op);
             }
-            for (part, len, is_logged) in length.stages(file, &frees, &state.profile) {
+            for stage in length.stages(file, &frees, &state.profile) {
+                let part = stage.part;
                 lengths.push(Effect::new(Unit { op, part }));
-                lens.push(len);
-                length_is_logged.push(is_logged);
+                stages.push(stage);
             }
         }
         let pending: Vec<&Version> = file.pending.iter().collect();
@@ -182,25 +190,24 @@ impl FilePending {
                 .map(|version| version.facts(file, &frees, log))
                 .collect(),
         };
-        let allocates = |index: usize, version: &Version| match facts.get(index) {
-            Some(facts) => {
-                facts.block == BlockChange::Added && !version.without_write && !version.reserved
-            }
-            None => version.fresh,
-        };
-        let effect = |(index, version)| Effect {
-            allocates: allocates(index, version),
-            ..Effect::new(shown(state.boot, version.unit()))
-        };
+        let mut sectors = Vec::with_capacity(pending.len());
+        for (index, version) in versions().enumerate() {
+            let mut effect = Effect::new(version.unit().for_plans(state.boot));
+            effect.allocates = match log {
+                MetadataLog::None => version.fresh,
+                _ if version.without_write || version.reserved => false,
+                _ => facts[index].block == BlockChange::Added,
+            };
+            sectors.push(effect);
+        }
         FilePending {
             inode,
             durable_len: file.disk_len,
             lengths,
-            lens,
-            sectors: versions().enumerate().map(effect).collect(),
+            stages,
+            sectors,
             chains: Chain::split(versions()),
             version_indexes,
-            length_is_logged,
             facts,
             growing_writes,
         }
@@ -216,8 +223,9 @@ impl FilePending {
         self.sectors[index].unit.op
     }
 
-    fn latest(&self, chain: Chain) -> &Effect {
-        &self.sectors[chain.to as usize - 1]
+    /// The operation that made a length, by its index in `lengths`.
+    pub fn length_op(&self, index: usize) -> OpId {
+        self.lengths[index].unit.op
     }
 
     /// Where [`Inode::pending`] has the version with this index in the chain.
@@ -225,19 +233,9 @@ impl FilePending {
         self.version_indexes[chain.from as usize + index] as usize
     }
 
-    /// The versions in `chain`. `versions` is the content of [`Inode::pending`].
-    pub fn versions<'a>(
-        &self,
-        versions: &'a [Version],
-        chain: Chain,
-    ) -> impl Iterator<Item = &'a Version> {
-        let indexes = self.version_indexes[chain.range()].iter();
-        indexes.map(|index| &versions[*index as usize])
-    }
-
     /// The file's size if `lengths[length]` persists; its durable size for `None`.
     pub fn len(&self, length: Option<usize>) -> u64 {
-        length.map_or(self.durable_len, |index| self.lens[index])
+        length.map_or(self.durable_len, |index| self.stages[index].len)
     }
 }
 
@@ -284,9 +282,9 @@ impl Version {
     fn facts(&self, file: &Inode, frees: &Frees, log: MetadataLog) -> SectorFacts {
         let block = block_of(self.sector);
         let index = file.lengths.partition_point(|length| length.op < self.op);
-        let length = (index < file.lengths.len()).then(|| &file.lengths[index]);
         // The length that the same operation made, if it made one.
-        let length = length.filter(|length| length.op == self.op);
+        let made_length = index < file.lengths.len() && file.lengths[index].op == self.op;
+        let length = made_length.then(|| &file.lengths[index]);
         let is_freed = length.is_some_and(|length| length.freed.contains(&block));
         let change = match (self.without_write, log) {
             // btrfs writes the block that the file ends in to a new place.
@@ -312,36 +310,41 @@ impl Length {
         }
     }
 
-    /// The sizes that a power cut may leave of this change, as `(part, size in bytes, is logged)`.
-    /// If the file grew, the shortest comes first.
-    pub fn stages(&self, file: &Inode, frees: &Frees, profile: &Profile) -> Vec<(Part, u64, bool)> {
-        let was_set = self.grew_from == self.len;
-        let last = |is_logged| (Part::Size, self.len, is_logged);
-        let all = |is_logged| {
-            let partial = (0..).zip(self.partial());
-            let partial = partial.map(|(index, len)| (Part::PartialSize(index), len, is_logged));
-            partial.chain([last(is_logged)]).collect()
+    /// The lengths that a power cut may leave of this change, the shortest first.
+    pub fn stages(&self, file: &Inode, frees: &Frees, profile: &Profile) -> Vec<Stage> {
+        let mut stages = Vec::new();
+        let mut add = |part, len, is_logged| {
+            stages.push(Stage {
+                part,
+                len,
+                is_logged,
+            });
         };
+        let was_set_at_once = self.grew_from == self.len;
         match profile.growth {
             // Only blocks were freed, and each persists by itself.
-            Growth::Free if !self.changes => Vec::new(),
-            Growth::Free => all(false),
-            Growth::Journal => all(true),
-            _ if was_set => vec![last(true)],
-            growth => {
+            Growth::Free if !self.changes => (),
+            Growth::Free | Growth::Journal => {
+                let is_logged = profile.growth == Growth::Journal;
+                for (index, len) in (0..).zip(self.partial()) {
+                    add(Part::PartialSize(index), len, is_logged);
+                }
+                add(Part::Size, self.len, is_logged);
+            }
+            _ if was_set_at_once => add(Part::Size, self.len, /* is_logged */ true),
+            Growth::InBlock | Growth::WithData => {
                 // The block that the file ended in is written separately from the new ones.
                 let old_block = (self.grew_from / BLOCK) as u32;
                 let block_end = (u64::from(old_block) + 1) * BLOCK;
                 let starts_in_block = !self.grew_from.is_multiple_of(BLOCK)
                     && file.was_mapped(old_block, self.op, frees);
-                let is_logged = growth == Growth::InBlock && starts_in_block;
-                let mut stages = Vec::new();
+                let is_logged = profile.growth == Growth::InBlock && starts_in_block;
                 if starts_in_block && profile.tear == Tear::Block && block_end < self.len {
-                    stages.push((Part::PartialSize(0), block_end, is_logged));
+                    add(Part::PartialSize(0), block_end, is_logged);
                 }
-                stages.push(last(is_logged && self.len <= block_end));
-                stages
+                add(Part::Size, self.len, is_logged && self.len <= block_end);
             }
         }
+        stages
     }
 }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use afterimage_fs::{File, Fs, Lock};
 
+use super::files::Opened;
 use super::image::SECTOR;
 use super::name_ops::UNNAMED;
 use super::operate::{Attempt, Call, On};
@@ -41,9 +42,9 @@ impl SharedState {
 /// Paths are relative to the disk's root, with or without a slash before them.
 /// Symbolic links are not followed.
 pub struct Process {
-    disk: SharedState,
+    pub(super) disk: SharedState,
     /// Identifies this process. Once it is killed or replaced, the disk refuses its operations.
-    epoch: u64,
+    pub(super) epoch: u64,
 }
 
 /// The functions of `name_ops.rs` that carry out an operation.
@@ -51,15 +52,11 @@ type OnPath<T> = fn(&mut State, &Attempt, &str) -> io::Result<T>;
 type OnTwoPaths = fn(&mut State, &Attempt, &str, &str) -> io::Result<()>;
 
 impl Process {
-    pub(super) fn new(disk: SharedState, epoch: u64) -> Self {
-        Process { disk, epoch }
-    }
-
     /// Like [`Fs::open`], but returns the concrete type, which has more methods than [`File`].
     pub fn open_file(&self, path: &Path) -> io::Result<OpenFile> {
         let path = relative(path)?;
         let file = self.operate(OpKind::Open, &path, None, |disk, _| disk.open(&path))?;
-        Ok(self.file(&path, file))
+        Ok(self.handle(&path, file))
     }
 
     /// Like [`Fs::create_new`], but returns the concrete type.
@@ -68,7 +65,7 @@ impl Process {
         let file = self.operate(OpKind::Create, &path, None, |disk, attempt| {
             disk.create_new(attempt, &path)
         })?;
-        Ok(self.file(&path, file))
+        Ok(self.handle(&path, file))
     }
 
     /// The number of the file or directory at a path, as in [`Entry::id`](super::Entry::id). The
@@ -82,7 +79,7 @@ impl Process {
     /// is gone with its last handle, and after every crash.
     pub fn create_unnamed(&self) -> io::Result<OpenFile> {
         let file = self.operate(OpKind::CreateUnnamed, "", None, State::create_unnamed)?;
-        Ok(self.file(UNNAMED, file))
+        Ok(self.handle(UNNAMED, file))
     }
 
     /// Gives an open file a name, or one more. Fails with `NotFound` if all its names were removed.
@@ -136,7 +133,7 @@ impl Process {
         self.operate(OpKind::SyncAll, "", None, |disk, attempt| {
             if attempt.torn {
                 // The power is cut in the middle of this sync.
-                disk.sync_some(attempt);
+                disk.sync_all_torn(attempt);
             } else {
                 disk.sync_all();
             }
@@ -175,13 +172,13 @@ impl Process {
         self.disk.state().operate(self.epoch, call, body)
     }
 
-    fn file(&self, path: &str, (inode, failed_syncs): (u64, u64)) -> OpenFile {
+    fn handle(&self, path: &str, file: Opened) -> OpenFile {
         OpenFile {
             disk: self.disk.clone(),
             epoch: self.epoch,
-            inode,
+            inode: file.inode,
             opened_as: path.into(),
-            seen: Mutex::new(failed_syncs),
+            seen_failures: Mutex::new(file.failed_syncs),
         }
     }
 }
@@ -195,7 +192,7 @@ impl fmt::Debug for Process {
 impl Fs for Process {
     /// Not counted as an operation, and no fault is injected into it.
     fn free_space(&self, _: &Path) -> Option<u64> {
-        let room = self.disk.state().room();
+        let room = self.disk.state().free_sectors();
         Some(room.map_or(u64::MAX, |sectors| sectors * SECTOR as u64))
     }
 
@@ -275,7 +272,7 @@ impl Drop for SimLock {
     fn drop(&mut self) {
         let mut disk = self.disk.state();
         if disk.is_live(self.epoch) {
-            disk.unlock(self.inode);
+            disk.locks.remove(&self.inode);
         }
     }
 }

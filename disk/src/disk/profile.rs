@@ -188,7 +188,7 @@ pub enum Tear {
     Journal,
 }
 
-/// When the new length persists after a write that extends a file. For `set_len`, see [`MetadataLog`].
+/// When the length persists after a write that extends a file. For `set_len`, see [`MetadataLog`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Growth {
     /// At any time, block by block.

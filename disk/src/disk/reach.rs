@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::SimFs;
-use super::hash::{entry_hash, file_part};
+use super::hash::{entry_hash, file_share};
 use super::image::block_of;
 use super::keep::OpId;
 use super::pending::{FilePending, Pending};
@@ -99,15 +99,12 @@ impl<'a> PowerCut<'a> {
             let current = next.take()?;
             // Counts upwards in binary, where the last operation is the lowest digit. Numbers in
             // which an operation lacks one that it builds on are skipped.
-            let mut following = current.clone();
-            next = (0..current.len()).rev().find_map(|op| {
-                if !current[op] && needs[op].iter().all(|earlier| current[*earlier]) {
-                    following[op] = true;
-                    return Some(following.clone());
-                }
-                following[op] = false;
-                None
-            });
+            let can_add = |op: &usize| !current[*op] && needs[*op].iter().all(|op| current[*op]);
+            if let Some(op) = (0..current.len()).rfind(can_add) {
+                let following = next.insert(current.clone());
+                following[op] = true;
+                following[op + 1..].fill(false);
+            }
             Some(current)
         })
     }
@@ -119,8 +116,8 @@ impl<'a> PowerCut<'a> {
             self.pending.names.iter().map(|name| name.unit.op).collect();
         let mut written_blocks: BTreeSet<(OpId, u32)> = BTreeSet::new();
         for file in &self.pending.files {
-            for (length, is_journaled) in file.lengths.iter().zip(&file.length_is_logged) {
-                if *is_journaled {
+            for (length, stage) in file.lengths.iter().zip(&file.stages) {
+                if stage.is_logged {
                     logged_ops.insert(length.unit.op);
                 }
             }
@@ -137,8 +134,9 @@ impl<'a> PowerCut<'a> {
                 }
             }
         }
-        let logged_ops = logged_ops.into_iter().map(Some);
-        let ends: Vec<Option<OpId>> = std::iter::once(None).chain(logged_ops).collect();
+        // `None`: the log ends before the first of them.
+        let mut ends = vec![None];
+        ends.extend(logged_ops.into_iter().map(Some));
         let mut frontiers = Vec::new();
         for (index, last_kept) in ends.iter().enumerate() {
             let complete = Frontier {
@@ -194,12 +192,11 @@ impl<'a> PowerCut<'a> {
     fn content_hashes(&self, metadata: &Metadata, limit: usize) -> Option<BTreeSet<u64>> {
         let mut hashes = BTreeSet::from([0]);
         for (inode, names) in self.files(metadata) {
-            let names = names.iter().map(|name| entry_hash(name));
-            let paths = names.fold(0, |all, one| all ^ one);
+            let paths = names.iter().fold(0, |all, name| all ^ entry_hash(name));
             let mut of_file = BTreeSet::new();
             for file in self.sized_files(metadata, inode) {
                 let contents = file.content_hashes(limit)?.into_iter();
-                of_file.extend(contents.map(|content| file_part(paths, file.len, content)));
+                of_file.extend(contents.map(|content| file_share(paths, file.len, content)));
             }
             hashes = combined(&hashes, &of_file, limit)?;
         }
@@ -221,30 +218,31 @@ impl<'a> PowerCut<'a> {
             return vec![with_length(None, file.disk_len)];
         };
         let last_logged = pending.last_logged_length(&self.profile, metadata.frontier);
+        let mut sized = Vec::new();
         // `None` is the durable length.
-        let lengths = std::iter::once(None).chain((0..pending.lengths.len()).map(Some));
-        let lengths = lengths.filter(|length| *length >= last_logged);
-        let possible = lengths.filter(|length| match *length {
-            // The durable log ends before this length. So the length persists only if it needs no
-            // entry of the log.
-            Some(index) if self.profile.log == MetadataLog::Whole && *length != last_logged => {
-                let op = pending.lengths[index].unit.op;
-                !pending.length_is_logged[index] && !metadata.frontier.loses(op)
+        for length in std::iter::once(None).chain((0..pending.lengths.len()).map(Some)) {
+            if length < last_logged {
+                continue;
             }
-            _ => true,
-        });
-        let sized = possible.map(|length| {
+            // A length after the end of the durable log persists only if it needs no entry there.
+            if self.profile.log == MetadataLog::Whole
+                && length > last_logged
+                && let Some(index) = length
+                && (pending.stages[index].is_logged
+                    || metadata.frontier.loses(pending.length_op(index)))
+            {
+                continue;
+            }
             let decided = Decided {
                 frontier: match self.profile.log {
                     MetadataLog::File => pending.frontier_at(length),
                     MetadataLog::None | MetadataLog::Whole => metadata.frontier,
                 },
-                length_op: length.map(|index| pending.lengths[index].unit.op),
+                length_op: length.map(|index| pending.length_op(index)),
             };
-            let len = pending.len(length);
-            with_length(Some((pending, decided)), len)
-        });
-        sized.collect()
+            sized.push(with_length(Some((pending, decided)), pending.len(length)));
+        }
+        sized
     }
 }
 
@@ -253,10 +251,10 @@ impl FilePending {
     /// persists (`None`: none does). The next logged length is lost, with everything after it.
     fn frontier_at(&self, length: Option<usize>) -> Frontier {
         let next = length.map_or(0, |index| index + 1);
-        let lost = (next..self.lengths.len()).find(|index| self.length_is_logged[*index]);
+        let lost = (next..self.lengths.len()).find(|index| self.stages[*index].is_logged);
         Frontier {
-            last_kept: length.map(|index| self.lengths[index].unit.op),
-            first_lost: lost.map(|index| self.lengths[index].unit.op),
+            last_kept: length.map(|index| self.length_op(index)),
+            first_lost: lost.map(|index| self.length_op(index)),
             last_block: None,
         }
     }

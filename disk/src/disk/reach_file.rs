@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::freed::Freed;
-use super::image::{SECTOR, SectorData, sector_part, sector_part_within, start_of};
+use super::image::{SECTOR, SectorData, sector_share, sector_share_within, start_of};
 use super::inode::Inode;
 use super::pending::{Chain, FilePending};
 use super::profile::{MetadataLog, Profile};
@@ -58,8 +58,7 @@ impl SizedFile<'_> {
     }
 
     fn has_chain(&self, sector: u32) -> bool {
-        let chains = self.chains();
-        chains
+        self.chains()
             .binary_search_by_key(&sector, |chain| chain.sector)
             .is_ok()
     }
@@ -118,12 +117,9 @@ impl SizedFile<'_> {
 
     /// Whether the sector shows these bytes at this level, as data or as garbage.
     fn can_show(&self, chain: Chain, level: usize, wanted: &Arc<SectorData>) -> bool {
-        self.shows(self.data(chain, level), chain.sector, wanted)
-            || self.can_be_garbage(chain, level)
-                && self
-                    .freed
-                    .iter()
-                    .any(|data| self.shows(Some(data), chain.sector, wanted))
+        let shows = |data| self.shows(data, chain.sector, wanted);
+        shows(self.data(chain, level))
+            || (self.can_be_garbage(chain, level) && self.freed.iter().map(Some).any(shows))
     }
 
     fn data(&self, chain: Chain, level: usize) -> Option<&Arc<SectorData>> {
@@ -146,19 +142,19 @@ impl SizedFile<'_> {
     }
 
     fn shows(&self, data: Option<&Arc<SectorData>>, sector: u32, wanted: &Arc<SectorData>) -> bool {
-        self.hash(data, sector) == sector_part(Some(wanted), sector)
+        self.hash(data, sector) == sector_share(Some(wanted), sector)
     }
 
     /// The hash of the part of the sector that is within the file.
-    pub(super) fn hash(&self, data: Option<&Arc<SectorData>>, sector: u32) -> u64 {
-        sector_part_within(data, sector, self.len)
+    fn hash(&self, data: Option<&Arc<SectorData>>, sector: u32) -> u64 {
+        sector_share_within(data, sector, self.len)
     }
 
     /// The hashes of all contents; `None` if there are more than `limit`.
     pub fn content_hashes(&self, limit: usize) -> Option<BTreeSet<u64>> {
-        let durable = self.file.disk.iter();
-        let durable = durable.filter(|(sector, _)| !self.has_chain(*sector));
-        let durable = durable.fold(0, |all, (sector, data)| all ^ self.hash(Some(data), sector));
+        let sectors = self.file.disk.iter();
+        let synced = sectors.filter(|(sector, _)| !self.has_chain(*sector));
+        let durable = synced.fold(0, |all, (sector, data)| all ^ self.hash(Some(data), sector));
         let mut hashes = BTreeSet::new();
         for levels in self.possible_levels(limit)? {
             hashes.extend(self.hashes_at(&levels, durable, limit)?);
@@ -208,9 +204,8 @@ impl SizedFile<'_> {
         let mut to_raise = vec![lowest];
         while let Some(levels) = to_raise.pop() {
             for (index, chain) in chains.iter().enumerate() {
-                let is_past_end = start_of(chain.sector) >= self.len;
-                if is_past_end {
-                    continue;
+                if start_of(chain.sector) >= self.len {
+                    continue; // The sector is past the end.
                 }
                 // A later version may be possible where the next one is not.
                 for level in levels[index] + 1..=chain.range().len() {

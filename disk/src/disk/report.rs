@@ -68,17 +68,15 @@ impl ReportWriter {
     }
 
     pub fn add_kept_unit(&mut self, unit: Unit) {
-        if !self.is_wanted {
-            return;
+        if self.is_wanted {
+            self.report.keep.insert(unit.for_plans(self.boot));
         }
-        self.report.keep.insert(shown(self.boot, unit));
     }
 
     pub fn add_torn_file(&mut self, name: &str) {
-        if !self.is_wanted {
-            return;
+        if self.is_wanted {
+            self.report.torn.push(name.to_owned());
         }
-        self.report.torn.push(name.to_owned());
     }
 
     /// The paths are the current ones: directories may have been renamed since the operation.
@@ -95,16 +93,16 @@ impl ReportWriter {
             };
             detail += &format!(" {arrow} {}", names.path(&second.name));
         }
-        self.line(pending.unit(), 1, kept, change.kind.as_str(), &detail);
+        self.add_line(pending.unit(), 1, kept, change.kind.as_str(), &detail);
     }
 
     pub fn add_length(&mut self, op: OpId, name: &str, from: u64, to: u64, kept: bool, note: &str) {
         if !self.is_wanted {
             return;
         }
-        let detail = format!("{name} {from} -> {to}{}", spaced(note));
+        let detail = format!("{name} {from} -> {to}{}", as_suffix(note));
         let part = Part::Size;
-        self.line(Unit { op, part }, 1, kept, "size", &detail);
+        self.add_line(Unit { op, part }, 1, kept, "size", &detail);
     }
 
     /// All pending versions of the file's sectors, in any order.
@@ -125,19 +123,19 @@ impl ReportWriter {
             };
             let offset = start_of(first.sector) + u64::from(first.from);
             let len: u64 = run.iter().map(|fate| u64::from(fate.version.len)).sum();
-            let detail = format!("{name} @{offset}+{len}{}", spaced(run[0].note));
-            self.line(first.unit(), run.len(), run[0].kept, &what, &detail);
+            let detail = format!("{name} @{offset}+{len}{}", as_suffix(run[0].note));
+            self.add_line(first.unit(), run.len(), run[0].kept, &what, &detail);
         }
     }
 
-    fn line(&mut self, unit: Unit, effects: usize, kept: bool, what: &str, detail: &str) {
-        let fate = if kept { "kept" } else { "lost" };
-        if kept {
-            self.report.kept += effects;
+    fn add_line(&mut self, unit: Unit, effects: usize, kept: bool, what: &str, detail: &str) {
+        let (fate, count) = if kept {
+            ("kept", &mut self.report.kept)
         } else {
-            self.report.lost += effects;
-        }
-        let op = match shown(self.boot, unit).op {
+            ("lost", &mut self.report.lost)
+        };
+        *count += effects;
+        let op = match unit.for_plans(self.boot).op {
             OpId { boot: 0, n } => format!(".{n}"),
             earlier => earlier.to_string(),
         };
@@ -152,15 +150,7 @@ impl ReportWriter {
     }
 }
 
-/// Renumbers an effect's id for plans and reports, where the `running` process has number 0.
-pub(super) fn shown(running: u32, mut unit: Unit) -> Unit {
-    if unit.op.boot == running {
-        unit.op.boot = 0;
-    }
-    unit
-}
-
-fn spaced(note: &str) -> String {
+fn as_suffix(note: &str) -> String {
     match note {
         "" => String::new(),
         note => format!(" {note}"),

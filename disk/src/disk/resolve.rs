@@ -6,7 +6,7 @@
 //! carries it out, or `crash_predictor.rs` only computes its result.
 //!
 //! The *log* is the filesystem's journal, and the [`Frontier`] says how far it is durable. There is
-//! none, one for each file, or one for all (`MetadataLog::Whole`). With `Tear::Journal` it also holds data.
+//! none, one for each file, or one for all. With `Tear::Journal` it also holds data.
 
 use super::fates::{Chooser, Pick, Repair};
 use super::image::{BLOCK, block_of, start_of};
@@ -40,8 +40,7 @@ pub(super) struct FileOutcome {
 }
 
 impl Pending {
-    /// An outcome in which nothing is decided yet.
-    pub fn outcome(&self) -> Outcome {
+    pub fn undecided_outcome(&self) -> Outcome {
         Outcome {
             names: Vec::with_capacity(self.names.len()),
             frontier: Frontier::default(),
@@ -61,17 +60,14 @@ impl Pending {
         let repair = chooser.names(&self.names, kept);
         match repair {
             Repair::KeepEarlier => keep_earlier(&self.builds_on, kept),
-            Repair::LoseLater => self.lose_later(kept),
+            Repair::LoseLater => {
+                for (later, earlier) in &self.builds_on {
+                    kept[*later as usize] &= kept[*earlier as usize];
+                }
+            }
         }
         if profile.log == MetadataLog::Whole {
             self.resolve_log(profile, repair, chooser, outcome);
-        }
-    }
-
-    /// Loses the operations that build on lost ones.
-    fn lose_later(&self, kept: &mut [bool]) {
-        for (later, earlier) in &self.builds_on {
-            kept[*later as usize] &= kept[*earlier as usize];
         }
     }
 
@@ -105,7 +101,8 @@ impl Pending {
             && profile.tear == Tear::Journal
         {
             let files = self.files.iter().zip(files);
-            let last_blocks = files.filter_map(|(file, chosen)| file.last_block(last, chosen));
+            let last_blocks =
+                files.filter_map(|(file, chosen)| file.last_chosen_block(last, chosen));
             frontier.last_block = last_blocks.max();
         }
         for (name, kept) in self.names.iter().zip(names) {
@@ -142,7 +139,7 @@ impl FilePending {
     /// Without a log, the length and each sector are chosen independently. So any choice is
     /// possible.
     fn choose_without_log(&self, chooser: &mut Chooser<'_>, outcome: &mut FileOutcome) {
-        outcome.length = chooser.length(&self.lengths);
+        outcome.length = chooser.latest_kept(&self.lengths);
         let len = self.len(outcome.length);
         outcome.picks.clear();
         for chain in &self.chains {
@@ -162,16 +159,15 @@ impl FilePending {
         chooser: &mut Chooser<'_>,
         outcome: &mut FileOutcome,
     ) {
-        let length_op = |index: usize| self.lengths[index].unit.op;
-        let mut length = chooser.length(&self.lengths);
+        let mut length = chooser.latest_kept(&self.lengths);
         while let Some(index) = length
-            && frontier.loses(length_op(index))
+            && frontier.loses(self.length_op(index))
         {
             length = index.checked_sub(1);
         }
         outcome.length = length;
         if let Some(index) = length {
-            frontier.extend_to(length_op(index));
+            frontier.extend_to(self.length_op(index));
         }
         outcome.picks.clear();
         for chain in &self.chains {
@@ -182,7 +178,7 @@ impl FilePending {
             outcome.picks.push(Some(pick));
             let Pick::Version(index) = pick else { continue };
             let version = chain.range().start + index;
-            if self.is_journaled(profile, version) && !frontier.loses(self.op(version)) {
+            if self.is_logged(profile, version) && !frontier.loses(self.op(version)) {
                 frontier.extend_to(self.op(version));
             }
         }
@@ -201,7 +197,7 @@ impl FilePending {
         let start = chain.range().start;
         let is_lost = |index: &usize| {
             let version = start + index;
-            self.is_journaled(profile, version) && frontier.loses(self.op(version))
+            self.is_logged(profile, version) && frontier.loses(self.op(version))
         };
         match (0..=chosen).find(is_lost) {
             None => Pick::Version(chosen),
@@ -211,7 +207,7 @@ impl FilePending {
     }
 
     /// Whether the version at this index of `sectors` persists through the log.
-    fn is_journaled(&self, profile: &Profile, version: usize) -> bool {
+    fn is_logged(&self, profile: &Profile, version: usize) -> bool {
         match (profile.tear, self.facts[version].block) {
             (Tear::Journal, _) | (_, BlockChange::Added | BlockChange::Freed) => true,
             (_, BlockChange::InPlace) => profile.log == MetadataLog::File,
@@ -220,7 +216,7 @@ impl FilePending {
 
     /// If the log also has the data, and ends with the write `last`: the last block of that write
     /// that was chosen. `None`: the write is complete, or is not of this file.
-    fn last_block(&self, last: OpId, chosen: &FileOutcome) -> Option<u32> {
+    fn last_chosen_block(&self, last: OpId, chosen: &FileOutcome) -> Option<u32> {
         let mut last_written = None;
         let mut last_chosen = None;
         for (chain, pick) in self.chains.iter().zip(&chosen.picks) {
@@ -238,11 +234,12 @@ impl FilePending {
             }
         }
         if let Some(index) = chosen.length
-            && self.lengths[index].unit.op == last
+            && self.length_op(index) == last
         {
             last_chosen = match self.lengths[index].unit.part {
                 Part::PartialSize(_) => {
-                    last_chosen.max(Some((self.lens[index] / BLOCK) as u32 - 1))
+                    // Such a length is the end of a block.
+                    last_chosen.max(Some((self.stages[index].len / BLOCK) as u32 - 1))
                 }
                 _ => None, // The write is complete.
             };
@@ -264,7 +261,7 @@ impl FilePending {
             }
         }
         length = length.max(self.last_logged_length(profile, frontier));
-        let length_op = length.map(|index| self.lengths[index].unit.op);
+        let length_op = length.map(|index| self.length_op(index));
         if profile.log == MetadataLog::File {
             frontier.last_kept = frontier.last_kept.max(length_op);
         }
@@ -272,6 +269,7 @@ impl FilePending {
             frontier,
             length_op,
         };
+        // The rules work on levels: converts the picks to levels, and the adjusted levels back.
         let FileOutcome { picks, levels, .. } = outcome;
         levels.clear();
         levels.extend(picks.iter().map(|pick| match pick {
@@ -301,11 +299,12 @@ impl FilePending {
             // If the log ends in the middle of a write, it has only the lengths up to there.
             let is_cut_off = match (profile.tear, frontier.last_block) {
                 (Tear::Journal, Some(last)) if frontier.last_kept == Some(unit.op) => {
-                    unit.part == Part::Size || self.lens[*index] > (u64::from(last) + 1) * BLOCK
+                    unit.part == Part::Size
+                        || self.stages[*index].len > (u64::from(last) + 1) * BLOCK
                 }
                 _ => false,
             };
-            self.length_is_logged[*index] && frontier.keeps(unit.op) && !is_cut_off
+            self.stages[*index].is_logged && frontier.keeps(unit.op) && !is_cut_off
         })
     }
 }

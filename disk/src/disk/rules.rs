@@ -16,7 +16,7 @@ use super::pending::{Chain, FilePending};
 use super::profile::{FreshBlock, Growth, Profile, Tear};
 
 /// The most blocks that are marked as written together: those of one request to the disk.
-const RUN_MAX: u32 = 256;
+const RUN_BLOCKS_MAX: u32 = 256;
 
 /// What a pending version of a sector does to its block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,8 +102,8 @@ impl FilePending {
         }
         match profile.tear {
             Tear::Block => {
-                self.convert_runs(frontier, levels);
-                self.fill_blocks(levels);
+                self.mark_runs_written(frontier, levels);
+                self.fill_blocks_from_start(levels);
             }
             Tear::Write => self.complete_writes(levels),
             Tear::Sector | Tear::Journal => (),
@@ -145,20 +145,21 @@ impl FilePending {
     }
 
     /// New blocks start as *unwritten* extents, which read as zeros. Each run of adjacent changed
-    /// blocks is converted to written at once. Finds these runs, and adjusts each.
-    fn convert_runs(&self, frontier: Frontier, levels: &mut [usize]) {
+    /// blocks is marked as written at once. Finds these runs, and adjusts each.
+    fn mark_runs_written(&self, frontier: Frontier, levels: &mut [usize]) {
         let mut from = 0;
         while from < self.chains.len() {
-            let (mut to, first) = (from, block_of(self.chains[from].sector));
-            let mut last = first;
-            while let Some(chain) = self.chains.get(to) {
-                let block = block_of(chain.sector);
-                if block > last + 1 || block >= first + RUN_MAX {
-                    break;
-                }
-                (last, to) = (block, to + 1);
+            let first_block = block_of(self.chains[from].sector);
+            let continues_run = |index: usize| {
+                let block = block_of(self.chains[index].sector);
+                let previous = block_of(self.chains[index - 1].sector);
+                block <= previous + 1 && block < first_block + RUN_BLOCKS_MAX
+            };
+            let mut to = from + 1;
+            while to < self.chains.len() && continues_run(to) {
+                to += 1;
             }
-            self.convert_run(from..to, frontier, levels);
+            self.mark_run_written(from..to, frontier, levels);
             from = to;
         }
     }
@@ -166,16 +167,21 @@ impl FilePending {
     /// If a new block of the run shows data, all of them were marked as written. That was after the
     /// first write to each block that shows data: `as_of` is the last of these writes. So every new
     /// block has at least what was written to it until then.
-    fn convert_run(&self, run: std::ops::Range<usize>, frontier: Frontier, levels: &mut [usize]) {
+    fn mark_run_written(
+        &self,
+        run: std::ops::Range<usize>,
+        frontier: Frontier,
+        levels: &mut [usize],
+    ) {
         let mut as_of = None;
         for index in run.clone() {
             let chain = self.chains[index];
             let first_write = self.first_write(block_of(chain.sector), frontier);
-            let mut taken = chain.range().take(levels[index]);
+            let mut kept = chain.range().take(levels[index]);
             // What was written before the block was freed does not count.
             let is_new =
                 |version: usize| self.adds_block(version) && Some(self.op(version)) >= first_write;
-            if first_write.is_some() && taken.any(is_new) {
+            if first_write.is_some() && kept.any(is_new) {
                 as_of = as_of.max(first_write);
             }
         }
@@ -191,11 +197,9 @@ impl FilePending {
 
     /// The first write to this new block, after the block that it replaces was freed.
     fn first_write(&self, block: u32, frontier: Frontier) -> Option<OpId> {
-        let from = self
-            .chains
-            .partition_point(|chain| block_of(chain.sector) < block);
-        let chains = self.chains[from..].iter();
-        let chains = chains.take_while(|chain| block_of(chain.sector) == block);
+        let is_before = |chain: &Chain| block_of(chain.sector) < block;
+        let from_block = self.chains[self.chains.partition_point(is_before)..].iter();
+        let chains = from_block.take_while(|chain| block_of(chain.sector) == block);
         let first = |chain: &Chain| {
             let freed = chain
                 .range()
@@ -210,7 +214,7 @@ impl FilePending {
 
     /// A block is written from its start: the sectors before one that was written are at least as
     /// new.
-    fn fill_blocks(&self, levels: &mut [usize]) {
+    fn fill_blocks_from_start(&self, levels: &mut [usize]) {
         let mut block = None;
         let mut as_of = None;
         for (chain, level) in self.chains.iter().zip(levels).rev() {
@@ -247,8 +251,8 @@ impl FilePending {
 
     /// If one sector of a write persists, all of them do.
     fn complete_writes(&self, levels: &mut [usize]) {
-        let taken = self.chains.iter().zip(&*levels);
-        let mut ops: Vec<OpId> = taken
+        let kept = self.chains.iter().zip(&*levels);
+        let mut ops: Vec<OpId> = kept
             .filter_map(|(chain, level)| self.level_op(*chain, *level))
             .collect();
         ops.sort_unstable();

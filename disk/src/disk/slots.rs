@@ -8,9 +8,12 @@
 
 use std::collections::BTreeMap;
 
-use super::hash::{Paths, dir_part, entry_hash, path_hash, special_part};
+use super::hash::{Paths, dir_share, entry_hash, path_hash, special_share};
 use super::state::State;
 use super::tree::Node;
+
+/// The index in `Slots::dirs` that stands for all directories whose path can't change.
+const FIXED_DIRS: u32 = 0;
 
 /// Here a file or directory is known by its index in `files` or `dirs`, not by its number on the
 /// disk.
@@ -19,8 +22,7 @@ pub(super) struct Slots {
     /// The XOR of the hashes of everything without a slot, excluding the files in `files`.
     rest: u64,
     slots: Vec<Slot>,
-    /// Slot indexes, by directory. `dirs[0]` stands for all directories whose path can't change.
-    /// Each other element is one directory that may appear, vanish or move.
+    /// Slot indexes: of the [`FIXED_DIRS`], then of each directory that may appear, vanish or move.
     dirs: Vec<Vec<u32>>,
     /// The effects of the pending name operations, in order.
     changes: Vec<Change>,
@@ -75,39 +77,38 @@ impl Slots {
         }
         self.paths.clone_from(&self.files);
         self.dirs_found.clear();
-        self.dirs_found.push((0, 0));
-        let mut sum = self.rest;
+        // Walks the directories breadth-first. The first path hash is never used.
+        self.dirs_found.push((FIXED_DIRS, 0));
+        let mut disk_hash = self.rest;
         let mut next = 0;
-        while let Some(&(dir, path)) = self.dirs_found.get(next) {
+        while let Some(&(dir, dir_path)) = self.dirs_found.get(next) {
             next += 1;
             for slot in &self.dirs[dir as usize] {
                 let name = self.slots[*slot as usize].name;
                 let path = || match dir {
-                    0 => name,
-                    _ => path_hash(path, name),
+                    FIXED_DIRS => name,
+                    _ => path_hash(dir_path, name),
                 };
                 match self.targets[*slot as usize] {
                     Target::Nothing => (),
                     Target::Dir(dir) => {
                         let path = path();
-                        sum ^= dir_part(path);
+                        disk_hash ^= dir_share(path);
                         self.dirs_found.push((dir, path));
                     }
                     Target::File(file) => self.paths[file as usize].add(path()),
-                    Target::Special(special) => sum ^= special_part(path(), special),
+                    Target::Special(special) => disk_hash ^= special_share(path(), special),
                 }
             }
         }
-        sum
+        disk_hash
     }
 
     /// The paths of a file, as computed by the last `resolve`.
     pub fn paths(&self, file: usize) -> Paths {
         self.paths[file]
     }
-}
 
-impl Slots {
     /// Builds the slots. Also returns the inode numbers of `files`, in order. The inodes in
     /// `pending`, which have unsynced changes, come first.
     pub fn of(state: &State, pending: impl Iterator<Item = u64>) -> (Self, Vec<u64>) {
@@ -123,19 +124,17 @@ impl Slots {
             },
         };
         for inode in pending {
-            builder.file(inode);
+            builder.register_file(inode);
         }
         // Directories that may move come first: `Slot::name` differs for the slots inside them.
-        for dir in state
-            .names
-            .pending_bindings()
-            .filter_map(|(_, node)| node.dir())
-        {
-            builder.dir(dir);
+        for (_, node) in state.names.pending_bindings() {
+            if let Node::Dir(dir) = node {
+                builder.register_dir(*dir);
+            }
         }
         for (op, pending) in (0..).zip(&state.names.pending) {
             for binding in pending.change.bindings() {
-                let slot = builder.slot(binding.name.dir, &binding.name.entry);
+                let slot = builder.register_slot(binding.name.dir, &binding.name.entry);
                 let new = binding.new.as_ref();
                 let target = new.map_or(Target::Nothing, |node| builder.target(node));
                 builder.slots.changes.push(Change { op, slot, target });
@@ -158,7 +157,7 @@ struct Builder<'a> {
 
 impl<'a> Builder<'a> {
     /// Registers a directory that may appear, vanish or move, with a slot for each of its entries.
-    fn dir(&mut self, dir: u64) -> u32 {
+    fn register_dir(&mut self, dir: u64) -> u32 {
         if let Some(index) = self.indexes.get(&dir) {
             return *index;
         }
@@ -166,40 +165,40 @@ impl<'a> Builder<'a> {
         self.indexes.insert(dir, index);
         self.slots.dirs.push(Vec::new());
         for (entry, _) in self.state.names.disk.entries(dir) {
-            self.slot(dir, entry);
+            self.register_slot(dir, entry);
         }
         index
     }
 
     /// Moves a file from `rest` to `files`, unless it is there already. Returns its index.
-    fn file(&mut self, inode: u64) -> u32 {
+    fn register_file(&mut self, inode: u64) -> u32 {
         if let Some(index) = self.indexes.get(&inode) {
             return *index;
         }
         let index = self.inodes.len() as u32;
         self.indexes.insert(inode, index);
         self.inodes.push(inode);
-        let file = self.state.peek(inode);
+        let file = self.state.file(inode);
         self.slots.rest ^= file.hash_share;
         self.slots.files.push(file.paths);
         index
     }
 
-    fn slot(&mut self, dir: u64, entry: &'a str) -> u32 {
+    fn register_slot(&mut self, dir: u64, entry: &'a str) -> u32 {
         if let Some(slot) = self.known.get(&(dir, entry)) {
             return *slot;
         }
         let disk = &self.state.names.disk;
         let hash = entry_hash(entry);
         let path = disk.dir_path(dir).map(|path| path_hash(path, hash));
-        let index = self.indexes.get(&dir).copied();
-        let name = match index {
+        let movable_dir = self.indexes.get(&dir).copied();
+        let name = match movable_dir {
             Some(_) => hash,
             None => path.expect("a directory that stays has a path"),
         };
         let slot = self.slots.slots.len() as u32;
         self.known.insert((dir, entry), slot);
-        self.slots.dirs[index.unwrap_or(0) as usize].push(slot);
+        self.slots.dirs[movable_dir.unwrap_or(FIXED_DIRS) as usize].push(slot);
         let target = Target::Nothing;
         self.slots.slots.push(Slot { name, target });
         if let Some(node) = disk.get(dir, entry) {
@@ -216,16 +215,16 @@ impl<'a> Builder<'a> {
     fn take_out(&mut self, path: u64, target: Target) {
         match target {
             Target::Nothing => (),
-            Target::Dir(_) => self.slots.rest ^= dir_part(path),
+            Target::Dir(_) => self.slots.rest ^= dir_share(path),
             Target::File(file) => self.slots.files[file as usize].remove(path),
-            Target::Special(special) => self.slots.rest ^= special_part(path, special),
+            Target::Special(special) => self.slots.rest ^= special_share(path, special),
         }
     }
 
     fn target(&mut self, node: &Node) -> Target {
         match node {
-            Node::File(inode) => Target::File(self.file(*inode)),
-            Node::Dir(dir) => Target::Dir(self.dir(*dir)),
+            Node::File(inode) => Target::File(self.register_file(*inode)),
+            Node::Dir(dir) => Target::Dir(self.register_dir(*dir)),
             Node::Special(_, special) => Target::Special(special.hash()),
         }
     }

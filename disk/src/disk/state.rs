@@ -15,10 +15,10 @@ use super::names::Namespace;
 use super::profile::Profile;
 use super::tree::ROOT;
 use super::trigger::Armed;
-use super::{OpKind, OpRecord};
+use super::{Capture, OpRecord};
 use crate::rng::Ratio;
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 pub(super) struct State {
     pub seed: u64,
     pub profile: Profile,
@@ -40,8 +40,7 @@ pub(super) struct State {
     pub freed: Freed,
     /// The epoch of the running incarnation. Only its handles work.
     live_epoch: Option<u64>,
-    /// The latest epoch.
-    epochs: u64,
+    last_epoch: u64,
     /// The number of incarnations since the last power cut.
     pub boot: u32,
     /// The number of mutating operations of this incarnation.
@@ -72,17 +71,6 @@ pub(super) struct State {
     pub mark: u64,
 }
 
-/// See [`super::Capture`].
-#[derive(Debug, Clone)]
-pub(super) struct Capture {
-    pub state: State,
-    pub n: u32,
-    pub kind: OpKind,
-    pub path: Arc<str>,
-    pub to: Option<Arc<str>>,
-    pub mark: u64,
-}
-
 impl State {
     pub fn new(seed: u64, profile: Profile) -> Self {
         State {
@@ -100,11 +88,11 @@ impl State {
             "an armed power cut fired: call power_cut before boot"
         );
         self.stop();
-        self.epochs += 1;
+        self.last_epoch += 1;
         self.boot += 1;
         self.mutations = 0;
-        self.live_epoch = Some(self.epochs);
-        self.epochs
+        self.live_epoch = Some(self.last_epoch);
+        self.last_epoch
     }
 
     /// Ends the incarnation: its handles, locks and open files are gone.

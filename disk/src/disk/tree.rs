@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use super::hash::{Delta, PathChange, ROOT_PATH, dir_part, entry_hash, path_hash, special_part};
+use super::hash::{Delta, PathChange, ROOT_PATH, dir_share, entry_hash, path_hash, special_share};
 
 /// The number of the root directory.
 pub(super) const ROOT: u64 = 0;
@@ -126,8 +126,7 @@ impl Tree {
         dir.entries.insert(name.entry.clone(), node.clone());
         if let Some(path) = dir.path.filter(|_| self.tracks_paths) {
             let path = path_hash(path, entry_hash(&name.entry));
-            let lost = false;
-            self.report_path(&node, path, lost, delta);
+            self.report_path(&node, path, /* lost */ false, delta);
         }
     }
 
@@ -139,8 +138,7 @@ impl Tree {
             && self.tracks_paths
         {
             let path = path_hash(path, entry_hash(&name.entry));
-            let lost = true;
-            self.report_path(&node, path, lost, delta);
+            self.report_path(&node, path, /* lost */ true, delta);
         }
     }
 
@@ -153,9 +151,9 @@ impl Tree {
                 lost,
                 path,
             }),
-            Node::Special(_, special) => delta.others ^= special_part(path, special.hash()),
+            Node::Special(_, special) => delta.non_files ^= special_share(path, special.hash()),
             Node::Dir(dir) => {
-                delta.others ^= dir_part(path);
+                delta.non_files ^= dir_share(path);
                 let dir = self.dir_mut(*dir);
                 dir.path = (!lost).then_some(path);
                 for (entry, node) in &dir.entries.clone() {
@@ -174,7 +172,9 @@ impl Tree {
         if !self.dirs.contains_key(&dir) {
             self.dirs.insert(dir, Dir::default());
         }
-        self.dirs.get_mut(&dir).expect("it is there now")
+        self.dirs
+            .get_mut(&dir)
+            .expect("the directory was just inserted")
     }
 
     /// What a path leads to. Symbolic links are not followed.
@@ -237,7 +237,7 @@ impl Tree {
     }
 
     /// The directory and those above it.
-    pub fn up_from(&self, dir: u64) -> Vec<u64> {
+    pub fn with_ancestors(&self, dir: u64) -> Vec<u64> {
         let above = self.above(dir).map(|name| name.dir);
         std::iter::once(dir).chain(above).collect()
     }

@@ -148,12 +148,17 @@ fn glob(pattern: &str, name: &str) -> bool {
         return pattern == name;
     };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let mut left = name.strip_prefix(first);
+    let Some(mut unmatched) = name.strip_prefix(first) else {
+        return false;
+    };
     // The earliest match of each part leaves the most for those after it.
     for part in middle.split('*') {
-        left = left.and_then(|left| Some(left.split_once(part)?.1));
+        match unmatched.split_once(part) {
+            Some((_, after)) => unmatched = after,
+            None => return false,
+        }
     }
-    left.is_some_and(|left| left.ends_with(last))
+    unmatched.ends_with(last)
 }
 
 #[cfg(test)]
@@ -184,14 +189,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pattern_is_refused() {
+    fn an_invalid_pattern_is_refused() {
         for text in ["", "frobnicate", "write:", "write:a b", "Sync"] {
             assert!(text.parse::<Pattern>().is_err(), "{text:?}");
         }
     }
 
     #[test]
-    fn failures_count_each_by_itself() {
+    fn each_trigger_counts_its_own_matches() {
         let mut armed = Armed::default();
         let trigger = |pattern: &str, nth, fault| FailTrigger {
             pattern: pattern.parse().unwrap(),

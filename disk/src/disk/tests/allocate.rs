@@ -1,12 +1,12 @@
 //! Tests of the modes of `fallocate`: what a process reads, and what a power cut leaves.
 //!
 //! `Rig::after` runs a script on a new disk (syntax in `mod.rs`; `A9` is nine `A`s, `.9` nine
-//! zeros). `super::check` takes a script, contents that a power cut may leave, and impossible ones.
+//! zeros). `check` takes a script, contents that a power cut may leave, and impossible ones.
 
 use super::*;
 
 #[test]
-fn what_a_process_reads_after_each() {
+fn each_mode_changes_what_a_process_reads() {
     let file = "create f; write f A4096; write f B4096; write f C4096; write f D100";
     let after = |line: &str| Rig::after(&format!("{file}; {line}")).cached();
     assert_eq!(after("keep_len f @0 99999"), "f=A4096 B4096 C4096 D100");
@@ -41,7 +41,7 @@ fn moving_bytes_needs_whole_blocks_of_the_file() {
 
 /// Like a truncation, a hole persists sector by sector, or atomically if there is a journal.
 #[test]
-fn a_hole_persists_like_a_cut() {
+fn a_hole_persists_like_a_truncation() {
     let script = "create f; write f A8192; sync; punch f @0 8192";
     check(script, &["f=A8192", "f=.8192", "f=.512 A7680"], &["f="]);
     let one_block = "f=.4096 A4096";
@@ -52,7 +52,7 @@ fn a_hole_persists_like_a_cut() {
         assert!(!leaves(one_block) && !leaves("f=.512 A7680"), "{profile}");
     }
     let synced = format!("{script}; sync f");
-    super::check(&synced, &["f=.8192"], &["f=A8192", one_block]);
+    check(&synced, &["f=.8192"], &["f=A8192", one_block]);
 }
 
 #[test]

@@ -11,9 +11,9 @@ fn crashed(script: &str, trigger: CrashTrigger) -> Rig {
     let (before, after) = script.split_once('|').unwrap();
     let mut rig = Rig::after(before);
     rig.disk.arm_crash(trigger);
-    let mut failed = after.split(';').map(|line| rig.step(line.trim()));
-    let failed = failed.find_map(Result::err).expect("the crash fires");
-    assert!(is_power_lost(&failed));
+    let mut results = after.split(';').map(|line| rig.step(line.trim()));
+    let error = results.find_map(Result::err).expect("the crash fires");
+    assert!(is_power_lost(&error));
     assert!(rig.disk.crash_fired());
     rig
 }
@@ -46,7 +46,7 @@ fn a_crash_after_a_sync_loses_nothing_of_it() {
 
 /// Cuts the power in the middle of the operation after the `|`, with many seeds. Returns the
 /// distinct results, as "files in the cache / durable files".
-fn middles(script: &str, pattern: &str) -> Vec<String> {
+fn results_of_mid_crash(script: &str, pattern: &str) -> Vec<String> {
     over_seeds(60, |rig| {
         let (before, after) = script.split_once('|').unwrap();
         rig.run(before);
@@ -61,7 +61,7 @@ fn middles(script: &str, pattern: &str) -> Vec<String> {
 
 #[test]
 fn in_the_middle_of_a_write_some_sectors_are_in_the_cache() {
-    let seen = middles("create f; sync_dir | write f A1024", "write");
+    let seen = results_of_mid_crash("create f; sync_dir | write f A1024", "write");
     assert_eq!(
         seen,
         ["f= / f=", "f=.512 A512 / f=", "f=A1024 / f=", "f=A512 / f="]
@@ -70,7 +70,7 @@ fn in_the_middle_of_a_write_some_sectors_are_in_the_cache() {
 
 #[test]
 fn in_the_middle_of_a_sync_some_effects_are_durable() {
-    let seen = middles("create f; sync_dir; write f A1024 | sync f", "sync");
+    let seen = results_of_mid_crash("create f; sync_dir; write f A1024 | sync f", "sync");
     assert_eq!(
         seen,
         [
@@ -81,14 +81,14 @@ fn in_the_middle_of_a_sync_some_effects_are_durable() {
             "f=A1024 / f=A512 .512"
         ]
     );
-    let seen = middles("create f; create g | sync_dir", "sync_dir");
+    let seen = results_of_mid_crash("create f; create g | sync_dir", "sync_dir");
     let both = ["f=; g= / ", "f=; g= / f=", "f=; g= / f=; g=", "f=; g= / g="];
     assert_eq!(seen, both);
 }
 
 #[test]
 fn an_atomic_operation_has_no_middle() {
-    let seen = middles("create f; sync_dir | rename f g", "rename");
+    let seen = results_of_mid_crash("create f; sync_dir | rename f g", "rename");
     assert_eq!(seen, ["f= / f=", "g= / f="]);
 }
 
@@ -111,7 +111,7 @@ fn a_crash_counts_the_operations_that_match_since_it_was_armed() {
 }
 
 #[test]
-fn nothing_happens_after_the_power_went() {
+fn all_operations_fail_after_the_power_is_cut() {
     let rig = crashed(
         "create f | write f A1; write f A2",
         crash("write", 1, CrashPoint::Before),
@@ -136,6 +136,7 @@ fn a_disk_without_power_does_not_boot() {
     rig.disk.boot();
 }
 
+/// Writes and syncs when it is dropped, as a buffered writer might. Both must be fenced.
 struct Flusher(Box<dyn File>);
 impl Drop for Flusher {
     fn drop(&mut self) {
@@ -183,8 +184,8 @@ fn handles_of_an_older_incarnation_change_nothing() {
         );
         drop(held);
         fs.lock(Path::new("LOCK")).unwrap();
-        let fenced = rig.disk.take_ops();
-        let fenced = fenced.iter().filter(|op| op.outcome == OpOutcome::Fenced);
+        let ops = rig.disk.take_ops();
+        let fenced = ops.iter().filter(|op| op.outcome == OpOutcome::Fenced);
         // The three calls on `rig.fs`, and the flusher's write and sync.
         assert_eq!(fenced.count(), 5);
     }
@@ -198,18 +199,14 @@ fn operations_are_recorded_with_their_numbers() {
     let _ = rig.step("create b");
     rig.disk.arm_crash(crash("unlink", 1, CrashPoint::After));
     let _ = rig.step("unlink b");
-    let ops: Vec<String> = rig
-        .disk
-        .take_ops()
-        .iter()
-        .map(|op| {
-            let to = op.to.as_ref().map_or(String::new(), |to| format!("->{to}"));
-            format!(
-                "{} {} {}{to} @{}+{} {:?}",
-                op.n, op.kind, op.path, op.offset, op.len, op.outcome
-            )
-        })
-        .collect();
+    let mut ops = Vec::new();
+    for op in rig.disk.take_ops() {
+        let to = op.to.map_or(String::new(), |to| format!("->{to}"));
+        ops.push(format!(
+            "{} {} {}{to} @{}+{} {:?}",
+            op.n, op.kind, op.path, op.offset, op.len, op.outcome
+        ));
+    }
     assert_eq!(
         ops,
         [

@@ -58,7 +58,7 @@ fn after_a_power_cut_nothing_is_cached() {
 }
 
 #[test]
-fn what_is_left_open_is_drawn_and_said() {
+fn unspecified_damage_is_drawn_and_returned() {
     let mut rig = durable();
     rig.run("create g; allocate g 4096; write g @512 B512; sync g; sync_dir");
     rig.run("create h; write h C512");
@@ -124,7 +124,7 @@ fn an_unreadable_sector_fails_until_it_is_overwritten() {
 }
 
 #[test]
-fn a_lost_write_is_acknowledged_and_nowhere() {
+fn a_lost_write_is_acknowledged_but_not_on_the_disk() {
     let left = over_seeds(40, |rig| {
         rig.run("create f; write f A512; sync f; sync_dir; write f @0 B1024");
         rig.disk.arm_fail(fail("sync:f", 1, FaultKind::Lost));

@@ -39,7 +39,7 @@ fn the_page_of_a_failed_sync_survives_a_kill_but_no_power_cut() {
 }
 
 #[test]
-fn an_evicted_cut_shows_nothing_past_the_end() {
+fn truncated_bytes_do_not_return_after_a_failed_sync_and_an_eviction() {
     let rig = Rig::after(
         "create f; write f A1024; sync f; set_len f 100; fail_sync f; evict; set_len f 1024",
     );
@@ -89,13 +89,8 @@ fn an_error_may_make_the_filesystem_read_only_until_the_power_is_off() {
     rig.disk.arm_fail(fail("sync:f", 1, FaultKind::Erofs));
     assert!(is_injected(&file.sync(SyncMode::Data).unwrap_err()));
     let cached = "f=B1024; h=C100; i=";
-    let refused = |rig: &mut Rig, line: &str| {
-        let error = rig.step(line).expect_err(line);
-        assert_eq!(error.kind(), ErrorKind::ReadOnlyFilesystem, "{line}");
-        assert!(is_injected(&error), "{line}");
-    };
-    for boot in ["", "kill"] {
-        rig.run(boot);
+    for restart in ["", "kill"] {
+        rig.run(restart);
         for line in [
             "create j",
             "mkdir d",
@@ -108,7 +103,9 @@ fn an_error_may_make_the_filesystem_read_only_until_the_power_is_off() {
             "unlink h",
             "sync_dir",
         ] {
-            refused(&mut rig, line);
+            let error = rig.step(line).expect_err(line);
+            assert_eq!(error.kind(), ErrorKind::ReadOnlyFilesystem, "{line}");
+            assert!(is_injected(&error), "{line}");
         }
         // An operation that would change nothing gets the usual answer.
         let exists = rig.step("create h").unwrap_err();
@@ -226,11 +223,8 @@ fn short_operations_handle_at_least_a_byte_and_go_on() {
         file.write_all_at(&[b'A'; 100], n * 100).unwrap();
     }
     assert_eq!(rig.cached(), "f=A5000");
-    let short = rig.disk.take_ops();
-    let short = short
-        .iter()
-        .filter(|op| op.outcome == OpOutcome::Injected(FaultKind::Short));
-    assert!(short.count() > 20);
+    let is_short = |op: &OpRecord| op.outcome == OpOutcome::Injected(FaultKind::Short);
+    assert!(rig.disk.take_ops().into_iter().filter(is_short).count() > 20);
     assert_eq!(file.write_at(b"B", 0).unwrap(), 1);
     assert_eq!(file.write_at(b"", 0).unwrap(), 0);
 }

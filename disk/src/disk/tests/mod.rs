@@ -198,17 +198,17 @@ fn parse_bytes(text: &str) -> Vec<u8> {
 }
 
 fn parse_files(text: &str) -> Files {
-    let files = text.split(';').filter(|file| !file.trim().is_empty());
-    let files = files.map(|file| file.split_once('=').unwrap());
+    let mut files = Files::new();
+    for file in text.split(';').filter(|file| !file.trim().is_empty()) {
+        let (name, bytes) = file.split_once('=').unwrap();
+        files.insert(name.trim().to_owned(), parse_bytes(bytes));
+    }
     files
-        .map(|(name, bytes)| (name.trim().to_owned(), parse_bytes(bytes)))
-        .collect()
 }
 
 fn show(files: &Files) -> String {
     let files = files.iter().map(|(name, bytes)| {
-        let runs = bytes.chunk_by(|a, b| a == b);
-        let runs = runs.map(|run| match run[0] {
+        let runs = bytes.chunk_by(|a, b| a == b).map(|run| match run[0] {
             0 => format!(".{}", run.len()),
             byte => format!("{}{}", byte as char, run.len()),
         });
@@ -218,7 +218,7 @@ fn show(files: &Files) -> String {
 }
 
 /// The weight of one byte of length in [`distance`]: more than the number of bytes in any test.
-const LENGTH: usize = 1 << 20;
+const LENGTH_WEIGHT: usize = 1 << 20;
 
 /// How far two contents are apart: names weigh most, then lengths, then bytes.
 fn distance(a: &Files, b: &Files) -> usize {
@@ -227,9 +227,9 @@ fn distance(a: &Files, b: &Files) -> usize {
         .map(|name| match (a.get(name), b.get(name)) {
             (Some(a), Some(b)) => {
                 let wrong = a.iter().zip(b).filter(|(a, b)| a != b).count();
-                wrong + a.len().abs_diff(b.len()) * LENGTH
+                wrong + a.len().abs_diff(b.len()) * LENGTH_WEIGHT
             }
-            _ => LENGTH * LENGTH,
+            _ => LENGTH_WEIGHT * LENGTH_WEIGHT,
         })
         .sum()
 }
@@ -270,7 +270,7 @@ fn fates_leaving(disk: &SimFs, wanted: &Files) -> Option<Keep> {
         let distance_of =
             |keep: &Keep| distance(&files_after(disk, &Fates::Explicit(keep.clone())), wanted);
         let mut best = distance_of(&keep);
-        if best >= LENGTH {
+        if best >= LENGTH_WEIGHT {
             continue;
         }
         for unit in &sectors {

@@ -64,7 +64,7 @@ fn directories_persist_their_moves_in_order() {
 }
 
 #[test]
-fn what_was_durable_is_always_somewhere() {
+fn a_moved_durable_file_always_keeps_a_path() {
     // A move into a new directory persists only with the name of that directory.
     check(
         "create f; sync; mkdir d; mkdir d/e; rename f d/e/f",

@@ -49,7 +49,7 @@ fn an_overwritten_range_is_torn() {
 }
 
 #[test]
-fn two_files_are_written_in_any_order_but_through_a_journal() {
+fn two_files_persist_in_any_order_unless_data_is_journaled() {
     let script = "create f; write f A512; create g; write g A512; sync
                   write f @0 B512; write g @0 B512";
     check(script, "f=A512; g=B512", ALL_BUT_JOURNAL);
@@ -106,7 +106,7 @@ fn a_rename_to_a_new_name_before_the_data_is_synced() {
 }
 
 #[test]
-fn a_sync_of_a_file_and_its_name() {
+fn a_sync_of_a_file_may_persist_its_name() {
     check("create f; write f A5000; sync f", "", &[WORST]);
     let recycled = "create s1; write s1 A16384; sync; rename s1 s2; write s2 @0 B600; sync s2";
     check(recycled, "s1=B600 A15784", WORST_AND_EXT4);
@@ -114,7 +114,7 @@ fn a_sync_of_a_file_and_its_name() {
 }
 
 #[test]
-fn a_sync_of_a_file_that_grew_and_the_names_of_others() {
+fn a_sync_of_a_file_that_grew_may_persist_the_names_of_others() {
     let script = "create a; create f; sync; rename a b; write f A9000; sync f";
     check(script, "b=; f=A9000", EVERY);
     check(script, "a=; f=A9000", &[WORST, BTRFS]);
@@ -125,7 +125,7 @@ fn a_sync_of_a_file_that_grew_and_the_names_of_others() {
 }
 
 #[test]
-fn a_sync_and_the_data_of_others() {
+fn a_sync_persists_other_files_only_if_data_is_journaled() {
     let script = "create f; write f A512; create g; sync; write f @0 B512; write g C512; sync g";
     check(script, "f=A512; g=C512", ALL_BUT_JOURNAL);
 }

@@ -4,7 +4,7 @@
 //! `Fates` decide which pending (unsynced) effects survive a power cut. A `Keep` lists the
 //! survivors explicitly.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use proptest::prelude::*;
 
@@ -38,7 +38,8 @@ fn step() -> impl Strategy<Value = String> {
             .prop_map(|(name, at, len)| format!("insert {name} @{} {}", at * 4096, len * 4096)),
         1 => blocks
             .prop_map(|(name, at, len)| format!("collapse {name} @{} {}", at * 4096, len * 4096)),
-        6 => (name.clone(), bytes.clone()).prop_map(|(name, bytes)| format!("write {name} {bytes}")),
+        6 => (name.clone(), bytes.clone())
+            .prop_map(|(name, bytes)| format!("write {name} {bytes}")),
         3 => (name.clone(), 0..4000u32, bytes)
             .prop_map(|(name, at, bytes)| format!("write {name} @{at} {bytes}")),
         2 => (name.clone(), 0..4000u32).prop_map(|(name, len)| format!("set_len {name} {len}")),
@@ -52,6 +53,10 @@ fn step() -> impl Strategy<Value = String> {
         1 => Just("kill".to_owned()),
         1 => Just("evict".to_owned()),
     ]
+}
+
+fn script(lines: Range<usize>) -> impl Strategy<Value = Vec<String>> {
+    prop::collection::vec(step(), lines)
 }
 
 fn profile() -> impl Strategy<Value = Profile> {
@@ -84,7 +89,7 @@ proptest! {
     #[test]
     fn explicit_fates_reproduce_random_ones(
         profile in profile(),
-        steps in prop::collection::vec(step(), 0..40),
+        steps in script(0..40),
         seed in any::<u64>(),
     ) {
         let rig = run_steps(profile, &steps);
@@ -109,7 +114,7 @@ proptest! {
     #[test]
     fn the_predictor_knows_what_a_power_cut_leaves(
         profile in profile(),
-        steps in prop::collection::vec(step(), 0..40),
+        steps in script(0..40),
         seed in any::<u64>(),
         subsets in prop::collection::vec(prop::collection::vec(any::<bool>(), 64), 4),
     ) {
@@ -122,8 +127,8 @@ proptest! {
             prop_assert_eq!(predictor.hash_of(&fates), built(&fates));
         }
         for subset in subsets {
-            let kept = subset.iter().copied().cycle();
-            let kept: Vec<bool> = kept.take(predictor.units().len()).collect();
+            let coins = subset.iter().copied().cycle();
+            let kept: Vec<bool> = coins.take(predictor.units().len()).collect();
             let keep = Fates::Explicit(predictor.keep(&kept));
             prop_assert_eq!(predictor.hash(&kept), built(&keep));
         }
@@ -133,13 +138,13 @@ proptest! {
     #[test]
     fn a_content_that_was_left_can_be_left(
         profile in profile(),
-        steps in prop::collection::vec(step(), 0..20),
+        steps in script(0..20),
         subset in prop::collection::vec(any::<bool>(), 64),
     ) {
         let disk = run_steps(profile, &steps).disk;
-        let kept = disk.pending().into_iter().zip(subset.into_iter().cycle());
+        let units = disk.pending().into_iter().zip(subset.into_iter().cycle());
         // Neither of them considers sectors of random garbage.
-        let kept = kept.filter(|(unit, kept)| *kept && !matches!(unit.part, Part::Garbage(_)));
+        let kept = units.filter(|(unit, kept)| *kept && !unit.part.is_garbage());
         let fork = after_cut(&disk, &Fates::Explicit(kept.map(|(unit, _)| unit).collect()));
         let left = fork.durable_files();
         prop_assert!(disk.can_leave(&left, &[]), "{}", show(&left));
@@ -151,10 +156,10 @@ proptest! {
 
     /// A `Keep` of another disk is ignored where it does not apply.
     #[test]
-    fn explicit_fates_are_total(
+    fn foreign_fates_keep_only_pending_effects(
         profile in profile(),
-        steps in prop::collection::vec(step(), 0..30),
-        others in prop::collection::vec(step(), 0..30),
+        steps in script(0..30),
+        others in script(0..30),
         seed in any::<u64>(),
     ) {
         let keep = run_steps(profile, &others).disk.power_cut(&Fates::Random(seed)).keep;
@@ -170,8 +175,8 @@ proptest! {
     #[test]
     fn synced_data_survives(
         profile in profile(),
-        before in prop::collection::vec(step(), 0..30),
-        after_it in prop::collection::vec(step(), 0..20),
+        before in script(0..30),
+        after_it in script(0..20),
         seed in any::<u64>(),
     ) {
         let mut rig = run_steps(profile, &before);
@@ -188,10 +193,7 @@ proptest! {
     /// Losing all pending effects leaves the durable files, and keeping all leaves the cached
     /// files. The exception is pages that a failed sync marked as clean.
     #[test]
-    fn lose_leaves_the_disk_and_keep_all_the_cache(
-        profile in profile(),
-        steps in prop::collection::vec(step(), 0..40),
-    ) {
+    fn lose_leaves_the_disk_and_keep_all_the_cache(profile in profile(), steps in script(0..40)) {
         let disk = run_steps(profile, &steps).disk;
         if profile.log == MetadataLog::None {
             prop_assert_eq!(files_after(&disk, &Fates::Lose), disk.durable_files());
@@ -204,11 +206,7 @@ proptest! {
 
     /// A fork and its original are independent.
     #[test]
-    fn a_fork_is_independent(
-        steps in prop::collection::vec(step(), 0..30),
-        more in prop::collection::vec(step(), 1..20),
-        seed in any::<u64>(),
-    ) {
+    fn a_fork_is_independent(steps in script(0..30), more in script(1..20), seed in any::<u64>()) {
         let rig = run_steps(Profile::POSIX_WORST, &steps);
         let before = (rig.disk.durable_files(), rig.disk.cached_files(), rig.disk.pending());
         let mut fork = Rig::on(rig.disk.fork());
@@ -222,10 +220,7 @@ proptest! {
 
     /// The incremental hash depends only on the content.
     #[test]
-    fn equal_images_hash_alike(
-        steps in prop::collection::vec(step(), 0..40),
-        seed in any::<u64>(),
-    ) {
+    fn equal_images_hash_alike(steps in script(0..40), seed in any::<u64>()) {
         let disk = run_steps(Profile::POSIX_WORST, &steps).disk;
         disk.power_cut(&Fates::Random(seed));
         let copy = copied_to_new_disk(&disk);
@@ -237,7 +232,7 @@ proptest! {
 /// The hash is right when the old name of a renamed file is reused, or its directory removed. The
 /// random tests reach this about once in 40,000 cases.
 #[test]
-fn an_old_name_that_is_used_again_is_gone_before() {
+fn the_old_name_of_a_renamed_file_is_removed_before_it_is_reused() {
     for steps in [
         "mkdir d; create d/a; rename d/a a; rename a d/a; sync_dir",
         "mkdir d; symlink x d/a; rename d/a a; rmdir d; sync_dir",
@@ -257,7 +252,7 @@ fn an_old_name_that_is_used_again_is_gone_before() {
 /// Truncated bytes that remain on the disk, past the end of the file, must not affect the hash. The
 /// random tests reach this about once in a million cases.
 #[test]
-fn what_lies_behind_the_end_of_a_file_does_not_count() {
+fn bytes_past_the_end_of_a_file_are_not_hashed() {
     let steps = "create c; write c A1674; sync_all; set_len c 0; fail_sync c; evict; sync c";
     let disk = Rig::after_on(Profile::POSIX_WORST, steps).disk;
     let fork = disk.fork();
@@ -298,11 +293,10 @@ fn a_version_may_be_left_where_the_one_before_it_may_not() {
 fn copied_to_new_disk(disk: &SimFs) -> SimFs {
     let copy = SimFs::new(2);
     let process = copy.process();
-    let mut first: BTreeMap<u64, String> = BTreeMap::new();
+    let mut path_by_id: BTreeMap<u64, String> = BTreeMap::new();
     for entry in disk.entries() {
         let path = Path::new(&entry.path);
-        let known = first.insert(entry.id, entry.path.clone());
-        if let Some(known) = known {
+        if let Some(known) = path_by_id.insert(entry.id, entry.path.clone()) {
             process.link(Path::new(&known), path).unwrap();
             continue;
         }

@@ -258,7 +258,7 @@ fn a_reserved_or_sparse_sector_shows_no_garbage() {
 }
 
 #[test]
-fn a_conflict_truncation_may_leave_old_records_behind_new_ones() {
+fn an_unsynced_truncation_may_leave_old_records_after_new_ones() {
     check(
         "create f; write f A20000; sync f; sync_dir; set_len f 6000; write f B9000",
         &[
@@ -288,7 +288,7 @@ fn a_shorter_length_may_be_lost() {
 }
 
 #[test]
-fn a_cut_file_grows_with_zeros() {
+fn a_truncated_file_grows_with_zeros() {
     check(
         "create f; write f A2000; sync f; sync_dir; set_len f 700; set_len f 2000; sync f",
         &["f=A700 .1300"],
@@ -374,7 +374,7 @@ fn a_cut_with_nothing_pending_has_no_effect() {
 }
 
 #[test]
-fn profiles_differ_where_they_say() {
+fn a_single_field_of_a_profile_changes_the_outcomes() {
     fn reached(profile: Profile, script: &str, content: &str) -> bool {
         let rig = Rig::after_on(profile, script);
         fates_leaving(&rig.disk, &parse_files(content)).is_some()
