@@ -110,7 +110,7 @@ impl Ratio {
         if self.is_never() {
             return false;
         }
-        assert!(self.denominator > 0, "a ratio over 0");
+        assert!(self.denominator > 0, "the denominator of a ratio is 0");
         let scaled = (u128::from(hash) * u128::from(self.denominator)) >> 64;
         scaled < u128::from(self.numerator)
     }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_is_its_text() {
+    fn a_ratio_is_parsed_and_printed() {
         fn check(text: &str, expected: Result<&str, ()>) {
             let parsed = text.parse::<Ratio>().map(|ratio| ratio.to_string());
             assert_eq!(

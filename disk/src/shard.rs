@@ -30,11 +30,9 @@ impl FromStr for Shard {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let numbers = text.split_once('/');
-        let numbers =
-            numbers.and_then(|(number, of)| Some((number.parse().ok()?, of.parse().ok()?)));
-        match numbers {
-            Some((number, of)) if number < of => Ok(Shard { number, of }),
+        let (number, of) = text.split_once('/').unwrap_or_default();
+        match (number.parse(), of.parse()) {
+            (Ok(number), Ok(of)) if number < of => Ok(Shard { number, of }),
             _ => Err("write K/N, with K from 0 to N-1: 0/8".to_owned()),
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::level::Level;
 use super::point::{End, Point, RecoveryRun, Trail};
 use super::subset::choices;
-use crate::disk::{Fates, SimFs};
+use crate::disk::{Fates, SimFs, Unit};
 use crate::parallel;
 use crate::rng::hash;
 use crate::shard::Shard;
@@ -100,7 +100,7 @@ struct Task<P> {
     /// The earlier crashes that led to `point`. `None` for a crash point of the workload.
     trail: Option<Arc<Trail>>,
     /// How many more crashes may follow it.
-    depth: u32,
+    crashes_left: u32,
 }
 
 /// The result of a task, or of the search from one crash point.
@@ -123,13 +123,13 @@ impl<P, V> Default for TaskResult<P, V> {
 /// Searches from the crash points of a workload. `watch` is called with the progress, and returns
 /// false to stop the search.
 pub fn search<S: SystemUnderTest>(
-    subject: &S,
+    system: &S,
     points: Vec<Point<S::Promised>>,
     bounds: Bounds,
     watch: &mut dyn FnMut(&Counts) -> bool,
 ) -> SearchResult<S::Violation> {
     let mut search = Search {
-        subject,
+        system,
         bounds,
         known: BTreeMap::new(),
         images: BTreeSet::new(),
@@ -137,9 +137,9 @@ pub fn search<S: SystemUnderTest>(
         found: Vec::new(),
         stack: Vec::new(),
     };
-    let points = points.into_iter().enumerate();
-    let points = points.filter(|(number, _)| bounds.shard.has(*number));
-    let complete = search.run(points.map(|(_, point)| point).collect(), watch);
+    let numbered = points.into_iter().enumerate();
+    let of_shard = numbered.filter_map(|(number, point)| bounds.shard.has(number).then_some(point));
+    let complete = search.run(of_shard.collect(), watch);
     SearchResult {
         counts: search.counts,
         found: search.found,
@@ -148,10 +148,10 @@ pub fn search<S: SystemUnderTest>(
 }
 
 struct Search<'a, S: SystemUnderTest> {
-    subject: &'a S,
+    system: &'a S,
     bounds: Bounds,
-    /// For each state seen so far, the greatest `Task::depth` with which it was queued. The key is
-    /// a hash of the image, the promises and, after a kill, the unsynced changes.
+    /// For each state seen so far, the greatest `Task::crashes_left` with which it was queued. The
+    /// key is a hash of the image, the promises and, after a kill, the unsynced changes.
     known: BTreeMap<u64, u32>,
     images: BTreeSet<u64>,
     counts: Counts,
@@ -166,13 +166,13 @@ impl<S: SystemUnderTest> Search<'_, S> {
         points: Vec<Point<S::Promised>>,
         watch: &mut dyn FnMut(&Counts) -> bool,
     ) -> bool {
-        let depth = self.bounds.depth.saturating_sub(1);
+        let crashes_left = self.bounds.depth.saturating_sub(1);
         let mut points = points.into_iter();
         while points.len() > 0 {
             let of_batch = points.by_ref().take(BATCH).collect();
             let results = parallel::map(self.bounds.jobs, of_batch, |point| {
                 let mut result = TaskResult::default();
-                self.expand(&Arc::new(point), None, depth, &mut result);
+                self.add_tasks(&Arc::new(point), None, crashes_left, &mut result);
                 result
             });
             self.merge(results);
@@ -207,10 +207,10 @@ impl<S: SystemUnderTest> Search<'_, S> {
                 self.found.extend(result.found);
             }
             for task in result.new_tasks {
-                if self.is_known(task.key, task.depth) {
+                if self.is_known(task.key, task.crashes_left) {
                     continue;
                 }
-                self.known.insert(task.key, task.depth);
+                self.known.insert(task.key, task.crashes_left);
                 self.images.extend(task.image);
                 self.stack.push(task);
             }
@@ -221,8 +221,10 @@ impl<S: SystemUnderTest> Search<'_, S> {
     }
 
     /// Whether the search from this state went, or will go, at least this deep.
-    fn is_known(&self, key: u64, depth: u32) -> bool {
-        self.known.get(&key).is_some_and(|known| *known >= depth)
+    fn is_known(&self, key: u64, crashes_left: u32) -> bool {
+        self.known
+            .get(&key)
+            .is_some_and(|known| *known >= crashes_left)
     }
 
     /// Crashes the system as the task says, and starts it again.
@@ -234,9 +236,8 @@ impl<S: SystemUnderTest> Search<'_, S> {
             End::Cut(keep) => disk.power_cut_unreported(&Fates::Explicit(keep.clone())),
             End::Kill => disk.kill(),
         }
-        let run = self
-            .subject
-            .recover(&disk, &task.point.promised, &task.end, task.depth > 0);
+        let (promised, with_points) = (&task.point.promised, task.crashes_left > 0);
+        let run = self.system.recover(&disk, promised, &task.end, with_points);
         let trail = || {
             Arc::new(Trail {
                 place: task.point.place.clone(),
@@ -247,29 +248,29 @@ impl<S: SystemUnderTest> Search<'_, S> {
         if let Some(violation) = run.violation {
             let trail = trail();
             result.found = Some(FailedRecovery { trail, violation });
-        } else if task.depth > 0 {
+        } else if with_points {
             let trail = trail();
             for point in run.points {
                 let trail = Some(trail.clone());
-                self.expand(&Arc::new(point), trail, task.depth - 1, &mut result);
+                self.add_tasks(&Arc::new(point), trail, task.crashes_left - 1, &mut result);
             }
         }
         result
     }
 
     /// Adds a task to `result` for each new state that a crash at this point may leave.
-    fn expand(
+    fn add_tasks(
         &self,
         point: &Arc<Point<S::Promised>>,
         trail: Option<Arc<Trail>>,
-        depth: u32,
+        crashes_left: u32,
         result: &mut TaskResult<S::Promised, S::Violation>,
     ) {
         let mut predictor = point.disk.predictor();
         result.counts.crash_points += 1;
-        let mut new = BTreeSet::new();
+        let mut added = BTreeSet::new();
         let mut add = |key: u64, image: Option<u64>, end: &dyn Fn() -> End| {
-            if self.is_known(key, depth) || !new.insert(key) {
+            if self.is_known(key, crashes_left) || !added.insert(key) {
                 return;
             }
             result.new_tasks.push(Task {
@@ -278,7 +279,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
                 point: point.clone(),
                 end: end(),
                 trail: trail.clone(),
-                depth,
+                crashes_left,
             });
         };
         let choices = choices(predictor.units(), self.bounds.level);
@@ -296,11 +297,9 @@ impl<S: SystemUnderTest> Search<'_, S> {
             result.counts.states += 1;
             let image = point.disk.image_hash();
             // What is pending can still be lost later, so it is a part of the state.
-            let pending = units
-                .iter()
-                .map(|unit| hash(&[unit.op.boot.into(), unit.op.n.into()]));
             let mut parts = vec![image, point.key];
-            parts.extend(pending);
+            let op_hash = |unit: &Unit| hash(&[unit.op.boot.into(), unit.op.n.into()]);
+            parts.extend(units.iter().map(op_hash));
             add(hash(&parts), None, &|| End::Kill);
         }
     }

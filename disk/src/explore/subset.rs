@@ -11,8 +11,8 @@
 //! - Level 3 adds each write torn at every sector: its first or last sectors, all but one, only
 //!   one. Each is tried with the earlier groups, with those and its length, and with all other
 //!   groups. It also adds the lengths that a file had in the middle of a long write.
-//! - Level 4 adds every subset of the units, if there are at most [`FULL_UNITS`]; otherwise every
-//!   subset of the groups, if there are at most that many.
+//! - Level 4 adds every subset of the units, if there are at most [`EXHAUSTIVE_MAX`]; otherwise
+//!   every subset of the groups, if there are at most that many.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -22,7 +22,7 @@ use crate::disk::{Part, Unit};
 
 /// With more units than this, level 4 does not try all subsets: 2^16 of them take a tenth of a
 /// second at each crash point.
-const FULL_UNITS: usize = 16;
+const EXHAUSTIVE_MAX: usize = 16;
 
 /// A set of groups is a `u128`, with a bit for each. If there are more groups than this, the oldest
 /// are merged into one.
@@ -72,36 +72,36 @@ pub(super) fn choices(units: &[Unit], level: Level) -> Vec<Subset> {
     first_choices(units, level, GROUPS_MAX, usize::MAX)
 }
 
-/// The first `max` of the choices, with one `bool` for each unit. If there are more than `groups`
-/// groups, the oldest are merged.
+/// The first `max` of the choices, with one `bool` for each unit. If there are more groups than
+/// `max_groups`, the oldest are merged.
 pub(crate) fn choices_of(
     units: &[Unit],
     level: Level,
-    groups: usize,
+    max_groups: usize,
     max: usize,
 ) -> Vec<Vec<bool>> {
     let as_bools = |choice: Subset| (0..units.len()).map(|unit| choice.contains(unit)).collect();
-    let choices = first_choices(units, level, groups, max);
+    let choices = first_choices(units, level, max_groups, max);
     choices.into_iter().map(as_bools).collect()
 }
 
-fn first_choices(units: &[Unit], level: Level, groups: usize, max: usize) -> Vec<Subset> {
-    let pending = Pending::of(units, groups);
+fn first_choices(units: &[Unit], level: Level, max_groups: usize, max: usize) -> Vec<Subset> {
+    let pending = Pending::of(units, max_groups);
     let mut chosen = Choices {
         list: Vec::new(),
         seen: BTreeSet::new(),
         max,
     };
-    pending.prefixes(&mut chosen);
+    pending.add_prefixes(&mut chosen);
     if level >= Level::TwoFlips {
-        pending.flips(&mut chosen);
+        pending.add_flips(&mut chosen);
     }
     if level >= Level::Torn {
-        pending.torn(&mut chosen);
-        pending.partial_lengths(&mut chosen);
+        pending.add_torn_writes(&mut chosen);
+        pending.add_middle_lengths(&mut chosen);
     }
     if level >= Level::All {
-        pending.all(&mut chosen);
+        pending.add_all_subsets(&mut chosen);
     }
     chosen.list
 }
@@ -137,8 +137,14 @@ impl Choices {
 /// All units of one kind that one operation left.
 struct Group {
     units: Subset,
-    /// For each sector of a write, in order: the index of its data unit, and of its garbage unit.
-    sectors: Vec<(usize, Option<usize>)>,
+    /// For a write, its sectors in order.
+    sectors: Vec<SectorUnits>,
+}
+
+/// The indexes of the units of one written sector.
+struct SectorUnits {
+    data: usize,
+    garbage: Option<usize>,
 }
 
 /// Everything that is pending. A unit is known by its index.
@@ -153,7 +159,7 @@ struct Pending {
 }
 
 impl Pending {
-    fn of(units: &[Unit], groups: usize) -> Self {
+    fn of(units: &[Unit], max_groups: usize) -> Self {
         let mut pending = Pending {
             unit_count: units.len(),
             groups: Vec::new(),
@@ -165,7 +171,7 @@ impl Pending {
             pending.add_operation(start, of_op);
             start += of_op.len();
         }
-        pending.merge_oldest(groups);
+        pending.merge_oldest(max_groups);
         pending
     }
 
@@ -183,15 +189,15 @@ impl Pending {
             match unit.part {
                 Part::Name => names.push(index),
                 Part::Size => sizes.push(index),
-                Part::Sector(sector) => sectors.push((index, garbage_of(sector))),
+                Part::Sector(sector) => sectors.push(SectorUnits {
+                    data: index,
+                    garbage: garbage_of(sector),
+                }),
                 Part::PartialSize(_) => middle_lengths.push(index),
                 Part::Garbage(_) => {}
             }
         }
-        let data: Vec<usize> = sectors.iter().map(|(index, _)| *index).collect();
-        for units in [&names, &data, &sizes] {
-            self.plain.extend(units);
-        }
+        let data: Vec<usize> = sectors.iter().map(|sector| sector.data).collect();
         self.add_group(&names, Vec::new());
         self.add_group(&data, sectors);
         self.add_group(&sizes, Vec::new());
@@ -200,10 +206,11 @@ impl Pending {
             .extend(middle_lengths.into_iter().map(|index| (index, groups)));
     }
 
-    fn add_group(&mut self, indexes: &[usize], sectors: Vec<(usize, Option<usize>)>) {
+    fn add_group(&mut self, indexes: &[usize], sectors: Vec<SectorUnits>) {
         if indexes.is_empty() {
             return;
         }
+        self.plain.extend(indexes);
         let units = Subset::none(self.unit_count).with(indexes.iter().copied());
         self.groups.push(Group { units, sectors });
     }
@@ -231,27 +238,13 @@ impl Pending {
         subset
     }
 
-    /// The same subset, but if data is lost, its newly allocated blocks persist. `None` if there
-    /// are none.
-    fn with_garbage(&self, subset: &Subset) -> Option<Subset> {
-        let mut with_garbage = subset.clone();
-        for (sector, garbage) in self.groups.iter().flat_map(|group| &group.sectors) {
-            if let Some(garbage) = garbage
-                && !subset.contains(*sector)
-            {
-                with_garbage.insert(*garbage);
-            }
-        }
-        (with_garbage != *subset).then_some(with_garbage)
-    }
-
-    fn prefixes(&self, chosen: &mut Choices) {
+    fn add_prefixes(&self, chosen: &mut Choices) {
         for len in 0..=self.groups.len() {
             chosen.add(self.subset(prefix(len)));
         }
     }
 
-    fn flips(&self, chosen: &mut Choices) {
+    fn add_flips(&self, chosen: &mut Choices) {
         let count = self.groups.len();
         let mut tried = BTreeSet::new();
         for len in chosen.order_of(0..=count) {
@@ -263,24 +256,32 @@ impl Pending {
                     let second = if other > one { 1 << other } else { 0 };
                     let groups = prefix(len) ^ (1 << one) ^ second;
                     if tried.insert(groups) {
-                        self.add_both(self.subset(groups), chosen);
+                        self.add_with_garbage(self.subset(groups), chosen);
                     }
                 }
             }
-            self.add_both(self.subset(prefix(len)), chosen);
+            self.add_with_garbage(self.subset(prefix(len)), chosen);
         }
     }
 
-    /// Adds the subset, and its variant with garbage if there is one.
-    fn add_both(&self, subset: Subset, chosen: &mut Choices) {
-        let with_garbage = self.with_garbage(&subset);
+    /// Adds the subset, and its variant in which the new blocks of lost data show garbage.
+    fn add_with_garbage(&self, subset: Subset, chosen: &mut Choices) {
+        let mut with_garbage = subset.clone();
+        for sector in self.groups.iter().flat_map(|group| &group.sectors) {
+            if let Some(garbage) = sector.garbage
+                && !subset.contains(sector.data)
+            {
+                with_garbage.insert(garbage);
+            }
+        }
+        let differs = with_garbage != subset;
         chosen.add(subset);
-        if let Some(with_garbage) = with_garbage {
+        if differs {
             chosen.add(with_garbage);
         }
     }
 
-    fn torn(&self, chosen: &mut Choices) {
+    fn add_torn_writes(&self, chosen: &mut Choices) {
         let all = prefix(self.groups.len());
         for (n, group) in self.groups.iter().enumerate() {
             let count = group.sectors.len();
@@ -291,43 +292,44 @@ impl Pending {
             // sectors might not be part of the file.
             let length = 1 << (n + 1).min(self.groups.len() - 1);
             let before_and_length = (prefix(n) | length) & !(1 << n);
-            for others in [before_and_length, prefix(n), all & !(1 << n)] {
-                let others = self.subset(others);
+            for other_groups in [before_and_length, prefix(n), all & !(1 << n)] {
+                let others = self.subset(other_groups);
                 for cut in 0..count {
+                    // The first sectors, the last ones, all but one, only one.
                     let patterns: [&dyn Fn(usize) -> bool; 4] =
                         [&|k| k < cut, &|k| k >= cut, &|k| k != cut, &|k| k == cut];
                     for is_kept in patterns {
                         let kept = (0..count).filter(|k| is_kept(*k));
-                        let kept = kept.map(|k| group.sectors[k].0);
-                        self.add_both(others.clone().with(kept), chosen);
+                        let units = kept.map(|k| group.sectors[k].data);
+                        self.add_with_garbage(others.clone().with(units), chosen);
                     }
                 }
             }
         }
     }
 
-    fn partial_lengths(&self, chosen: &mut Choices) {
+    fn add_middle_lengths(&self, chosen: &mut Choices) {
         for &(middle_length, groups) in &self.middle_lengths {
             // The last two groups are the data and the length of the operation. If they were merged
             // into a later group, there may be none.
             let without_length = prefix(groups.saturating_sub(1));
             let without_data = prefix(groups.saturating_sub(2));
             for others in [without_length, without_data] {
-                self.add_both(self.subset(others).with([middle_length]), chosen);
+                self.add_with_garbage(self.subset(others).with([middle_length]), chosen);
             }
         }
     }
 
-    fn all(&self, chosen: &mut Choices) {
-        if self.plain.len() <= FULL_UNITS {
+    fn add_all_subsets(&self, chosen: &mut Choices) {
+        if self.plain.len() <= EXHAUSTIVE_MAX {
             for bits in 0..1u32 << self.plain.len() {
                 let kept = (0..self.plain.len()).filter(|n| bits & 1 << n != 0);
-                let kept = kept.map(|n| self.plain[n]);
-                self.add_both(Subset::none(self.unit_count).with(kept), chosen);
+                let units = kept.map(|n| self.plain[n]);
+                self.add_with_garbage(Subset::none(self.unit_count).with(units), chosen);
             }
-        } else if self.groups.len() <= FULL_UNITS {
+        } else if self.groups.len() <= EXHAUSTIVE_MAX {
             for groups in 0..1u128 << self.groups.len() {
-                self.add_both(self.subset(groups), chosen);
+                self.add_with_garbage(self.subset(groups), chosen);
             }
         }
     }
@@ -380,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn level_2_has_two_exceptions_and_garbage() {
+    fn level_2_has_two_flips_and_garbage() {
         let shown = shown(Level::TwoFlips);
         for expected in ["3", "1,2#,3", "2[0-2]#,3", "1,2#g[0-2],3", "2#", "1,3"] {
             assert!(shown.iter().any(|s| s == expected), "{expected}: {shown:?}");

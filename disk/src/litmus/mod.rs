@@ -74,15 +74,15 @@ pub struct Outcome {
 pub fn compare(suite: &Suite, profile: Option<Profile>) -> Result<Vec<Row>, Error> {
     let mut rows = Vec::new();
     for test in &suite.tests {
-        let mut played = BTreeMap::new();
+        let mut by_profile = BTreeMap::new();
         for (fs, observed) in &test.observed {
-            let own = || fs.parse().map_err(|what| test.error(what));
+            let own_profile = || fs.parse().map_err(|what| test.error(what));
             let profiles = match profile {
                 Some(profile) => vec![profile],
-                None => vec![own()?, Profile::POSIX_WORST],
+                None => vec![own_profile()?, Profile::POSIX_WORST],
             };
             for profile in profiles {
-                let played = match played.entry(profile.name) {
+                let played = match by_profile.entry(profile.name) {
                     Entry::Occupied(known) => known.into_mut(),
                     Entry::Vacant(new) => new.insert(PlayedTest::of(test, profile)?),
                 };
@@ -121,13 +121,13 @@ impl PlayedTest {
         profile: Profile,
         observed: &BTreeMap<String, Vec<BTreeMap<String, String>>>,
     ) -> Result<Row, Error> {
-        let wrong = |what| test.error(what);
         let mut missing = Vec::new();
         for (label, contents) in observed {
-            let moments = self.moments.get(label);
-            let moments = moments.ok_or_else(|| wrong(format!("no step {label:?}")))?;
+            let Some(moments) = self.moments.get(label) else {
+                return Err(test.error(format!("no step {label:?}")));
+            };
             for content in contents {
-                let files = file::files(content).map_err(wrong)?;
+                let files = file::files(content).map_err(|what| test.error(what))?;
                 let can_leave = |moment: &SimFs| moment.can_leave(&files, &[OTHER]);
                 if !moments.iter().any(can_leave) {
                     missing.push(Outcome {

@@ -13,7 +13,7 @@ use std::thread::ThreadId;
 use afterimage_fs::Fs;
 
 use super::Metadata;
-use super::locks::Locks;
+use super::locks::{LockKind, Locks};
 use crate::recording::{FileId, FileNames, Op, relative};
 
 thread_local! {
@@ -109,7 +109,6 @@ impl Disk {
         state.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until a lock is released.
     pub(super) fn wait_for_release<'a>(
         &self,
         state: MutexGuard<'a, State>,
@@ -124,14 +123,14 @@ impl Disk {
         state: &mut State,
         file: FileId,
         handle: u64,
-        shared: bool,
+        kind: LockKind,
     ) -> Result<(), ThreadId> {
         // Linux releases the old lock first, even if it then can't take the new one. So others may
         // now get theirs.
-        if state.locks.release_other_kind(handle, shared) {
+        if state.locks.release_other_kind(handle, kind) {
             self.shared.lock_released.notify_all();
         }
-        state.locks.take(file, handle, shared)
+        state.locks.take(file, handle, kind)
     }
 
     pub(super) fn release_lock(&self, handle: u64) {

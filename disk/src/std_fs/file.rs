@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use afterimage_fs::{self as fs, SyncMode};
 
 use super::disk::State;
+use super::locks::LockKind;
 use super::{Disk, Metadata, OpenOptions, Permissions, TryLockError};
 use crate::recording::FileId;
 
@@ -119,20 +120,20 @@ impl File {
     /// Waits for the lock. If this thread itself holds it through another `File`, it would wait
     /// forever, so the error is `Deadlock`.
     pub fn lock(&self) -> io::Result<()> {
-        self.0.lock(false)
+        self.0.lock(self.0.disk.state(), LockKind::Exclusive)
     }
 
     /// Like [`File::lock`], for a lock that several holders can share.
     pub fn lock_shared(&self) -> io::Result<()> {
-        self.0.lock(true)
+        self.0.lock(self.0.disk.state(), LockKind::Shared)
     }
 
     pub fn try_lock(&self) -> Result<(), TryLockError> {
-        self.0.try_lock(false)
+        self.0.try_lock(LockKind::Exclusive)
     }
 
     pub fn try_lock_shared(&self) -> Result<(), TryLockError> {
-        self.0.try_lock(true)
+        self.0.try_lock(LockKind::Shared)
     }
 
     pub fn unlock(&self) -> io::Result<()> {
@@ -192,20 +193,16 @@ impl Handle {
         self.disk.fs.sync_dir(&Path::new(root).join(&*path))
     }
 
-    fn try_lock(&self, shared: bool) -> Result<(), TryLockError> {
+    fn try_lock(&self, kind: LockKind) -> Result<(), TryLockError> {
         let mut state = self.disk.state();
         let disk = &self.disk;
-        let taken = disk.take_lock(&mut state, self.file, self.number, shared);
+        let taken = disk.take_lock(&mut state, self.file, self.number, kind);
         taken.map_err(|_| TryLockError::WouldBlock)
     }
 
-    fn lock(&self, shared: bool) -> io::Result<()> {
-        self.lock_from(self.disk.state(), shared)
-    }
-
-    fn lock_from(&self, mut state: MutexGuard<'_, State>, shared: bool) -> io::Result<()> {
+    fn lock(&self, mut state: MutexGuard<'_, State>, kind: LockKind) -> io::Result<()> {
         let disk = &self.disk;
-        while let Err(holder) = disk.take_lock(&mut state, self.file, self.number, shared) {
+        while let Err(holder) = disk.take_lock(&mut state, self.file, self.number, kind) {
             if holder == std::thread::current().id() {
                 let what = "this thread holds the lock already, by another File";
                 return Err(io::Error::new(ErrorKind::Deadlock, what));
@@ -279,13 +276,14 @@ impl Write for &File {
 impl Seek for &File {
     fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
         let mut position = self.0.position();
-        let to = match to {
+        let offset = match to {
             SeekFrom::Start(to) => Some(to),
             SeekFrom::Current(by) => position.checked_add_signed(by),
             SeekFrom::End(by) => self.0.len()?.checked_add_signed(by),
         };
-        let to = to.filter(|to| i64::try_from(*to).is_ok());
-        *position = to.ok_or(ErrorKind::InvalidInput)?;
+        // Linux keeps the position as a signed number.
+        let valid = offset.filter(|offset| i64::try_from(*offset).is_ok());
+        *position = valid.ok_or(ErrorKind::InvalidInput)?;
         Ok(*position)
     }
 }
@@ -338,7 +336,7 @@ mod tests {
     use crate::disk::SimFs;
 
     #[test]
-    fn a_lock_that_becomes_shared_lets_in_those_who_wait() {
+    fn a_lock_that_becomes_shared_wakes_waiting_threads() {
         on(SimFs::new(1).boot(), || {
             let open = || File::options().write(true).create(true).open("LOCK");
             let (here, there) = (open().unwrap(), open().unwrap());
@@ -349,7 +347,7 @@ mod tests {
                 // Holding the mutex keeps `here` from changing its lock before this thread waits.
                 let state = there.0.disk.state();
                 waits.send(()).unwrap();
-                there.0.lock_from(state, true).unwrap();
+                there.0.lock(state, LockKind::Shared).unwrap();
                 locked.send(()).unwrap();
             });
             is_waiting.recv().unwrap();

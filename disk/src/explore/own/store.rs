@@ -72,8 +72,10 @@ where
         let list = Mutex::default();
         let acks = Acks { list, recorders };
         let result = call(&fs, &mut || (self.workload)(fs.clone(), &acks));
-        let list = acks.list.into_inner();
-        let list = list.unwrap_or_else(PoisonError::into_inner);
+        let list = acks
+            .list
+            .into_inner()
+            .unwrap_or_else(PoisonError::into_inner);
         let (mut runs, count) = (self.runs(), list.len());
         runs.push(Arc::new(list));
         let run = runs.len() - 1;
@@ -121,8 +123,8 @@ impl Recorders {
     pub fn ack(&self, number: usize, what: &dyn fmt::Debug) {
         if let Some(story) = &self.story {
             let mut story = story.lock().unwrap_or_else(PoisonError::into_inner);
-            story.operations(&self.disk);
-            story.say("ack", &format!("{what:?}"));
+            story.add_operations(&self.disk);
+            story.add_line("ack", &format!("{what:?}"));
         }
         if let Some(tape) = &self.tape {
             tape.print(format!("{what:?}"));

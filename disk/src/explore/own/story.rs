@@ -77,13 +77,13 @@ pub(super) struct Story {
 }
 
 impl Story {
-    pub fn say(&mut self, verb: &str, what: &str) {
+    pub fn add_line(&mut self, verb: &str, what: &str) {
         self.text += format!("  {verb:<16}{what}").trim_end();
         self.text.push('\n');
     }
 
     /// Adds the file operations since the last call, except successful reads.
-    pub fn operations(&mut self, disk: &SimFs) {
+    pub fn add_operations(&mut self, disk: &SimFs) {
         for op in disk.take_ops().into_iter().filter(OpRecord::counts) {
             let number = if op.kind.mutates() {
                 format!(".{}", op.n)
@@ -98,21 +98,21 @@ impl Story {
     }
 
     /// Ends the process by a power cut or a kill, and adds what was lost.
-    pub fn end(&mut self, disk: &SimFs, end: &End) {
-        self.operations(disk);
+    pub fn crash(&mut self, disk: &SimFs, end: &End) {
+        self.add_operations(disk);
         disk.disarm_crash();
         match end {
             End::Cut(keep) => {
                 let report = disk.power_cut(&Fates::Explicit(keep.clone()));
                 let CrashReport { lost, kept, .. } = report;
-                self.say("CRASH", &format!("lost={lost} kept={kept}"));
+                self.add_line("CRASH", &format!("lost={lost} kept={kept}"));
                 for fate in report.fates {
                     self.text += &format!("       {fate}\n");
                 }
             }
             End::Kill => {
                 disk.kill();
-                self.say("killed", "");
+                self.add_line("killed", "");
             }
         }
     }

@@ -37,14 +37,14 @@ impl<'a> Subject<'a> {
         }
     }
 
-    fn disk(&self) -> SimFs {
+    fn new_disk(&self) -> SimFs {
         SimFs::with_profile(1, self.explore.profile)
     }
 
     /// Runs the workload, and returns its crash points. Each point's `promised` is the number of
     /// acknowledgements that the workload had given by then.
     pub fn run_workload(&mut self) -> Result<Vec<Point<usize>>, Failure> {
-        let disk = self.disk();
+        let disk = self.new_disk();
         disk.capture(true);
         let (acked, result) = self.store.work(disk.boot(), Recorders::only_mark(&disk));
         self.acked = acked;
@@ -94,6 +94,7 @@ impl<'a> Subject<'a> {
             }
             let point = rng.pick(points);
             let disk = point.disk.fork();
+            // One crash in eight is a kill.
             let end = if rng.below(8) == 0 {
                 disk.kill();
                 End::Kill
@@ -121,13 +122,13 @@ impl<'a> Subject<'a> {
                 continue;
             };
             for unit in keep.clone().units() {
-                let (mut less, mut tried) = (keep.clone(), crashes.clone());
-                less.remove(unit);
-                tried[n] = (place.clone(), End::Cut(less.clone()));
-                if self.run_crashes(&tried).failure.is_some() {
-                    (keep, crashes) = (less, tried);
+                keep.remove(unit);
+                crashes[n] = (place.clone(), End::Cut(keep.clone()));
+                if self.run_crashes(&crashes).failure.is_none() {
+                    keep.insert(unit);
                 }
             }
+            crashes[n] = (place, End::Cut(keep));
         }
         let last_run = self.run_crashes(&crashes);
         Failure {
@@ -143,7 +144,7 @@ impl<'a> Subject<'a> {
 
     /// Runs the workload again, and records everything that it does to the disk.
     pub fn record_workload(&self) -> Recording {
-        let disk = self.disk();
+        let disk = self.new_disk();
         let tape = Tape::new(disk.boot());
         let recorders = Recorders {
             tape: Some(tape.clone()),
@@ -198,7 +199,7 @@ impl<'a> Subject<'a> {
 
     /// Runs the workload with these crashes, and the check after each of them.
     fn run_crashes(&self, crashes: &[(Place, End)]) -> CrashedRun {
-        let disk = self.disk();
+        let disk = self.new_disk();
         disk.record_ops(true);
         let story = Arc::new(Mutex::new(Story::default()));
         let recorders = Recorders {
@@ -211,15 +212,15 @@ impl<'a> Subject<'a> {
         let (acked, mut result) = self.store.work(fs, recorders);
         let mut story = story.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some((_, end)) = crash {
-            story.end(&disk, end);
+            story.crash(&disk, end);
             crash = crashes.next();
-            story.say("check", "");
+            story.add_line("check", "");
             let fs = story::boot(&disk, crash);
             result = self.store.check(fs, acked);
         }
-        story.operations(&disk);
+        story.add_operations(&disk);
         if let Err(what) = &result {
-            story.say("FAIL", what);
+            story.add_line("FAIL", what);
         }
         CrashedRun {
             failure: result.err(),
