@@ -24,9 +24,9 @@ type Run = fn(&Tape) -> io::Result<()>;
 /// Checks the files after a crash, given the number of promises that were made before it.
 type Check = fn(&dyn Fs, usize) -> Result<(), String>;
 
-struct Checked(Check);
+struct Checker(Check);
 
-impl CrashChecker for Checked {
+impl CrashChecker for Checker {
     fn check(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
         (self.0)(&*disk.boot(), promised)
     }
@@ -52,7 +52,7 @@ fn options(profile: Profile) -> Options {
 }
 
 fn report_on_recording(recording: &Recording, check: Check, profile: Profile) -> String {
-    let explained = explain(recording, options(profile), &Checked(check)).unwrap();
+    let explained = explain(recording, options(profile), &Checker(check)).unwrap();
     let report = Report {
         recording,
         findings: &explained.findings,
@@ -193,7 +193,7 @@ fn the_sync_of_a_directory_is_proposed_after_its_new_fifo() {
     // A tape can't create a FIFO.
     let (path, mode) = ("pipe".to_owned(), 0o644);
     recording.events[1].op = Op::Fifo { path, mode };
-    let check = Checked(|fs, promised| {
+    let check = Checker(|fs, promised| {
         ensure(promised == 0 || fs.open("lock".as_ref()).is_ok(), "no lock")
     });
     let explained = explain(&recording, options(Profile::POSIX_WORST), &check).unwrap();
@@ -303,9 +303,9 @@ fn two_pages_of_a_map_are_written_back_together() {
 fn a_promise_is_made_while_a_kill_is_fatal() {
     fn program(tape: &Tape) -> io::Result<()> {
         let log = create(tape, "log")?;
-        let fill = |n, with: &dyn Fn()| {
+        let fill = |n, while_empty: &dyn Fn()| {
             let state = create(tape, "state")?;
-            with();
+            while_empty();
             state.write_all_at(&[n; 100], 0)?;
             state.sync(SyncMode::All)?;
             tape.sync_dir(Path::new("."))
@@ -399,7 +399,7 @@ fn the_same_recording_is_explained_alike_by_any_number_of_jobs() {
             jobs,
             ..options(Profile::POSIX_WORST)
         };
-        let explained = explain(&recording, options, &Checked(settings_are_whole)).unwrap();
+        let explained = explain(&recording, options, &Checker(settings_are_whole)).unwrap();
         format!("{explained:?}")
     };
     assert_eq!(with(1), with(2));
@@ -411,9 +411,8 @@ fn is_sync(op: &Op) -> bool {
 
 /// For each sync: its event index, and a copy of the recording without it.
 fn each_without_a_sync(whole: &Recording) -> impl Iterator<Item = (usize, Recording)> {
-    let syncs = whole.events.iter().enumerate();
-    let syncs = syncs.filter(|(_, event)| is_sync(&event.op));
-    syncs.map(|(at, _)| {
+    let syncs = (0..whole.events.len()).filter(|at| is_sync(&whole.events[*at].op));
+    syncs.map(|at| {
         let mut recording = whole.clone();
         recording.events.remove(at);
         (at, recording)
@@ -429,17 +428,15 @@ fn the_shards_of_a_search_find_what_the_whole_search_finds() {
                     shard,
                     ..options(Profile::POSIX_WORST)
                 };
-                let explained = explain(&recording, options, &Checked(program.check)).unwrap();
+                let explained = explain(&recording, options, &Checker(program.check)).unwrap();
                 assert!(explained.complete);
-                let missing = explained
-                    .findings
-                    .into_iter()
-                    .flat_map(|found| found.missing);
-                missing.map(|missing| missing.path).collect::<BTreeSet<_>>()
+                let findings = explained.findings.into_iter();
+                let syncs = findings.flat_map(|found| found.missing);
+                syncs.map(|sync| sync.path).collect::<BTreeSet<_>>()
             };
-            let parts = (0..3).map(|number| missing(Shard { number, of: 3 }));
-            let parts = parts.reduce(|one, other| &one | &other);
-            assert_eq!(parts, Some(missing(Shard::ALL)), "{} {at}", program.name);
+            let shards = (0..3).map(|number| Shard { number, of: 3 });
+            let of_shards: BTreeSet<_> = shards.flat_map(missing).collect();
+            assert_eq!(of_shards, missing(Shard::ALL), "{} {at}", program.name);
         }
     }
 }
@@ -451,7 +448,7 @@ fn each_sync_that_is_left_out_is_named() {
     let mut wrong = Vec::new();
     for program in programs::ALL {
         let whole = program.recorded();
-        let (options, checker) = (options(Profile::POSIX_WORST), Checked(program.check));
+        let (options, checker) = (options(Profile::POSIX_WORST), Checker(program.check));
         let explained = |recording: &Recording| explain(recording, options, &checker).unwrap();
         let sound = explained(&whole);
         if !sound.findings.is_empty() || !sound.complete {
@@ -469,9 +466,9 @@ fn each_sync_that_is_left_out_is_named() {
                 is_sync(&whole.events[*next].op) && outline.steps[*next].path == *path
             });
             let window = at..next.unwrap_or(whole.events.len());
-            let is_it =
+            let is_expected =
                 |missing: &&Missing| missing.path == *path && window.contains(&missing.before);
-            if !matches!(&named[..], [missing] if is_it(missing)) {
+            if !matches!(&named[..], [missing] if is_expected(missing)) {
                 let step = outline.refer(&whole, at);
                 wrong.push(format!("{}: {step} of {path}: {named:?}", program.name));
             }

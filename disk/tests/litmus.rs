@@ -30,13 +30,13 @@ fn can_leave(profile: Profile, setup: &str, ops: &str, content: &str) -> bool {
 fn profiles_can_leave_what_became_of_directories_and_links() {
     let rows = compared(include_str!("data/names.json"));
     // 2 profiles for each of 32 tests on 6 filesystems; btrfs can't run the 3 that shift bytes.
-    assert_eq!(rows.len(), 2 * (32 * 6 - 3), "btrfs moves no bytes");
+    assert_eq!(rows.len(), 2 * (32 * 6 - 3));
 }
 
 /// Expectations by hand: every profile can leave the contents in `always`, only posix-worst those
 /// in `worst`, and no profile those in `never`.
 #[test]
-fn the_form_can_say_all_that_is_done_to_names_and_space() {
+fn a_litmus_file_can_use_directories_links_and_fallocate() {
     #[track_caller]
     fn check(setup: &str, ops: &str, always: &[&str], worst: &[&str], never: &[&str]) {
         for profile in [Profile::POSIX_WORST, Profile::EXT4_ORDERED, Profile::XFS] {

@@ -119,7 +119,7 @@ fn with_both_syncs_nothing_is_lost() {
 }
 
 #[test]
-fn chance_finds_it_too() {
+fn random_crashes_find_the_missing_syncs_too() {
     let run = |syncs| {
         let workload = move |fs: Arc<dyn Fs>, acks: &Acks<_>| fill(fs, syncs, acks);
         Explore::new().run_seeds(500, workload, check)
@@ -130,7 +130,7 @@ fn chance_finds_it_too() {
 }
 
 #[test]
-fn a_workload_that_fails_or_panics_is_told() {
+fn a_failed_workload_and_a_panicking_check_are_reported() {
     let explored = Explore::new().run(
         |fs, _: &Acks<u8>| {
             fs.open(Path::new("nothing"))?;

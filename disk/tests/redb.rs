@@ -94,10 +94,11 @@ fn check(fs: Arc<dyn Fs>, acked: &[u64]) -> Outcome {
     let next = found + 1;
     put(&db, next)?;
     drop(db);
-    match open(&*fs)?.1 {
-        again if again == next => Ok(()),
-        again => Err(format!("committed {next} after the crash, found up to {again}").into()),
+    let (_db, again) = open(&*fs)?;
+    if again != next {
+        return Err(format!("committed {next} after the crash, found up to {again}").into());
     }
+    Ok(())
 }
 
 /// Opens the database and verifies that it holds the keys `1..=n`. Returns it with `n`.
@@ -142,6 +143,6 @@ fn redb_survives_random_crashes_in_its_recoveries() {
 fn without_its_syncs_redb_loses_what_it_committed() {
     let explore = Explore::new().level(Level::TwoFlips).depth(1);
     let explored = explore.run(|fs, acks| fill(&*fs, Syncs::Skipped, acks), check);
-    let failure = explored.failure.expect("it was told to forget");
+    let failure = explored.failure.expect("the syncs are skipped");
     assert!(failure.trace.contains("FAIL"), "{failure}");
 }

@@ -1,7 +1,7 @@
 //! Correct programs, each with a classic way to survive a crash. Every sync in them is needed:
 //! `explain.rs` leaves out one after another, and expects the report to name it.
 //!
-//! The nth `print` promises that version n is durable. A check gets the number of such promises.
+//! The nth `promise` says that version n is durable. A check gets the number of promises.
 
 use std::io;
 use std::path::Path;
@@ -10,7 +10,7 @@ use afterimage_disk::disk::SimFs;
 use afterimage_disk::fs::{File, FileExt, Fs, FsExt, SyncMode};
 use afterimage_disk::recording::{Recording, Tape};
 
-use crate::Check;
+use crate::{Check, ensure};
 
 pub struct Program {
     pub name: &'static str,
@@ -31,47 +31,44 @@ pub const ALL: &[Program] = &[
     Program {
         name: "appends records to a log",
         run: append,
-        check: |fs, promised| at_least(records(fs, "log", 1), promised),
+        check: |fs, promised| at_least(last_record(fs, "log", 1), promised),
     },
     Program {
         name: "replaces a file by a rename",
         run: replace,
-        check: |fs, promised| at_least(whole(fs, "settings"), promised),
+        check: |fs, promised| at_least(version(fs, "settings"), promised),
     },
     Program {
         name: "keeps the old page in a journal",
         run: roll_back,
         check: |fs, promised| {
-            // New blocks may show what an older journal had.
-            let before = |n: u8| whole(fs, &format!("journal-{n}")).filter(|old| old + 1 == n);
-            at_least(
-                (2..=3).find_map(before).or_else(|| whole(fs, "db")),
-                promised,
-            )
+            // Journal n counts only with version n - 1: new blocks may show an older journal.
+            let in_journal =
+                |n: u8| version(fs, &format!("journal-{n}")).filter(|old| old + 1 == n);
+            let rolled_back = (2..=3).find_map(in_journal);
+            at_least(rolled_back.or_else(|| version(fs, "db")), promised)
         },
     },
     Program {
         name: "writes each page twice",
         run: write_twice,
-        check: |fs, promised| at_least(whole(fs, "pages").max(whole(fs, "copy")), promised),
+        check: |fs, promised| at_least(version(fs, "pages").max(version(fs, "copy")), promised),
     },
     Program {
         name: "has two headers in turns",
         run: two_headers,
         check: |fs, promised| {
-            let newest = whole(fs, "even").max(whole(fs, "odd"));
-            if records(fs, "data", 1) >= newest {
-                at_least(newest, promised)
-            } else {
-                Err("the header is newer than its data".to_owned())
-            }
+            let newest = version(fs, "even").max(version(fs, "odd"));
+            let has_data = last_record(fs, "data", 1) >= newest;
+            ensure(has_data, "the header is newer than its data")?;
+            at_least(newest, promised)
         },
     },
     Program {
         name: "names its newest table in a file",
         run: manifest,
-        check: |fs, promised| match whole(fs, "CURRENT") {
-            Some(table) if whole(fs, &format!("table-{table}")) != Some(table) => {
+        check: |fs, promised| match version(fs, "CURRENT") {
+            Some(table) if version(fs, &format!("table-{table}")) != Some(table) => {
                 Err(format!("table {table} is not whole"))
             }
             table => at_least(table, promised),
@@ -81,8 +78,8 @@ pub const ALL: &[Program] = &[
         name: "deletes its log after a checkpoint",
         run: checkpoint,
         check: |fs, promised| {
-            let covered = whole(fs, "checkpoint").unwrap_or(0);
-            let log = records(fs, &format!("log-{covered}"), covered + 1);
+            let covered = version(fs, "checkpoint").unwrap_or(0);
+            let log = last_record(fs, &format!("log-{covered}"), covered + 1);
             at_least(log.or(Some(covered)), promised)
         },
     },
@@ -90,7 +87,7 @@ pub const ALL: &[Program] = &[
         name: "moves messages to another directory",
         run: deliver,
         check: |fs, promised| {
-            let has = |dir, message: usize| whole(fs, &format!("{dir}/{message}")).is_some();
+            let has = |dir, message: usize| version(fs, &format!("{dir}/{message}")).is_some();
             match (1..=promised).find(|message| !has("done", *message)) {
                 Some(message) => Err(format!("message {message} is gone")),
                 None if (1..=promised).any(|message| has("new", message)) => {
@@ -102,16 +99,13 @@ pub const ALL: &[Program] = &[
     },
     Program {
         name: "makes a directory and names it when it is whole",
-        run: publish,
-        check: |fs, promised| match fs.list(Path::new("index")) {
-            Ok(_)
-                if [1, 2]
-                    != ["a", "b"].map(|file| whole(fs, &format!("index/{file}")).unwrap_or(0)) =>
-            {
-                Err("the index is not whole".to_owned())
+        run: publish_dir,
+        check: |fs, promised| {
+            if fs.list(Path::new("index")).is_err() {
+                return ensure(promised == 0, "there is no index");
             }
-            Err(_) if promised > 0 => Err("there is no index".to_owned()),
-            _ => Ok(()),
+            let versions = [version(fs, "index/a"), version(fs, "index/b")];
+            ensure(versions == [Some(1), Some(2)], "the index is not whole")
         },
     },
 ];
@@ -122,7 +116,7 @@ fn append(files: &Files) -> io::Result<()> {
     for n in 1..=3 {
         files.append("log", n)?;
         files.sync("log")?;
-        files.print();
+        files.promise();
     }
     Ok(())
 }
@@ -130,14 +124,14 @@ fn append(files: &Files) -> io::Result<()> {
 fn replace(files: &Files) -> io::Result<()> {
     for n in 1..=3 {
         files.publish("settings", n)?;
-        files.print();
+        files.promise();
     }
     Ok(())
 }
 
 fn roll_back(files: &Files) -> io::Result<()> {
     files.publish("db", 1)?;
-    files.print();
+    files.promise();
     for n in 2..=3 {
         let journal = format!("journal-{n}");
         files.write(&journal, 0, &page(n - 1))?;
@@ -147,7 +141,7 @@ fn roll_back(files: &Files) -> io::Result<()> {
         files.sync("db")?;
         files.tape.unlink(Path::new(&journal))?;
         files.sync_dir(".")?;
-        files.print();
+        files.promise();
     }
     Ok(())
 }
@@ -163,7 +157,7 @@ fn write_twice(files: &Files) -> io::Result<()> {
         }
         files.write("copy", 0, &page(n))?;
         files.sync("copy")?;
-        files.print();
+        files.promise();
     }
     Ok(())
 }
@@ -179,7 +173,7 @@ fn two_headers(files: &Files) -> io::Result<()> {
         let header = ["even", "odd"][usize::from(n % 2)];
         files.write(header, 0, &page(n))?;
         files.sync(header)?;
-        files.print();
+        files.promise();
     }
     Ok(())
 }
@@ -191,7 +185,7 @@ fn manifest(files: &Files) -> io::Result<()> {
         files.sync(&table)?;
         files.sync_dir(".")?;
         files.publish("CURRENT", n)?;
-        files.print();
+        files.promise();
         if n > 1 {
             let old = format!("table-{}", n - 1);
             files.tape.unlink(Path::new(&old))?;
@@ -208,7 +202,7 @@ fn checkpoint(files: &Files) -> io::Result<()> {
         for n in start + 1..=start + 2 {
             files.append(&log, n)?;
             files.sync(&log)?;
-            files.print();
+            files.promise();
         }
         files.publish("checkpoint", start + 2)?;
         files.tape.unlink(Path::new(&log))?;
@@ -227,12 +221,12 @@ fn deliver(files: &Files) -> io::Result<()> {
         files.tape.rename(Path::new(&new), Path::new(&done))?;
         // A crash may leave both names. Syncing the source directory removes the old one for good.
         files.sync_dir("new")?;
-        files.print();
+        files.promise();
     }
     Ok(())
 }
 
-fn publish(files: &Files) -> io::Result<()> {
+fn publish_dir(files: &Files) -> io::Result<()> {
     files.tape.create_dir(Path::new("tmp"))?;
     for (n, file) in [(1, "tmp/a"), (2, "tmp/b")] {
         files.write(file, 0, &page(n))?;
@@ -241,7 +235,7 @@ fn publish(files: &Files) -> io::Result<()> {
     files.sync_dir("tmp")?;
     files.tape.rename(Path::new("tmp"), Path::new("index"))?;
     files.sync_dir(".")?;
-    files.print();
+    files.promise();
     Ok(())
 }
 
@@ -251,14 +245,14 @@ fn page(n: u8) -> [u8; 700] {
 }
 
 /// `Some(n)` if the file holds exactly `page(n)`.
-fn whole(fs: &dyn Fs, path: &str) -> Option<u8> {
+fn version(fs: &dyn Fs, path: &str) -> Option<u8> {
     let found = fs.read(Path::new(path)).ok()?;
     let n = *found.first()?;
     (n > 0 && found == page(n)).then_some(n)
 }
 
 /// The last `n` of the intact sequence `page(first)`, `page(first + 1)`, ... at the file's start.
-fn records(fs: &dyn Fs, path: &str, first: u8) -> Option<u8> {
+fn last_record(fs: &dyn Fs, path: &str, first: u8) -> Option<u8> {
     let found = fs.read(Path::new(path)).ok()?;
     let pages = (first..).zip(found.chunks(700));
     let whole = pages.take_while(|(n, found)| **found == page(*n));
@@ -308,7 +302,7 @@ impl Files {
         self.sync_dir(".")
     }
 
-    fn print(&self) {
+    fn promise(&self) {
         self.tape.print("done".to_owned());
     }
 }

@@ -53,7 +53,7 @@ impl Caller {
             Call::Exists(name) => text(fs::exists(path(name))),
             Call::Canonicalize(name) => text(fs::canonicalize(path(name)).map(|path| {
                 let inside = path.strip_prefix(&self.root);
-                inside.expect("it is inside").to_owned()
+                inside.expect("below the root").to_owned()
             })),
         }
     }
@@ -86,7 +86,7 @@ impl Caller {
             let is_dir = entry.file_type()?.is_dir();
             assert_eq!(is_dir, entry.metadata()?.is_dir());
             let path = entry.path();
-            let path = path.strip_prefix(&self.root).expect("it is inside");
+            let path = path.strip_prefix(&self.root).expect("below the root");
             Ok((path.to_owned(), is_dir))
         });
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
@@ -105,8 +105,7 @@ fn options(flags: &Flags) -> OpenOptions {
     options
         .read(flags.read)
         .write(flags.write)
-        .append(flags.append);
-    options
+        .append(flags.append)
         .truncate(flags.truncate)
         .create(flags.create)
         .create_new(flags.create_new);

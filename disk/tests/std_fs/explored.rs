@@ -12,8 +12,9 @@ use crate::real;
 use crate::simulated::store::Store;
 
 const DIR: &str = "/db";
-/// The key and value that the check writes after recovery.
-const NEXT: (u8, u8) = (9, 9);
+/// What the check writes after recovery.
+const NEW_KEY: u8 = 9;
+const NEW_VALUE: u8 = 9;
 
 /// A step that the store can be told to skip (`forgets`), to plant a bug.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -41,8 +42,8 @@ fn fill(forgets: Option<Step>, acks: &Acks<(u8, u8)>) -> Outcome {
 /// Checks that each key in `put` has its last value there, or a later one: values only grow.
 fn check_values(store: &Store, put: &[(u8, u8)]) -> Outcome {
     for (key, _) in put {
-        let last = put.iter().rfind(|(of, _)| of == key);
-        let last = last.map(|(_, value)| *value);
+        let last_put = put.iter().rfind(|(other, _)| other == key);
+        let last = last_put.map(|(_, value)| *value);
         let found = store.get(*key);
         if found < last {
             return Err(format!("{key}: put {last:?}, found {found:?}").into());
@@ -57,11 +58,11 @@ fn explore(forgets: Option<Step>) -> Explored {
         |_, acked| {
             let mut store = Store::open(Path::new(DIR), forgets)?;
             check_values(&store, acked)?;
-            store.put(NEXT.0, NEXT.1)?;
+            store.put(NEW_KEY, NEW_VALUE)?;
             drop(store);
             let store = Store::open(Path::new(DIR), forgets)?;
             check_values(&store, acked)?;
-            check_values(&store, &[NEXT])
+            check_values(&store, &[(NEW_KEY, NEW_VALUE)])
         },
     )
 }
@@ -77,7 +78,7 @@ fn check(forgets: Step, says: &str, function: &str) {
 }
 
 #[test]
-fn the_right_version_loses_nothing() {
+fn the_store_without_bugs_loses_nothing() {
     let explored = explore(None);
     explored.assert();
     assert!(explored.counts.recoveries > 50, "{:?}", explored.counts);
@@ -100,21 +101,19 @@ fn a_name_that_is_never_synced_is_found() {
 /// The acknowledged records lie before the torn tail, and survive. Only records appended after
 /// recovery are lost, so the check must open the store a second time to notice.
 #[test]
-fn a_log_that_appends_behind_a_torn_tail_is_found_by_opening_it_again() {
+fn a_log_that_appends_after_a_torn_tail_is_found_by_opening_it_again() {
     let forgets = Some(Step::CutTornTail);
     let opens_once = Explore::new().run(
         |_, acks| fill(forgets, acks),
         |_, acked| {
             let mut store = Store::open(Path::new(DIR), forgets)?;
             check_values(&store, acked)?;
-            store.put(NEXT.0, NEXT.1)?;
+            store.put(NEW_KEY, NEW_VALUE)?;
             Ok(())
         },
     );
     opens_once.assert();
-    let failure = explore(forgets)
-        .failure
-        .expect("it appends behind a torn tail");
+    let failure = explore(forgets).failure.expect("the torn tail stays");
     assert_eq!(failure.what, "9: put Some(9), found None");
 }
 
@@ -129,10 +128,10 @@ fn the_same_store_works_on_a_real_disk() {
     store.checkpoint().unwrap();
     store.put(2, 2).unwrap();
     drop(store);
-    let there = [Some(1), Some(2), None];
-    assert_eq!([1, 2, 3].map(|key| open().get(key)), there);
+    let expected = [Some(1), Some(2), None];
+    assert_eq!([1, 2, 3].map(|key| open().get(key)), expected);
     std_fs::on(Arc::new(OsFs), || {
         let store = Store::open(&dir, None).unwrap();
-        assert_eq!([1, 2, 3].map(|key| store.get(key)), there);
+        assert_eq!([1, 2, 3].map(|key| store.get(key)), expected);
     });
 }

@@ -1,5 +1,5 @@
-//! Makes the same random calls with the simulated `std_fs` and with the real `std::fs`, and compares
-//! the results.
+//! Makes the same random calls with the simulated `std_fs` and with the real `std::fs`, and
+//! compares the results.
 
 use std::io::SeekFrom;
 use std::path::Path;
@@ -87,23 +87,15 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(any::<u8>(), 0..20)
 }
 
-fn flags() -> impl Strategy<Value = Flags> {
-    let flags = (
-        any::<[bool; 3]>(),
-        any::<bool>(),
-        any::<bool>(),
-        prop::bool::weighted(0.2),
-    );
-    flags.prop_map(
-        |([read, write, append], truncate, create, create_new)| Flags {
-            read,
-            write,
-            append,
-            truncate,
-            create,
-            create_new,
-        },
-    )
+prop_compose! {
+    fn flags()(
+        [read, write, append] in any::<[bool; 3]>(),
+        truncate in any::<bool>(),
+        create in any::<bool>(),
+        create_new in prop::bool::weighted(0.2),
+    ) -> Flags {
+        Flags { read, write, append, truncate, create, create_new }
+    }
 }
 
 fn on_file() -> impl Strategy<Value = OnFile> {
@@ -133,7 +125,8 @@ fn on_file() -> impl Strategy<Value = OnFile> {
 fn call() -> impl Strategy<Value = Call> {
     let slot = || 0..3usize;
     prop_oneof![
-        6 => (slot(), name(), flags()).prop_map(|(slot, name, flags)| Call::Open(slot, name, flags)),
+        6 => (slot(), name(), flags())
+            .prop_map(|(slot, name, flags)| Call::Open(slot, name, flags)),
         2 => (slot(), name()).prop_map(|(slot, name)| Call::OpenToRead(slot, name)),
         1 => slot().prop_map(Call::Close),
         1 => (slot(), slot()).prop_map(|(slot, to)| Call::Clone(slot, to)),
@@ -157,7 +150,11 @@ fn call() -> impl Strategy<Value = Call> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 1000,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn it_answers_as_std_does(calls in prop::collection::vec(call(), 1..60)) {

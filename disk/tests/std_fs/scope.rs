@@ -23,7 +23,7 @@ fn without_a_disk_a_call_says_what_to_do() {
 }
 
 #[test]
-fn the_disk_before_is_back_afterwards() {
+fn the_outer_disk_is_restored_after_a_nested_scope() {
     on_new_disk(|| {
         fs::write("a", "outer").unwrap();
         on_new_disk(|| assert!(!fs::exists("a").unwrap()));

@@ -101,12 +101,14 @@ fn record(key: u8, value: u8) -> [u8; RECORD] {
 
 /// Applies the records to `values`, up to the first damaged one. Returns the bytes consumed.
 fn replay(records: &[u8], values: &mut BTreeMap<u8, u8>) -> usize {
-    let whole = records.chunks(RECORD).take_while(|found| {
-        let is_whole = **found == record(found[0], *found.get(1).unwrap_or(&0));
-        if is_whole {
-            values.insert(found[0], found[1]);
+    let mut consumed = 0;
+    for found in records.chunks_exact(RECORD) {
+        let (key, value) = (found[0], found[1]);
+        if *found != record(key, value) {
+            break;
         }
-        is_whole
-    });
-    whole.count() * RECORD
+        values.insert(key, value);
+        consumed += RECORD;
+    }
+    consumed
 }
