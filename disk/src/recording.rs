@@ -382,12 +382,12 @@ impl Recording {
     pub fn written_back_with(&self, event: usize) -> Range<usize> {
         let is_page = |event: &&Event| event.op.page().is_some();
         let (before, from_here) = self.events.split_at(event);
-        let after = from_here.iter().take_while(is_page).count();
-        if after == 0 {
+        let end = event + from_here.iter().take_while(is_page).count();
+        if end == event {
             return event..event;
         }
-        let before = before.iter().rev().take_while(is_page).count();
-        event - before..event + after
+        let start = event - before.iter().rev().take_while(is_page).count();
+        start..end
     }
 
     /// The number after the highest file number in use.
@@ -426,10 +426,8 @@ impl Recording {
 
     /// Names the common operations that the recording lacks, and that a search thus can't test.
     pub fn never_happened(&self) -> Vec<&'static str> {
-        let count = |is_kind: fn(&Op) -> bool| {
-            let ops = self.events.iter().map(|event| &event.op);
-            ops.filter(|op| is_kind(op)).count()
-        };
+        let count =
+            |is_kind: fn(&Op) -> bool| self.events.iter().filter(|e| is_kind(&e.op)).count();
         let renames = count(|op| matches!(op, Op::Rename { .. }));
         let truncations = count(|op| matches!(op, Op::SetLen { .. }));
         let deletions = count(|op| matches!(op, Op::Unlink { .. }));

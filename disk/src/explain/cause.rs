@@ -10,7 +10,7 @@ use std::io;
 
 use super::Strategy;
 use super::crash::Effect;
-use super::places::{Need, syncs};
+use super::places::{Need, syncs_for};
 use super::search::{Failure, Search};
 use super::timeline::{Timeline, Timelines};
 use crate::disk::Part;
@@ -33,7 +33,7 @@ pub(super) struct Cause {
     /// What must be synced, each with the event that the sync makes durable.
     pub syncs: Vec<(Scope, usize)>,
     /// For `NothingLost`: the first crash point at which killing the process is harmless again.
-    pub harmless_after: usize,
+    pub kill_window_end: usize,
     /// How many other failures have the same cause.
     pub repeated: usize,
     /// What else the checker says about these failures.
@@ -85,7 +85,7 @@ impl<'a> Search<'a> {
         strategy: Strategy,
     ) -> io::Result<Cause> {
         self.progress.explaining = true;
-        let smallest = self.smallest(&found, timelines, &syncs(known))?;
+        let smallest = self.smallest(&found, timelines, &syncs_for(known))?;
         let fatal = smallest.crash.at.checked_sub(1);
         let lost = smallest.crash.lost.iter().copied();
         let lost_before: Vec<Effect> = lost.filter(|lost| Some(lost.event) != fatal).collect();
@@ -96,7 +96,7 @@ impl<'a> Search<'a> {
             fatal,
             needs: Vec::new(),
             syncs: Vec::new(),
-            harmless_after: 0,
+            kill_window_end: 0,
             repeated: 0,
             also: Vec::new(),
         };
@@ -105,7 +105,7 @@ impl<'a> Search<'a> {
             known,
             strategy,
         };
-        self.look_between_pages(&mut cause, trial)?;
+        self.look_for_sync_between_pages(&mut cause, trial)?;
         if let (Reason::NoSyncHelps, Some(fatal)) = (cause.reason, fatal) {
             self.look_for_sync(&mut cause, fatal, &lost_before, trial)?;
         }
@@ -165,7 +165,7 @@ impl<'a> Search<'a> {
 
     /// Whether all lost data was written within a *kill window*: a span in which merely killing the
     /// process fails the check in the same way. Then the loss is not a separate bug.
-    pub fn is_written_too_late(&self, cause: &Cause) -> bool {
+    pub fn is_loss_in_kill_window(&self, cause: &Cause) -> bool {
         let (crash, message) = (&cause.smallest.crash, &cause.smallest.message);
         if cause.is_missing_sync() || crash.is_kill() {
             return false;

@@ -126,19 +126,19 @@ impl FromStr for Crash {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let bad = || format!("no crash {text:?}: copy it from a report, as in 57-12");
-        let (crash, profile) = match text.split_once('@') {
-            Some((crash, profile)) => (crash, profile.parse()?),
+        let (numbers, profile) = match text.split_once('@') {
+            Some((numbers, profile)) => (numbers, profile.parse()?),
             None => (text, Profile::EXT4_ORDERED),
         };
-        let mut words = crash.split('-');
+        let mut words = numbers.split('-');
         let at = words
             .next()
             .and_then(|at| at.parse().ok())
             .ok_or_else(bad)?;
         let mut crash = Crash::kill(profile, at);
         for word in words {
-            let digits = word.find(|c: char| !c.is_ascii_digit());
-            let (event, mut parts) = word.split_at(digits.unwrap_or(word.len()));
+            let digits_end = word.find(|c: char| !c.is_ascii_digit());
+            let (event, mut parts) = word.split_at(digits_end.unwrap_or(word.len()));
             let event = event.parse().map_err(|_| bad())?;
             if parts.is_empty() {
                 crash.lost_events.insert(event);
@@ -166,11 +166,11 @@ fn parse_parts(letter: char, indexes: &str) -> Option<Vec<Part>> {
         'g' => Part::Garbage,
         _ => return None,
     };
-    Some(ranges(indexes)?.into_iter().map(part).collect())
+    Some(parse_indexes(indexes)?.into_iter().map(part).collect())
 }
 
 /// Reads indexes: `0.4:7` is 0, 4, 5, 6 and 7.
-fn ranges(text: &str) -> Option<Vec<u32>> {
+fn parse_indexes(text: &str) -> Option<Vec<u32>> {
     let mut indexes = Vec::new();
     for range in text.split('.') {
         let (first, last) = range.split_once(':').unwrap_or((range, range));

@@ -31,12 +31,9 @@ impl Report<'_> {
         let events: Vec<ShownEvent> = (0..self.recording.events.len())
             .map(|index| ShownEvent::of(&teller, index))
             .collect();
-        let moments = moments(self.recording, self.findings)?;
-        let findings = self.findings.iter().map(|found| {
-            let scene = Scene::of(found, &moments);
-            finding(&teller, found, &scene)
-        });
-        let findings: Vec<Value> = findings.collect();
+        let disks = disks_before_crashes(self.recording, self.findings)?;
+        let to_json = |found| finding(&teller, found, &ShownCrash::of(found, &disks));
+        let findings: Vec<Value> = self.findings.iter().map(to_json).collect();
         Ok(json!({
             "events": events,
             "stacks": self.recording.stacks,
@@ -73,10 +70,8 @@ struct ShownEvent<'a> {
 
 impl<'a> ShownEvent<'a> {
     fn of(teller: &'a Teller<'_>, index: usize) -> Self {
-        let (event, step) = (
-            &teller.recording.events[index],
-            &teller.outline.steps[index],
-        );
+        let event = &teller.recording.events[index];
+        let step = &teller.outline.steps[index];
         let file = match &event.op {
             Op::Print { line } => short(line),
             Op::Rename { from, .. } | Op::Exchange { a: from, .. } => from.clone(),
@@ -115,7 +110,10 @@ impl<'a> ShownEvent<'a> {
 /// The disk right before each crash. The key: (profile name, number of events before the crash).
 type DisksBeforeCrashes = BTreeMap<(&'static str, usize), ReplayedDisk>;
 
-fn moments(recording: &Recording, findings: &[Finding]) -> io::Result<DisksBeforeCrashes> {
+fn disks_before_crashes(
+    recording: &Recording,
+    findings: &[Finding],
+) -> io::Result<DisksBeforeCrashes> {
     let mut wanted: BTreeMap<&str, (Profile, BTreeSet<usize>)> = BTreeMap::new();
     for found in findings {
         for profile in [found.smallest.profile, found.profile] {
@@ -125,37 +123,37 @@ fn moments(recording: &Recording, findings: &[Finding]) -> io::Result<DisksBefor
             moments.insert(found.smallest.at);
         }
     }
-    let mut all = BTreeMap::new();
+    let mut disks = BTreeMap::new();
     for (profile, moments) in wanted.into_values() {
-        let moments: Vec<usize> = moments.into_iter().collect();
-        let moments = Timeline::new(recording, profile)?.moments(&Syncs::new(), &moments)?;
-        let moments = moments.into_iter();
-        all.extend(moments.map(|moment| ((profile.name, moment.at), moment)));
+        let timeline = Timeline::new(recording, profile)?;
+        for disk in timeline.moments(&Syncs::new(), &Vec::from_iter(moments))? {
+            disks.insert((profile.name, disk.at), disk);
+        }
     }
-    Ok(all)
+    Ok(disks)
 }
 
 /// The crash that the page shows for a finding.
-struct Scene<'a> {
+struct ShownCrash<'a> {
     crash: Crash,
     /// The disk right before the crash.
-    moment: &'a ReplayedDisk,
+    before: &'a ReplayedDisk,
     /// The disk after the crash.
     after: SimFs,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> ShownCrash<'a> {
     /// Shrinking may have moved the crash to a more permissive filesystem profile. Shows it on the
     /// profile of the finding instead, if it leaves the same files there.
-    fn of(found: &Finding, moments: &'a DisksBeforeCrashes) -> Self {
+    fn of(found: &Finding, disks: &'a DisksBeforeCrashes) -> Self {
         let on = |profile: Profile| {
             let mut crash = found.smallest.clone();
             crash.profile = profile;
-            let moment = &moments[&(profile.name, crash.at)];
-            let after = moment.crashed(&crash);
-            Scene {
+            let before = &disks[&(profile.name, crash.at)];
+            let after = before.crashed(&crash);
+            ShownCrash {
                 crash,
-                moment,
+                before,
                 after,
             }
         };
@@ -168,8 +166,8 @@ impl<'a> Scene<'a> {
     }
 }
 
-fn finding(teller: &Teller<'_>, found: &Finding, scene: &Scene<'_>) -> Value {
-    let Scene { crash, moment, .. } = scene;
+fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Value {
+    let ShownCrash { crash, before, .. } = shown;
     let (promise, story) = teller.story(found);
     let story: Vec<usize> = promise.into_iter().chain(story).collect();
     let missing = found.missing.iter().map(|missing| {
@@ -182,8 +180,7 @@ fn finding(teller: &Teller<'_>, found: &Finding, scene: &Scene<'_>) -> Value {
         })
     });
     let state = |loss: &Loss| format!("`{}` {}", named(&loss.path), loss.state);
-    let lost = found.lost.iter().map(|loss| (loss.event, state(loss)));
-    let lost: BTreeMap<usize, String> = lost.collect();
+    let lost = BTreeMap::from_iter(found.lost.iter().map(|loss| (loss.event, state(loss))));
     json!({
         "kind": found.kind.as_str(),
         "title": teller.title(found),
@@ -193,7 +190,7 @@ fn finding(teller: &Teller<'_>, found: &Finding, scene: &Scene<'_>) -> Value {
         // One of the missing syncs is enough.
         "any": found.one_is_enough,
         // In how many other places the same sync is missing.
-        "again": found.places.len().saturating_sub(found.syncs()),
+        "again": found.places.len().saturating_sub(found.sync_count()),
         // The advice has line breaks for a terminal. A page does not need them.
         "advice": teller.advice(found).replace('\n', " "),
         "source": found.fatal.and_then(|fatal| teller.source(fatal)),
@@ -206,16 +203,16 @@ fn finding(teller: &Teller<'_>, found: &Finding, scene: &Scene<'_>) -> Value {
         "at": crash.at,
         "story": story,
         "lost": lost,
-        "fates": fates(crash, moment),
-        "left": FileChanges::between(&moment.disk, &scene.after),
+        "fates": fates(crash, before),
+        "left": FileChanges::between(&before.disk, &shown.after),
     })
 }
 
 /// The *fate* of each event that was not durable at the crash: kept, lost, or kept in part.
 /// Consecutive events with the same fate share a row: (first event, last event, fate).
-fn fates(crash: &Crash, moment: &ReplayedDisk) -> Vec<(usize, usize, &'static str)> {
+fn fates(crash: &Crash, before: &ReplayedDisk) -> Vec<(usize, usize, &'static str)> {
     let mut events: BTreeMap<usize, Vec<(Part, bool)>> = BTreeMap::new();
-    for effect in moment.pending() {
+    for effect in before.pending() {
         let Effect { event, part } = effect;
         let is_kept = crash.keeps(effect);
         let is_garbage = part.is_garbage();
@@ -240,10 +237,7 @@ fn fates(crash: &Crash, moment: &ReplayedDisk) -> Vec<(usize, usize, &'static st
 /// `parts`: the parts of one event, and whether each was kept.
 fn fate(parts: &[(Part, bool)]) -> &'static str {
     // Without its name or its new length, the rest of the event can't be seen.
-    let mut hiding = parts
-        .iter()
-        .filter(|(part, _)| matches!(part, Part::Name | Part::Size));
-    let is_hidden = hiding.any(|(_, kept)| !kept);
+    let is_hidden = parts.contains(&(Part::Name, false)) || parts.contains(&(Part::Size, false));
     let kept = parts.iter().filter(|(_, kept)| *kept).count();
     if is_hidden || kept == 0 {
         "lost"

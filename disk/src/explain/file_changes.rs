@@ -80,38 +80,33 @@ impl FileChanges {
             let old_kind = old_entries.get(*path).map(|entry| &entry.kind);
             old_kind != new_entries.get(*path).map(|entry| &entry.kind)
         });
-        let changed = paths.iter().take(FILES_MAX).map(|path| {
-            let load = |disk, entry| (entry, first_bytes(disk, entry));
-            let old = old_entries.get(*path).map(|entry| load(before, entry));
-            let new = new_entries.get(*path).map(|entry| load(after, entry));
-            let offset = match (&old, &new) {
-                (Some((_, old)), Some((_, new))) => {
-                    first_difference(old, new).saturating_sub(CONTEXT)
-                }
-                _ => 0,
-            };
-            let content = |(entry, bytes): (&Entry, Vec<u8>)| Content::of(entry, &bytes, offset);
+        let changed = paths.iter().take(FILES_MAX).map(|&path| {
+            let (old, new) = (old_entries.get(path), new_entries.get(path));
+            let old_bytes = old.map_or(Vec::new(), |entry| first_bytes(before, entry));
+            let new_bytes = new.map_or(Vec::new(), |entry| first_bytes(after, entry));
+            let offset = first_difference(&old_bytes, &new_bytes).saturating_sub(CONTEXT);
             ChangedFile {
-                path: (*path).clone(),
-                before: old.map(content),
-                after: new.map(content),
+                path: path.clone(),
+                before: old.map(|entry| Content::of(entry, &old_bytes, offset)),
+                after: new.map(|entry| Content::of(entry, &new_bytes, offset)),
             }
         });
-        let unchanged = new_entries.values().map(|entry| UnchangedFile {
-            path: entry.path.clone(),
-            content: Content::of(entry, &first_bytes(after, entry), 0),
-        });
-        let (unchanged_max, listed) = if paths.is_empty() {
-            (FILES_MAX, total)
-        } else {
-            (0, paths.len())
-        };
-        FileChanges {
+        let mut changes = FileChanges {
             changed: changed.collect(),
-            unchanged: unchanged.take(unchanged_max).collect(),
-            left_out: listed.saturating_sub(FILES_MAX),
+            unchanged: Vec::new(),
+            left_out: paths.len().saturating_sub(FILES_MAX),
             unchanged_count: total - paths.len(),
+        };
+        if changes.changed.is_empty() {
+            changes.left_out = total.saturating_sub(FILES_MAX);
+            for entry in new_entries.values().take(FILES_MAX) {
+                changes.unchanged.push(UnchangedFile {
+                    path: entry.path.clone(),
+                    content: Content::of(entry, &first_bytes(after, entry), 0),
+                });
+            }
         }
+        changes
     }
 }
 
@@ -180,6 +175,7 @@ fn readable(bytes: &[u8]) -> (&'static str, String) {
     let is_text = |c: char| !c.is_control() && c != char::REPLACEMENT_CHARACTER || c == '\n';
     let text = String::from_utf8_lossy(bytes);
     let readable = text.chars().filter(|c| is_text(*c)).count();
+    // It counts as text if at least three quarters of it are readable.
     if readable * 4 >= text.chars().count() * 3 {
         let plain = text.chars().map(|c| if is_text(c) { c } else { '·' });
         return ("text", plain.collect());

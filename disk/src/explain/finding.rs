@@ -110,7 +110,7 @@ pub struct Missing {
 
 impl Finding {
     /// How many different syncs have to be added.
-    pub(super) fn syncs(&self) -> usize {
+    pub(super) fn sync_count(&self) -> usize {
         if self.one_is_enough {
             1
         } else {
@@ -126,7 +126,7 @@ impl Finding {
         all_syncs: &Syncs,
     ) -> io::Result<Self> {
         // A sync that was added for another cause may also meet a need of this one.
-        let is_own = |(event, scope): &&(usize, Scope)| {
+        let meets_a_need = |(event, scope): &&(usize, Scope)| {
             let mut needs = cause.needs.iter().filter(|need| need.scope == *scope);
             needs.any(|need| {
                 need.added_before == *event || need.after < *event && *event <= need.before
@@ -143,7 +143,7 @@ impl Finding {
             }
         }
         let too_late = match (cause.is_missing_sync(), cause.fatal) {
-            (true, Some(fatal)) => too_late(timelines, &cause, fatal)?,
+            (true, Some(fatal)) => late_own_sync(timelines, &cause, fatal)?,
             _ => None,
         };
         Ok(Finding {
@@ -157,15 +157,18 @@ impl Finding {
             kill: cause.smallest.crash.is_kill(),
             places: all_syncs
                 .iter()
-                .filter(is_own)
+                .filter(meets_a_need)
                 .map(|(event, _)| *event)
                 .collect(),
             unexplained: cause.reason == Reason::Unknown,
             one_is_enough: cause.reason == Reason::OneSyncMissing,
             fatal: cause.fatal,
             too_late,
-            too_early: cause.syncs.first().and_then(|sync| too_early(search, sync)),
-            harmless_after: cause.harmless_after.checked_sub(1),
+            too_early: cause
+                .syncs
+                .first()
+                .and_then(|sync| early_own_sync(search, sync)),
+            harmless_after: cause.kill_window_end.checked_sub(1),
             missing,
             smallest: cause.smallest.crash,
             says: cause.smallest.message,
@@ -200,7 +203,7 @@ fn losses(search: &Search<'_>, cause: &Cause) -> io::Result<Vec<Loss>> {
             Some(file) => names.last(file),
             None => search.outline.steps[event].path.clone(),
         };
-        let state = state(search, event, &parts, lens.get(&event).copied());
+        let state = file_state(search, event, &parts, lens.get(&event).copied());
         Loss { event, path, state }
     });
     Ok(lost.collect())
@@ -234,7 +237,7 @@ fn old_name_back(search: &Search<'_>, cause: &Cause, event: usize) -> Option<Arc
 }
 
 /// The program's own sync of a file, if it came before the write and after the last promise.
-fn too_early(search: &Search<'_>, (scope, event): &(Scope, usize)) -> Option<usize> {
+fn early_own_sync(search: &Search<'_>, (scope, event): &(Scope, usize)) -> Option<usize> {
     let Scope::File(lost_file) = scope else {
         return None;
     };
@@ -244,7 +247,11 @@ fn too_early(search: &Search<'_>, (scope, event): &(Scope, usize)) -> Option<usi
 }
 
 /// The first event after `fatal` that makes all of the loss durable: the program's own sync.
-fn too_late(timelines: &Timelines<'_>, cause: &Cause, fatal: usize) -> io::Result<Option<usize>> {
+fn late_own_sync(
+    timelines: &Timelines<'_>,
+    cause: &Cause,
+    fatal: usize,
+) -> io::Result<Option<usize>> {
     let mut late = None;
     let lost = &cause.smallest.crash.lost;
     let range = fatal + 1..fatal + LATE_SYNC_WINDOW;
@@ -276,7 +283,7 @@ fn lens_after(recording: &Recording, crash: &Crash) -> io::Result<BTreeMap<usize
 
 /// The state of an event's file after a crash that lost these parts of the event. `len`: the file's
 /// length after the crash. `None` if it has no name then.
-fn state(search: &Search<'_>, event: usize, parts: &[Part], len: Option<u64>) -> &'static str {
+fn file_state(search: &Search<'_>, event: usize, parts: &[Part], len: Option<u64>) -> &'static str {
     let in_place = search.outline.steps[event].in_place;
     let has_garbage = parts.iter().any(|part| part.is_garbage());
     match &search.recording.events[event].op {

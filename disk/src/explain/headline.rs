@@ -26,10 +26,9 @@ impl Teller<'_> {
         if found.kill {
             return format!("after a kill: {}", quoted(&found.says));
         }
-        let states = self.states(found);
-        let mut words: Vec<String> = (states.iter().take(NAMED_MAX))
-            .map(|(path, state)| format!("`{path}` {state}"))
-            .collect();
+        let states = self.damaged_files(found);
+        let describe = |(path, state): &(&str, &str)| format!("`{path}` {state}");
+        let mut words: Vec<String> = states.iter().take(NAMED_MAX).map(describe).collect();
         match states.len().saturating_sub(NAMED_MAX) {
             0 => (),
             1 => words.push("one more file is damaged".to_owned()),
@@ -60,22 +59,20 @@ impl Teller<'_> {
             ),
         };
         let mut sentences = vec![why];
-        sentences.extend(self.own_syncs(found));
+        sentences.extend(self.mistimed_syncs(found));
         sentences.join(" ")
     }
 
     fn why_unsynced(&self, missing: &Missing, fatal: usize) -> String {
-        let (before, program) = if let Op::Print { line } = &self.recording.events[fatal].op {
+        let (opening, program) = if let Op::Print { line } = &self.recording.events[fatal].op {
             let line = quoted(line);
             let promised = self.recording.promised();
-            (
-                format!("The program had already {promised} {line}. But"),
-                "it",
-            )
+            let opening = format!("The program had already {promised} {line}. But");
+            (opening, "it")
         } else {
             let fatal = self.refer(fatal);
-            let before = format!("The disk stored a later step first, {fatal}. But");
-            (before, "the program")
+            let opening = format!("The disk stored a later step first, {fatal}. But");
+            (opening, "the program")
         };
         let path = named(&missing.path);
         let changed = &self.outline.steps[missing.after].path;
@@ -93,7 +90,7 @@ impl Teller<'_> {
         } else {
             "no sync"
         };
-        format!("{before} {what} was still only in memory: {sync} had brought it to the disk.")
+        format!("{opening} {what} was still only in memory: {sync} had brought it to the disk.")
     }
 
     /// Where a sync has to be added.

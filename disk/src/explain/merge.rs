@@ -1,6 +1,6 @@
 //! The last step of a search (`run.rs`): turns its explained failures, the *causes*, into the
 //! findings of the report. A program repeats its steps, so one bug is often found several times.
-//! Such causes have the same *role* (see `Search::role`), and are merged.
+//! Such causes have the same `Search::merge_key`, and are merged.
 //!
 //! A cause's `fatal` event makes its loss harmful. Its `needs` are the places that lack a sync.
 
@@ -10,7 +10,7 @@ use std::io;
 use super::cause::{Cause, Reason};
 use super::excused::kind_of;
 use super::finding::Finding;
-use super::places::{parent, syncs};
+use super::places::{parent, syncs_for};
 use super::search::Search;
 use super::teller::frame_of;
 use super::timeline::Timelines;
@@ -25,7 +25,7 @@ impl Search<'_> {
     ) -> io::Result<Vec<Finding>> {
         let path_of = |cause: &Cause| self.path_of(&cause.smallest.crash);
         let in_place = causes.iter().filter(|one| one.reason == Reason::InPlace);
-        let in_place: BTreeSet<_> = in_place.map(path_of).collect();
+        let changed_in_place: BTreeSet<_> = in_place.map(path_of).collect();
         let mut shown: Vec<(String, Cause)> = Vec::new();
         for mut cause in causes {
             // If a file is changed in place, that is also why it is torn or empty. Replacing the
@@ -37,33 +37,33 @@ impl Search<'_> {
                 }
                 _ => false,
             };
-            if is_half_done && in_place.contains(&path_of(&cause)) {
+            if is_half_done && changed_in_place.contains(&path_of(&cause)) {
                 cause.reason = Reason::InPlace;
             }
             let is_superfluous = cause.is_missing_sync() && cause.needs.is_empty();
             if is_superfluous {
                 continue;
             }
-            let role = self.role(&cause);
+            let key = self.merge_key(&cause);
             let same = shown.iter_mut().find(|(other, known)| {
-                *other == role && known.is_missing_sync() == cause.is_missing_sync()
+                *other == key && known.is_missing_sync() == cause.is_missing_sync()
             });
             match same {
                 Some((_, known)) => self.merge(known, cause),
-                None => shown.push((role, cause)),
+                None => shown.push((key, cause)),
             }
         }
-        let needs = shown.iter().flat_map(|(_, cause)| &cause.needs);
-        let syncs = syncs(needs);
-        let causes = shown.into_iter().map(|(_, cause)| cause);
-        let findings = causes.map(|cause| Finding::of(self, timelines, cause, &syncs));
-        let mut findings: Vec<Finding> = findings.collect::<io::Result<_>>()?;
+        let all_syncs = syncs_for(shown.iter().flat_map(|(_, cause)| &cause.needs));
+        let mut findings = Vec::new();
+        for (_, cause) in shown {
+            findings.push(Finding::of(self, timelines, cause, &all_syncs)?);
+        }
         // In the order of the program's operations.
         findings.sort_by_key(|found| found.missing.first().map(|first| first.after));
         Ok(findings)
     }
 
-    /// Adds a cause to a known one with the same role. The better example of the two is kept.
+    /// Adds a cause to a known one with the same key. The better example of the two is kept.
     fn merge(&self, known: &mut Cause, mut cause: Cause) {
         known.repeated += 1 + cause.repeated;
         let is_on_chosen_profile =
@@ -88,19 +88,19 @@ impl Search<'_> {
             std::mem::swap(&mut known.smallest, &mut cause.smallest);
             std::mem::swap(&mut known.fatal, &mut cause.fatal);
             std::mem::swap(&mut known.reason, &mut cause.reason);
-            std::mem::swap(&mut known.harmless_after, &mut cause.harmless_after);
+            std::mem::swap(&mut known.kill_window_end, &mut cause.kill_window_end);
         }
         known.needs.extend(cause.needs);
         let messages = std::iter::once(&known.smallest.message).chain(&known.also);
         let mut kinds = messages.map(|message| kind_of(message));
-        if !self.is_noisy && !kinds.any(|kind| kind == kind_of(&cause.smallest.message)) {
+        if !self.messages_vary && !kinds.any(|kind| kind == kind_of(&cause.smallest.message)) {
             known.also.push(cause.smallest.message);
         }
     }
 
     /// A key that two causes share if the program does the same in both places, whatever its files
     /// are called.
-    fn role(&self, cause: &Cause) -> String {
+    fn merge_key(&self, cause: &Cause) -> String {
         let describe = |event: usize| {
             let kind = self.recording.events[event].op.kind();
             let path = &*self.outline.steps[event].path;

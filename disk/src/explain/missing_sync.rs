@@ -10,7 +10,7 @@ use std::ops::{ControlFlow, Range};
 
 use super::cause::{Cause, Reason, Trial};
 use super::crash::Effect;
-use super::places::{Need, syncs};
+use super::places::{Need, syncs_for};
 use super::search::Search;
 use crate::recording::Scope;
 
@@ -84,11 +84,11 @@ impl<'a> Search<'a> {
     ) -> io::Result<Vec<Candidate>> {
         let mut candidates: Vec<Candidate> = Vec::new();
         for effect in lost.iter().rev() {
-            for (index, scope) in self.scopes(*effect).into_iter().enumerate() {
+            for (scope_index, scope) in self.scopes(*effect).into_iter().enumerate() {
                 if candidates.iter().any(|other| other.scope == scope) {
                     continue;
                 }
-                let mut needs = self.needs_everywhere(*effect, index, fatal);
+                let mut needs = self.needs_everywhere(*effect, scope_index, fatal);
                 // Earlier places have already passed the check without the sync.
                 needs.retain(|need| need.before >= fatal);
                 self.retain_missing(trial, &mut needs)?;
@@ -106,14 +106,15 @@ impl<'a> Search<'a> {
     fn retain_missing(&self, trial: Trial<'_, 'a>, needs: &mut Vec<Need>) -> io::Result<()> {
         let mut is_missing = Vec::new();
         // The needs are in the order of the events that they must come before.
-        let mut left = needs.iter().peekable();
+        let mut ahead = needs.iter().peekable();
         let end = needs.last().map_or(0, |need| need.before + 1);
-        trial.timeline.walk(&syncs(trial.known), 0..end, |moment| {
-            if left.peek().is_some_and(|need| need.before == moment.at) {
+        let known_syncs = syncs_for(trial.known);
+        trial.timeline.walk(&known_syncs, 0..end, |moment| {
+            if ahead.peek().is_some_and(|need| need.before == moment.at) {
                 let effects = moment.pending().into_iter();
                 let unsynced: BTreeSet<Scope> =
                     effects.flat_map(|effect| self.scopes(effect)).collect();
-                while let Some(need) = left.next_if(|need| need.before == moment.at) {
+                while let Some(need) = ahead.next_if(|need| need.before == moment.at) {
                     is_missing.push(unsynced.contains(&need.scope));
                 }
             }
@@ -135,12 +136,12 @@ impl<'a> Search<'a> {
         range: Range<usize>,
         message: &str,
     ) -> io::Result<Helps> {
-        let syncs = syncs(trial.known.iter().chain(extra));
+        let syncs = syncs_for(trial.known.iter().chain(extra));
         let mut set_aside = BTreeSet::new();
         let mut from = range.start;
         let answer = loop {
             let moments = from..range.end;
-            let result = self.walk(
+            let result = self.find_failure(
                 trial.timeline,
                 &syncs,
                 moments,

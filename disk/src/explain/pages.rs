@@ -9,14 +9,14 @@ use std::io;
 use super::cause::{Cause, Reason, Trial};
 use super::crash::Effect;
 use super::missing_sync::Helps;
-use super::places::{Need, syncs};
+use super::places::{Need, syncs_for};
 use super::search::Search;
 use crate::recording::{FileId, Recording, Scope};
 
 impl<'a> Search<'a> {
     /// If the failure comes from one page persisting without another, tries a sync between them,
     /// and records it in `cause` if it helps. `cause.rs` calls this before it tries ordinary syncs.
-    pub fn look_between_pages(
+    pub fn look_for_sync_between_pages(
         &mut self,
         cause: &mut Cause,
         trial: Trial<'_, 'a>,
@@ -26,10 +26,8 @@ impl<'a> Search<'a> {
         };
         let pages = self.recording.written_back_with(fatal);
         let smallest = cause.smallest.clone();
-        let lost = smallest.crash.lost.iter().copied();
-        let lost: Vec<Effect> = lost
-            .filter(|effect| pages.contains(&effect.event))
-            .collect();
+        let mut lost: Vec<Effect> = smallest.crash.lost.iter().copied().collect();
+        lost.retain(|effect| pages.contains(&effect.event));
         let Some(first_lost) = lost.first().map(|effect| effect.event) else {
             return Ok(());
         };
@@ -39,7 +37,7 @@ impl<'a> Search<'a> {
         // A page does harm if the check no longer fails when this page is lost, too.
         let moment = trial
             .timeline
-            .moment(&syncs(trial.known), smallest.crash.at)?;
+            .moment(&syncs_for(trial.known), smallest.crash.at)?;
         let mut harmful = BTreeMap::new();
         for event in pages.start..smallest.crash.at {
             let mut without = smallest.crash.clone();
@@ -78,7 +76,7 @@ fn needs_between_pages(
 ) -> Vec<Need> {
     let page = |event: usize| recording.events[event].op.page();
     let is_last = |event| page(event).is_some_and(|page| last.contains(&page));
-    let must_come_first = |event| page(event).is_some_and(|page| page.0 == file) && !is_last(event);
+    let must_come_first = |event| page(event).is_some_and(|(id, _)| id == file) && !is_last(event);
     let mut needs = Vec::new();
     let mut next = 0;
     while next < recording.events.len() {

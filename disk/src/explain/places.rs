@@ -24,7 +24,7 @@ pub(super) struct Need {
 }
 
 /// Syncs that meet all needs: one sync may do for several of them.
-pub(super) fn syncs<'a>(needs: impl IntoIterator<Item = &'a Need>) -> Syncs {
+pub(super) fn syncs_for<'a>(needs: impl IntoIterator<Item = &'a Need>) -> Syncs {
     let mut needs: Vec<&Need> = needs.into_iter().collect();
     needs.sort_by_key(|need| need.before);
     let mut latest = BTreeMap::new();
@@ -53,27 +53,28 @@ impl Search<'_> {
         }
         let mut dirs = vec![parent(&self.outline.steps[event].path)];
         if let Op::Rename { from, .. } | Op::Exchange { a: from, .. } = op {
-            dirs.extend(Some(parent(from)).filter(|dir| *dir != dirs[0]));
+            dirs.push(parent(from));
+            dirs.dedup();
         }
         dirs.into_iter().map(|dir| Scope::Dir(dir.into())).collect()
     }
 
     /// Finds every place that needs the same sync, in the order of [`Need::before`].
     ///
-    /// The effect `cause` must be durable before event `fatal`, which makes its loss harmful. The
+    /// The effect `lost` must be durable before event `fatal`, which makes its loss harmful. The
     /// same holds for each pair of events of the same *shapes*: the same operations on similar
-    /// files. `scope_index` selects one of `self.scopes(cause)`.
-    pub fn needs_everywhere(&self, cause: Effect, scope_index: usize, fatal: usize) -> Vec<Need> {
+    /// files. `scope_index` selects one of `self.scopes(lost)`.
+    pub fn needs_everywhere(&self, lost: Effect, scope_index: usize, fatal: usize) -> Vec<Need> {
         let shape = |event: usize| self.outline.steps[event].shape;
-        let (of_cause, of_fatal) = (shape(cause.event), shape(fatal));
+        let (lost_shape, fatal_shape) = (shape(lost.event), shape(fatal));
         // The syncs that are needed before the next event like `fatal`: for each scope, the event
         // that needs the sync, and the last event that the sync would cover.
         let mut waiting: BTreeMap<Scope, (usize, usize)> = BTreeMap::new();
         let mut needs = Vec::new();
         for event in 0..self.recording.events.len() {
             // The search has found no failure before `fatal`, so similar events there need no sync.
-            let is_harmless = cause.event < event && event < fatal;
-            if shape(event) == of_fatal && !is_harmless {
+            let is_harmless = lost.event < event && event < fatal;
+            if shape(event) == fatal_shape && !is_harmless {
                 let due = std::mem::take(&mut waiting).into_iter();
                 needs.extend(due.map(|(scope, (after, last))| Need {
                     scope,
@@ -87,8 +88,8 @@ impl Search<'_> {
                     *last = event;
                 }
             }
-            if shape(event) == of_cause {
-                let mut scopes = self.scopes(Effect { event, ..cause }).into_iter();
+            if shape(event) == lost_shape {
+                let mut scopes = self.scopes(Effect { event, ..lost }).into_iter();
                 if let Some(scope) = scopes.nth(scope_index) {
                     waiting.insert(scope, (event, event));
                 }

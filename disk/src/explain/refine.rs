@@ -3,14 +3,14 @@
 //!
 //! A *cause* is one explained failure. Its *needs* are the places in the recording where its sync
 //! is missing: after the event `need.after`, and before the *deadline* `need.before`. Events have
-//! the same *shape* if the program does the same thing in them. A *walk* checks crashes in a range
-//! of events, with given syncs added. The *chosen* disk has the profile that the user asked for.
+//! the same *shape* if the program does the same thing in them. The *chosen* disk has the
+//! profile that the user asked for.
 
 use std::collections::BTreeSet;
 use std::io;
 
 use super::cause::Cause;
-use super::places::{Need, syncs};
+use super::places::{Need, syncs_for};
 use super::run::Run;
 use super::search::{Failure, Moments, Search};
 use super::timeline::{ReplayedDisk, Syncs};
@@ -29,16 +29,16 @@ impl Run<'_> {
     /// Drops the needs of a cause if the syncs for the other causes are enough.
     pub fn drop_superfluous(&mut self, strategy: Strategy) -> io::Result<()> {
         for index in 0..self.causes.len() {
-            let counts = |cause: &Cause| cause.is_missing_sync() && self.is_on_chosen(cause);
-            let other_syncs = self.syncs_of_others(index, counts);
-            if other_syncs.is_empty() || !counts(&self.causes[index]) {
+            let is_included = |cause: &Cause| cause.is_missing_sync() && self.is_on_chosen(cause);
+            let other_syncs = self.syncs_of_others(index, is_included);
+            if other_syncs.is_empty() || !is_included(&self.causes[index]) {
                 continue;
             }
             let moments = Moments {
                 range: self.search.options.safe_events..self.search.recording.events.len() + 1,
                 shard: self.search.options.shard,
             };
-            let result = self.walk(&other_syncs, moments, strategy)?;
+            let result = self.find_failure(&other_syncs, moments, strategy)?;
             if result.failure.is_none() && !result.is_stopped {
                 self.causes[index].needs.clear();
             }
@@ -46,11 +46,11 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The syncs of the causes that count, without the cause that has this index.
-    fn syncs_of_others(&self, index: usize, counts: impl Fn(&Cause) -> bool) -> Syncs {
+    /// The syncs of the included causes, except for the cause with this index.
+    fn syncs_of_others(&self, index: usize, is_included: impl Fn(&Cause) -> bool) -> Syncs {
         let others = self.causes[..index].iter().chain(&self.causes[index + 1..]);
-        let counting = others.filter(|cause| counts(cause));
-        syncs(counting.flat_map(|cause| &cause.needs))
+        let included = others.filter(|cause| is_included(cause));
+        syncs_for(included.flat_map(|cause| &cause.needs))
     }
 
     /// Checks the needs whose deadline is a printed line (a promise). Only the explained need is
@@ -72,9 +72,9 @@ impl Run<'_> {
             while let Some(mut need) = self.causes[index].needs.get(next).cloned() {
                 let is_explained = self.causes[index].fatal == Some(need.before);
                 self.causes[index].needs.remove(next);
-                let other_syncs = syncs(&self.needs());
+                let other_syncs = syncs_for(&self.needs());
                 let moments = (need.after + 1).max(first)..need.before + HARM_EVENTS_MAX;
-                let result = self.walk(&other_syncs, moments, Strategy::Likely)?;
+                let result = self.find_failure(&other_syncs, moments, Strategy::Likely)?;
                 let is_harmless = result.failure.is_none() && !result.is_stopped;
                 if is_harmless && !is_explained {
                     continue;
@@ -103,8 +103,7 @@ impl Run<'_> {
             }
             // If a shape is the deadline of one need, it is a deadline for the others, too.
             let steps = &self.search.outline.steps;
-            let shapes = needs.iter().map(|need| steps[need.before].shape);
-            let shapes: BTreeSet<u32> = shapes.collect();
+            let shapes: BTreeSet<u32> = needs.iter().map(|need| steps[need.before].shape).collect();
             for shape in shapes {
                 bring_forward(&mut self.causes[index].needs, steps, shape);
             }
@@ -121,11 +120,11 @@ impl Run<'_> {
     /// deadlines earlier. Returns whether one was moved.
     fn move_deadline(&mut self, index: usize) -> io::Result<bool> {
         let cause = &self.causes[index];
-        let all = self.search.recording.events.len();
+        let event_count = self.search.recording.events.len();
         // If the whole recording was searched with `POSIX_WORST`, which keeps no order, use that
         // disk: its deadlines hold on any other.
         let is_on_unordered =
-            |pass: &Pass| (pass.profile, pass.events) == (Profile::POSIX_WORST, all);
+            |pass: &Pass| (pass.profile, pass.events) == (Profile::POSIX_WORST, event_count);
         let is_portable = self.passes.iter().any(is_on_unordered);
         let timeline = if is_portable {
             &self.timelines.unordered
@@ -137,20 +136,20 @@ impl Run<'_> {
             return Ok(false);
         };
         let start = (first.after + 1).max(self.search.options.safe_events);
-        let end = (last.before + HARM_EVENTS_MAX).min(all) + 1;
+        let end = (last.before + HARM_EVENTS_MAX).min(event_count) + 1;
         let mut added =
             self.syncs_of_others(index, |cause| is_portable || self.is_on_chosen(cause));
         added.extend(tried.iter().map(|need| (need.before, need.scope.clone())));
-        added.extend(syncs(untried));
+        added.extend(syncs_for(untried));
         for strategy in [Strategy::Likely, Strategy::Pairs] {
             let result = self
                 .search
-                .walk(timeline, &added, start..end, strategy, None)?;
+                .find_failure(timeline, &added, start..end, strategy, None)?;
             let Some(failure) = result.failure else {
                 continue;
             };
             let moment = timeline.moment(&added, failure.crash.at)?;
-            let Some(fatal) = self.search.too_late(&moment, failure, cause) else {
+            let Some(fatal) = self.search.earlier_deadline(&moment, failure, cause) else {
                 return Ok(false);
             };
             let steps = &self.search.outline.steps;
@@ -164,7 +163,7 @@ impl Run<'_> {
 impl Search<'_> {
     /// Whether the failure shows that a sync of this cause comes too late. If so, returns the event
     /// before which it must come.
-    fn too_late(
+    fn earlier_deadline(
         &mut self,
         moment: &ReplayedDisk,
         mut failure: Failure,
@@ -172,12 +171,12 @@ impl Search<'_> {
     ) -> Option<usize> {
         self.shrink(moment, &mut failure);
         let fatal = failure.crash.at.checked_sub(1)?;
-        let lost = failure
-            .crash
-            .lost
-            .iter()
-            .filter(|effect| effect.event != fatal);
-        let lost: BTreeSet<Scope> = lost.flat_map(|effect| self.scopes(*effect)).collect();
+        let mut lost = BTreeSet::new();
+        for effect in failure.crash.lost {
+            if effect.event != fatal {
+                lost.extend(self.scopes(effect));
+            }
+        }
         let is_late =
             |need: &Need| need.after < fatal && fatal < need.before && lost.contains(&need.scope);
         cause.needs.iter().any(is_late).then_some(fatal)

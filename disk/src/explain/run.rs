@@ -4,15 +4,15 @@
 //! explained, which gives a *cause* with its *needs*: the places where a sync is missing. These
 //! syncs are added to the recording, and the pass goes on. So each cause is found once.
 //!
-//! The *chosen* disk has the filesystem profile that the user asked for. The disk *without order*
-//! (`unordered`) may lose anything that POSIX permits. A *moment* is a crash point between two
+//! The *chosen* disk has the filesystem profile that the user asked for. The *unordered* disk
+//! may lose anything that POSIX permits. A *moment* is a crash point between two
 //! events, and a *promise* is something that the program printed.
 
 use std::io;
 use std::ops::Range;
 
 use super::cause::{Cause, Reason};
-use super::places::{Need, syncs};
+use super::places::{Need, syncs_for};
 use super::search::{Failure, Moments, Search, WalkResult};
 use super::timeline::{Syncs, Timeline, Timelines};
 use super::{CrashChecker, Explained, Options, Pass, Proof, Strategy};
@@ -50,13 +50,13 @@ pub fn explain(
         passes: Vec::new(),
         flaky: None,
     };
-    let all = recording.events.len();
+    let event_count = recording.events.len();
     let level = Strategy::Level(options.level);
     let mut complete = run.all_passes()?;
     let is_level_finished = run
         .passes
         .iter()
-        .any(|pass| (pass.strategy, pass.events) == (level, all));
+        .any(|pass| (pass.strategy, pass.events) == (level, event_count));
     // Prove the syncs now: the time may be up during the two optional passes below.
     let mut proof = None;
     if complete {
@@ -66,15 +66,15 @@ pub fn explain(
     if is_level_finished && options.then_posix && options.profile != Profile::POSIX_WORST {
         // Search the unordered disk too, for syncs that only other filesystems would need.
         let chosen = std::mem::replace(&mut run.timelines.chosen, run.timelines.unordered.clone());
-        run.pass(Strategy::Likely, all)?;
+        run.pass(Strategy::Likely, event_count)?;
         run.retry_on(&chosen)?;
         run.timelines.chosen = chosen;
     }
     if complete {
         // Two losses at once may show further causes, and then the proof must be repeated.
-        let causes = run.causes.len();
-        run.pass(Strategy::Pairs, all)?;
-        if run.causes.len() > causes {
+        let causes_before = run.causes.len();
+        run.pass(Strategy::Pairs, event_count)?;
+        if run.causes.len() > causes_before {
             proof = run.prove(&[Strategy::Likely, level, Strategy::Pairs])?;
             complete = proof.is_some() || run.needs().is_empty();
         }
@@ -119,7 +119,7 @@ impl Run<'_> {
         causes.flat_map(|cause| cause.needs.clone()).collect()
     }
 
-    /// Whether a failure shows on the chosen disk. A disk without order shows all failures.
+    /// Whether a failure shows on the chosen disk. The unordered disk shows all failures.
     pub fn is_on_chosen(&self, cause: &Cause) -> bool {
         let chosen = self.timelines.chosen.profile;
         chosen == Profile::POSIX_WORST || cause.found.crash.profile == chosen
@@ -128,11 +128,11 @@ impl Run<'_> {
     /// Runs all passes on one profile. Returns whether nothing was left out.
     fn all_passes(&mut self) -> io::Result<bool> {
         let level = Strategy::Level(self.search.options.level);
-        let all = self.search.recording.events.len();
+        let event_count = self.search.recording.events.len();
         let first = self.search.options.safe_events;
-        let mut more = FIRST_EVENTS;
+        let mut span = FIRST_EVENTS;
         loop {
-            let events = (first + more).min(all);
+            let events = (first + span).min(event_count);
             let mut all_complete = true;
             for strategy in [Strategy::Whole, Strategy::Promised, Strategy::Likely, level] {
                 match self.pass(strategy, events)? {
@@ -140,39 +140,40 @@ impl Run<'_> {
                     PassResult::Stopped => return Ok(false),
                 }
             }
-            if events == all {
+            if events == event_count {
                 return Ok(all_complete);
             }
-            more = more.saturating_mul(GROWTH_FACTOR);
+            span = span.saturating_mul(GROWTH_FACTOR);
         }
     }
 
     /// Runs one pass over the first `events` events, and records in `passes` how far it got.
     fn pass(&mut self, strategy: Strategy, events: usize) -> io::Result<PassResult> {
         self.search.progress.pass += 1;
-        let (result, events) = self.search_pass(strategy, events)?;
+        let (result, searched) = self.search_pass(strategy, events)?;
         let profile = self.timelines.chosen.profile;
         let mut passes = self.passes.iter_mut();
         match passes.find(|pass| (pass.profile, pass.strategy) == (profile, strategy)) {
-            Some(pass) => pass.events = pass.events.max(events),
+            Some(pass) => pass.events = pass.events.max(searched),
             None => self.passes.push(Pass {
                 profile,
                 strategy,
-                events,
+                events: searched,
             }),
         }
         Ok(result)
     }
 
     /// Searches these moments on the chosen disk.
-    pub fn walk(
+    pub fn find_failure(
         &mut self,
         syncs: &Syncs,
         moments: impl Into<Moments>,
         strategy: Strategy,
     ) -> io::Result<WalkResult> {
         let timeline = &self.timelines.chosen;
-        self.search.walk(timeline, syncs, moments, strategy, None)
+        self.search
+            .find_failure(timeline, syncs, moments, strategy, None)
     }
 
     /// Finds and explains one failure after another. Also returns how many events were searched.
@@ -186,12 +187,12 @@ impl Run<'_> {
         let mut from = first;
         loop {
             let needs = self.needs();
-            let needed_syncs = syncs(&needs);
+            let needed_syncs = syncs_for(&needs);
             let moments = Moments {
                 range: from..end,
                 shard: self.search.options.shard,
             };
-            let result = self.walk(&needed_syncs, moments, strategy)?;
+            let result = self.find_failure(&needed_syncs, moments, strategy)?;
             let Some(mut failure) = result.failure else {
                 let complete = result.is_complete;
                 return Ok(if result.is_stopped {
@@ -205,7 +206,8 @@ impl Run<'_> {
             if strategy == Strategy::Promised {
                 // This pass has skipped moments, and the loss may already do harm at one of them.
                 strategy = Strategy::Likely;
-                let earlier = self.walk(&needed_syncs, self.since_last_promise(from), strategy)?;
+                let earlier =
+                    self.find_failure(&needed_syncs, self.since_last_promise(from), strategy)?;
                 failure = earlier.failure.unwrap_or(failure);
             }
             if !self.fails_again(&failure, &needed_syncs)? {
@@ -247,10 +249,11 @@ impl Run<'_> {
         let (search, timelines) = (&mut self.search, &self.timelines);
         let mut cause = search.explain(failure, timelines, needs, strategy)?;
         if cause.reason == Reason::NothingLost {
-            let window = search.kill_window(&timelines.chosen, &syncs(needs), &cause.smallest)?;
-            cause.harmless_after = window.moments.end;
+            let window =
+                search.kill_window(&timelines.chosen, &syncs_for(needs), &cause.smallest)?;
+            cause.kill_window_end = window.moments.end;
             search.excused.kill_windows.push(window);
-        } else if search.is_written_too_late(&cause) {
+        } else if search.is_loss_in_kill_window(&cause) {
             self.excuse(&cause.found);
             return Ok(None);
         }
@@ -263,20 +266,20 @@ impl Run<'_> {
         Ok(Some(cause))
     }
 
-    /// Tries the causes that were found on the disk without order on the chosen disk, too. They may
+    /// Tries the causes that were found on the unordered disk on the chosen disk, too. They may
     /// do harm there by a loss that was not tried.
     fn retry_on(&mut self, chosen: &Timeline<'_>) -> io::Result<()> {
         let profile = chosen.profile;
         let is_on_chosen = |cause: &Cause| cause.found.crash.profile == profile;
         let on_chosen = self.causes.iter().filter(|cause| is_on_chosen(cause));
-        let needs: Vec<Need> = on_chosen.flat_map(|cause| cause.needs.clone()).collect();
+        let syncs = syncs_for(on_chosen.flat_map(|cause| &cause.needs));
         for cause in &mut self.causes {
             if is_on_chosen(cause) {
                 continue;
             }
             let mut smallest = cause.smallest.clone();
             smallest.crash.profile = profile;
-            let moment = chosen.moment(&syncs(&needs), smallest.crash.at)?;
+            let moment = chosen.moment(&syncs, smallest.crash.at)?;
             let alike = self.search.fails_like(&moment, &smallest.crash, &smallest);
             if alike.is_some() {
                 cause.found = smallest;
@@ -292,7 +295,7 @@ impl Run<'_> {
             return Ok(false);
         };
         if !self.search.are_alike(&message, &failure.message) {
-            self.search.is_noisy = true;
+            self.search.messages_vary = true;
         }
         Ok(true)
     }
@@ -316,17 +319,18 @@ impl Run<'_> {
             self.drop_harmless()?;
         }
         loop {
-            let (causes, before) = (self.causes.len(), self.search.progress.states);
+            let causes_before = self.causes.len();
+            let states_before = self.search.progress.states;
             for strategy in strategies {
                 let PassResult::Finished { complete: true } = self.pass(*strategy, events)? else {
                     return Ok(None);
                 };
             }
             // If there is a new cause now, another one was hiding it.
-            if self.causes.len() == causes {
+            if self.causes.len() == causes_before {
                 return Ok(Some(Proof {
-                    syncs: syncs(&self.needs()).len(),
-                    states: self.search.progress.states - before,
+                    syncs: syncs_for(&self.needs()).len(),
+                    states: self.search.progress.states - states_before,
                 }));
             }
         }

@@ -1,5 +1,5 @@
 //! Searches a recording for the next disk state on which the user's check fails. `run.rs` calls
-//! `Search::walk`, explains the [`Failure`] that it returns, and then searches on.
+//! `Search::find_failure`, explains the [`Failure`] that it returns, and then searches on.
 //!
 //! *Moment* `at` is the time after the first `at` events. At each moment, the power is cut once for
 //! each *choice* of which unsynced effects persist. A *state* is the resulting disk image plus the
@@ -36,7 +36,7 @@ pub(super) struct Search<'a> {
     pub progress: Progress,
     pub excused: Excused,
     /// Whether the checker's message varies between checks of the same state.
-    pub is_noisy: bool,
+    pub messages_vary: bool,
     /// Up to `options.sound_max` crashes that passed, each with its number of promises.
     pub sound: Vec<(Crash, usize)>,
 }
@@ -99,14 +99,14 @@ impl<'a> Search<'a> {
             results: BTreeMap::new(),
             progress: Progress::default(),
             excused: Excused::default(),
-            is_noisy: false,
+            messages_vary: false,
             sound: Vec::new(),
         }
     }
 
-    /// Finds the first state at these moments that fails and is not excused, with `syncs` inserted
-    /// into the recording. If `like` is given, only failures with that kind of message count.
-    pub fn walk(
+    /// Walks through these moments, with `syncs` added, up to the first state that fails and is not
+    /// excused. If `like` is given, only failures with that kind of message count.
+    pub fn find_failure(
         &mut self,
         timeline: &Timeline<'a>,
         syncs: &Syncs,
@@ -138,7 +138,7 @@ impl<'a> Search<'a> {
             let promised = self.checker.promise(moment.at, moment.promised);
             let since_last = SinceLast {
                 has_promise: last_promised.replace(promised) != Some(promised),
-                event: std::mem::replace(&mut last_at, moment.at),
+                first_event: std::mem::replace(&mut last_at, moment.at),
             };
             // Search the first moment after a kill window even if it belongs to another shard,
             // which may not know of the window.
@@ -234,11 +234,8 @@ impl<'a> Search<'a> {
         let units = predictor.units().to_vec();
         let effects = moment.effects(&units);
         // After an event without effects, such as a sync, there are no new choices.
-        if !since_last.has_promise
-            && !effects
-                .iter()
-                .any(|effect| effect.event >= since_last.event)
-        {
+        let is_new = |effect: &Effect| effect.event >= since_last.first_event;
+        if !since_last.has_promise && !effects.iter().any(is_new) {
             return true;
         }
         let file = |effect: &Effect| self.recording.events[effect.event].op.file();
@@ -376,14 +373,14 @@ impl<'a> Search<'a> {
     /// The file to attribute a crash to: that of the last event or, if that event is a print, that
     /// of the last lost effect.
     pub fn path_of(&self, crash: &Crash) -> Arc<str> {
-        let latest = crash.at.checked_sub(1);
-        let latest = latest.filter(|event| !self.recording.events[*event].op.is_print());
-        let event = latest.or(crash.lost.last().map(|effect| effect.event));
+        let is_file_op = |event: &usize| !self.recording.events[*event].op.is_print();
+        let last_lost = crash.lost.last().map(|effect| effect.event);
+        let event = crash.at.checked_sub(1).filter(is_file_op).or(last_lost);
         event.map_or("".into(), |event| self.outline.steps[event].path.clone())
     }
 
     /// Whether two messages of the checker are of the same kind.
     pub fn are_alike(&self, one: &str, other: &str) -> bool {
-        self.is_noisy || kind_of(one) == kind_of(other)
+        self.messages_vary || kind_of(one) == kind_of(other)
     }
 }

@@ -2,8 +2,8 @@
 //! first moment of the recording at which it does.
 //!
 //! The *loss* of a crash is the effects that did not persist. An *effect* is a part of what an
-//! event did to the disk: a name, a length, or one sector. A `ReplayedDisk` is the disk after some number
-//! of events. `cause.rs` calls `smallest` before it looks for the missing sync.
+//! event did to the disk: a name, a length, or one sector. A `ReplayedDisk` is the disk after some
+//! number of events. `cause.rs` calls `smallest` before it looks for the missing sync.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -123,14 +123,14 @@ impl<'a> Search<'a> {
                 break;
             }
             let moments = timeline.moments(syncs, &probes)?;
-            let first = partition_point(&moments, |moment| {
+            let first_failing = partition_point(&moments, |moment| {
                 let mut crash = failure.crash.clone();
                 crash.at = moment.at;
                 !self.take_if_alike(moment, failure, &crash)
             });
-            high = moments.get(first).map_or(high, |moment| moment.at);
-            if let Some(before) = first.checked_sub(1) {
-                low = moments[before].at + 1;
+            high = moments.get(first_failing).map_or(high, |moment| moment.at);
+            if let Some(last_passing) = first_failing.checked_sub(1) {
+                low = moments[last_passing].at + 1;
             }
         }
         Ok(())

@@ -41,8 +41,7 @@ pub(super) struct Pending {
 pub(super) struct SinceLast {
     /// The program printed a line, which is a promise: a state that passed before may fail now.
     pub has_promise: bool,
-    /// The first new event.
-    pub event: usize,
+    pub first_event: usize,
 }
 
 /// The states to try at one crash point.
@@ -78,7 +77,8 @@ impl Choices {
             for (index, is_kept) in current.iter().zip(choice) {
                 kept[*index] = is_kept;
             }
-            let keeps_new = |i: usize| kept[i] && pending.effects[i].event >= since_last.event;
+            let keeps_new =
+                |i: usize| kept[i] && pending.effects[i].event >= since_last.first_event;
             if since_last.has_promise || (0..count).any(keeps_new) {
                 choices.push(kept);
             }
@@ -121,7 +121,7 @@ fn pairs(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
     let mut choices = BTreeSet::new();
     for (number, (event, losses)) in latest.iter().enumerate() {
         // In a pair, the later event is the one that must be new.
-        if !since_last.has_promise && *event < since_last.event {
+        if !since_last.has_promise && *event < since_last.first_event {
             break;
         }
         let of_earlier_events = latest[number + 1..].iter().flat_map(|(_, losses)| losses);
@@ -195,7 +195,7 @@ fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
         if since_last.has_promise {
             lose(&|index| effects[index].event >= event);
         }
-        if event < since_last.event {
+        if event < since_last.first_event {
             continue;
         }
         let sectors = sectors(units, &indexes);

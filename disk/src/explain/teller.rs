@@ -46,7 +46,7 @@ impl<'a> Teller<'a> {
     }
 
     /// Each damaged file, and how the crash leaves it.
-    pub fn states<'s>(&'s self, found: &'s Finding) -> Vec<(&'s str, &'static str)> {
+    pub fn damaged_files<'s>(&'s self, found: &'s Finding) -> Vec<(&'s str, &'static str)> {
         // The last loss of a file decides what is there.
         let mut states: Vec<(&str, &str)> = Vec::new();
         for loss in &found.lost {
@@ -93,17 +93,21 @@ impl<'a> Teller<'a> {
     }
 
     /// Says why the program's own syncs don't prevent the loss: they come too late or too early.
-    pub fn own_syncs(&self, found: &Finding) -> Vec<String> {
-        let late = found.too_late.map(|late| {
+    pub fn mistimed_syncs(&self, found: &Finding) -> Vec<String> {
+        let mut sentences = Vec::new();
+        if let Some(late) = found.too_late {
             let late = self.refer(late);
-            format!("The program's next sync that covers it is {late}: too late.")
-        });
-        let early = found.too_early.zip(found.missing.first());
-        let early = early.map(|(early, first)| {
+            sentences.push(format!(
+                "The program's next sync that covers it is {late}: too late."
+            ));
+        }
+        if let (Some(early), Some(first)) = (found.too_early, found.missing.first()) {
             let (early, after) = (self.refer(early), self.refer(first.after));
-            format!("The program's {early} came before {after}: too early.")
-        });
-        late.into_iter().chain(early).collect()
+            sentences.push(format!(
+                "The program's {early} came before {after}: too early."
+            ));
+        }
+        sentences
     }
 
     /// Says at which points a kill of the process, without a power cut, causes the failure.
@@ -151,7 +155,7 @@ impl<'a> Teller<'a> {
                 "No fsync prevents this: it is promised before it is written. Perhaps the program\n\
                  still has it in a buffer of its own. Write it, fsync it, and then promise it."
             }
-            (_, Some(Op::Create { .. })) if self.is_left_behind(found) => {
+            (_, Some(Op::Create { .. })) if self.harms_until_deleted(found) => {
                 "No fsync prevents this: the file that a dead process leaves stops the next one.\n\
                  Take a lock that goes with its process (flock), or find out whether the one\n\
                  that made the file still runs."
@@ -169,7 +173,7 @@ impl<'a> Teller<'a> {
     }
 
     /// Whether a file does harm until the program deletes it, such as a lock file.
-    fn is_left_behind(&self, found: &Finding) -> bool {
+    fn harms_until_deleted(&self, found: &Finding) -> bool {
         let events = &self.recording.events;
         let path = |event: usize| &self.outline.steps[event].path;
         match (found.fatal, found.harmless_after) {

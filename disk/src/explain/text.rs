@@ -11,6 +11,8 @@ use crate::recording::{Op, Recording, named, quoted, short};
 
 /// How many operations around a finding are shown.
 const SHOWN_MAX: usize = 8;
+/// The width of the column that describes an operation.
+const OP_WIDTH: usize = 52;
 
 /// All findings of one recording, as text.
 pub struct Report<'a> {
@@ -24,7 +26,7 @@ impl fmt::Display for Report<'_> {
         let is_sync = |found: &&Finding| found.kind == Kind::MissingSync;
         let (missing, others): (Vec<_>, Vec<_>) = self.findings.iter().partition(is_sync);
         if !missing.is_empty() {
-            let syncs: usize = missing.iter().map(|found| found.syncs()).sum();
+            let syncs: usize = missing.iter().map(|found| found.sync_count()).sum();
             let places: usize = missing.iter().map(|found| found.places.len()).sum();
             let title = match syncs {
                 1 => "A SYNC IS MISSING".to_owned(),
@@ -83,7 +85,7 @@ impl Teller<'_> {
         if let Some(place) = first.and_then(|first| self.source(first.after)) {
             writeln!(f, "   in:   {place}")?;
         }
-        for own in self.own_syncs(found) {
+        for own in self.mistimed_syncs(found) {
             wrapped(f, "   ", "   ", &own)?;
         }
         writeln!(f)?;
@@ -121,7 +123,7 @@ impl Teller<'_> {
 
     /// The damaged files as a part of a sentence, with the promise that was broken.
     fn damage(&self, found: &Finding) -> String {
-        let states = self.states(found).into_iter();
+        let states = self.damaged_files(found).into_iter();
         let mut words: Vec<String> = states
             .map(|(path, state)| format!("{path} {state}"))
             .collect();
@@ -161,7 +163,7 @@ impl Teller<'_> {
     ) -> fmt::Result {
         let line = self.line(event);
         match found.lost.iter().find(|loss| loss.event == event) {
-            Some(loss) => writeln!(f, "   {line:<52} <- {}", loss.state),
+            Some(loss) => writeln!(f, "   {line:<OP_WIDTH$} <- {}", loss.state),
             None => writeln!(f, "   {line}"),
         }
     }
@@ -190,15 +192,16 @@ impl Teller<'_> {
             op => op.kind(),
         };
         let mut line = format!("{number:>5} {kind:<9} {what}");
-        if line.chars().count() > 52 {
-            line = line.chars().take(49).collect::<String>() + "...";
+        if line.chars().count() > OP_WIDTH {
+            line = line.chars().take(OP_WIDTH - 3).collect::<String>() + "...";
         }
         line
     }
 }
 
 fn wrapped(f: &mut fmt::Formatter<'_>, first: &str, next: &str, text: &str) -> fmt::Result {
-    (lines::wrapped(first, next, text).iter()).try_for_each(|line| writeln!(f, "{line}"))
+    let lines = lines::wrapped(first, next, text);
+    lines.iter().try_for_each(|line| writeln!(f, "{line}"))
 }
 
 impl Missing {

@@ -121,10 +121,9 @@ mod tests {
             ..Recording::default()
         };
         let modes = recording.rights().modes;
-        let found = expected.iter().map(|(path, _)| (*path, modes.get(*path)));
-        let found: Vec<_> = found.collect();
-        let expected = expected.iter().map(|(path, mode)| (*path, Some(mode)));
-        assert_eq!(found, expected.collect::<Vec<_>>());
+        for (path, mode) in expected {
+            assert_eq!(modes.get(*path), Some(mode), "{path}");
+        }
     }
 
     fn create(path: &str, file: u64, mode: u32) -> Op {

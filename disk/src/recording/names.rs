@@ -33,22 +33,22 @@ impl<T: Copy + PartialEq> Paths<T> {
 
     /// Renames `from` and all that is below it. Returns the new paths.
     pub fn rename(&mut self, from: &str, to: &str) -> Vec<(Arc<str>, T)> {
-        let moved = self.get(from);
-        if from == to || moved.is_some() && moved == self.get(to) {
+        let source = self.get(from);
+        if from == to || source.is_some() && source == self.get(to) {
             // Both names belong to the same file: they stay as they are.
             return Vec::new();
         }
         self.remove(to);
         let below = format!("{from}/");
         let range = (Bound::Included(&*below), Bound::Unbounded);
-        let inside = self.0.range::<str, _>(range);
-        let inside = inside.take_while(|(path, _)| path.starts_with(&below));
-        let inside = inside.map(|(path, to)| (path.clone(), *to));
-        let mut moved: Vec<(Arc<str>, T)> = moved
-            .map(|moved| (from.into(), moved))
-            .into_iter()
-            .chain(inside)
-            .collect();
+        let mut moved: Vec<(Arc<str>, T)> = Vec::new();
+        moved.extend(source.map(|leads_to| (from.into(), leads_to)));
+        for (path, leads_to) in self.0.range::<str, _>(range) {
+            if !path.starts_with(&below) {
+                break;
+            }
+            moved.push((path.clone(), *leads_to));
+        }
         for (path, leads_to) in &mut moved {
             self.remove(path);
             *path = format!("{to}{}", &path[from.len()..]).into();
@@ -84,8 +84,9 @@ impl FileNames {
                 names.add(*file, &existing.path);
             }
         }
-        let events = recording.events.iter().take(events);
-        events.for_each(|event| names.follow(&event.op));
+        for event in recording.events.iter().take(events) {
+            names.follow(&event.op);
+        }
         names
     }
 

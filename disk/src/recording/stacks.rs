@@ -38,14 +38,11 @@ impl Stacks {
         let mut stacks: Vec<_> = self.numbers.into_iter().collect();
         stacks.sort_by_key(|(_, number)| *number);
         let mut known: BTreeMap<usize, Vec<Frame>> = BTreeMap::new();
-        let stacks = stacks.into_iter().map(|(stack, _)| {
-            let frames = stack.into_iter().flat_map(|ip| {
-                let frames = known.entry(ip).or_insert_with(|| frames(ip));
-                frames.clone()
-            });
-            frames.collect()
-        });
-        stacks.collect()
+        let mut frames_at = |ip| known.entry(ip).or_insert_with(|| frames(ip)).clone();
+        stacks
+            .into_iter()
+            .map(|(stack, _)| stack.into_iter().flat_map(&mut frames_at).collect())
+            .collect()
     }
 }
 
