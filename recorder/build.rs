@@ -15,16 +15,14 @@ fn main() {
     let library = directory.join("preload.so");
     if let Err(error) = build(&library) {
         println!("cargo::warning=the preloaded library could not be built: {error}");
-        std::fs::write(&library, "").expect("the directory is there for it");
+        std::fs::write(&library, "").expect("OUT_DIR is writable");
     }
 }
 
 fn build(library: &Path) -> Result<(), String> {
     let variable = |name| env::var(name).unwrap_or_default();
-    let (system, processor) = (
-        variable("CARGO_CFG_TARGET_OS"),
-        variable("CARGO_CFG_TARGET_ARCH"),
-    );
+    let system = variable("CARGO_CFG_TARGET_OS");
+    let processor = variable("CARGO_CFG_TARGET_ARCH");
     if system != "linux" || !["x86_64", "aarch64"].contains(&&*processor) {
         return Err(format!(
             "it does not know the system calls of {system} on {processor}"
@@ -49,7 +47,9 @@ fn build(library: &Path) -> Result<(), String> {
         rustc.arg("-Ctarget-feature=-crt-static");
     }
     if let Some(linker) = env::var_os("RUSTC_LINKER") {
-        rustc.arg("-C").arg(linker_option(&linker));
+        let mut option = std::ffi::OsString::from("linker=");
+        option.push(linker);
+        rustc.arg("-C").arg(option);
     }
     let output = rustc
         .arg("-o")
@@ -60,15 +60,6 @@ fn build(library: &Path) -> Result<(), String> {
         return Ok(());
     }
     let errors = String::from_utf8_lossy(&output.stderr);
-    Err(errors
-        .lines()
-        .next()
-        .unwrap_or("no reason given")
-        .to_owned())
-}
-
-fn linker_option(linker: &std::ffi::OsStr) -> std::ffi::OsString {
-    let mut option = std::ffi::OsString::from("linker=");
-    option.push(linker);
-    option
+    let reason = errors.lines().next().unwrap_or("no reason given");
+    Err(reason.to_owned())
 }

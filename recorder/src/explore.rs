@@ -118,7 +118,7 @@ pub fn explore(
         ..explore.options
     };
     let explained = explain(recording, options, &checker).map_err(Trouble::Play)?;
-    checker.trouble()?;
+    checker.take_trouble()?;
     // A flaky check: it failed and then passed on the same state.
     if let Some(message) = explained.flaky {
         return Err(Trouble::Flaky(message));
@@ -130,7 +130,7 @@ pub fn explore(
     }
     let mut second = crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
-    checker.trouble()?;
+    checker.take_trouble()?;
     Ok(Found {
         explained,
         second,

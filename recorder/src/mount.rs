@@ -108,7 +108,10 @@ impl Mount {
             SessionACL::Owner
         };
         config.n_threads = Some(turns::THREADS);
-        let session = fuser::Session::new(Requests(shared.clone()), point.path(), &config);
+        let requests = Requests {
+            shared: shared.clone(),
+        };
+        let session = fuser::Session::new(requests, point.path(), &config);
         let session = session.map_err(MountError::explain)?;
         shared
             .order
@@ -128,7 +131,7 @@ impl Mount {
     /// the requesting thread, which is blocked in its system call, and returns [`Event::stack`]. It
     /// must not use the mount. Call this once, before the first request.
     pub fn set_stack_reader(&self, take: impl Fn(u32) -> Option<u32> + Send + Sync + 'static) {
-        let set = self.shared.take_stack.set(Box::new(take));
+        let set = self.shared.stack_reader.set(Box::new(take));
         assert!(set.is_ok(), "the reader of stacks is set once");
     }
 
@@ -179,20 +182,19 @@ impl Mount {
             return Ok(());
         };
         self.shared.keeper.ask(Job::Stop);
-        let kept = self.keeper.take().map_or(Ok(()), JoinHandle::join);
+        let joined = self.keeper.take().map_or(Ok(()), JoinHandle::join);
         self.shared.turns.close();
         session.end()?;
-        kept.map_err(|_| io::Error::other("a thread of the mount panicked"))
+        joined.map_err(|_| io::Error::other("a thread of the mount panicked"))
     }
 }
 
 /// The value that `command` will see for an environment variable. `None` if unset or empty.
 pub(crate) fn variable(command: &Command, name: &str) -> Option<OsString> {
-    let own = command.get_envs().find(|(own, _)| *own == name);
-    let value = own.map_or_else(
-        || std::env::var_os(name),
-        |(_, value)| value.map(Into::into),
-    );
+    let value = match command.get_envs().find(|(key, _)| *key == name) {
+        Some((_, value)) => value.map(OsString::from),
+        None => std::env::var_os(name),
+    };
     value.filter(|value| !value.is_empty())
 }
 
@@ -211,7 +213,7 @@ impl Dir {
     /// Returns what was done so far. Call this when the processes that use the directory have
     /// ended. The directory can't be used after that.
     pub fn take(&self) -> Changes {
-        self.settle();
+        self.flush_memory_maps();
         let Some(tree) = self.shared.trees().remove(self.number) else {
             return Changes::default();
         };
@@ -233,15 +235,15 @@ impl Dir {
     }
 
     /// New files get numbers from this one on.
-    pub(crate) fn number_from(&self, next: FileId) {
+    pub(crate) fn number_files_from(&self, next: FileId) {
         if let Ok(tree) = self.shared.trees().get(self.number) {
-            tree.log.number_from(next);
+            tree.log.number_files_from(next);
         }
     }
 
     /// Forgets the events so far, and lists the current files.
     pub(crate) fn restart(&self) -> Vec<Existing> {
-        self.settle();
+        self.flush_memory_maps();
         let mut trees = self.shared.trees();
         trees
             .get(self.number)
@@ -261,7 +263,7 @@ impl Dir {
     }
 
     /// Waits until stores to memory maps are recorded, too.
-    fn settle(&self) {
+    fn flush_memory_maps(&self) {
         if self.shared.order.is_idle() {
             return;
         }

@@ -124,7 +124,7 @@ pub(crate) fn crash_recoveries(
             before: progress,
         };
         let explained = explain(&recovery, options, &second_check).map_err(Trouble::Play)?;
-        checker.trouble()?;
+        checker.take_trouble()?;
         if let Some(message) = explained.flaky {
             return Err(Trouble::Flaky(message));
         }
@@ -167,7 +167,7 @@ impl RecoveryRecorder<'_, '_> {
         let dir = self.mount.put(&before, data.clone())?;
         dir.set_owners(self.rights.owners);
         if is_kill {
-            dir.number_from(self.program.next_file());
+            dir.number_files_from(self.program.next_file());
         }
         let (printed, text) = self.checker.acks(promised);
         let mut acks = tempfile::NamedTempFile::new().map_err(Trouble::Play)?;

@@ -46,7 +46,8 @@ impl<'a> ProgramReport<'a> {
 
     /// Whether nothing fails on the chosen filesystem, except for what is known.
     pub fn is_sound(&self) -> bool {
-        self.findings().0.is_empty() && self.found.second.failed.is_none()
+        let (found, _only_posix) = self.findings();
+        found.is_empty() && self.found.second.failed.is_none()
     }
 }
 
@@ -112,7 +113,7 @@ impl ProgramReport<'_> {
                 report(&posix)
             )?;
         }
-        self.coverage(f)?;
+        self.write_coverage(f)?;
         for (note, times) in &self.recording.notes {
             match times {
                 1 => paragraph(f, &format!("Note: {note}"))?,
@@ -122,10 +123,10 @@ impl ProgramReport<'_> {
         Ok(())
     }
 
-    fn coverage(&self, f: &mut String) -> fmt::Result {
+    fn write_coverage(&self, f: &mut String) -> fmt::Result {
         let complete = self.found.explained.complete;
         if !complete {
-            self.left_out(f)?;
+            self.write_unsearched(f)?;
         }
         if !self.found.second.is_complete {
             writeln!(
@@ -148,7 +149,7 @@ impl ProgramReport<'_> {
             1 => writeln!(f, "The power was also cut in one recovery.")?,
             more => writeln!(f, "The power was also cut in {} recoveries.", grouped(more))?,
         }
-        if self.posix_is_missing() {
+        if self.is_posix_pass_unfinished() {
             writeln!(f, "There was no time to try all that only POSIX permits.")?;
         }
         if complete && self.reached(self.profile, Strategy::Pairs) < self.recording.events.len() {
@@ -184,7 +185,7 @@ impl ProgramReport<'_> {
             syncs => format!("all {syncs} syncs"),
         };
         let states = grouped(states);
-        let found = self.findings().0;
+        let (found, _only_posix) = self.findings();
         Some(
             if found.iter().all(|found| found.kind == Kind::MissingSync) {
                 format!("with {syncs}, none of {states} disk states fails.")
@@ -210,24 +211,24 @@ impl ProgramReport<'_> {
     }
 
     /// Whether the search for what only POSIX permits was requested, but not finished in time.
-    fn posix_is_missing(&self) -> bool {
+    fn is_posix_pass_unfinished(&self) -> bool {
         let events = self.recording.events.len();
         self.then_posix && self.reached(Profile::POSIX_WORST, Strategy::Likely) < events
     }
 
-    /// The number of events that were searched for these states.
-    fn reached(&self, profile: Profile, states: Strategy) -> usize {
+    /// The number of events that were searched with this strategy.
+    fn reached(&self, profile: Profile, strategy: Strategy) -> usize {
         let mut passes = self.found.explained.passes.iter();
-        let pass = passes.find(|pass| (pass.profile, pass.strategy) == (profile, states));
+        let pass = passes.find(|pass| (pass.profile, pass.strategy) == (profile, strategy));
         pass.map_or(0, |pass| pass.events)
     }
 
     /// Says what there was no time for.
-    fn left_out(&self, f: &mut String) -> fmt::Result {
+    fn write_unsearched(&self, f: &mut String) -> fmt::Result {
         let events = self.recording.events.len();
-        let reached = |states| self.reached(self.profile, states);
-        let mut levels = self.found.explained.passes.iter();
-        let level = levels.find_map(|pass| match pass.strategy {
+        let reached = |strategy| self.reached(self.profile, strategy);
+        let mut passes = self.found.explained.passes.iter();
+        let level = passes.find_map(|pass| match pass.strategy {
             Strategy::Level(_) if pass.profile == self.profile => Some(pass.events),
             _ => None,
         });
@@ -259,7 +260,7 @@ fn paragraph(f: &mut String, text: &str) -> fmt::Result {
     writeln!(f, "{}", wrapped("", "", text).join("\n"))
 }
 
-/// What a complete search has shown that found nothing. `restarts`: the only check was that the
+/// The headline of a complete search without findings. `restarts`: the only check was that the
 /// program starts again. `set_aside`: how many failures did not count because they are known.
 pub fn sound_headline(profile: &str, restarts: bool, set_aside: u64) -> String {
     if set_aside > 0 {

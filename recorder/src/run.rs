@@ -79,10 +79,10 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
     }
     let stacks = sampler.frames();
     if stacks.is_empty() {
-        let notes = sampler.missed().into_keys();
-        changes
-            .notes
-            .extend(notes.map(|why| (format!("no lines of the source: {why}"), 1)));
+        for why in sampler.missed().into_keys() {
+            let note = format!("no lines of the source: {why}");
+            changes.notes.insert(note, 1);
+        }
     }
     let text = |word: &OsString| word.to_string_lossy().into_owned();
     Ok(Recording {

@@ -32,7 +32,7 @@ pub use afterimage_disk::explain::user_frame;
 
 use crate::lock;
 use crate::recording::Frame;
-use memory::{Blocked, Process, Thread};
+use memory::{Process, Thread};
 use module::Modules;
 use unwind::Site;
 
@@ -104,20 +104,17 @@ impl Sampler {
         // Retry once, because the cached thread may be stale: `tid` was reused, or it called exec.
         for _ in 0..2 {
             let thread = self.thread(tid)?;
-            match thread.blocked()? {
-                Blocked::At(at) => {
-                    let process = &*thread.process;
-                    let known = lock(&process.known_stacks).find(process, at);
-                    if let Some(number) = known {
-                        return Ok(number);
-                    }
-                    if let Some(stack) = unwind::stack(process, &self.modules, at) {
-                        let number = self.number(stack.sites);
-                        lock(&process.known_stacks).add(at, stack.returns, number);
-                        return Ok(number);
-                    }
+            if let Some(at) = thread.blocked_at()? {
+                let process = &*thread.process;
+                let known = lock(&process.known_stacks).find(process, at);
+                if let Some(number) = known {
+                    return Ok(number);
                 }
-                Blocked::Gone => {}
+                if let Some(stack) = unwind::stack(process, &self.modules, at) {
+                    let number = self.number(stack.sites);
+                    lock(&process.known_stacks).add(at, stack.returns, number);
+                    return Ok(number);
+                }
             }
             self.forget(&thread.process);
         }

@@ -23,7 +23,7 @@ pub fn begin_write_back(file: &OwnedFd) {
 }
 
 /// Sends an `ioctl` without data (see `mount/codes.rs`) to the mount, and waits for the reply.
-pub fn tell(file: &impl AsRawFd, code: u32) {
+pub fn send_ioctl(file: &impl AsRawFd, code: u32) {
     // SAFETY: `code` takes no argument, so no memory is accessed. The result is ignored, because a
     // mount that has ended needs no notification.
     unsafe { libc::ioctl(file.as_raw_fd(), code.into()) };
@@ -31,7 +31,7 @@ pub fn tell(file: &impl AsRawFd, code: u32) {
 
 /// Gives the calling thread, which must be new, a private descriptor table. Only `keep` and the
 /// three standard streams stay open in it. Returns this thread's copy of `keep`.
-pub fn own_descriptors(keep: RawFd) -> io::Result<OwnedFd> {
+pub fn unshare_descriptors(keep: RawFd) -> io::Result<OwnedFd> {
     // SAFETY: the thread is new, so it uses no descriptor but `keep`. The other threads keep their
     // own copy of `keep` in the shared table.
     let kept = unsafe {
@@ -68,7 +68,7 @@ pub fn use_huge_pages(memory: &mut [MaybeUninit<u8>]) {
 /// Makes `command` fork once more when it is spawned. The child runs the program, and the parent
 /// runs `supervise` with the program's PID and then exits. `supervise` must neither allocate nor
 /// panic, because other threads may have held locks at the time of the fork.
-pub fn run_below(command: &mut Command, supervise: impl Fn(Pid) + Send + Sync + 'static) {
+pub fn run_supervised(command: &mut Command, supervise: impl Fn(Pid) + Send + Sync + 'static) {
     // SAFETY: `fork`, `_exit` and, by the contract above, `supervise` are safe after a fork.
     unsafe {
         command.pre_exec(move || match libc::fork() {

@@ -146,7 +146,7 @@ pub fn succeeded(recording: &Recording) -> Result<(), TestError> {
     let program = recording.command.first().cloned().unwrap_or_default();
     let how = match recording.end {
         // SIGKILL and SIGTERM are the normal way to end some programs.
-        End::Exit(0) | End::Stopped | End::Signal(9 | 15) => None,
+        End::Exit(0) | End::Stopped | End::Signal(libc::SIGKILL | libc::SIGTERM) => None,
         End::Exit(status) => Some(format!("ends with status {status}")),
         End::Signal(signal) => Some(format!("dies of signal {signal}")),
     };

@@ -10,7 +10,6 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -33,8 +32,8 @@ pub(crate) struct Checker<'a> {
     printed: Vec<String>,
     rights: Rights<'a>,
     /// The check's message about the files from before the program started, if it rejects them.
-    before: Option<String>,
-    /// How many failures were ignored because their message was like `before`.
+    initial_failure: Option<String>,
+    /// How many failures were ignored because their message was like `initial_failure`.
     as_before: AtomicU64,
     /// How many failures were ignored because they match a `--known` text.
     set_aside: AtomicU64,
@@ -82,7 +81,7 @@ impl<'a> Checker<'a> {
             explore,
             rights: recording.rights(),
             printed: recording.printed().map(str::to_owned).collect(),
-            before: None,
+            initial_failure: None,
             as_before: AtomicU64::new(0),
             set_aside: AtomicU64::new(0),
             root,
@@ -102,7 +101,7 @@ impl<'a> Checker<'a> {
         let promised = self.printed.len();
         let first = self.check_again(after, promised);
         let again = self.check_again(after, promised);
-        self.trouble()?;
+        self.take_trouble()?;
         match (first, again) {
             (Ok(()), Ok(())) => (),
             (Ok(()), Err(message)) | (Err(message), Ok(())) => {
@@ -115,8 +114,8 @@ impl<'a> Checker<'a> {
                 });
             }
         }
-        self.before = self.check(before, 0).err();
-        self.trouble()
+        self.initial_failure = self.check(before, 0).err();
+        self.take_trouble()
     }
 
     /// Lets the next search begin, although the last one was stopped.
@@ -125,7 +124,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Returns the trouble that ended the checks, if there was any.
-    pub fn trouble(&self) -> Result<(), Trouble> {
+    pub fn take_trouble(&self) -> Result<(), Trouble> {
         lock(&self.trouble).take().map_or(Ok(()), Err)
     }
 
@@ -157,13 +156,14 @@ impl<'a> Checker<'a> {
                 runner: CheckRunner::new(
                     &self.explore.check,
                     self.explore.check_limit,
-                    &unprepared,
+                    &|_command| (),
                 ),
             }
         })
     }
 
     /// Runs the check on a state, or returns a cached verdict.
+    #[allow(clippy::disallowed_methods)] // A check reads real files.
     fn ask(
         &self,
         slot: &mut Slot<'_>,
@@ -187,16 +187,21 @@ impl<'a> Checker<'a> {
         };
         std::fs::create_dir(&dir)
             .and_then(|()| lay_out_with(disk, entries.clone(), &self.rights, &dir, &mut reuse))
-            .and_then(|()| write(&slot.acks, acks))
+            .and_then(|()| std::fs::write(&slot.acks, acks))
             .map_err(|source| Trouble::LayOut {
                 dir: self.root.path().to_owned(),
                 source,
             })?;
-        let mut watch = slot.watch.as_mut();
-        let watch = watch.take_if(|watch| watch.begin(&dir, &entries));
+        let is_watched = slot
+            .watch
+            .as_mut()
+            .is_some_and(|watch| watch.begin(&dir, &entries));
         let verdict = slot.runner.run(&dir, &slot.acks, printed)?;
         let has_ended = !matches!(self.explore.check, Check::Server(_));
-        if let Some(touched) = watch.and_then(|watch| watch.touched(has_ended)) {
+        if is_watched
+            && let Some(watch) = &mut slot.watch
+            && let Some(touched) = watch.touched(has_ended)
+        {
             slot.unchanged.keep(&dir, &entries, &touched.changed);
             lock(&self.verdicts).add(&entries, promised, touched.opened, verdict.clone());
         }
@@ -232,12 +237,12 @@ impl<'a> Checker<'a> {
             self.set_aside.fetch_add(1, Ordering::Relaxed);
             return true;
         }
-        let before = self.before.as_ref();
-        let is_as_before =
-            promised == 0 && before.is_some_and(|before| kind_of(before) == kind_of(message));
-        self.as_before
-            .fetch_add(is_as_before.into(), Ordering::Relaxed);
-        is_as_before
+        let initial_kind = self.initial_failure.as_deref().map(kind_of);
+        if promised == 0 && initial_kind.is_some_and(|kind| kind == kind_of(message)) {
+            self.as_before.fetch_add(1, Ordering::Relaxed);
+            return true;
+        }
+        false
     }
 }
 
@@ -258,9 +263,6 @@ impl CrashChecker for Checker<'_> {
     }
 }
 
-/// The hook with which `CheckRunner` adjusts the check's command. Nothing is needed here.
-fn unprepared(_: &mut Command) {}
-
 /// A temporary directory. It is in memory, if possible: thousands of states are written there.
 fn scratch() -> std::io::Result<TempDir> {
     let mut new = tempfile::Builder::new();
@@ -269,9 +271,4 @@ fn scratch() -> std::io::Result<TempDir> {
         None => new.tempdir_in("/dev/shm").or_else(|_| new.tempdir()),
         Some(_) => new.tempdir(),
     }
-}
-
-#[allow(clippy::disallowed_methods)] // Real files are what a check reads.
-fn write(path: &Path, text: String) -> std::io::Result<()> {
-    std::fs::write(path, text)
 }

@@ -40,7 +40,7 @@ impl<'a> CheckRunner<'a> {
     /// `printed`: the program's output up to the crash. `acks`: a file with the same lines.
     /// `Ok(Err(..))` means that the check failed; `Err`, that it could not be run properly.
     pub fn run(&mut self, dir: &Path, acks: &Path, printed: &[String]) -> Result<Verdict, Trouble> {
-        let trouble = |command: &str| {
+        let cannot_start = |command: &str| {
             let command = command.to_owned();
             move |source| Trouble::Start { command, source }
         };
@@ -49,7 +49,7 @@ impl<'a> CheckRunner<'a> {
                 let mut command = shell(check);
                 command.arg(dir).arg(acks).stdin(Stdio::null());
                 (self.prepare)(&mut command);
-                run(&mut command, self.limit).map_err(trouble(check))?
+                run(&mut command, self.limit).map_err(cannot_start(check))?
             }
             Check::Server(check) => {
                 let mut server = if let Some(server) = self.server.take() {
@@ -57,9 +57,12 @@ impl<'a> CheckRunner<'a> {
                 } else {
                     let mut command = shell(check);
                     (self.prepare)(&mut command);
-                    Server::start(command).map_err(trouble(check))?
+                    Server::start(command).map_err(cannot_start(check))?
                 };
-                match server.ask(dir, acks, self.limit).map_err(trouble(check))? {
+                match server
+                    .ask(dir, acks, self.limit)
+                    .map_err(cannot_start(check))?
+                {
                     Answer::Verdict(verdict) => {
                         self.server = Some(server);
                         verdict
@@ -72,9 +75,9 @@ impl<'a> CheckRunner<'a> {
                 let name = program
                     .first()
                     .map_or("".into(), |name| name.to_string_lossy());
-                let mut command = restart_command(program, dir).map_err(trouble(&name))?;
+                let mut command = restart_command(program, dir).map_err(cannot_start(&name))?;
                 (self.prepare)(&mut command);
-                run(&mut command, self.limit).map_err(trouble(&name))?
+                run(&mut command, self.limit).map_err(cannot_start(&name))?
             }
             Check::Function(check) => panics::caught(|| check(dir, printed)).flatten(),
         };
@@ -84,21 +87,17 @@ impl<'a> CheckRunner<'a> {
 }
 
 /// The program's original command line, with `dir` as its directory.
+#[allow(clippy::disallowed_methods)] // Opens the program's own input.
 fn restart_command(program: &[OsString], dir: &Path) -> io::Result<Command> {
     let command = crate::run::command(program, &std::env::current_dir()?, dir);
     let mut command = command.ok_or(io::ErrorKind::InvalidInput)?;
     // If our stdin is a file, the program reads it again from the start. Input from a terminal or a
     // pipe can't be repeated.
     command.stdin(match std::fs::metadata("/proc/self/fd/0") {
-        Ok(stdin) if stdin.is_file() => open("/proc/self/fd/0")?.into(),
+        Ok(stdin) if stdin.is_file() => std::fs::File::open("/proc/self/fd/0")?.into(),
         _ => Stdio::null(),
     });
     Ok(command)
-}
-
-#[allow(clippy::disallowed_methods)] // The program's own input.
-fn open(path: &str) -> io::Result<std::fs::File> {
-    std::fs::File::open(path)
 }
 
 /// A command as the user wrote it, to which arguments can be added. Plain words are run without a

@@ -26,8 +26,8 @@ struct Opened {
 
 impl Verdicts {
     pub fn get(&self, entries: &[Entry], promised: usize) -> Option<Verdict> {
-        let mut opened = self.states.get(&hash_of_listing(entries, promised))?.iter();
-        opened.find_map(|opened| {
+        let groups = self.states.get(&hash_of_listing(entries, promised))?;
+        groups.iter().find_map(|opened| {
             let contents = hash_of_contents(entries, &opened.files);
             opened.verdicts.get(&contents).cloned()
         })
@@ -36,13 +36,13 @@ impl Verdicts {
     /// Stores the verdict of a run. `files`: the sorted `Entry::id`s of the files that it opened.
     pub fn add(&mut self, entries: &[Entry], promised: usize, files: Vec<u64>, verdict: Verdict) {
         let contents = hash_of_contents(entries, &files);
-        let state = self
+        let groups = self
             .states
             .entry(hash_of_listing(entries, promised))
             .or_default();
-        match state.iter_mut().find(|opened| opened.files == files) {
+        match groups.iter_mut().find(|opened| opened.files == files) {
             Some(opened) => drop(opened.verdicts.insert(contents, verdict)),
-            None => state.push(Opened {
+            None => groups.push(Opened {
                 files,
                 verdicts: BTreeMap::from([(contents, verdict)]),
             }),
@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(
             verdicts.get(&longer, 1),
             None,
-            "a length is seen from outside"
+            "a length is visible without opening the file"
         );
     }
 }

@@ -50,14 +50,14 @@ impl Watch {
             | WatchFlags::ATTRIB
             | WatchFlags::MOVE_SELF
             | WatchFlags::DONT_FOLLOW;
-        entries.iter().all(|Entry { path, id, kind }| {
-            let Kind::File { .. } = kind else { return true };
-            let watch = add_watch(&self.events, dir.join(path), touches);
-            watch.is_ok_and(|watch| {
-                self.files.insert(watch, *id);
-                true
-            })
-        })
+        for Entry { path, id, kind } in entries {
+            let Kind::File { .. } = kind else { continue };
+            let Ok(watch) = add_watch(&self.events, dir.join(path), touches) else {
+                return false;
+            };
+            self.files.insert(watch, *id);
+        }
+        true
     }
 
     /// The files used since `begin`; `None` if inotify lost events. `has_ended`: the check has
@@ -72,8 +72,9 @@ impl Watch {
             if what.contains(ReadFlags::OPEN) {
                 touched.opened.push(*file);
             }
+            let is_only_opened = ReadFlags::OPEN.contains(what);
             // A file that is still open may be written to later.
-            if !has_ended || !ReadFlags::OPEN.contains(what) {
+            if !has_ended || !is_only_opened {
                 touched.changed.push(*file);
             }
         });

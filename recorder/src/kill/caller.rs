@@ -42,7 +42,7 @@ pub struct Caller<'a> {
 /// An open file of any kind.
 pub struct Open {
     /// Whether it is below the watched directory.
-    pub is_below: bool,
+    pub is_watched: bool,
     /// Its path relative to the watched directory, for messages; empty if it is outside.
     pub shown: String,
     pub metadata: Metadata,
@@ -51,12 +51,12 @@ pub struct Open {
     pub position: u64,
 }
 
-/// A path that was passed to a call. `shown` and `is_below` are as in `Open`.
+/// A path that was passed to a call. `shown` and `is_watched` are as in `Open`.
 pub struct Name {
     /// The path under which this process finds the file.
     pub path: PathBuf,
     pub shown: String,
-    pub is_below: bool,
+    pub is_watched: bool,
 }
 
 impl Caller<'_> {
@@ -71,7 +71,7 @@ impl Caller<'_> {
         let kind = open.metadata.file_type();
         let is_file = kind.is_file() || kind.is_dir();
         let is_stderr = self.watched.stderr == Some((open.metadata.dev(), open.metadata.ino()));
-        (open.is_below && is_file && !is_stderr).then_some(open)
+        (open.is_watched && is_file && !is_stderr).then_some(open)
     }
 
     /// Whether this is the file that the program prints to.
@@ -89,9 +89,9 @@ impl Caller<'_> {
         let field = |name| info.lines().find_map(|line: &str| line.strip_prefix(name));
         let flags = field("flags:").and_then(|flags| c_int::from_str_radix(flags.trim(), 8).ok());
         let position = field("pos:").and_then(|position| position.trim().parse().ok());
-        let shown = self.below(&path);
+        let shown = self.relative_path(&path);
         Ok(Open {
-            is_below: shown.is_some(),
+            is_watched: shown.is_some(),
             shown: shown.unwrap_or_default(),
             metadata: fs::metadata(link)?,
             syncs: flags.unwrap_or(0) & libc::O_DSYNC != 0,
@@ -116,16 +116,16 @@ impl Caller<'_> {
         let path = from.join(name.strip_prefix("/").unwrap_or(name));
         let parent = path.parent()?.canonicalize().ok()?;
         let path = parent.join(path.file_name()?);
-        let shown = self.below(&path);
+        let shown = self.relative_path(&path);
         Some(Name {
-            is_below: shown.is_some(),
+            is_watched: shown.is_some(),
             shown: shown.unwrap_or_default(),
             path,
         })
     }
 
     /// The path relative to the watched directory. `None`: it is not below it.
-    pub fn below(&self, path: &Path) -> Option<String> {
+    pub fn relative_path(&self, path: &Path) -> Option<String> {
         let path = path.strip_prefix(&self.watched.dir).ok()?.to_string_lossy();
         let shown = match path.strip_suffix(" (deleted)") {
             // The kernel shows an `O_TMPFILE` file as `#INODE (deleted)`.

@@ -42,14 +42,13 @@ impl Operation {
     }
 }
 
-impl From<String> for Action {
-    fn from(step: String) -> Action {
-        Action::Count(Operation {
-            steps: vec![step],
-            writes: false,
-            may_wait: false,
-        })
-    }
+/// Counts a call as the one operation that `step` describes.
+fn count(step: String) -> Action {
+    Action::Count(Operation {
+        steps: vec![step],
+        writes: false,
+        may_wait: false,
+    })
 }
 
 const NO_FLAGS: u64 = 0;
@@ -60,7 +59,7 @@ const TCGETS2: u64 = 0x802c_542a;
 
 impl Caller<'_> {
     pub fn action(&self, call: Call) -> Action {
-        self.predict(in_new_form(call)).unwrap_or(Action::Ignore)
+        self.predict(in_modern_form(call)).unwrap_or(Action::Ignore)
     }
 
     /// `None`: the call is going to fail, or changes nothing below the directory.
@@ -76,22 +75,22 @@ impl Caller<'_> {
             }
             (libc::SYS_ftruncate, [file, len, ..]) => {
                 let file = self.file(file).filter(|file| file.metadata.len() != len)?;
-                format!("set the length of {} to {len}", file.shown).into()
+                count(format!("set the length of {} to {len}", file.shown))
             }
             (libc::SYS_truncate, [name, len, ..]) => {
                 self.set_len(&self.name(libc::AT_FDCWD as u64, name)?.path, len)?
             }
             (libc::SYS_fallocate, [file, ..]) => {
-                format!("allocate space in {}", self.file(file)?.shown).into()
+                count(format!("allocate space in {}", self.file(file)?.shown))
             }
             (libc::SYS_fsync | libc::SYS_fdatasync, [file, ..]) => {
-                format!("sync {}", self.file(file)?.shown).into()
+                count(format!("sync {}", self.file(file)?.shown))
             }
             (libc::SYS_sync_file_range, [file, ..]) => {
-                format!("begin to write {} back", self.file(file)?.shown).into()
+                count(format!("begin to write {} back", self.file(file)?.shown))
             }
             (libc::SYS_syncfs, [file, ..]) if self.file(file).is_none() => Action::Ignore,
-            (libc::SYS_syncfs | libc::SYS_sync, _) => "sync all files".to_owned().into(),
+            (libc::SYS_syncfs | libc::SYS_sync, _) => count("sync all files".to_owned()),
             (libc::SYS_msync, [address, len, flags, ..]) => self.sync_maps(address, len, flags)?,
             (libc::SYS_openat, [dir, name, flags, ..]) => self.open_name(dir, name, flags)?,
             (libc::SYS_openat2, [dir, name, how, ..]) => {
@@ -156,13 +155,13 @@ impl Caller<'_> {
         let name = self.name(dir, name)?;
         let has = |flag: c_int| flags as c_int & flag == flag;
         if has(libc::O_TMPFILE) {
-            let dir = self.below(&name.path.canonicalize().ok()?)?;
-            return Some(format!("create a file without a name in {dir}").into());
+            let dir = self.relative_path(&name.path.canonicalize().ok()?)?;
+            return Some(count(format!("create a file without a name in {dir}")));
         }
         match fs::metadata(&name.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let creates = has(libc::O_CREAT) && name.is_below;
-                creates.then(|| format!("create {}", name.shown).into())
+                let creates = has(libc::O_CREAT) && name.is_watched;
+                creates.then(|| count(format!("create {}", name.shown)))
             }
             Ok(_) if has(libc::O_CREAT | libc::O_EXCL) || !has(libc::O_TRUNC) => None,
             _ => self.set_len(&name.path, 0),
@@ -174,18 +173,18 @@ impl Caller<'_> {
         if !metadata.is_file() || metadata.len() == len {
             return None;
         }
-        let shown = self.below(&path.canonicalize().ok()?)?;
-        Some(format!("set the length of {shown} to {len}").into())
+        let shown = self.relative_path(&path.canonicalize().ok()?)?;
+        Some(count(format!("set the length of {shown} to {len}")))
     }
 
     fn create(&self, how: &str, dir: u64, name: u64) -> Option<Action> {
         let name = self.name(dir, name)?;
-        let creates = name.is_below && !exists(&name.path);
-        creates.then(|| format!("{how} {}", name.shown).into())
+        let creates = name.is_watched && !exists(&name.path);
+        creates.then(|| count(format!("{how} {}", name.shown)))
     }
 
     fn rename(from: &Name, to: &Name, flags: u64) -> Option<Action> {
-        if from.is_below != to.is_below {
+        if from.is_watched != to.is_watched {
             return Some(Action::Refuse(Errno::XDEV));
         }
         let source = fs::symlink_metadata(&from.path).ok()?;
@@ -202,8 +201,8 @@ impl Caller<'_> {
             _ => {}
         }
         let arrow = if exchanges { "<->" } else { "->" };
-        let renames = from.is_below;
-        renames.then(|| format!("rename {} {arrow} {}", from.shown, to.shown).into())
+        let renames = from.is_watched;
+        renames.then(|| count(format!("rename {} {arrow} {}", from.shown, to.shown)))
     }
 
     fn link(&self, from_dir: u64, from: u64, to: &Name) -> Option<Action> {
@@ -213,25 +212,25 @@ impl Caller<'_> {
         let source = self.string(from)?;
         // The source is an open file, which may have no name yet.
         if source.as_os_str().is_empty() || source.starts_with("/proc") {
-            return to.is_below.then(|| format!("link {}", to.shown).into());
+            return to.is_watched.then(|| count(format!("link {}", to.shown)));
         }
         let from = self.name(from_dir, from)?;
-        if from.is_below != to.is_below {
+        if from.is_watched != to.is_watched {
             return Some(Action::Refuse(Errno::XDEV));
         }
-        let links = to.is_below && exists(&from.path);
-        links.then(|| format!("link {} -> {}", from.shown, to.shown).into())
+        let links = to.is_watched && exists(&from.path);
+        links.then(|| count(format!("link {} -> {}", from.shown, to.shown)))
     }
 
     fn remove(&self, dir: u64, name: u64, flags: u64) -> Option<Action> {
         let is_dir = flags as c_int & libc::AT_REMOVEDIR != 0;
         let name = self.name(dir, name)?;
         let metadata = fs::symlink_metadata(&name.path).ok()?;
-        if !name.is_below || metadata.is_dir() != is_dir || has_files(&name.path) {
+        if !name.is_watched || metadata.is_dir() != is_dir || has_files(&name.path) {
             return None;
         }
         let how = if is_dir { "remove directory" } else { "delete" };
-        Some(format!("{how} {}", name.shown).into())
+        Some(count(format!("{how} {}", name.shown)))
     }
 
     /// Binding a Unix socket creates a file. `address`: two bytes of family, then the path.
@@ -247,8 +246,8 @@ impl Caller<'_> {
         }
         let path = Path::new(std::ffi::OsStr::from_bytes(path));
         let name = self.find_name(libc::AT_FDCWD as u64, path)?;
-        let creates = name.is_below && !exists(&name.path);
-        creates.then(|| format!("create socket {}", name.shown).into())
+        let creates = name.is_watched && !exists(&name.path);
+        creates.then(|| count(format!("create socket {}", name.shown)))
     }
 
     /// Each shared map of a file in the range is synced separately.
@@ -259,13 +258,14 @@ impl Caller<'_> {
         let maps = fs::read_to_string(self.proc("maps")).ok()?;
         let to = from.saturating_add(len);
         let steps = maps.lines().filter_map(|line| {
+            // A line is `START-END MODE OFFSET DEVICE INODE PATH`.
             let mut words = line.splitn(6, ' ');
             let (start, end) = words.next()?.split_once('-')?;
             let start = u64::from_str_radix(start, 16).ok()?;
             let end = u64::from_str_radix(end, 16).ok()?;
             let is_shared = words.next()?.ends_with('s');
             let file = Path::new(words.nth(3)?.trim_start());
-            let shown = self.below(file)?;
+            let shown = self.relative_path(file)?;
             (is_shared && start < to && from < end).then(|| format!("sync {shown}"))
         });
         let steps: Vec<_> = steps.collect();
@@ -287,31 +287,29 @@ fn has_files(path: &Path) -> bool {
 
 /// Replaces older calls by newer ones that do the same and more.
 #[cfg(target_arch = "x86_64")]
-fn in_new_form(call: Call) -> Call {
+fn in_modern_form(call: Call) -> Call {
     const HERE: u64 = libc::AT_FDCWD as u64;
     const CREATE: u64 = (libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC) as u64;
     const DIRECTORY: u64 = libc::AT_REMOVEDIR as u64;
     let [a, b, c, d, ..] = call.args;
     let (number, args) = match call.number {
-        libc::SYS_open => (libc::SYS_openat, [HERE, a, b, c, 0]),
-        libc::SYS_creat => (libc::SYS_openat, [HERE, a, CREATE, b, 0]),
-        libc::SYS_rename => (libc::SYS_renameat2, [HERE, a, HERE, b, 0]),
-        libc::SYS_renameat => (libc::SYS_renameat2, [a, b, c, d, 0]),
-        libc::SYS_link => (libc::SYS_linkat, [HERE, a, HERE, b, 0]),
-        libc::SYS_symlink => (libc::SYS_symlinkat, [a, HERE, b, 0, 0]),
-        libc::SYS_mkdir => (libc::SYS_mkdirat, [HERE, a, b, 0, 0]),
-        libc::SYS_mknod => (libc::SYS_mknodat, [HERE, a, b, c, 0]),
-        libc::SYS_unlink => (libc::SYS_unlinkat, [HERE, a, 0, 0, 0]),
-        libc::SYS_rmdir => (libc::SYS_unlinkat, [HERE, a, DIRECTORY, 0, 0]),
+        libc::SYS_open => (libc::SYS_openat, [HERE, a, b, c, 0, 0]),
+        libc::SYS_creat => (libc::SYS_openat, [HERE, a, CREATE, b, 0, 0]),
+        libc::SYS_rename => (libc::SYS_renameat2, [HERE, a, HERE, b, 0, 0]),
+        libc::SYS_renameat => (libc::SYS_renameat2, [a, b, c, d, 0, 0]),
+        libc::SYS_link => (libc::SYS_linkat, [HERE, a, HERE, b, 0, 0]),
+        libc::SYS_symlink => (libc::SYS_symlinkat, [a, HERE, b, 0, 0, 0]),
+        libc::SYS_mkdir => (libc::SYS_mkdirat, [HERE, a, b, 0, 0, 0]),
+        libc::SYS_mknod => (libc::SYS_mknodat, [HERE, a, b, c, 0, 0]),
+        libc::SYS_unlink => (libc::SYS_unlinkat, [HERE, a, 0, 0, 0, 0]),
+        libc::SYS_rmdir => (libc::SYS_unlinkat, [HERE, a, DIRECTORY, 0, 0, 0]),
         _ => return call,
     };
-    let [a, b, c, d, e] = args;
-    let args = [a, b, c, d, e, 0];
     Call { number, args }
 }
 
 #[cfg(not(target_arch = "x86_64"))]
-fn in_new_form(mut call: Call) -> Call {
+fn in_modern_form(mut call: Call) -> Call {
     if call.number == libc::SYS_renameat {
         call = Call {
             number: libc::SYS_renameat2,

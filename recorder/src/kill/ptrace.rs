@@ -1,5 +1,5 @@
 //! Safe wrappers of `ptrace`, with which `kill` stops a program at each system call. The order is
-//! `stop_at_start`, `follow_children`, and then `resume`, wait and `stop` in a loop.
+//! `stop_at_start`, `follow_children`, and then `resume`, wait and `stop_reason` in a loop.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -74,7 +74,7 @@ pub(super) fn resume(thread: Pid, signal: c_int) -> io::Result<()> {
 }
 
 /// At an `exec` event: the id that the thread had before the `exec`.
-pub(super) fn former_number(thread: Pid) -> io::Result<Option<Pid>> {
+pub(super) fn id_before_exec(thread: Pid) -> io::Result<Option<Pid>> {
     let mut number: libc::c_ulong = 0;
     let thread = thread.as_raw_nonzero().get();
     // SAFETY: the kernel writes one number of this type.
@@ -86,9 +86,10 @@ pub(super) fn former_number(thread: Pid) -> io::Result<Option<Pid>> {
 }
 
 /// Reads why a thread is stopped. `None` for another architecture, whose syscall numbers differ.
-pub(super) fn stop(thread: Pid) -> io::Result<Option<Stop>> {
-    // `struct ptrace_syscall_info`: kind and processor, two addresses, and then number
-    // and arguments or the result.
+pub(super) fn stop_reason(thread: Pid) -> io::Result<Option<Stop>> {
+    const ENTRY: u8 = 1;
+    const EXIT: u8 = 2;
+    // `struct ptrace_syscall_info`, as words.
     let mut info = [0_u64; 11];
     let thread = thread.as_raw_nonzero().get();
     // SAFETY: the kernel writes at most as many bytes as it is told that there are.
@@ -96,16 +97,16 @@ pub(super) fn stop(thread: Pid) -> io::Result<Option<Stop>> {
         let to = info.as_mut_ptr() as usize;
         request(GET_SYSCALL_INFO, thread, size_of_val(&info), to)?;
     }
-    if (info[0] >> 32) as u32 != AUDIT_ARCH {
+    let [kind_and_arch, _pc, _sp, number_or_result, args @ .., _] = info;
+    if (kind_and_arch >> 32) as u32 != AUDIT_ARCH {
         return Ok(None);
     }
-    let [_, _, _, first, rest @ ..] = info;
-    Ok(Some(match info[0] as u8 {
-        1 => Stop::Entry(Call {
-            number: first as c_long,
-            args: std::array::from_fn(|n| rest[n]),
+    Ok(Some(match kind_and_arch as u8 {
+        ENTRY => Stop::Entry(Call {
+            number: number_or_result as c_long,
+            args,
         }),
-        2 => Stop::Exit(first.cast_signed()),
+        EXIT => Stop::Exit(number_or_result.cast_signed()),
         _ => Stop::Other,
     }))
 }
@@ -127,7 +128,7 @@ impl Registers {
     }
 
     /// Sets the first four arguments to -1, so that a file operation fails without any effect.
-    pub fn without_arguments(mut self) -> Registers {
+    pub fn with_invalid_arguments(mut self) -> Registers {
         #[cfg(target_arch = "x86_64")]
         let args = [
             &mut self.0.rdi,

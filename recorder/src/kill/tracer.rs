@@ -38,7 +38,7 @@ pub(super) fn run(
         program,
         threads: BTreeMap::new(),
         done: 0,
-        acting: None,
+        in_operation: None,
         held: VecDeque::new(),
         outcome: None,
     };
@@ -59,19 +59,19 @@ struct Tracer<'a> {
     kill_at: u32,
     program: Pid,
     /// All threads, and what is to be done when their system call returns.
-    threads: BTreeMap<NonZero<i32>, Inside>,
+    threads: BTreeMap<NonZero<i32>, CurrentCall>,
     /// The number of operations so far.
     done: u32,
     /// The thread that is in a file operation. They run one at a time, because only the result
     /// shows whether one counts. Calls that may wait for another thread are exempt.
-    acting: Option<Pid>,
-    /// Threads that wait for `acting`, stopped before their own operation.
+    in_operation: Option<Pid>,
+    /// Threads that wait for `in_operation`, stopped before their own operation.
     held: VecDeque<(Pid, Call)>,
     outcome: Option<Killed>,
 }
 
 /// The system call that a thread is in.
-enum Inside {
+enum CurrentCall {
     /// The thread is in no system call, or in one that does not matter here.
     Other,
     Operation(Operation),
@@ -102,17 +102,18 @@ impl Tracer<'_> {
     }
 
     fn event(&mut self, thread: Pid, status: WaitStatus) -> Result<(), KillError> {
+        // `PTRACE_O_TRACESYSGOOD` sets this bit at system calls, to tell them from a real trap.
         const SYSTEM_CALL: i32 = libc::SIGTRAP | 0x80;
         let Some(signal) = status.stopping_signal() else {
             return self.ended(thread, status);
         };
         let is_new = !self.threads.contains_key(&thread.as_raw_nonzero());
         if is_new {
-            self.set(thread, Inside::Other);
+            self.replace_call(thread, CurrentCall::Other);
         }
         let event = status.as_raw() >> 16;
         if signal == SYSTEM_CALL {
-            return match ptrace::stop(thread)?.ok_or(KillError::Foreign)? {
+            return match ptrace::stop_reason(thread)?.ok_or(KillError::Foreign)? {
                 Stop::Entry(call) => self.enter(thread, call),
                 Stop::Exit(result) => self.leave(thread, result),
                 Stop::Other => Ok(ptrace::resume(thread, 0)?),
@@ -123,12 +124,12 @@ impl Tracer<'_> {
         }
         if event == libc::PTRACE_EVENT_EXEC {
             // `exec` has ended the other threads, and this one has taken over the main thread's id.
-            if let Some(former) = ptrace::former_number(thread)?
+            if let Some(former) = ptrace::id_before_exec(thread)?
                 && former != thread
             {
                 self.threads.remove(&former.as_raw_nonzero());
             }
-            self.set(thread, Inside::Other);
+            self.replace_call(thread, CurrentCall::Other);
             self.held.retain(|(held, _)| *held != thread);
             self.release(thread)?;
         }
@@ -151,8 +152,8 @@ impl Tracer<'_> {
         self.release(thread)
     }
 
-    fn set(&mut self, thread: Pid, inside: Inside) -> Option<Inside> {
-        self.threads.insert(thread.as_raw_nonzero(), inside)
+    fn replace_call(&mut self, thread: Pid, call: CurrentCall) -> Option<CurrentCall> {
+        self.threads.insert(thread.as_raw_nonzero(), call)
     }
 
     /// A thread begins a system call.
@@ -161,25 +162,22 @@ impl Tracer<'_> {
             Action::Ignore => {}
             Action::Refuse(errno) => {
                 let registers = Registers::of(thread)?;
-                registers.without_arguments().set(thread)?;
-                self.set(thread, Inside::Refused { registers, errno });
+                registers.with_invalid_arguments().set(thread)?;
+                self.replace_call(thread, CurrentCall::Refused { registers, errno });
             }
             Action::Count(operation) => {
-                if self.acting.is_some() {
+                if self.in_operation.is_some() {
                     self.held.push_back((thread, call));
                     return Ok(());
                 }
                 if self.done + 1 == self.kill_at {
-                    let [first, ..] = &*operation.steps else {
-                        unreachable!("an operation has a step")
-                    };
-                    self.outcome = Some(Killed::Before(first.clone()));
+                    self.outcome = Some(Killed::Before(operation.steps[0].clone()));
                     return Ok(());
                 }
                 if !operation.may_wait {
-                    self.acting = Some(thread);
+                    self.in_operation = Some(thread);
                 }
-                self.set(thread, Inside::Operation(operation));
+                self.replace_call(thread, CurrentCall::Operation(operation));
             }
         }
         Ok(ptrace::resume(thread, 0)?)
@@ -187,8 +185,8 @@ impl Tracer<'_> {
 
     /// A thread's system call has its result.
     fn leave(&mut self, thread: Pid, result: i64) -> Result<(), KillError> {
-        match self.set(thread, Inside::Other) {
-            Some(Inside::Operation(operation)) if operation.took_effect(result) => {
+        match self.replace_call(thread, CurrentCall::Other) {
+            Some(CurrentCall::Operation(operation)) if operation.took_effect(result) => {
                 // One call may count as several operations, such as a write and its sync. If a
                 // later one is the chosen one, killing now leaves the same files.
                 let next = self.kill_at.wrapping_sub(self.done + 1) as usize;
@@ -198,7 +196,7 @@ impl Tracer<'_> {
                 }
                 self.done += operation.steps.len() as u32;
             }
-            Some(Inside::Refused { registers, errno }) => {
+            Some(CurrentCall::Refused { registers, errno }) => {
                 let result = -i64::from(errno.raw_os_error());
                 registers.with_result(result).set(thread)?;
             }
@@ -210,11 +208,11 @@ impl Tracer<'_> {
 
     /// Lets the next operation begin if this thread was in one.
     fn release(&mut self, thread: Pid) -> Result<(), KillError> {
-        if self.acting != Some(thread) {
+        if self.in_operation != Some(thread) {
             return Ok(());
         }
-        self.acting = None;
-        while self.acting.is_none()
+        self.in_operation = None;
+        while self.in_operation.is_none()
             && self.outcome.is_none()
             && let Some((held, call)) = self.held.pop_front()
         {
@@ -228,11 +226,8 @@ impl Tracer<'_> {
     }
 
     fn kill_all(&mut self) {
-        let numbers = self
-            .threads
-            .keys()
-            .map(|number| Pid::from_raw(number.get()));
-        numbers.flatten().for_each(kill);
+        let ids = self.threads.keys().map(|id| id.get());
+        ids.filter_map(Pid::from_raw).for_each(kill);
         loop {
             match wait(own_threads()) {
                 // The thread was started just now, or stopped for another reason.

@@ -104,37 +104,27 @@ impl Content {
 
     /// Makes a range a hole; the length stays.
     pub fn clear(&mut self, from: u64, to: u64) {
-        if let Some((&start, &extent)) = self.extents.range(..from).next_back()
-            && start + extent.len > from
-        {
-            self.split(start, extent, from);
-        }
-        if let Some((&start, &extent)) = self.extents.range(..to).next_back()
-            && start + extent.len > to
-        {
-            self.split(start, extent, to);
-        }
+        self.split_at(from);
+        self.split_at(to);
         while let Some((&start, &extent)) = self.extents.range(from..to).next() {
             self.extents.remove(&start);
             self.allocated -= extent.len;
         }
     }
 
-    /// Splits an extent at an offset in the file.
-    fn split(&mut self, start: u64, extent: Extent, at: u64) {
-        let front = at - start;
-        let back = Extent {
-            len: extent.len - front,
-            at: extent.at + front as usize,
-        };
-        self.extents.insert(
-            start,
-            Extent {
-                len: front,
-                ..extent
-            },
-        );
-        self.extents.insert(at, back);
+    /// If an extent spans `offset`, splits it in two there.
+    fn split_at(&mut self, offset: u64) {
+        if let Some((&start, front)) = self.extents.range_mut(..offset).next_back()
+            && start + front.len > offset
+        {
+            let front_len = offset - start;
+            let back = Extent {
+                len: front.len - front_len,
+                at: front.at + front_len as usize,
+            };
+            front.len = front_len;
+            self.extents.insert(offset, back);
+        }
     }
 
     pub fn set_len(&mut self, len: u64) {
@@ -155,8 +145,7 @@ impl Content {
 
     /// Inserts a hole of `len` bytes at `from`. The bytes after it move towards the end.
     pub fn insert(&mut self, from: u64, len: u64) {
-        // Splits the extent that `from` is in.
-        self.clear(from, from);
+        self.split_at(from);
         for (start, extent) in self.extents.split_off(&from) {
             self.extents.insert(start + len, extent);
         }
@@ -188,20 +177,20 @@ impl Content {
 
     /// The first offset from `offset` on that is not in a hole (`SEEK_DATA`).
     pub fn next_data(&self, offset: u64) -> Option<u64> {
-        let inside = self.extent_over(offset).map(|_| offset);
+        let inside = self.end_of_extent_at(offset).map(|_| offset);
         inside.or_else(|| self.extents.range(offset..).next().map(|(&start, _)| start))
     }
 
     /// The first offset from `offset` on that is in a hole, or the end (`SEEK_HOLE`).
     pub fn next_hole(&self, mut offset: u64) -> u64 {
-        while let Some(end) = self.extent_over(offset) {
+        while let Some(end) = self.end_of_extent_at(offset) {
             offset = end;
         }
         offset
     }
 
     /// The end of the extent that `offset` is in.
-    fn extent_over(&self, offset: u64) -> Option<u64> {
+    fn end_of_extent_at(&self, offset: u64) -> Option<u64> {
         let (start, extent) = self.extents.range(..=offset).next_back()?;
         (start + extent.len > offset).then_some(start + extent.len)
     }
@@ -235,7 +224,7 @@ mod tests {
     }
 
     /// The reference model: applies `step` to a plain vector. A write fills with the byte `next`.
-    fn plain(file: &mut Vec<u8>, step: &Step, next: u8) {
+    fn apply_to_vector(file: &mut Vec<u8>, step: &Step, next: u8) {
         match *step {
             Step::Write(_, 0) => (),
             Step::Write(at, len) => {
@@ -276,7 +265,7 @@ mod tests {
                     Step::Insert(at, len) if at <= content.len() => content.insert(at, len),
                     _ => continue,
                 }
-                plain(&mut expected, step, next);
+                apply_to_vector(&mut expected, step, next);
                 prop_assert_eq!(content.len(), expected.len() as u64);
                 prop_assert_eq!(&content.read(&bytes, 0, u64::MAX), &expected);
                 prop_assert_eq!(content.read(&bytes, 7, 11), expected.iter().skip(7).take(11).copied().collect::<Vec<_>>());

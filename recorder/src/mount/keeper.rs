@@ -109,7 +109,7 @@ impl Keeper {
 impl Mounted {
     #[allow(clippy::disallowed_methods)] // The root of the mount.
     fn new(path: PathBuf, socket: RawFd) -> io::Result<Mounted> {
-        let descriptors = sys::own_descriptors(socket)?;
+        let descriptors = sys::unshare_descriptors(socket)?;
         let root = File::open(&path)?;
         Ok(Mounted {
             path,
@@ -122,7 +122,7 @@ impl Mounted {
     /// request. The keeper can't answer: its descriptor table lacks the FUSE connection.
     fn answer(&self, shared: &Shared, then: Answer) {
         shared.order.defer(then);
-        sys::tell(&self.root, BARRIER);
+        sys::send_ioctl(&self.root, BARRIER);
     }
 
     /// The path of a file of the mount, whatever its names are.
@@ -136,7 +136,7 @@ fn run(shared: &Shared, mount: &Mounted, jobs: &Receiver<Job>) {
     loop {
         match jobs.recv_timeout(IDLE_TIMEOUT) {
             Ok(Job::Map { ino, then }) => {
-                if let Err(error) = map(shared, mount, ino) {
+                if let Err(error) = open_mapped(shared, mount, ino) {
                     let note = "a memory map is seen only when the kernel writes it back";
                     shared
                         .trees()
@@ -151,7 +151,7 @@ fn run(shared: &Shared, mount: &Mounted, jobs: &Receiver<Job>) {
                 mount.answer(shared, then);
             }
             Ok(Job::Barrier(answer)) => {
-                sys::tell(&mount.root, BARRIER);
+                sys::send_ioctl(&mount.root, BARRIER);
                 // It does no harm if the caller no longer waits.
                 let _ = answer.send(());
             }
@@ -166,7 +166,7 @@ fn run(shared: &Shared, mount: &Mounted, jobs: &Receiver<Job>) {
                 if shared.order.is_waiting() {
                     // Requests may wait because the queue never became empty, or because the last
                     // request was not for this process to answer.
-                    sys::tell(&mount.root, BARRIER);
+                    sys::send_ioctl(&mount.root, BARRIER);
                 }
             }
         }
@@ -174,7 +174,7 @@ fn run(shared: &Shared, mount: &Mounted, jobs: &Receiver<Job>) {
 }
 
 #[allow(clippy::disallowed_methods)] // A file of the mount.
-fn map(shared: &Shared, mount: &Mounted, ino: u64) -> io::Result<()> {
+fn open_mapped(shared: &Shared, mount: &Mounted, ino: u64) -> io::Result<()> {
     if shared.order.is_mapped(ino) {
         return Ok(());
     }

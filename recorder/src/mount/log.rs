@@ -45,7 +45,7 @@ struct Printed {
     /// One call printed several lines: a sign of buffered output.
     several_at_once: bool,
     /// One of those calls ended in the middle of a line, because the program's buffer was full.
-    by_the_block: bool,
+    cut_mid_line: bool,
 }
 
 /// What is known about a write request besides its bytes.
@@ -67,7 +67,7 @@ impl Log {
         }
     }
 
-    pub fn number_from(&mut self, next: FileId) {
+    pub fn number_files_from(&mut self, next: FileId) {
         self.next_file = self.next_file.max(next.0);
     }
 
@@ -147,7 +147,7 @@ impl Log {
             }
         }
         self.printed.several_at_once |= lines > 1;
-        self.printed.by_the_block |= lines > 1 && !text.ends_with(b"\n");
+        self.printed.cut_mid_line |= lines > 1 && !text.ends_with(b"\n");
     }
 
     /// Called when the program has exited. Flushes its last line, and adds warnings.
@@ -156,11 +156,11 @@ impl Log {
             self.end_line();
         }
         let last_operation = self.events.iter().rposition(|event| event.op.is_numbered());
-        let before_last = last_operation.map(|last| &self.events[..last]);
+        let first_print = self.events.iter().position(|event| event.op.is_print());
         let has_printed_late =
-            before_last.is_some_and(|events| !events.iter().any(|event| event.op.is_print()));
+            last_operation.is_some_and(|last| first_print.is_none_or(|first| last < first));
         let all_at_the_end = has_printed_late && self.printed.several_at_once;
-        if all_at_the_end || self.printed.by_the_block {
+        if all_at_the_end || self.printed.cut_mid_line {
             self.note("the program collects what it prints, so its promises count too late: have it flush each line");
         }
         for program in std::mem::take(&mut self.without_library) {

@@ -15,7 +15,7 @@ pub struct Node {
     /// Permission bits.
     pub mode: u32,
     pub owner: Owner,
-    /// The parent directory and the name, for each hard link. Empty for the root of the mount, and
+    /// The parent directory and the name, for each hard link. Empty for the root of the tree, and
     /// for a file that was deleted while it was open.
     pub names: Vec<(u64, String)>,
     /// The kernel's reference count: FUSE lookups minus forgets.
@@ -60,7 +60,7 @@ pub struct File {
 pub struct Dir {
     names: BTreeMap<String, Entry>,
     listing: BTreeMap<u64, String>,
-    last_position: u64,
+    insertions: u64,
     pub subdirs: u32,
 }
 
@@ -82,8 +82,8 @@ impl Dir {
     /// Adds a name. It replaces whatever had this name.
     pub fn insert(&mut self, name: &str, node: u64) {
         self.remove(name);
-        self.last_position += 1;
-        let position = self.last_position + 2;
+        self.insertions += 1;
+        let position = self.insertions + 2; // After `.` and `..`.
         self.names.insert(name.to_owned(), Entry { node, position });
         self.listing.insert(position, name.to_owned());
     }

@@ -1,5 +1,5 @@
 //! Finds out which FUSE write requests are pieces of one system call, so that they become one
-//! event. `shared.rs` calls `continued` for a request, and `called_at` if it begins a new write.
+//! event. `shared.rs` calls `continued` for a request, and `set_stack` if it begins a new write.
 //!
 //! The kernel splits a write at its limit for a request, at the end of a page that is only partly
 //! in its cache, and where the program's memory must be fetched first. The next request does not
@@ -20,7 +20,7 @@ const LONG: u64 = 64 << 10;
 
 /// A shorter request is hardly ever split except at the end of a page, so the thread's count is not
 /// read for it: that would cost too much. The request after it is taken for a new write, unless it
-/// has at least [`LONG`] bytes and `is_in_write_from` says otherwise.
+/// has at least [`LONG`] bytes and `write_offset` says otherwise.
 const SHORT: u64 = 256;
 
 /// The most `/proc/.../io` files that are kept open, one for each thread.
@@ -56,71 +56,68 @@ enum FinishedWrites {
     Unread,
 }
 
+/// The write call that a request continues.
+#[derive(Clone, Copy)]
+pub struct WriteCall {
+    pub stack: Option<u32>,
+}
+
 impl Pieces {
-    /// `Some(stack)` if the request continues a write with that stack; `None` if it begins one.
-    pub fn continued(&self, thread: u32, ino: u64, offset: u64, len: u64) -> Option<Option<u32>> {
+    /// Remembers a request. Returns the call that it continues, or `None` if it begins one.
+    pub fn continued(&self, thread: u32, ino: u64, offset: u64, len: u64) -> Option<WriteCall> {
         let mut threads = lock(&self.threads);
-        let before = threads.last.remove(&thread);
-        let before = before.filter(|before| before.ino == ino && before.end == offset);
-        let may_be_split = may_be_split(offset, len);
-        let finished = if before.as_ref().is_some_and(Piece::has_count) || may_be_split {
+        let is_adjacent = |before: &Piece| before.ino == ino && before.end == offset;
+        let before = threads.last.remove(&thread).filter(is_adjacent);
+        let has_count = |before: &Piece| before.finished != FinishedWrites::Unread;
+        let finished = if before.as_ref().is_some_and(has_count) || may_be_split(offset, len) {
             FinishedWrites::Counted(threads.finished_writes(thread))
         } else {
             FinishedWrites::Unread
         };
-        let before = before.filter(|before| match before.finished {
-            FinishedWrites::Unread => {
-                len >= LONG && is_in_write_from(thread, before.offset) == Some(true)
-            }
+        let same_call = before.filter(|before| match before.finished {
+            FinishedWrites::Unread => len >= LONG && write_offset(thread) == Some(before.offset),
             // If the kernel does not count, adjacent pieces are taken for one write.
             FinishedWrites::Counted(_) => before.finished == finished,
         });
-        let continued = before.map(|before| before.stack);
+        let continued = same_call.map(|Piece { stack, .. }| WriteCall { stack });
         let piece = Piece {
             ino,
             offset,
             end: offset + len,
             finished,
-            stack: continued.flatten(),
+            stack: continued.and_then(|call| call.stack),
         };
         threads.last.insert(thread, piece);
         continued
     }
 
     /// Sets the call stack of the write that this thread has just begun.
-    pub fn called_at(&self, thread: u32, stack: Option<u32>) {
+    pub fn set_stack(&self, thread: u32, stack: Option<u32>) {
         if let Some(piece) = lock(&self.threads).last.get_mut(&thread) {
             piece.stack = stack;
         }
     }
 }
 
-impl Piece {
-    fn has_count(&self) -> bool {
-        self.finished != FinishedWrites::Unread
-    }
-}
-
-/// Whether the write that the thread is in began at `offset`. The position of the file descriptor
+/// The offset at which the thread's current write began. The position of the file descriptor
 /// changes only when a write is finished.
 #[allow(clippy::disallowed_methods)] // About a process, not a file of its own.
-fn is_in_write_from(thread: u32, offset: u64) -> Option<bool> {
-    let call = std::fs::read_to_string(format!("/proc/{thread}/syscall")).ok()?;
+fn write_offset(thread: u32) -> Option<u64> {
+    let line = std::fs::read_to_string(format!("/proc/{thread}/syscall")).ok()?;
     let number = |word: &str| u64::from_str_radix(word.trim_start_matches("0x"), 16).ok();
-    let mut words = call.split_whitespace();
+    let mut words = line.split_whitespace();
     let call: i64 = words.next()?.parse().ok()?;
     let args: Vec<u64> = words.map_while(number).collect();
-    let began = match call {
-        libc::SYS_pwrite64 => *args.get(3)?,
+    match call {
+        libc::SYS_pwrite64 => args.get(3).copied(),
         libc::SYS_write => {
-            let info = std::fs::read_to_string(format!("/proc/{thread}/fdinfo/{}", args.first()?));
-            let info = info.ok()?;
+            let path = format!("/proc/{thread}/fdinfo/{}", args.first()?);
+            let info = std::fs::read_to_string(path).ok()?;
             let position = info.lines().find_map(|line| line.strip_prefix("pos:"))?;
-            position.trim().parse().ok()?
+            position.trim().parse().ok()
         }
-        _ => return None,
-    };
-    Some(began == offset)
+        _ => None,
+    }
 }
 
 /// Whether the kernel may have split the write after this request: see the top of this file.

@@ -54,13 +54,10 @@ impl Processes {
         if self.library.is_none() {
             return false;
         }
-        if let Some(Known {
-            has_library,
-            is_stale: false,
-            ..
-        }) = lock(&self.known).get(&thread)
+        if let Some(known) = lock(&self.known).get(&thread)
+            && !known.is_stale
         {
-            return *has_library;
+            return known.has_library;
         }
         turns.may_block(|| self.update(thread))
     }
@@ -75,7 +72,7 @@ impl Processes {
             known.is_stale = false;
             return known.has_library;
         }
-        let has_library = program.is_some() && self.is_mapped(thread);
+        let has_library = program.is_some() && self.maps_library(thread);
         let known = Known {
             name: program.as_deref().map(|program| file_name(program).into()),
             program,
@@ -87,7 +84,7 @@ impl Processes {
     }
 
     #[allow(clippy::disallowed_methods)] // About the process, not a file of its own.
-    fn is_mapped(&self, thread: u32) -> bool {
+    fn maps_library(&self, thread: u32) -> bool {
         let maps = std::fs::read(format!("/proc/{thread}/maps")).unwrap_or_default();
         let library = self
             .library
@@ -118,11 +115,8 @@ impl Processes {
 }
 
 fn file_name(program: &Path) -> String {
-    program
-        .file_name()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .into_owned()
+    let name = program.file_name().unwrap_or_default();
+    name.to_string_lossy().into_owned()
 }
 
 /// The kernel's name for the thread: a fallback if its executable is unknown.

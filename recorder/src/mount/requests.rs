@@ -22,10 +22,12 @@ use super::inode::Inode;
 use super::log::{Caller, WriteInfo};
 use super::node::now;
 use super::shared::{Shared, TTL};
-use super::tree::{Change, New, Result};
+use super::tree::{New, NewAttributes, Result};
 use crate::recording::{By, Owner};
 
-pub struct Requests(pub Arc<Shared>);
+pub struct Requests {
+    pub shared: Arc<Shared>,
+}
 
 impl Requests {
     fn create_node(
@@ -34,11 +36,12 @@ impl Requests {
         (parent, name): (INodeNo, &OsStr),
         (new, mode): (New, u32),
         owner: fuser::Owner,
-        answer: impl FnOnce(Result<FileAttr>) + Send + 'static,
+        reply: ReplyEntry,
     ) {
         let name = name.to_owned();
-        self.0.change(request, move |trees| {
-            answer(trees.create(parent, &name, new, mode, owner_of(owner)));
+        self.shared.change(request, move |trees| {
+            let created = trees.create(parent, &name, new, mode, owner_of(owner));
+            reply_entry(reply, created);
         });
     }
 
@@ -50,7 +53,7 @@ impl Requests {
         note: String,
         answer: impl FnOnce() + Send + 'static,
     ) {
-        self.0.change(request, move |trees| {
+        self.shared.change(request, move |trees| {
             trees.note(ino, note);
             answer();
         });
@@ -110,22 +113,22 @@ impl Filesystem for Requests {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        match self.0.trees().lookup(parent, name) {
+        match self.shared.trees().lookup(parent, name) {
             Ok(Some(attributes)) => reply.entry(&TTL, &attributes, Generation(0)),
             Ok(None) => reply.entry(&TTL, &NO_FILE, Generation(0)),
             Err(error) => reply.error(error),
         }
-        self.0.done(request);
+        self.shared.done(request);
     }
 
     fn forget(&self, request: &Request, ino: INodeNo, lookups: u64) {
-        self.0.trees().forget(Inode::of(ino), lookups);
-        self.0.done(request);
+        self.shared.trees().forget(Inode::of(ino), lookups);
+        self.shared.done(request);
     }
 
     fn getattr(&self, request: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        reply_attributes(reply, self.0.trees().attributes(Inode::of(ino)));
-        self.0.done(request);
+        reply_attributes(reply, self.shared.trees().attributes(Inode::of(ino)));
+        self.shared.done(request);
     }
 
     fn setattr(
@@ -148,7 +151,7 @@ impl Filesystem for Requests {
         reply: ReplyAttr,
     ) {
         let (accessed, modified) = (time(accessed), time(modified));
-        let change = Change {
+        let change = NewAttributes {
             mode,
             uid,
             gid,
@@ -156,16 +159,19 @@ impl Filesystem for Requests {
             modified,
             len,
         };
-        // Changes of owner or timestamps are not recorded.
-        let caller = self.0.caller_if(mode.is_some() || len.is_some(), request);
-        self.0.change_with(request, caller, &[], move |trees, _| {
-            reply_attributes(reply, trees.change(ino, change));
-        });
+        // Changes of owner or timestamps leave no event.
+        let caller = self
+            .shared
+            .caller_if(mode.is_some() || len.is_some(), request);
+        self.shared
+            .change_with(request, caller, &[], move |trees, _| {
+                reply_attributes(reply, trees.set_attributes(ino, change));
+            });
     }
 
     fn readlink(&self, request: &Request, ino: INodeNo, reply: ReplyData) {
         match self
-            .0
+            .shared
             .trees()
             .at(ino)
             .and_then(|(tree, node)| tree.read_link(node))
@@ -173,7 +179,7 @@ impl Filesystem for Requests {
             Ok(target) => reply.data(target.as_bytes()),
             Err(error) => reply.error(error),
         }
-        self.0.done(request);
+        self.shared.done(request);
     }
 
     fn mknod(
@@ -196,8 +202,7 @@ impl Filesystem for Requests {
                 return self.refuse(request, parent, "refused: a device file".into(), answer);
             }
         };
-        let answer = |result| reply_entry(reply, result);
-        self.create_node(request, (parent, name), (new, mode), owner, answer);
+        self.create_node(request, (parent, name), (new, mode), owner, reply);
     }
 
     fn mkdir(
@@ -210,8 +215,7 @@ impl Filesystem for Requests {
         owner: fuser::Owner,
         reply: ReplyEntry,
     ) {
-        let answer = |result| reply_entry(reply, result);
-        self.create_node(request, (parent, name), (New::Dir, mode), owner, answer);
+        self.create_node(request, (parent, name), (New::Dir, mode), owner, reply);
     }
 
     fn symlink(
@@ -228,13 +232,12 @@ impl Filesystem for Requests {
             return self.refuse(request, parent, note, || reply.error(Errno::EILSEQ));
         };
         let new = New::Symlink(target.to_owned());
-        let answer = |result| reply_entry(reply, result);
-        self.create_node(request, (parent, name), (new, 0o777), owner, answer);
+        self.create_node(request, (parent, name), (new, 0o777), owner, reply);
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
-        self.0.change(request, move |trees| {
+        self.shared.change(request, move |trees| {
             let removed = trees
                 .at(parent)
                 .and_then(|(tree, dir)| tree.unlink(dir, &name));
@@ -243,13 +246,13 @@ impl Filesystem for Requests {
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        if self.0.keeper.is(request.pid()) {
+        if self.shared.keeper.is(request.pid()) {
             // Our own helper thread removes a discarded directory, to clear the kernel's cache.
             reply.ok();
-            return self.0.done(request);
+            return self.shared.done(request);
         }
         let name = name.to_owned();
-        self.0.change(request, move |trees| {
+        self.shared.change(request, move |trees| {
             let removed = trees
                 .at(parent)
                 .and_then(|(tree, dir)| tree.remove_dir(dir, &name));
@@ -269,7 +272,7 @@ impl Filesystem for Requests {
         reply: ReplyEmpty,
     ) {
         let (name, new_name) = (name.to_owned(), new_name.to_owned());
-        self.0.change(request, move |trees| {
+        self.shared.change(request, move |trees| {
             let dirs = trees.both(parent, new_parent);
             let renamed = dirs.and_then(|(tree, dir, new_dir)| {
                 tree.rename((dir, &name), (new_dir, &new_name), flags)
@@ -287,16 +290,19 @@ impl Filesystem for Requests {
         reply: ReplyEntry,
     ) {
         let new_name = new_name.to_owned();
-        self.0.change(request, move |trees| {
+        self.shared.change(request, move |trees| {
             let nodes = trees.both(ino, new_parent);
             let linked = nodes.and_then(|(tree, node, dir)| tree.link(node, dir, &new_name));
-            reply_entry(reply, linked.and_then(|()| trees.announce(Inode::of(ino))));
+            reply_entry(
+                reply,
+                linked.and_then(|()| trees.count_lookup(Inode::of(ino))),
+            );
         });
     }
 
     fn open(&self, request: &Request, ino: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
-        self.0.open(request, ino, flags, reply);
-        self.0.done(request);
+        self.shared.open(request, ino, flags, reply);
+        self.shared.done(request);
     }
 
     fn create(
@@ -311,9 +317,9 @@ impl Filesystem for Requests {
         owner: fuser::Owner,
         reply: ReplyCreate,
     ) {
-        let answer = self.0.answer_created(request, OpenFlags(flags), reply);
+        let answer = self.shared.answer_created(request, OpenFlags(flags), reply);
         let name = name.to_owned();
-        self.0.change(request, move |trees| {
+        self.shared.change(request, move |trees| {
             let created = trees.create(parent, &name, New::File, mode, owner_of(owner));
             answer(created.inspect(|file| trees.opened(Inode::of(file.ino))));
         });
@@ -330,8 +336,8 @@ impl Filesystem for Requests {
         owner: fuser::Owner,
         reply: ReplyCreate,
     ) {
-        let answer = self.0.answer_created(request, OpenFlags(flags), reply);
-        self.0.change(request, move |trees| {
+        let answer = self.shared.answer_created(request, OpenFlags(flags), reply);
+        self.shared.change(request, move |trees| {
             let created = trees.create_unnamed(parent, mode, owner_of(owner));
             answer(created.inspect(|file| trees.opened(Inode::of(file.ino))));
         });
@@ -348,8 +354,8 @@ impl Filesystem for Requests {
         reply: ReplyEmpty,
     ) {
         reply.ok();
-        self.0.release(ino, handle);
-        self.0.done(request);
+        self.shared.release(ino, handle);
+        self.shared.done(request);
     }
 
     fn read(
@@ -363,11 +369,11 @@ impl Filesystem for Requests {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        match self.0.trees().read(ino, offset, size.into()) {
+        match self.shared.trees().read(ino, offset, size.into()) {
             Ok(bytes) => reply.data(&bytes),
             Err(error) => reply.error(error),
         }
-        self.0.done(request);
+        self.shared.done(request);
     }
 
     fn write(
@@ -389,34 +395,31 @@ impl Filesystem for Requests {
         };
         // The kernel writes back a page of a memory map. The thread that stored to it is not known.
         if write_flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
-            let mut trees = self.0.trees();
+            let mut trees = self.shared.trees();
             trees.caller = Caller::default();
-            answer(
-                trees
-                    .at(ino)
-                    .and_then(|(tree, node)| tree.write_back(node, offset, bytes)),
-            );
+            let file = trees.at(ino);
+            answer(file.and_then(|(tree, node)| tree.write_back(node, offset, bytes)));
             drop(trees);
-            return self.0.done(request);
+            return self.shared.done(request);
         }
         if let Inode::Output(dir) = Inode::of(ino) {
             // The program's printed output. An event is recorded only when a line is complete.
-            let caller = self.0.caller_if(bytes.contains(&b'\n'), request);
+            let caller = self.shared.caller_if(bytes.contains(&b'\n'), request);
             return self
-                .0
+                .shared
                 .change_with(request, caller, bytes, move |trees, bytes| {
                     answer(trees.print(dir, bytes));
                 });
         }
         let is_direct = flags.0 & libc::O_DIRECT != 0;
-        let (stack, continues) = self.0.write_call(request, ino, offset, len.into());
+        let (stack, continues) = self.shared.write_call(request, ino, offset, len.into());
         let info = WriteInfo {
             by: if is_direct { By::Direct } else { By::Call },
             continues,
         };
-        let without_library = self.0.without_library(request);
-        let caller = self.0.caller(request, stack);
-        self.0
+        let without_library = self.shared.without_library(request);
+        let caller = self.shared.caller(request, stack);
+        self.shared
             .change_with(request, caller, bytes, move |trees, bytes| {
                 let file = trees.at(ino);
                 answer(file.and_then(|(tree, node)| tree.write(node, offset, bytes, info)));
@@ -434,13 +437,13 @@ impl Filesystem for Requests {
         data_only: bool,
         reply: ReplyEmpty,
     ) {
-        self.0.change(request, move |trees| {
+        self.shared.change(request, move |trees| {
             reply_empty(reply, trees.sync(ino, data_only));
         });
     }
 
     fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.0.change(request, move |trees| {
+        self.shared.change(request, move |trees| {
             reply_empty(reply, trees.at(ino).map(|(tree, node)| tree.sync_dir(node)));
         });
     }
@@ -448,7 +451,7 @@ impl Filesystem for Requests {
     fn opendir(&self, request: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         // The kernel remembers this answer, and opens directories without a request from then on.
         reply.error(Errno::ENOSYS);
-        self.0.done(request);
+        self.shared.done(request);
     }
 
     fn readdir(
@@ -462,17 +465,17 @@ impl Filesystem for Requests {
         let mut add = |position, ino, kind: FileType, name: &str| {
             reply.add(INodeNo(ino), position, kind, name)
         };
-        match self.0.trees().list(ino, offset, &mut add) {
+        match self.shared.trees().list(ino, offset, &mut add) {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error),
         }
-        self.0.done(request);
+        self.shared.done(request);
     }
 
     fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
         // 4 TiB, all of it free: this is not a test of full disks.
         reply.statfs(1 << 30, 1 << 30, 1 << 30, 1 << 30, 1 << 30, 4096, 255, 4096);
-        self.0.done(request);
+        self.shared.done(request);
     }
 
     fn fallocate(
@@ -485,7 +488,7 @@ impl Filesystem for Requests {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        self.0.change(request, move |trees| {
+        self.shared.change(request, move |trees| {
             let node = trees.at(ino);
             reply_empty(
                 reply,
@@ -504,7 +507,7 @@ impl Filesystem for Requests {
         reply: ReplyLseek,
     ) {
         match self
-            .0
+            .shared
             .trees()
             .at(ino)
             .and_then(|(tree, node)| tree.seek(node, offset as u64, whence))
@@ -512,7 +515,7 @@ impl Filesystem for Requests {
             Ok(found) => reply.offset(found as i64),
             Err(error) => reply.error(error),
         }
-        self.0.done(request);
+        self.shared.done(request);
     }
 
     fn copy_file_range(
@@ -530,7 +533,7 @@ impl Filesystem for Requests {
     ) {
         // The reply's byte count has only 32 bits. After a short copy, the caller asks again.
         let len = len.min(1 << 30);
-        self.0.change(request, move |trees| {
+        self.shared.change(request, move |trees| {
             let nodes = trees.both(from, to);
             let copied =
                 nodes.and_then(|(tree, from, to)| tree.copy((from, offset), (to, to_offset), len));
@@ -559,12 +562,12 @@ impl Filesystem for Requests {
         // No attribute was ever set. The kernel remembers this answer, and does not ask any more
         // before each write.
         reply.error(Errno::ENOSYS);
-        self.0.done(request);
+        self.shared.done(request);
     }
 
     fn listxattr(&self, request: &Request, _: INodeNo, _: u32, reply: ReplyXattr) {
         reply.error(Errno::ENOSYS);
-        self.0.done(request);
+        self.shared.done(request);
     }
 
     /// The preloaded library and the recorder itself send the `codes` that are handled here.
@@ -579,44 +582,40 @@ impl Filesystem for Requests {
         _: u32,
         reply: ReplyIoctl,
     ) {
-        let words: Vec<u64> = data
-            .as_chunks()
-            .0
-            .iter()
-            .map(|word| u64::from_ne_bytes(*word))
-            .collect();
+        let (chunks, _) = data.as_chunks();
+        let words: Vec<u64> = chunks.iter().copied().map(u64::from_ne_bytes).collect();
         let answer = move |result: Result<()>| match result {
             Ok(()) => reply.ioctl(0, &[]),
             Err(error) => reply.error(error),
         };
         match (code, &*words) {
             (codes::IS_OUTPUT, []) if matches!(Inode::of(ino), Inode::Output(_)) => answer(Ok(())),
-            (codes::MAPPED, []) => self.0.map(ino, move || answer(Ok(()))),
+            (codes::MAPPED, []) => self.shared.map(ino, move || answer(Ok(()))),
             (codes::BARRIER, []) => {
-                self.0.order.run_all_deferred();
+                self.shared.order.run_all_deferred();
                 answer(Ok(()));
             }
             (codes::SYNC_ALL, []) => {
-                return self.0.change(request, move |trees| {
+                return self.shared.change(request, move |trees| {
                     trees.sync_all(ino);
                     answer(Ok(()));
                 });
             }
             (codes::SYNC_RANGE, &[offset, len]) => {
-                return self.0.change(request, move |trees| {
+                return self.shared.change(request, move |trees| {
                     let node = trees.at(ino);
                     answer(node.and_then(|(tree, node)| tree.sync_range(node, offset, len)));
                 });
             }
             (codes::ALLOCATE, &[mode, offset, len]) => {
                 return self
-                    .0
+                    .shared
                     .allocate(request, ino, (mode as u32, offset, len), answer);
             }
             // Any other `ioctl`, such as the one from `isatty`.
             _ => answer(Err(Errno::ENOTTY)),
         }
-        self.0.done(request);
+        self.shared.done(request);
     }
 }
 

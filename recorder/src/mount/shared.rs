@@ -22,7 +22,7 @@ use super::trees::Trees;
 use super::turns::Turns;
 
 /// Samples the call stack of the blocked thread with this ID. Returns the stack's number.
-pub type TakeStack = Box<dyn Fn(u32) -> Option<u32> + Send + Sync>;
+pub type StackReader = Box<dyn Fn(u32) -> Option<u32> + Send + Sync>;
 
 pub struct Shared {
     pub trees: Mutex<Trees>,
@@ -36,20 +36,20 @@ pub struct Shared {
     pub processes: Processes,
     /// A helper thread that accesses the mount's files. An answering thread would deadlock on that.
     pub keeper: Keeper,
-    pub take_stack: OnceLock<TakeStack>,
+    pub stack_reader: OnceLock<StackReader>,
 }
 
 impl Shared {
     pub fn new(library: Option<PathBuf>) -> Shared {
         Shared {
-            trees: Mutex::new(Trees::new()),
+            trees: Mutex::new(Trees::default()),
             order: Order::default(),
             turns: Turns::default(),
             affinity: Affinity::default(),
             pieces: Pieces::default(),
             processes: Processes::new(library),
             keeper: Keeper::default(),
-            take_stack: OnceLock::new(),
+            stack_reader: OnceLock::new(),
         }
     }
 
@@ -107,8 +107,8 @@ impl Shared {
 
     /// The stack of the caller, which waits until its request is answered.
     fn stack_of(&self, request: &Request) -> Option<u32> {
-        let take = self.take_stack.get()?;
-        self.turns.may_block(|| take(request.pid()))
+        let read_stack = self.stack_reader.get()?;
+        self.turns.may_block(|| read_stack(request.pid()))
     }
 
     /// To be called after each request. Returns when it is this thread's turn to take the next.
@@ -217,11 +217,11 @@ impl Shared {
     ) -> (Option<u32>, bool) {
         let thread = request.pid();
         let continued = || self.pieces.continued(thread, ino.0, offset, len);
-        if let Some(stack) = self.turns.may_block(continued) {
-            return (stack, true);
+        if let Some(call) = self.turns.may_block(continued) {
+            return (call.stack, true);
         }
         let stack = self.stack_of(request);
-        self.pieces.called_at(thread, stack);
+        self.pieces.set_stack(thread, stack);
         (stack, false)
     }
 

@@ -44,9 +44,9 @@ pub enum New {
     Socket,
 }
 
-/// The attributes to change.
+/// `None` leaves an attribute as it is.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Change {
+pub struct NewAttributes {
     pub mode: Option<u32>,
     pub uid: Option<u32>,
     pub gid: Option<u32>,
@@ -152,37 +152,31 @@ impl Tree {
         after: u64,
         add: &mut dyn FnMut(u64, u64, FileType, &str) -> bool,
     ) -> Result<()> {
-        let parent = self
-            .node(ino)?
-            .names
-            .first()
-            .map_or(ROOT, |(parent, _)| *parent);
-        let dots = [
-            (1, ino, FileType::Directory, "."),
-            (2, parent, FileType::Directory, ".."),
-        ];
-        let names = self
-            .dir(ino)?
-            .list(after.max(2))
-            .map(|(position, name, node)| {
-                let kind = self
-                    .node(node)
-                    .map_or(FileType::RegularFile, Node::file_type);
-                (position, node, kind, name)
-            });
-        let mut all = dots.into_iter().filter(|dot| dot.0 > after).chain(names);
-        all.find(|(position, node, kind, name)| add(*position, *node, *kind, name));
+        let first_name = self.node(ino)?.names.first();
+        let parent = first_name.map_or(ROOT, |(parent, _)| *parent);
+        let dots = [(1, ".", ino), (2, "..", parent)];
+        let entries = self.dir(ino)?.list(after);
+        for (position, name, node) in dots {
+            if position > after && add(position, node, FileType::Directory, name) {
+                return Ok(());
+            }
+        }
+        for (position, name, node) in entries {
+            let kind = self
+                .node(node)
+                .map_or(FileType::RegularFile, Node::file_type);
+            if add(position, node, kind, name) {
+                break;
+            }
+        }
         Ok(())
     }
 
     /// Frees a node that has no name and that the kernel has forgotten. The kernel does not forget
     /// nodes that are open.
     fn drop_unused(&mut self, ino: u64) {
-        if self
-            .nodes
-            .get(&ino)
-            .is_some_and(|node| node.names.is_empty() && node.lookups == 0)
-        {
+        let is_unused = |node: &Node| node.names.is_empty() && node.lookups == 0;
+        if self.nodes.get(&ino).is_some_and(is_unused) {
             self.nodes.remove(&ino);
         }
     }
@@ -205,8 +199,7 @@ impl Tree {
         if ino == ROOT {
             return vec![String::new()];
         }
-        let names = self.nodes.get(&ino).into_iter();
-        let names = names.flat_map(|node| &node.names);
+        let names = self.node(ino).into_iter().flat_map(|node| &node.names);
         let paths = names.filter_map(|(parent, name)| self.path_in(*parent, name).ok());
         paths.collect()
     }
@@ -230,18 +223,18 @@ impl Tree {
     /// The same for a directory and all that is in it.
     fn record_owners(&mut self, ino: u64, path: &str) -> Result<()> {
         self.record_owner(ino, path)?;
-        let inside: Vec<_> = match self.dir(ino) {
-            Ok(dir) => dir
-                .iter()
-                .map(|(name, ino)| (format!("{path}/{name}"), ino))
-                .collect(),
-            Err(_) => Vec::new(),
+        let Ok(dir) = self.dir(ino) else {
+            return Ok(());
         };
-        let mut inside = inside.into_iter();
-        inside.try_for_each(|(path, ino)| self.record_owners(ino, &path))
+        let with_path = |(name, child)| (format!("{path}/{name}"), child);
+        let children: Vec<_> = dir.iter().map(with_path).collect();
+        for (path, child) in children {
+            self.record_owners(child, &path)?;
+        }
+        Ok(())
     }
 
-    pub fn change(&mut self, ino: u64, change: Change) -> Result<()> {
+    pub fn set_attributes(&mut self, ino: u64, change: NewAttributes) -> Result<()> {
         if let Some(len) = change.len {
             self.set_len(ino, len)?;
         }

@@ -12,12 +12,13 @@ use fuser::{Errno, FileAttr, FileType, INodeNo};
 use super::inode::{Inode, root_of};
 use super::log::Caller;
 use super::node::{Dir, Kind, Node};
-use super::tree::{Change, New, Result, Tree};
+use super::tree::{New, NewAttributes, Result, Tree};
 use crate::recording::{Op, Owner};
 
 /// Gets a program's output while it runs, to show it to the user.
 pub type Show = Arc<dyn Fn(&[u8]) + Send + Sync>;
 
+#[derive(Default)]
 pub struct Trees {
     /// The directories by number.
     trees: BTreeMap<u64, Tree>,
@@ -28,15 +29,6 @@ pub struct Trees {
 }
 
 impl Trees {
-    pub fn new() -> Trees {
-        Trees {
-            trees: BTreeMap::new(),
-            last_number: 0,
-            caller: Caller::default(),
-            show: None,
-        }
-    }
-
     /// Adds a directory. Returns its number, which is also its name.
     pub fn add(&mut self, tree: Tree) -> u64 {
         self.last_number += 1;
@@ -83,7 +75,7 @@ impl Trees {
 
     pub fn attributes(&self, inode: Inode) -> Result<FileAttr> {
         let Inode::Node(dir, node) = inode else {
-            return Ok(outside(inode));
+            return Ok(root_or_output_attributes(inode));
         };
         let tree = self.trees.get(&dir).ok_or(Errno::ENOENT)?;
         Ok(tree.node(node)?.attributes(inode.ino()))
@@ -91,7 +83,7 @@ impl Trees {
 
     /// Returns the attributes for a reply that gives the kernel a reference to the node. Counts
     /// that reference, which [`Trees::forget`] releases.
-    pub fn announce(&mut self, inode: Inode) -> Result<FileAttr> {
+    pub fn count_lookup(&mut self, inode: Inode) -> Result<FileAttr> {
         if let Inode::Node(dir, node) = inode {
             self.get(dir)?.count_lookup(node)?;
         }
@@ -125,7 +117,7 @@ impl Trees {
                 }
             }
         };
-        self.announce(inode).map(Some)
+        self.count_lookup(inode).map(Some)
     }
 
     pub fn forget(&mut self, inode: Inode, lookups: u64) {
@@ -162,20 +154,20 @@ impl Trees {
     ) -> Result<FileAttr> {
         let (tree, dir) = self.at(parent)?;
         let node = tree.create(dir, name, new, mode, owner)?;
-        self.announce(Inode::of(parent).sibling(node))
+        self.count_lookup(Inode::of(parent).sibling(node))
     }
 
     pub fn create_unnamed(&mut self, dir: INodeNo, mode: u32, owner: Owner) -> Result<FileAttr> {
         let (tree, _) = self.at(dir)?;
         let node = tree.create_unnamed(mode, owner);
-        self.announce(Inode::of(dir).sibling(node))
+        self.count_lookup(Inode::of(dir).sibling(node))
     }
 
-    pub fn change(&mut self, ino: INodeNo, change: Change) -> Result<FileAttr> {
+    pub fn set_attributes(&mut self, ino: INodeNo, change: NewAttributes) -> Result<FileAttr> {
         // `> /dev/stdout` truncates the output, which does nothing.
         if !matches!(Inode::of(ino), Inode::Output(_)) {
             let (tree, node) = self.at(ino)?;
-            tree.change(node, change)?;
+            tree.set_attributes(node, change)?;
         }
         self.attributes(Inode::of(ino))
     }
@@ -227,15 +219,12 @@ impl Trees {
     ) -> Result<()> {
         let inode = Inode::of(ino);
         let Inode::Node(_, node) = inode else {
-            let mut dirs = self.trees.keys().copied().filter(|dir| *dir > after);
-            dirs.find(|&dir| {
-                add(
-                    dir,
-                    root_of(dir).ino(),
-                    FileType::Directory,
-                    &dir.to_string(),
-                )
-            });
+            for &dir in self.trees.keys().filter(|dir| **dir > after) {
+                let name = dir.to_string();
+                if add(dir, root_of(dir).ino(), FileType::Directory, &name) {
+                    break;
+                }
+            }
             return Ok(());
         };
         let (tree, _) = self.at(ino)?;
@@ -253,23 +242,15 @@ pub fn owner() -> Owner {
     }
 }
 
-/// The attributes of a node that is in no recorded directory.
-fn outside(inode: Inode) -> FileAttr {
-    let is_output = matches!(inode, Inode::Output(_));
-    let kind = if is_output {
-        Kind::Fifo
-    } else {
-        Kind::Dir(Dir::default())
-    };
-    let node = Node::new(kind, if is_output { 0o666 } else { 0o755 }, owner());
-    let attributes = node.attributes(inode.ino());
-    if is_output {
-        FileAttr {
+fn root_or_output_attributes(inode: Inode) -> FileAttr {
+    let attributes = |kind, mode| Node::new(kind, mode, owner()).attributes(inode.ino());
+    match inode {
+        // An output looks like an empty regular file. `Kind::Fifo` only supplies the size of 0.
+        Inode::Output(_) => FileAttr {
             kind: FileType::RegularFile,
             nlink: 1,
-            ..attributes
-        }
-    } else {
-        attributes
+            ..attributes(Kind::Fifo, 0o666)
+        },
+        _ => attributes(Kind::Dir(Dir::default()), 0o755),
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! The supervisor is a *subreaper*: orphaned descendants of the program, even daemons, become its
 //! children. When the program or the recorder has ended, it kills them all. It is forked from the
-//! recorder without an exec, so its code must not allocate: see [`sys::run_below`].
+//! recorder without an exec, so its code must not allocate: see [`sys::run_supervised`].
 
 use std::io::{self, Read};
 use std::mem::MaybeUninit;
@@ -37,7 +37,7 @@ impl Supervised {
     pub fn start(mut command: Command) -> io::Result<Supervised> {
         let (socket, theirs) = UnixStream::pair()?;
         let theirs = OwnedFd::from(theirs);
-        sys::run_below(&mut command, move |program| supervise(program, &theirs));
+        sys::run_supervised(&mut command, move |program| supervise(program, &theirs));
         let supervisor = command.spawn()?;
         Ok(Supervised { supervisor, socket })
     }

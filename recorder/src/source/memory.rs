@@ -31,12 +31,6 @@ pub(super) struct Registers {
     pub pc: u64,
 }
 
-pub(super) enum Blocked {
-    At(Registers),
-    /// This thread has ended. Its id may have been reused.
-    Gone,
-}
-
 #[derive(Debug)]
 pub(super) struct Process {
     pub pid: u32,
@@ -92,18 +86,19 @@ impl Thread {
     }
 
     /// Where the thread is blocked. If it is still running, polls up to `TRIES` times.
-    pub fn blocked(&self) -> Result<Blocked, String> {
+    /// `None`: the thread has ended. Its id may have been reused.
+    pub fn blocked_at(&self) -> Result<Option<Registers>, String> {
         let mut text = [0; 256];
         for _ in 0..TRIES {
             let len = match self.syscall.read_at(&mut text, 0) {
                 Ok(len) => len,
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::SRCH) => {
-                    return Ok(Blocked::Gone);
+                    return Ok(None);
                 }
                 Err(error) => return Err(unreadable(error)),
             };
             match parse(&text[..len]) {
-                Some(at) => return Ok(Blocked::At(at)),
+                Some(at) => return Ok(Some(at)),
                 None if text.starts_with(b"running") => std::thread::yield_now(),
                 None => return Err("a thread was not in a system call".into()),
             }

@@ -137,8 +137,12 @@ impl Module {
     fn open(path: &str, number: u32) -> Option<Module> {
         let cache = ReadCache::new(File::open(path).ok()?);
         let file = object::File::parse(&cache).ok()?;
-        let runs = |flags| matches!(flags, SegmentFlags::Elf { p_flags, .. } if p_flags.0 & elf::PF_X.0 != 0);
-        let segments = file.segments().filter(|s| runs(s.flags())).map(|s| {
+        let is_executable = |flags| match flags {
+            SegmentFlags::Elf { p_flags, .. } => p_flags.0 & elf::PF_X.0 != 0,
+            _ => false,
+        };
+        let executable = file.segments().filter(|s| is_executable(s.flags()));
+        let segments = executable.map(|s| {
             let (offset, size) = s.file_range();
             Segment {
                 address: s.address(),

@@ -51,7 +51,8 @@ pub(super) fn stack(process: &Process, modules: &Modules, at: Registers) -> Opti
         window_len: 0,
         returns: Vec::new(),
     };
-    walk.map(at.sp)?;
+    // Give up if the stack can't be read.
+    walk.maps_containing(at.sp)?;
     walk.word(at.sp)?;
     let mut sites = Vec::new();
     let mut frame = Frame {
@@ -98,7 +99,7 @@ impl Walk<'_> {
         // The address of the call, not of the instruction after it, which may belong to another
         // line or function.
         let call = frame.pc.checked_sub(1)?;
-        let maps = self.map(call)?;
+        let maps = self.maps_containing(call)?;
         match &maps.at(call)?.holds {
             Holds::Code(module, bias) => {
                 let address = call.wrapping_sub(*bias);
@@ -108,11 +109,9 @@ impl Walk<'_> {
                 });
                 let rule = module.rule(address, |start, len| {
                     let mut code = vec![0; len];
-                    let read = self
-                        .process
-                        .read(&maps, start.wrapping_add(*bias), &mut code);
-                    let read = read.len();
-                    code.truncate(read);
+                    let from = start.wrapping_add(*bias);
+                    let read_len = self.process.read(&maps, from, &mut code).len();
+                    code.truncate(read_len);
                     code
                 });
                 match rule {
@@ -264,6 +263,7 @@ impl Walk<'_> {
         if code.len() < LEN_MAX {
             return None;
         }
+        // Try each length, from the shortest call (two bytes) up.
         (0..=LEN_MAX - 2).rev().find_map(|skip| {
             let code = &code[skip..];
             let ip = start + skip as u64;
@@ -305,7 +305,7 @@ impl Walk<'_> {
     }
 
     /// The maps, if they have this address. They are read again, once, if they don't.
-    fn map(&mut self, address: u64) -> Option<Arc<Maps>> {
+    fn maps_containing(&mut self, address: u64) -> Option<Arc<Maps>> {
         if self.maps.at(address).is_none() && !self.maps_are_new {
             self.maps = self.process.read_maps(self.modules);
             self.maps_are_new = true;

@@ -12,7 +12,7 @@ use crate::mount::node::{File, Kind, now};
 use crate::recording::{Allocate, By, FileId, Op};
 
 /// A disk writes this many bytes completely or not at all.
-const SECTOR: u64 = 512;
+const SECTOR: usize = 512;
 
 impl Tree {
     pub fn read(&self, ino: u64, offset: u64, len: u64) -> Result<Vec<u8>> {
@@ -53,43 +53,23 @@ impl Tree {
     /// program has changed only one byte. So only the sectors that differ are recorded.
     pub fn write_back(&mut self, ino: u64, offset: u64, bytes: &[u8]) -> Result<()> {
         let before = self.read(ino, offset, bytes.len() as u64)?;
-        let sectors = bytes.chunks(SECTOR as usize).enumerate();
-        let differs = |n: usize, sector: &[u8]| {
-            let from = n * SECTOR as usize;
-            before.get(from..from + sector.len()) != Some(sector)
-        };
         let info = WriteInfo {
             by: By::Map,
             continues: false,
         };
-        // A range of consecutive changed sectors in `bytes`. It is recorded as one write.
-        let mut run = 0..0;
-        for (n, sector) in sectors {
-            if !differs(n, sector) {
-                continue;
+        let sectors = (0..).step_by(SECTOR).zip(bytes.chunks(SECTOR));
+        let mut changed = sectors
+            .map(|(start, sector)| start..start + sector.len())
+            .filter(|sector| before.get(sector.clone()) != bytes.get(sector.clone()))
+            .peekable();
+        // Each run of consecutive changed sectors is recorded as one write.
+        while let Some(mut run) = changed.next() {
+            while let Some(next) = changed.next_if(|next| next.start == run.end) {
+                run.end = next.end;
             }
-            let from = n * SECTOR as usize;
-            if run.end != from {
-                self.write_run(ino, offset, bytes, run, info)?;
-                run = from..from;
-            }
-            run.end = from + sector.len();
+            self.write(ino, offset + run.start as u64, &bytes[run], info)?;
         }
-        self.write_run(ino, offset, bytes, run, info)
-    }
-
-    fn write_run(
-        &mut self,
-        ino: u64,
-        offset: u64,
-        bytes: &[u8],
-        run: std::ops::Range<usize>,
-        info: WriteInfo,
-    ) -> Result<()> {
-        if run.is_empty() {
-            return Ok(());
-        }
-        self.write(ino, offset + run.start as u64, &bytes[run], info)
+        Ok(())
     }
 
     pub(super) fn set_len(&mut self, ino: u64, len: u64) -> Result<()> {
@@ -122,6 +102,7 @@ impl Tree {
         let end = offset.checked_add(len).ok_or(Errno::EFBIG)?;
         let file = self.touch_file(ino)?;
         let content = &mut file.content;
+        let is_aligned = offset.is_multiple_of(4096) && len.is_multiple_of(4096);
         match how {
             Allocate::Extend => content.set_len(content.len().max(end)),
             Allocate::KeepLen => (),
@@ -132,22 +113,12 @@ impl Tree {
                     content.set_len(content.len().max(end));
                 }
             }
-            Allocate::Collapse | Allocate::Insert => {
-                // Filesystems move only whole blocks, and only within the file.
-                let must_be_in_file = if how == Allocate::Collapse {
-                    end
-                } else {
-                    offset
-                };
-                let is_aligned = offset.is_multiple_of(4096) && len.is_multiple_of(4096);
-                if !is_aligned || must_be_in_file >= content.len() {
-                    return Err(Errno::EINVAL);
-                }
-                match how {
-                    Allocate::Collapse => content.collapse(offset, len),
-                    _ => content.insert(offset, len),
-                }
+            // Filesystems move only whole blocks, and only within the file.
+            Allocate::Collapse if is_aligned && end < content.len() => {
+                content.collapse(offset, len);
             }
+            Allocate::Insert if is_aligned && offset < content.len() => content.insert(offset, len),
+            Allocate::Collapse | Allocate::Insert => return Err(Errno::EINVAL),
         }
         let file = file.id;
         self.log.push(Op::Allocate {

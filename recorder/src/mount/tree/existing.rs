@@ -91,10 +91,8 @@ impl Tree {
         let mut seen = BTreeSet::new();
         let mut dirs = vec![(ROOT, String::new())];
         while let Some((dir, prefix)) = dirs.pop() {
-            let names = self.dir(dir)?.iter();
-            let names: Vec<_> = names
-                .map(|(name, ino)| (format!("{prefix}{name}"), ino))
-                .collect();
+            let with_path = |(name, ino)| (format!("{prefix}{name}"), ino);
+            let names: Vec<_> = self.dir(dir)?.iter().map(with_path).collect();
             for (path, ino) in names {
                 let node = self.move_to_log(ino, &old.bytes, seen.insert(ino))?;
                 if node == Listed::Dir {
