@@ -21,10 +21,7 @@ struct Run {
 }
 
 fn run(command: &[&str], at: u32) -> Run {
-    run_in(tempdir().unwrap(), command, at)
-}
-
-fn run_in(dir: TempDir, command: &[&str], at: u32) -> Run {
+    let dir = tempdir().unwrap();
     let command: Vec<OsString> = command.iter().map(Into::into).collect();
     let mut printed = Vec::new();
     let killed = kill_at(&command, dir.path(), at, &mut |bytes| printed.extend(bytes));
@@ -54,13 +51,8 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, (String, u64, Vec<u8>)> {
                 dirs.push(path.clone());
                 ("dir", Vec::new())
             } else if kind.is_symlink() {
-                (
-                    "link",
-                    fs::read_link(&path)
-                        .unwrap()
-                        .into_os_string()
-                        .into_encoded_bytes(),
-                )
+                let target = fs::read_link(&path).unwrap();
+                ("link", target.into_os_string().into_encoded_bytes())
             } else if kind.is_fifo() {
                 ("fifo", Vec::new())
             } else if kind.is_socket() {
@@ -88,7 +80,7 @@ fn a_killed_program_has_done_what_it_did_before() {
         .arg(&program)
         .status();
     assert!(cc.unwrap().success());
-    let all = u32::MAX >> 1;
+    let all = i32::MAX as u32;
     let steps = |count: u32, at| {
         let elsewhere = built.path().join("elsewhere");
         run(
@@ -185,13 +177,9 @@ fn threads_and_processes_stop_at_the_same_operation() {
     assert!(rustc.unwrap().success());
     let program = program.to_str().unwrap();
     for at in [1, 2, 33, 80, 119, 160] {
-        let killed = run(&[program], at);
-        assert!(
-            matches!(killed.killed, Killed::Before(_)),
-            "{:?}",
-            killed.killed
-        );
-        assert_eq!(files(killed.dir.path()).len() as u32, at - 1);
+        let Run { dir, killed, .. } = run(&[program], at);
+        assert!(matches!(killed, Killed::Before(_)), "{killed:?}");
+        assert_eq!(files(dir.path()).len() as u32, at - 1);
     }
     assert_eq!(run(&[program], 161).killed, ended(160));
 }

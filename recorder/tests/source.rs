@@ -79,7 +79,7 @@ fn without_any_names_there_is_the_system_call() {
 
 /// Generated code is named in `/tmp/perf-PID.map`. Python does this for its functions.
 #[test]
-fn an_interpreter_names_the_instructions_that_it_makes() {
+fn generated_code_is_named_from_the_perf_map() {
     let built = Program::build("blocked.c", &["cc", "-g"]);
     let frames = built.block("made").frames(Path::new("/nowhere"));
     assert_eq!(own(&frames).collect::<Vec<_>>(), ["/home/me/kv.py in save"]);
@@ -123,7 +123,7 @@ fn a_process_may_start_another_program() {
 }
 
 #[test]
-fn what_can_not_be_read_is_counted() {
+fn failed_samples_are_counted() {
     let sampler = Sampler::new(Path::new("/nowhere"));
     assert_eq!(sampler.sample(0), None);
     assert_eq!(sampler.sample(u32::MAX), None);
@@ -151,14 +151,8 @@ impl Program {
             .args(&compiler[1..])
             .arg(source)
             .current_dir(SOURCES);
-        assert!(
-            command
-                .arg("-o")
-                .arg(program.path())
-                .status()
-                .unwrap()
-                .success()
-        );
+        command.arg("-o").arg(program.path());
+        assert!(command.status().unwrap().success());
         let made = Command::new("mkfifo").arg(program.fifo()).status();
         assert!(made.unwrap().success());
         program
@@ -227,8 +221,7 @@ fn function_on(code: &str) -> Option<&str> {
         return None;
     }
     let (head, _) = code.split_once(") {").unwrap_or((code, ""));
-    let end = head.find(['<', '(']).filter(|_| is_rust);
-    let end = end.or_else(|| head.find(['(']))?;
+    let end = head.find(|c| c == '(' || is_rust && c == '<')?;
     head[..end].split([' ', '*']).next_back()
 }
 

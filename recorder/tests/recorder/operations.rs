@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{Seek, SeekFrom, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt, chown, symlink};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::support::process::in_process;
+use crate::support::process::in_child_process;
 use crate::support::{self, Map, changes, recorded};
 use afterimage_recorder::Mount;
 use afterimage_recorder::recording::{Existing, FileId, Node, Owner};
@@ -249,7 +249,7 @@ fn each_write_is_one_event_however_the_kernel_cuts_it() {
 
 #[test]
 fn stores_to_a_memory_map_come_before_the_next_operation() {
-    let text = recorded(|dir| drop(in_process("stores", dir, "")));
+    let text = recorded(|dir| drop(in_child_process("stores", dir, "")));
     assert_snapshot!(text, @r"
     create file=0 mode=644 path=a
     set-len file=0 len=12288
@@ -264,7 +264,7 @@ fn stores_to_a_memory_map_come_before_the_next_operation() {
     ");
 }
 
-/// The child process of the test above: `in_process("stores", ..)` runs it.
+/// The child process of the test above: `in_child_process("stores", ..)` runs it.
 pub fn store(dir: &Path) {
     let file = open(&dir.join("a"));
     file.set_len(3 * 4096).unwrap();
@@ -328,7 +328,7 @@ fn a_sparse_terabyte_costs_nothing() {
             Ok((1 << 39) + 1)
         );
         let metadata = file.metadata().unwrap();
-        assert_eq!(std::os::unix::fs::MetadataExt::blocks(&metadata), 8);
+        assert_eq!(metadata.blocks(), 8);
     });
     assert_snapshot!(text, @r#"
     create file=0 mode=644 path=a
@@ -360,10 +360,7 @@ fn what_is_deleted_but_open_goes_on() {
         file.write_all_at(b"x", 3).unwrap();
         file.sync_all().unwrap();
         assert_eq!(file.metadata().unwrap().len(), 4);
-        assert_eq!(
-            std::os::unix::fs::MetadataExt::nlink(&file.metadata().unwrap()),
-            0
-        );
+        assert_eq!(file.metadata().unwrap().nlink(), 0);
     });
     assert_snapshot!(text, @r#"
     create file=0 mode=644 path=a
@@ -399,13 +396,12 @@ fn a_listing_goes_on_while_files_are_deleted() {
         for n in 0..3000 {
             File::create(dir.join(format!("{n:04}"))).unwrap();
         }
-        let mut seen: Vec<_> = (fs::read_dir(dir).unwrap())
-            .map(|entry| {
-                let path = entry.unwrap().path();
-                fs::remove_file(&path).unwrap();
-                path
-            })
-            .collect();
+        let mut seen = Vec::new();
+        for entry in fs::read_dir(dir).unwrap() {
+            let path = entry.unwrap().path();
+            fs::remove_file(&path).unwrap();
+            seen.push(path);
+        }
         seen.sort();
         seen.dedup();
         assert_eq!(seen.len(), 3000);
@@ -426,19 +422,19 @@ fn events_have_the_stack_of_their_thread() {
 }
 
 #[test]
-fn what_was_given_to_another_user_is_known_by_each_of_its_paths() {
-    let root = rustix::process::geteuid().is_root();
+fn a_changed_owner_is_recorded_for_each_path_of_the_file() {
+    let is_root = rustix::process::geteuid().is_root();
     let changes = support::changes(|dir| {
         fs::create_dir(dir.join("new")).unwrap();
         fs::write(dir.join("new/mine"), "1").unwrap();
         fs::write(dir.join("new/given"), "1").unwrap();
         let given = chown(dir.join("new/given"), Some(12), Some(34));
-        assert_eq!(given.is_ok(), root, "only root can do so");
+        assert_eq!(given.is_ok(), is_root, "only root can do so");
         fs::rename(dir.join("new"), dir.join("old")).unwrap();
     });
     let owner = Owner { uid: 12, gid: 34 };
     let given = ["new/given", "old/given"].map(|path| (path.to_owned(), owner));
-    let expected = if root {
+    let expected = if is_root {
         BTreeMap::from(given)
     } else {
         BTreeMap::new()
@@ -448,12 +444,12 @@ fn what_was_given_to_another_user_is_known_by_each_of_its_paths() {
 
 #[test]
 fn the_last_owner_of_a_path_counts() {
-    let root = rustix::process::geteuid().is_root();
+    let is_root = rustix::process::geteuid().is_root();
     let changes = support::changes(|dir| {
         for name in ["swapped", "deleted", "replaced", "linked"] {
             fs::write(dir.join(name), "1").unwrap();
             let given = chown(dir.join(name), Some(12), Some(34));
-            assert_eq!(given.is_ok(), root, "only root can do so");
+            assert_eq!(given.is_ok(), is_root, "only root can do so");
         }
         fs::create_dir(dir.join("dir")).unwrap();
         fs::write(dir.join("dir/mine"), "1").unwrap();
@@ -465,7 +461,7 @@ fn the_last_owner_of_a_path_counts() {
         fs::rename(dir.join("new"), dir.join("replaced")).unwrap();
         fs::hard_link(dir.join("linked"), dir.join("other")).unwrap();
         let given = chown(dir.join("linked"), Some(56), Some(78));
-        assert_eq!(given.is_ok(), root);
+        assert_eq!(given.is_ok(), is_root);
     });
     let own = Owner {
         uid: rustix::process::geteuid().as_raw(),
@@ -481,7 +477,7 @@ fn the_last_owner_of_a_path_counts() {
         ("swapped", own),
     ];
     let expected = expected.map(|(path, owner)| (path.to_owned(), owner));
-    let expected = if root {
+    let expected = if is_root {
         BTreeMap::from(expected)
     } else {
         BTreeMap::new()

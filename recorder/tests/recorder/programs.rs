@@ -177,7 +177,7 @@ fn what_the_setup_leaves_is_there_before() {
 }
 
 #[test]
-fn the_program_gets_the_path_where_it_asks_for_it() {
+fn the_placeholder_is_replaced_by_the_recorded_directory() {
     let here = std::env::current_dir().unwrap();
     let recording = run(&Program::new(["sh", "-c", "pwd; echo 1 > $0/a", "{}"]));
     assert_eq!(recording.printed().next(), here.to_str());
@@ -204,7 +204,7 @@ fn a_relative_program_is_found_from_where_it_was_named() {
 }
 
 #[test]
-fn the_end_is_told() {
+fn exit_statuses_and_start_errors_are_reported() {
     assert_eq!(run(&shell("exit 7")).end, End::Exit(7));
     assert_eq!(run(&shell("kill -TERM $$")).end, End::Signal(15));
     let missing = record(
@@ -300,6 +300,7 @@ fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
     };
     let was_told = AtomicBool::new(false);
     let found = afterimage_recorder::explore(&recording, &explore, &|progress| {
+        // Says "stop" once, in the third pass, and "go on" ever after.
         progress.pass < 3 || was_told.swap(true, Ordering::Relaxed)
     });
     assert_eq!(found.unwrap().second.recoveries, 0);
@@ -336,7 +337,7 @@ fn files_with_known_failures_are_not_called_sound() {
     assert!(output.contains("\nSet aside as known: "), "{output}");
 }
 
-pub fn record_for_ever() {
+pub fn record_until_killed() {
     let script = "echo $PWD $$; exec sleep 1000";
     let program = shell(script).show(|text| std::io::stdout().write_all(text).unwrap());
     run(&program);

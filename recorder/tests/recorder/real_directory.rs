@@ -7,7 +7,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::Path;
 
-use crate::support::process::in_process;
+use crate::support::process::in_child_process;
 use crate::support::replay::replay;
 use crate::support::tree::tree;
 use crate::support::{Map, changes, mount};
@@ -21,24 +21,26 @@ const PATHS: [&str; 8] = ["a", "b", "c", "d", "d/a", "d/b", "d/d", "d/d/a"];
 /// An index into [`PATHS`].
 type Name = usize;
 
-/// A leading `usize` is one of three slots for open files. `Store` writes through a memory map.
+/// One of three places for an open file.
+type Slot = usize;
+
+/// A file operation. `act` names the fields. `Store` writes through a memory map.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Step {
     /// The flags are: truncate, create_new, append.
-    Open(usize, Name, [bool; 3]),
-    OpenUnnamed(usize),
-    Close(usize),
-    Write(usize, u64, Vec<u8>),
-    Append(usize, Vec<u8>),
-    Read(usize, u64, usize),
-    SetLen(usize, u64),
-    Allocate(usize, u8, u64, u64),
-    Copy(usize, usize, u64, u64, usize),
-    Store(usize, usize, u8),
-    LinkOpen(usize, Name),
-    Sync(usize),
-    /// Drops the file from the kernel's page cache.
-    Forget(usize),
+    Open(Slot, Name, [bool; 3]),
+    OpenUnnamed(Slot),
+    Close(Slot),
+    Write(Slot, u64, Vec<u8>),
+    Append(Slot, Vec<u8>),
+    Read(Slot, u64, usize),
+    SetLen(Slot, u64),
+    Allocate(Slot, u8, u64, u64),
+    Copy(Slot, Slot, u64, u64, usize),
+    Store(Slot, usize, u8),
+    LinkOpen(Slot, Name),
+    Sync(Slot),
+    DropCache(Slot),
     CreateDir(Name),
     RemoveDir(Name),
     Unlink(Name),
@@ -46,7 +48,7 @@ pub enum Step {
     Link(Name, Name),
     Symlink(Name, Name),
     Mode(Name, u32),
-    Look(Name),
+    Stat(Name),
     List(Name),
 }
 
@@ -73,7 +75,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => (file(), 0..20_000usize, any::<u8>()).prop_map(|(f, at, byte)| Step::Store(f, at, byte)),
         1 => (file(), name()).prop_map(|(f, n)| Step::LinkOpen(f, n)),
         1 => file().prop_map(Step::Sync),
-        2 => file().prop_map(Step::Forget),
+        2 => file().prop_map(Step::DropCache),
         3 => name().prop_map(Step::CreateDir),
         2 => name().prop_map(Step::RemoveDir),
         2 => name().prop_map(Step::Unlink),
@@ -81,52 +83,47 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         2 => (name(), name()).prop_map(|(a, b)| Step::Link(a, b)),
         1 => (name(), name()).prop_map(|(a, b)| Step::Symlink(a, b)),
         1 => (name(), 0..0o10000u32).prop_map(|(n, mode)| Step::Mode(n, mode)),
-        3 => name().prop_map(Step::Look),
+        3 => name().prop_map(Step::Stat),
         2 => name().prop_map(Step::List),
     ];
     prop::collection::vec(step, 1..60)
 }
 
-/// The part of `act` for steps on an open file.
-fn act_on_file(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Result<String> {
+/// Carries out a step. Returns what it read or counted, as text to be compared.
+fn act(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Result<String> {
     let path = |name: &Name| dir.join(PATHS[*name]);
     let closed = || io::Error::other("not open");
-    let file = |files: &[Option<File>; 3], n: usize| {
-        files[n].as_ref().map(File::try_clone).ok_or_else(closed)?
-    };
-    Ok(match step {
-        Step::Open(n, name, [truncate, new, append]) => {
+    let file = |slot: &Slot| files[*slot].as_ref().ok_or_else(closed)?.try_clone();
+    let mut output = String::new();
+    match step {
+        Step::Open(slot, name, [truncate, new, append]) => {
             let mut options = OpenOptions::new();
             options.read(true).write(true).create(true).create_new(*new);
-            options.custom_flags(if *append {
-                OFlags::APPEND.bits() as i32
-            } else {
-                0
-            });
-            files[*n] = None;
-            files[*n] = Some(options.truncate(*truncate).open(path(name))?);
-            String::new()
+            if *append {
+                options.custom_flags(libc::O_APPEND);
+            }
+            files[*slot] = None;
+            files[*slot] = Some(options.truncate(*truncate).open(path(name))?);
         }
-        Step::OpenUnnamed(n) => {
+        Step::OpenUnnamed(slot) => {
             let flags = OFlags::TMPFILE.bits() as i32;
             let options = OpenOptions::new()
                 .read(true)
                 .write(true)
                 .custom_flags(flags)
                 .open(dir);
-            files[*n] = Some(options?);
-            String::new()
+            files[*slot] = Some(options?);
         }
-        Step::Close(n) => format!("{}", files[*n].take().is_some()),
-        Step::Write(n, at, bytes) => format!("{}", file(files, *n)?.write_at(bytes, *at)?),
-        Step::Append(n, bytes) => format!("{}", file(files, *n)?.write(bytes)?),
-        Step::Read(n, at, len) => {
+        Step::Close(slot) => output = files[*slot].take().is_some().to_string(),
+        Step::Write(slot, at, bytes) => output = file(slot)?.write_at(bytes, *at)?.to_string(),
+        Step::Append(slot, bytes) => output = file(slot)?.write(bytes)?.to_string(),
+        Step::Read(slot, at, len) => {
             let mut bytes = vec![0; *len];
-            let len = file(files, *n)?.read_at(&mut bytes, *at)?;
-            format!("{:?}", &bytes[..len])
+            let len = file(slot)?.read_at(&mut bytes, *at)?;
+            output = format!("{:?}", &bytes[..len]);
         }
-        Step::SetLen(n, len) => format!("{:?}", file(files, *n)?.set_len(*len)?),
-        Step::Allocate(n, how, at, len) => {
+        Step::SetLen(slot, len) => file(slot)?.set_len(*len)?,
+        Step::Allocate(slot, how, at, len) => {
             let flags = [
                 FallocateFlags::empty(),
                 FallocateFlags::KEEP_SIZE,
@@ -134,51 +131,31 @@ fn act_on_file(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Re
                 FallocateFlags::ZERO_RANGE,
                 FallocateFlags::ZERO_RANGE | FallocateFlags::KEEP_SIZE,
             ];
-            format!(
-                "{:?}",
-                rustix::fs::fallocate(file(files, *n)?, flags[*how as usize], *at, *len)?
-            )
+            rustix::fs::fallocate(file(slot)?, flags[*how as usize], *at, *len)?;
         }
         Step::Copy(a, b, from, to, len) => {
             let (mut from, mut to) = (*from, *to);
-            let (a, b) = (file(files, *a)?, file(files, *b)?);
-            format!(
-                "{}",
-                rustix::fs::copy_file_range(a, Some(&mut from), b, Some(&mut to), *len)?
-            )
+            let (a, b) = (file(a)?, file(b)?);
+            let copied = rustix::fs::copy_file_range(a, Some(&mut from), b, Some(&mut to), *len)?;
+            output = copied.to_string();
         }
-        Step::Store(n, at, byte) => {
-            let file = file(files, *n)?;
+        Step::Store(slot, at, byte) => {
+            let file = file(slot)?;
             let len = file.metadata()?.len() as usize;
             if *at < len {
                 Map::new(&file, len).store(*at, &[*byte]);
             }
-            String::new()
         }
-        Step::LinkOpen(n, name) => {
-            let file = file(files, *n)?;
+        Step::LinkOpen(slot, name) => {
+            let file = file(slot)?;
             let own = format!("/proc/self/fd/{}", file.as_raw_fd());
-            format!(
-                "{:?}",
-                rustix::fs::linkat(CWD, own, CWD, path(name), AtFlags::SYMLINK_FOLLOW)?
-            )
+            rustix::fs::linkat(CWD, own, CWD, path(name), AtFlags::SYMLINK_FOLLOW)?;
         }
-        Step::Sync(n) => format!("{:?}", file(files, *n)?.sync_all()?),
-        Step::Forget(n) => {
-            let file = file(files, *n)?;
-            format!("{:?}", fadvise(file, 0, None, Advice::DontNeed)?)
-        }
-        _ => unreachable!("it is done to a name"),
-    })
-}
-
-/// Carries out a step, and returns its result as text, to be compared.
-fn act(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Result<String> {
-    let path = |name: &Name| dir.join(PATHS[*name]);
-    Ok(match step {
-        Step::CreateDir(name) => format!("{:?}", fs::create_dir(path(name))?),
-        Step::RemoveDir(name) => format!("{:?}", fs::remove_dir(path(name))?),
-        Step::Unlink(name) => format!("{:?}", fs::remove_file(path(name))?),
+        Step::Sync(slot) => file(slot)?.sync_all()?,
+        Step::DropCache(slot) => fadvise(file(slot)?, 0, None, Advice::DontNeed)?,
+        Step::CreateDir(name) => fs::create_dir(path(name))?,
+        Step::RemoveDir(name) => fs::remove_dir(path(name))?,
+        Step::Unlink(name) => fs::remove_file(path(name))?,
         Step::Rename(from, to, how) => {
             let flags = [
                 RenameFlags::empty(),
@@ -186,42 +163,32 @@ fn act(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Result<Str
                 RenameFlags::NOREPLACE,
                 RenameFlags::EXCHANGE,
             ];
-            format!(
-                "{:?}",
-                rustix::fs::renameat_with(CWD, path(from), CWD, path(to), flags[*how as usize])?
-            )
+            rustix::fs::renameat_with(CWD, path(from), CWD, path(to), flags[*how as usize])?;
         }
         Step::Link(from, to) => {
             // Hard links to symbolic links are refused, and noted.
             if path(from).is_symlink() {
                 return Ok("left out".into());
             }
-            format!("{:?}", fs::hard_link(path(from), path(to))?)
+            fs::hard_link(path(from), path(to))?;
         }
-        Step::Symlink(to, name) => {
-            format!("{:?}", symlink(PATHS[*to], path(name))?)
-        }
-        Step::Mode(name, mode) => {
-            format!(
-                "{:?}",
-                fs::set_permissions(path(name), Permissions::from_mode(*mode))?
-            )
-        }
-        Step::Look(name) => {
+        Step::Symlink(to, name) => symlink(PATHS[*to], path(name))?,
+        Step::Mode(name, mode) => fs::set_permissions(path(name), Permissions::from_mode(*mode))?,
+        Step::Stat(name) => {
             let found = fs::metadata(path(name))?;
             let size = if found.is_dir() { 0 } else { found.len() };
-            format!("{:o} {} {size}", found.mode(), found.nlink())
+            output = format!("{:o} {} {size}", found.mode(), found.nlink());
         }
         Step::List(name) => {
-            let names: io::Result<Vec<_>> = fs::read_dir(path(name))?
-                .map(|entry| Ok(entry?.file_name()))
-                .collect();
-            let mut names = names?;
+            let mut names = Vec::new();
+            for entry in fs::read_dir(path(name))? {
+                names.push(entry?.file_name());
+            }
             names.sort();
-            format!("{names:?}")
+            output = format!("{names:?}");
         }
-        _ => return act_on_file(dir, files, step),
-    })
+    }
+    Ok(output)
 }
 
 /// Creates two directories and three open files, so that most steps have something to act on.
@@ -253,7 +220,7 @@ fn act_all(dir: &Path, steps: Vec<Step>) -> Vec<(Step, Result<String, String>)> 
     outcomes
 }
 
-/// The child process for `in_process("steps", ..)`: `act_all` with JSON as input and output.
+/// The child process for `in_child_process("steps", ..)`: `act_all` with JSON as input and output.
 pub fn act_in(dir: &Path, steps: &str) -> String {
     let steps = serde_json::from_str(steps).unwrap();
     serde_json::to_string(&act_all(dir, steps)).unwrap()
@@ -266,7 +233,7 @@ fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
     let steps = serde_json::to_string(&steps).unwrap();
     let (mut got, mut found) = (String::new(), String::new());
     let changes = changes(|mounted| {
-        got = in_process("steps", mounted, &steps);
+        got = in_child_process("steps", mounted, &steps);
         found = tree(mounted);
     });
     let got: Vec<(Step, Result<String, String>)> = serde_json::from_str(&got).unwrap();
@@ -280,7 +247,7 @@ fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
     }
     prop_assert_eq!(got.len(), expected.len());
     prop_assert_eq!(&found, &tree(real.path()));
-    replay(&[], &changes.events, &changes.data, replayed.path());
+    replay(&changes.events, &changes.data, replayed.path());
     prop_assert_eq!(&found, &tree(replayed.path()));
     Ok(())
 }

@@ -10,7 +10,7 @@ const WORK: &str = "AFTERIMAGE_TEST_WORK";
 const DIR: &str = "AFTERIMAGE_TEST_DIR";
 
 /// Runs `work` on `dir`, with `input` as its standard input. Returns its standard output.
-pub fn in_process(work: &str, dir: &Path, input: &str) -> String {
+pub fn in_child_process(work: &str, dir: &Path, input: &str) -> String {
     let input_file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&input_file, input).unwrap();
     let this = std::env::current_exe().unwrap();
@@ -52,7 +52,7 @@ extern "C" fn run_requested_work() {
         "steps" => print!("{}", crate::real_directory::act_in(dir.as_ref(), &input)),
         "stores" => crate::operations::store(dir.as_ref()),
         "prints" => crate::programs::print(dir.as_ref()),
-        "records" => crate::programs::record_for_ever(),
+        "records" => crate::programs::record_until_killed(),
         "syncs" => crate::programs::sync(dir.as_ref()),
         other => panic!("unknown work: {other}"),
     }

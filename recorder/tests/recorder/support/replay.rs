@@ -7,38 +7,15 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
 use std::path::Path;
 
-use afterimage_recorder::recording::{Allocate, Event, Existing, FileId, Node, Op};
+use afterimage_recorder::recording::{Allocate, Event, FileId, Op};
 use rustix::fs::{
     AtFlags, CWD, FallocateFlags, FileType, Mode, OFlags, RenameFlags, fallocate, linkat, mknodat,
     openat, renameat_with,
 };
 
-/// Creates the initial files (`before`) in `dir`, then applies `events`. Both refer to file
-/// contents by ranges of `data`.
-pub fn replay(before: &[Existing], events: &[Event], data: &[u8], dir: &Path) {
+/// Applies `events` to the empty `dir`. They refer to written bytes by ranges of `data`.
+pub fn replay(events: &[Event], data: &[u8], dir: &Path) {
     let mut files = BTreeMap::new();
-    for Existing { path, mode, node } in before {
-        let path = dir.join(path);
-        match node {
-            Node::File { file, .. } if files.contains_key(file) => link(&files[file], &path),
-            Node::File { file, len, extents } => {
-                let new = create(&path);
-                for (offset, range) in extents {
-                    new.write_all_at(&data[range.clone()], *offset).unwrap();
-                }
-                new.set_len(*len).unwrap();
-                set_mode(&path, *mode);
-                files.insert(*file, new);
-            }
-            Node::Dir => {
-                fs::create_dir(&path).unwrap();
-                set_mode(&path, *mode);
-            }
-            Node::Symlink { target } => symlink(target, &path).unwrap(),
-            Node::Fifo => make_special_file(&path, FileType::Fifo, *mode),
-            Node::Socket => make_special_file(&path, FileType::Socket, *mode),
-        }
-    }
     for event in events {
         apply(&event.op, data, dir, &mut files);
     }
