@@ -24,8 +24,8 @@ impl Checker for AckedDurable {
             }
             TraceEvent::Engine(Event::SnapshotSaved { meta }) => check_not_older(&node.store, meta),
             TraceEvent::Engine(Event::SnapshotInstalled { meta, kept_suffix }) => {
-                check_not_older(&node.store, meta)
-                    .and_then(|()| check_install(&node.store, meta, *kept_suffix))
+                check_not_older(&node.store, meta)?;
+                check_install(&node.store, meta, *kept_suffix)
             }
             _ => Ok(()),
         }
@@ -47,8 +47,8 @@ pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) ->
         return Ok(());
     }
     check_snapshot_matches_log(store, contents)?;
-    let covered = contents.snapshot_index();
-    let mut needed = covered.next();
+    let from = contents.snapshot_index().next();
+    let mut needed = from;
     let first = contents.entries.first().map_or(Index(1), |e| e.index);
     while needed <= store.durable_index().min(upto) {
         let offset = needed.0.checked_sub(first.0).map(|n| n as usize);
@@ -56,18 +56,14 @@ pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) ->
         if let Some(expected) = store.entry(needed)
             && found != Some(expected)
         {
-            let what = format!(
-                "acked {}..{}, recovered {}: {needed} is {}{}",
-                covered.next(),
-                store.durable_index(),
-                extent(contents),
-                if found.is_some() { "another" } else { "gone" },
-                contents
-                    .unreadable
-                    .as_ref()
-                    .map_or_else(String::new, |why| format!(" ({why})")),
-            );
-            return Err(ViolationDetail::of(&expected, what));
+            let fate = if found.is_some() { "another" } else { "gone" };
+            let (acked, recovered) = (store.durable_index(), extent(contents));
+            let mut text =
+                format!("acked {from}..{acked}, recovered {recovered}: {needed} is {fate}");
+            if let Some(why) = &contents.unreadable {
+                text += &format!(" ({why})");
+            }
+            return Err(ViolationDetail::of(&expected, text));
         }
         needed = needed.next();
     }
@@ -252,7 +248,6 @@ mod tests {
 
     #[test]
     fn an_install_keeps_what_it_agrees_with() {
-        // The last argument is `kept_suffix`: whether the entries after the snapshot were kept.
         acked_three().installed(1, "1/2", KEEPS_LOG).passes();
         acked_three().installed(1, "1/2", DROPS_LOG).breaks(RULE);
         acked_three().installed(1, "2/2", DROPS_LOG).passes();

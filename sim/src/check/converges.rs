@@ -47,10 +47,8 @@ impl Checker for Converges {
                 if !model.has_healthy_quorum(None) {
                     return Ok(());
                 }
-                return broken(format!(
-                    "the cluster did not converge{}",
-                    self.nodes_down(model)
-                ));
+                let down = self.nodes_down(model);
+                return broken(format!("the cluster did not converge{down}"));
             }
             TraceEvent::Converged { within_us: Some(_) } => {
                 self.has_converged = true;
@@ -66,13 +64,13 @@ impl Checker for Converges {
                 state,
                 ..
             } => {
-                let last = Final {
+                let reported = Final {
                     leader,
                     term,
                     applied,
                     state,
                 };
-                self.finals.extend(record.node.map(|id| (id, last)));
+                self.finals.extend(record.node.map(|id| (id, reported)));
             }
             _ => {}
         }
@@ -154,7 +152,7 @@ impl Converges {
 
 #[cfg(test)]
 mod tests {
-    // The tests build traces by hand. `last(node, role, term, applied, state_hash)` is a
+    // The tests build traces by hand. `ends_as(node, role, term, applied, state_hash)` is a
     // node's final report, and `rotten(node)` damages its disk.
     use afterimage_engine::Role::{Follower, Leader};
 
@@ -165,51 +163,56 @@ mod tests {
         new_store().up(2, empty()).healed()
     }
 
+    /// The run converges, and n1 and n2 report the same final state.
+    fn two_agree(stream: Stream) -> Stream {
+        let leader = stream.converged().ends_as(1, Leader, 1, 1, 7);
+        leader.ends_as(2, Follower, 1, 1, 7)
+    }
+
     fn three_healed() -> Stream {
-        let members = new_store().up(2, empty());
-        members.up(3, empty()).healed()
+        new_store().up(2, empty()).up(3, empty()).healed()
     }
 
     #[test]
     fn a_member_with_a_bad_disk_may_stay_behind() {
         let bad = || three_healed().rotten(3);
         let both = |stream: Stream| {
-            let one = stream.converged(true).last(1, Leader, 3, 9, 7);
-            one.last(2, Follower, 3, 9, 7)
+            let one = stream.converged().ends_as(1, Leader, 3, 9, 7);
+            one.ends_as(2, Follower, 3, 9, 7)
         };
         both(bad().killed(3)).passes();
-        let behind = both(bad()).last(3, Follower, 3, 8, 6);
+        let behind = both(bad()).ends_as(3, Follower, 3, 8, 6);
         behind.passes();
         // But what it has applied must agree.
-        both(bad()).last(3, Follower, 3, 9, 6).breaks(RULE);
-        bad().killed(1).converged(true).breaks(RULE);
-        bad().converged(false).breaks(RULE);
+        both(bad()).ends_as(3, Follower, 3, 9, 6).breaks(RULE);
+        bad().killed(1).converged().breaks(RULE);
+        bad().timed_out().breaks(RULE);
     }
 
     #[test]
     fn a_cluster_without_a_healthy_quorum_need_not_converge() {
         let most = three_healed().rotten(2).rotten(3);
-        most.converged(false).passes();
+        most.timed_out().passes();
         most.killed(2).passes();
-        two_healed().rotten(2).converged(false).passes();
+        two_healed().rotten(2).timed_out().passes();
     }
 
     #[test]
     fn healed_clusters_converge() {
-        let done = two_healed().converged(true).last(1, Leader, 3, 9, 7);
-        done.last(2, Follower, 3, 9, 7).passes();
-        done.last(2, Leader, 2, 9, 7).passes();
-        done.last(2, Leader, 3, 9, 7).breaks(RULE);
-        done.last(2, Follower, 4, 9, 7).breaks(RULE);
-        done.last(2, Follower, 3, 8, 7).breaks(RULE);
-        done.last(2, Follower, 3, 9, 6).breaks(RULE);
+        let done = two_healed().converged().ends_as(1, Leader, 3, 9, 7);
+        done.ends_as(2, Follower, 3, 9, 7).passes();
+        done.ends_as(2, Leader, 2, 9, 7).passes();
+        done.ends_as(2, Leader, 3, 9, 7).breaks(RULE);
+        done.ends_as(2, Follower, 4, 9, 7).breaks(RULE);
+        done.ends_as(2, Follower, 3, 8, 7).breaks(RULE);
+        done.ends_as(2, Follower, 3, 9, 6).breaks(RULE);
         done.breaks(RULE);
     }
 
     #[test]
     fn a_run_must_report_that_it_converged() {
         two_healed().breaks(RULE);
-        two_healed().converged(false).breaks(RULE);
+        two_healed().timed_out().breaks(RULE);
         new_store().passes();
     }
 
@@ -218,35 +221,29 @@ mod tests {
         let start = || three_members().append(1, "1/1").append(2, "1/1");
         // n3 is removed.
         let removed = || start().changed(1, 1, &[1, 2]).committed(1, 1, 1);
-        let ends = |stream: Stream| {
-            let stream = stream.healed().converged(true);
-            stream.last(1, Leader, 1, 1, 7).last(2, Follower, 1, 1, 7)
-        };
-        ends(removed()).passes();
-        ends(removed().killed(3)).passes();
-        ends(removed()).last(3, Follower, 1, 0, 0).passes();
+        two_agree(removed().healed()).passes();
+        two_agree(removed().killed(3).healed()).passes();
+        two_agree(removed().healed())
+            .ends_as(3, Follower, 1, 0, 0)
+            .passes();
         // Until its removal is committed, it takes part.
-        ends(start().changed(1, 1, &[1, 2])).breaks_at_the_end(RULE);
+        two_agree(start().changed(1, 1, &[1, 2]).healed()).breaks_at_the_end(RULE);
         // A spare that was added takes part.
         let added = start().changed(1, 1, &[1, 2, 3, 4]).committed(1, 1, 1);
-        ends(added.boot(4).up(4, empty())).breaks_at_the_end(RULE);
+        two_agree(added.boot(4).up(4, empty()).healed()).breaks_at_the_end(RULE);
     }
 
     #[test]
     fn only_the_core_must_converge() {
         let all = three_members().killed(3);
-        let ends = |stream: Stream| {
-            let stream = stream.converged(true);
-            stream.last(1, Leader, 1, 1, 7).last(2, Follower, 1, 1, 7)
-        };
-        ends(all.healed_core(&[1, 2])).passes();
-        all.healed_core(&[1, 2]).converged(false).breaks(RULE);
-        all.healed().converged(true).breaks(RULE);
+        two_agree(all.healed_core(&[1, 2])).passes();
+        all.healed_core(&[1, 2]).timed_out().breaks(RULE);
+        all.healed().converged().breaks(RULE);
         all.healed_core(&[1]).breaks(RULE);
     }
 
     /// A restarting member may still have a change of the membership in its log. Until it reports
-    /// what its log has, a quorum must be one by either membership.
+    /// what its log has, a quorum needs a majority of both memberships.
     #[test]
     fn a_core_is_a_quorum_of_every_membership_that_may_be_in_force() {
         let removed = three_members().append(1, "1/1").changed(1, 1, &[1, 3]);
@@ -264,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_node_that_stays_down_is_a_failure() {
-        two_healed().power_cut(2).converged(true).breaks(RULE);
-        two_healed().reboot(2).converged(true).breaks(RULE);
+        two_healed().power_cut(2).converged().breaks(RULE);
+        two_healed().reboot(2).converged().breaks(RULE);
     }
 }

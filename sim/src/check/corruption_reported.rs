@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::store::Report;
 use afterimage_engine::{Event, Index, NodeId};
 
 use super::{
@@ -83,32 +82,26 @@ struct Reported {
     bad_slot: bool,
 }
 
-impl Reported {
-    fn by(report: &Report) -> Self {
-        Reported {
-            ambiguous_tail: report.ambiguous_tail,
-            bad_slot: report.bad_hard_state_slot,
-        }
-    }
-}
-
 impl Checker for CorruptionReported {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
-        let store = self.nodes.entry(id).or_default();
-        store.faults += u32::from(DiskDamage::of(what) != DiskDamage::None);
+        let tracked = self.nodes.entry(id).or_default();
+        tracked.faults += u32::from(DiskDamage::of(what) != DiskDamage::None);
         match what {
-            TraceEvent::Boot { .. } => store.reported = Reported::default(),
-            TraceEvent::Engine(Event::Recovered(report)) => store.reported = Reported::by(report),
+            TraceEvent::Boot { .. } => tracked.reported = Reported::default(),
+            TraceEvent::Engine(Event::Recovered(report)) => {
+                tracked.reported.ambiguous_tail = report.ambiguous_tail;
+                tracked.reported.bad_slot = report.bad_hard_state_slot;
+            }
             TraceEvent::Engine(event) if node.state == NodeState::Up => {
-                store.proof.apply(event, &node.store);
+                tracked.proof.apply(event, &node.store);
             }
             _ => {}
         }
-        let checked = store.judge(what, node);
+        let checked = tracked.judge(what, node);
         if let TraceEvent::Up(contents) = what {
-            store.proof.batches.clear();
-            store.proof.truncate(contents.last_index.next());
+            tracked.proof.batches.clear();
+            tracked.proof.truncate(contents.last_index.next());
         }
         checked
     }
@@ -120,11 +113,11 @@ impl Tracked {
             return Ok(());
         }
         match what {
-            TraceEvent::Up(contents) => self.check(&node.store, contents, node.disk_damage),
+            TraceEvent::Up(contents) => self.check_contents(node, contents),
             // What an open reported does not excuse a later loss.
             TraceEvent::Read(contents) => {
                 self.reported = Reported::default();
-                self.check(&node.store, contents, node.disk_damage)
+                self.check_contents(node, contents)
             }
             TraceEvent::OpenFailed {
                 error,
@@ -140,17 +133,13 @@ impl Tracked {
         }
     }
 
-    fn check(
-        &self,
-        store: &StoreModel,
-        contents: &Contents,
-        disk_damage: DiskDamage,
-    ) -> CheckResult {
+    fn check_contents(&self, node: &NodeModel, contents: &Contents) -> CheckResult {
+        let store = &node.store;
         no_resurrection::check(store, contents)?;
-        let lost_a_write = disk_damage == DiskDamage::Unseen;
+        let lost_a_write = node.disk_damage == DiskDamage::Unseen;
         if !self.reported.bad_slot && !lost_a_write {
             acked_durable::check_hard_state(store, contents)
-                .map_err(|seen| seen.prefixed("no bad slot was reported"))?;
+                .map_err(|detail| detail.prefixed("no bad slot was reported"))?;
         }
         match &contents.unreadable {
             // Reading stopped with an error; what was read before it was right.
@@ -166,14 +155,12 @@ impl Tracked {
             (store.durable_index(), "no ambiguous tail was reported")
         } else if self.faults == 1 {
             // One fault can damage a record or the later record that proves it, not both.
-            (
-                found.max(self.proof.upto),
-                "more than an ambiguous tail is lost",
-            )
+            let proven = self.proof.upto;
+            (found.max(proven), "more than an ambiguous tail is lost")
         } else {
             (found, "the tail is ambiguous")
         };
-        acked_durable::check_log(store, contents, upto).map_err(|seen| seen.prefixed(why))
+        acked_durable::check_log(store, contents, upto).map_err(|detail| detail.prefixed(why))
     }
 }
 

@@ -25,13 +25,12 @@ impl Checker for ElectionSafety {
     }
 
     fn message(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
-        match &record.event {
-            TraceEvent::Sent(sent) => match sent.claim {
-                Claim::Leads(term, _) => self.note_leader(term, sent.from),
-                _ => Ok(()),
-            },
-            _ => Ok(()),
+        if let TraceEvent::Sent(sent) = &record.event
+            && let Claim::Leads(term, _) = sent.claim
+        {
+            self.note_leader(term, sent.from)?;
         }
+        Ok(())
     }
 }
 
@@ -53,7 +52,7 @@ mod tests {
     use crate::verdict::Invariant::ElectionSafety as RULE;
 
     #[test]
-    fn one_leader_a_term() {
+    fn a_term_has_at_most_one_leader() {
         // A `Stream` is a hand-written trace. Arguments: `role(node, term, role)`.
         let start = Stream::new().role(1, 2, Leader);
         start.role(2, 3, Leader).role(1, 4, Leader).passes();

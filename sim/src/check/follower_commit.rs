@@ -29,8 +29,10 @@ impl Checker for FollowerCommit {
                 self.followers.remove(&id);
                 if *role != Role::Leader {
                     self.followers.insert(id, *term);
-                    // Keep the durable term too: a restart may take the node back to it.
-                    self.forget_below(id, node.store.hard_state().term.min(*term));
+                    // Forget old terms, but not the durable one: a restart may go back to it.
+                    let oldest = node.store.hard_state().term.min(*term);
+                    self.shown
+                        .retain(|&(to, sent_in), _| to != id || sent_in >= oldest);
                 }
                 Ok(())
             }
@@ -39,9 +41,9 @@ impl Checker for FollowerCommit {
                     return Ok(());
                 };
                 let terms = (id, *term)..=(id, Term(u64::MAX));
-                let shown = self.shown.range(terms).map(|(_, index)| *index).max();
+                let sent = self.shown.range(terms).map(|(_, index)| *index).max();
                 // Entries covered by a snapshot are known to be committed.
-                let shown = shown.unwrap_or_default().max(node.store.snapshot_index());
+                let shown = sent.unwrap_or_default().max(node.store.snapshot_index());
                 if *index > shown {
                     return broken(format!("commits {index}, its leader showed {shown}"));
                 }
@@ -59,13 +61,6 @@ impl Checker for FollowerCommit {
             *shown = end.max(*shown);
         }
         Ok(())
-    }
-}
-
-impl FollowerCommit {
-    fn forget_below(&mut self, id: NodeId, term: Term) {
-        self.shown
-            .retain(|(node, shown_in), _| *node != id || *shown_in >= term);
     }
 }
 

@@ -59,7 +59,7 @@ impl Checker for FreshReads {
                 reply: Reply::Done(body),
             } => self
                 .answered((*client, *sequence), body)
-                .map_err(|seen| seen.prefixed(&format!("c{client}#{sequence}"))),
+                .map_err(|detail| detail.prefixed(&format!("c{client}#{sequence}"))),
             _ => Ok(()),
         }
     }

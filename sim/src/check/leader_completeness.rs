@@ -35,9 +35,9 @@ fn check_commit(node: &NodeModel, index: Index, term: Term) -> CheckResult {
     match node.store.entry(index) {
         Some(entry) if entry.term != term => {
             let older = entry.term;
-            let what =
+            let text =
                 format!("the leader of term {term} commits by {older}/{index}, of an older term");
-            Err(ViolationDetail::of(&entry, what))
+            Err(ViolationDetail::of(&entry, text))
         }
         _ => Ok(()),
     }
@@ -54,9 +54,9 @@ fn check_entries(model: &ClusterModel, node: &NodeModel, term: Term) -> CheckRes
             Some(entry) => format!("has {}/{index}", entry.term),
             None => format!("ends at {}", node.store.last_index()),
         };
-        let term = committed.entry.term;
-        let what = format!("{term}/{index} was committed, its log {log}");
-        return Err(ViolationDetail::of(&committed.entry, what));
+        let entry_term = committed.entry.term;
+        let text = format!("{entry_term}/{index} was committed, its log {log}");
+        return Err(ViolationDetail::of(&committed.entry, text));
     }
     Ok(())
 }
@@ -92,8 +92,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_replaces_the_entries_that_it_covers() {
-        let kept_suffix = false;
-        let leads_with = |last| start().installed(2, last, kept_suffix).role(2, 2, Leader);
+        let leads_with = |last| start().installed(2, last, DROPS_LOG).role(2, 2, Leader);
         leads_with("1/2").passes();
         leads_with("1/1").breaks(RULE);
     }

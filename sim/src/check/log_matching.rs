@@ -58,9 +58,9 @@ impl LogMatching {
             }
             match (known.prev_term, prev_term) {
                 (Some(one), Some(other)) if one != other => {
-                    let what =
+                    let text =
                         format!("{name} follows an entry of term {one} and one of term {other}");
-                    return Err(ViolationDetail::of(entry, what));
+                    return Err(ViolationDetail::of(entry, text));
                 }
                 (None, Some(_)) => known.prev_term = prev_term,
                 _ => {}

@@ -121,8 +121,8 @@ impl MembershipSafety {
             return Ok(());
         };
         let mut newest_first = self.changes.iter().rev();
-        let logged = newest_first.find(|(entry, _)| node.store.entry(entry.index) == Some(**entry));
-        let logged = match logged {
+        let change = newest_first.find(|(entry, _)| node.store.entry(entry.index) == Some(**entry));
+        let logged = match change {
             Some((entry, membership)) => Some((entry.index, membership)),
             None => self.membership_at(node.store.snapshot_index()),
         };
@@ -249,7 +249,7 @@ mod tests {
     use crate::verdict::Invariant::MembershipSafety as RULE;
 
     #[test]
-    fn quorums_overlap_one_server_apart() {
+    fn quorums_overlap_if_the_sets_differ_by_one_server() {
         #[track_caller]
         fn overlap(one: &[u64], other: &[u64]) -> bool {
             let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();

@@ -54,7 +54,7 @@ trait Checker: Fork + Send + Sync {
     fn record(&mut self, record: &Record, model: &ClusterModel) -> CheckResult {
         let Some(id) = record.node else { return Ok(()) };
         let checked = self.on_node(id, &record.event, model);
-        checked.map_err(|seen| seen.prefixed(&format!("n{id}")))
+        checked.map_err(|detail| detail.prefixed(&format!("n{id}")))
     }
     /// Called by the default [`Checker::record`] for each record that belongs to a node.
     fn on_node(&mut self, _id: NodeId, _what: &TraceEvent, _model: &ClusterModel) -> CheckResult {
@@ -177,29 +177,28 @@ impl Checkers {
 
     /// Judges one record, unless an earlier one broke a rule. Returns the run's first violation.
     pub fn record(&mut self, record: &Record) -> Option<&Violation> {
-        if self.violation.is_none() {
-            let model = &self.model;
-            // Messages and file operations are most of the records, and few checkers need them.
-            let found = match &record.event {
-                TraceEvent::Sent(_) | TraceEvent::Delivered { .. } | TraceEvent::Dropped { .. } => {
-                    let of_a_cluster = &mut self.checkers[self.cluster_from..];
-                    first_violation(of_a_cluster, |checker| checker.message(record, model))
-                }
-                TraceEvent::Disk(_) if DiskDamage::of(&record.event) == DiskDamage::None => None,
-                _ => first_violation(&mut self.checkers, |checker| checker.record(record, model)),
-            };
-            if let Some(mut violation) = found {
-                let about = particulars(record);
-                // Prefer the entry that the checker named to the record's own.
-                let entry = violation.about.entry.or(about.entry);
-                *violation.about = Particulars { entry, ..about };
-                self.violation = Some(violation);
+        if self.violation.is_some() {
+            return self.violation.as_ref();
+        }
+        let model = &self.model;
+        // Messages and file operations are most of the records, and few checkers need them.
+        let found = match &record.event {
+            TraceEvent::Sent(_) | TraceEvent::Delivered { .. } | TraceEvent::Dropped { .. } => {
+                let of_a_cluster = &mut self.checkers[self.cluster_from..];
+                first_violation(of_a_cluster, |checker| checker.message(record, model))
             }
-        }
-        if self.violation.is_none() {
+            TraceEvent::Disk(_) if DiskDamage::of(&record.event) == DiskDamage::None => None,
+            _ => first_violation(&mut self.checkers, |checker| checker.record(record, model)),
+        };
+        let Some(mut violation) = found else {
             self.model.apply(record);
-        }
-        self.violation.as_ref()
+            return None;
+        };
+        let about = particulars(record);
+        // Prefer the entry that the checker named to the record's own.
+        let entry = violation.about.entry.or(about.entry);
+        *violation.about = Particulars { entry, ..about };
+        Some(self.violation.insert(violation))
     }
 
     /// Ends the run. Returns its first violation.

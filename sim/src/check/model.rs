@@ -138,8 +138,8 @@ impl ClusterModel {
             let these = self.nodes.keys().filter(|id| belongs(**id));
             return these.count() * 2 > self.nodes.len();
         };
-        let known = self.nodes.iter().filter(|(id, _)| self.is_healthy(**id));
-        let newer = known
+        let healthy = self.nodes.iter().filter(|(id, _)| self.is_healthy(**id));
+        let newer = healthy
             .flat_map(|(_, node)| node.membership.iter().chain(&node.former))
             .filter(|(at, _)| at > committed_at);
         let mut memberships = newer.map(|(_, membership)| membership).chain([committed]);
@@ -155,20 +155,7 @@ impl ClusterModel {
         let node = self.nodes.entry(id).or_default();
         node.disk_damage = node.disk_damage.max(DiskDamage::of(&record.event));
         match &record.event {
-            TraceEvent::Boot { .. } => {
-                node.state = NodeState::Opening;
-                node.leader_term = None;
-                node.commit = Index(0);
-                // Until the node reports the membership in its log, assume the initial one (an
-                // empty one if it joined later). `former` keeps the previous one.
-                let reported = node.membership.take().filter(|(at, _)| *at > Index(0));
-                node.former = reported.or(node.former.take());
-                node.membership = self.founders.as_ref().map(|founders| {
-                    let is_founder = takes_part(founders, id);
-                    let known = is_founder.then(|| founders.clone());
-                    (Index(0), known.unwrap_or_default())
-                });
-            }
+            TraceEvent::Boot { .. } => node.boot(id, self.founders.as_ref()),
             TraceEvent::Up(contents) => {
                 // If a part of the store was unreadable, keep the model from before the restart.
                 if contents.unreadable.is_none() {
@@ -183,9 +170,7 @@ impl ClusterModel {
             TraceEvent::Killed
             | TraceEvent::Died { .. }
             | TraceEvent::PowerCut(_)
-            | TraceEvent::OpenFailed { .. } => {
-                node.state = NodeState::Down;
-            }
+            | TraceEvent::OpenFailed { .. } => node.state = NodeState::Down,
             TraceEvent::SnapshotGiven {
                 last_index,
                 last_term,
@@ -201,11 +186,12 @@ impl ClusterModel {
             TraceEvent::Engine(_) if node.state == NodeState::Opening => {}
             TraceEvent::Engine(Event::Committed { index, term }) => {
                 node.commit = node.commit.max(*index);
-                if let (Some(own), Some(newest)) = (&node.membership, &mut self.members)
-                    && own.0 <= node.commit
-                    && own.0 > newest.0
+                if let Some((changed_at, _)) = node.membership
+                    && let Some((committed_at, _)) = self.members
+                    && committed_at < changed_at
+                    && changed_at <= node.commit
                 {
-                    newest.clone_from(own);
+                    self.members.clone_from(&node.membership);
                 }
                 while self.committed.last() < *index {
                     let next = self.committed.last().next();
@@ -224,6 +210,23 @@ impl ClusterModel {
             }
             _ => {}
         }
+    }
+}
+
+impl NodeModel {
+    fn boot(&mut self, id: NodeId, founders: Option<&Membership>) {
+        self.state = NodeState::Opening;
+        self.leader_term = None;
+        self.commit = Index(0);
+        let reported = self.membership.take().filter(|(at, _)| *at > Index(0));
+        self.former = reported.or(self.former.take());
+        // Until the node reports the membership in its log, assume the initial one. A node that
+        // joined later does not know that one.
+        self.membership = match founders {
+            Some(founders) if takes_part(founders, id) => Some((Index(0), founders.clone())),
+            Some(_) => Some((Index(0), Membership::default())),
+            None => None,
+        };
     }
 }
 

@@ -42,8 +42,8 @@ impl Checker for NewerTerm {
                 if let Claim::Leads(term, _) | Claim::HandsOver(term) = sent.claim
                     && term < newest
                 {
-                    let what = format!("n{id}: leads in term {term}, answered in term {newest}");
-                    return broken(what);
+                    let text = format!("n{id}: leads in term {term}, answered in term {newest}");
+                    return broken(text);
                 }
             }
             _ => {}

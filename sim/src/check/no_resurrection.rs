@@ -2,7 +2,7 @@
 //! truncation it acknowledged. After each open and each read-back, its contents are compared with
 //! the `StoreModel`, which is built from the earlier events of the run.
 
-use afterimage_engine::{EntryId, Event, Index, NodeId, SnapshotMeta};
+use afterimage_engine::{EntryId, Event, NodeId, SnapshotMeta};
 
 use super::{CheckResult, Checker, ClusterModel, Span, StoreModel, ViolationDetail, broken};
 use crate::trace::names::EntryName;
@@ -32,7 +32,10 @@ impl Checker for NoResurrection {
 pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
     let found = contents.hard_state;
     if !store.was_given(found) {
-        let vote = (found.vote).map_or("no vote".to_owned(), |id| format!("a vote for n{id}"));
+        let vote = match found.vote {
+            Some(id) => format!("a vote for n{id}"),
+            None => "no vote".to_owned(),
+        };
         return broken(format!("term {} with {vote} was never written", found.term));
     }
     let unknown = contents.snapshot.filter(|s| !store.was_given_snapshot(*s));
@@ -41,26 +44,33 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
             "the snapshot up to {last_term}/{last_index} has other bytes than were ever given"
         ));
     }
+    check_nothing_discarded(store, contents)?;
+    check_is_a_possible_log(store, contents)
+}
+
+fn check_nothing_discarded(store: &StoreModel, contents: &Contents) -> CheckResult {
     // The lowest index that no snapshot install has discarded.
     let discarded_below = if store.discarded_by(contents) {
-        contents.snapshot.map_or(Index(0), |(last, ..)| last.next())
+        contents.snapshot_index().next()
     } else {
         store.discarded_below()
     };
     if let Some(entry) = contents.entries.iter().find(|e| e.index < discarded_below) {
-        let what =
+        let text =
             format!("came back, although an install discarded the log before {discarded_below}");
-        return wrong_entry(entry, &what);
+        return wrong_entry(entry, &text);
     }
     // An install that discarded the log leaves no entries after the snapshot's end.
     if store.discarded_by(contents)
         && let Some(entry) = contents.entries.first()
     {
-        return wrong_entry(
-            entry,
-            "came back after a snapshot that it does not continue",
-        );
+        let text = "came back after a snapshot that it does not continue";
+        return wrong_entry(entry, text);
     }
+    Ok(())
+}
+
+fn check_is_a_possible_log(store: &StoreModel, contents: &Contents) -> CheckResult {
     let logs = store.possible_logs();
     let mut unexpected: Vec<&EntryId> = Vec::new();
     for log in &logs {
@@ -77,9 +87,9 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
         Some(current) => format!("{}/{} was there", current.term, current.index),
         None => format!("the log ended at {}", store.last_index()),
     };
-    let what =
+    let text =
         format!("came back: {expected}, and no log since the last durable truncation had it");
-    wrong_entry(entry, &what)
+    wrong_entry(entry, &text)
 }
 
 /// A running store shows the newest log and nothing of an older one.
@@ -149,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_one_that_was_handed_over() {
+    fn a_snapshot_is_one_that_the_store_was_given() {
         let found = || snapshot(log("1/3"), "1/2", 7);
         let start = |crc| acked_three().snapshot_given(1, "1/2", crc);
         start(7).boot(1).up(1, found()).passes();
@@ -164,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hard_state_is_one_that_was_handed_over() {
+    fn a_hard_state_is_one_that_the_store_was_given() {
         let start = || {
             let start = new_store().hard_state(1, 2, None);
             start.submitted(1, 3, Some(2)).boot(1)
@@ -237,15 +247,15 @@ mod tests {
         let nothing = snapshot(empty_from(3), "2/2", 7);
         stream.up(1, nothing.clone()).passes();
         // This happened in dqlite-raft (#373).
-        let behind = snapshot(log("1/3"), "2/2", 7);
-        stream.up(1, behind.clone()).breaks(RULE);
+        let after = snapshot(log("1/3"), "2/2", 7);
+        stream.up(1, after.clone()).breaks(RULE);
         let below = snapshot(log("1/1..2"), "2/2", 7);
         stream.up(1, below.clone()).breaks(RULE);
         let again = stream.up(1, nothing).boot(1);
         again.up(1, below).breaks(RULE);
         // The same if the process ended before it reported the install as durable.
         let silent = new_store().append(1, "1/1..3").truncate(1, 3).boot(1);
-        silent.up(1, behind).breaks(RULE);
+        silent.up(1, after).breaks(RULE);
     }
 
     #[test]

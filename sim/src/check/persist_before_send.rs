@@ -14,10 +14,9 @@ impl Checker for PersistBeforeSend {
         let TraceEvent::Sent(sent) = &record.event else {
             return Ok(());
         };
-        check(&model.node(sent.from).store, sent.claim).map_err(|seen| {
-            let kind = sent.message.kind();
-            let (from, to) = (sent.from, sent.to);
-            seen.prefixed(&format!("n{from}: {kind} to n{to}"))
+        check(&model.node(sent.from).store, sent.claim).map_err(|detail| {
+            let (from, to, kind) = (sent.from, sent.to, sent.message.kind());
+            detail.prefixed(&format!("n{from}: {kind} to n{to}"))
         })
     }
 }

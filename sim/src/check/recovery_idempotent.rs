@@ -26,8 +26,8 @@ struct Boot {
     /// The disk may have changed since the last power cut: the node was up, or the disk was
     /// damaged.
     is_changed: bool,
-    /// This boot began with no unsynced data on the disk.
-    is_settled: bool,
+    /// This boot began with no unsynced data, and the disk was not damaged since.
+    opens_must_agree: bool,
     /// What an open of this disk image returned.
     first_open: Option<Contents>,
     /// What was promised when the boot began.
@@ -41,40 +41,32 @@ impl Checker for RecoveryIdempotent {
         if DiskDamage::of(what) != DiskDamage::None {
             // The disk image has changed, and the cache may hide the change.
             boot.is_changed = true;
-            boot.is_settled = false;
+            boot.opens_must_agree = false;
             boot.first_open = None;
         }
         let bad_disk = node.disk_damage != DiskDamage::None;
         match what {
             TraceEvent::Boot { .. } => {
-                boot.is_settled = !boot.is_changed;
+                boot.opens_must_agree = !boot.is_changed;
                 boot.promised = node.store.clone();
-                Ok(())
             }
-            TraceEvent::PowerCut(_) => {
-                if boot.is_changed {
-                    boot.first_open = None;
-                }
+            TraceEvent::PowerCut(_) if boot.is_changed => {
+                boot.first_open = None;
                 boot.is_changed = false;
-                Ok(())
             }
             // A damaged copy may refuse to open. Without a cache it may show more of the damage.
             TraceEvent::Reopened { contents }
-                if bad_disk && (!boot.is_settled || contents.is_err()) =>
-            {
-                Ok(())
-            }
-            TraceEvent::Reopened { contents } => boot.reopened(contents),
+                if bad_disk && (!boot.opens_must_agree || contents.is_err()) => {}
+            TraceEvent::Reopened { contents } => boot.reopened(contents)?,
             TraceEvent::Up(contents) => {
                 boot.is_changed = true;
-                if boot.is_settled {
-                    boot.compare(contents)
-                } else {
-                    Ok(())
+                if boot.opens_must_agree {
+                    boot.compare_with_first_open(contents)?;
                 }
             }
-            _ => Ok(()),
+            _ => {}
         }
+        Ok(())
     }
 
     fn hash_memory(&self, hasher: &mut Xxh3) {
@@ -87,15 +79,15 @@ impl Boot {
         let contents = contents
             .as_ref()
             .map_err(|why| format!("opening again failed: {why}"))?;
-        if self.is_settled {
-            return self.compare(contents);
+        if self.opens_must_agree {
+            return self.compare_with_first_open(contents);
         }
         acked_durable::check(&self.promised, contents)
             .and_then(|()| no_resurrection::check(&self.promised, contents))
-            .map_err(|seen| seen.prefixed("opened again"))
+            .map_err(|detail| detail.prefixed("opened again"))
     }
 
-    fn compare(&mut self, contents: &Contents) -> CheckResult {
+    fn compare_with_first_open(&mut self, contents: &Contents) -> CheckResult {
         match &self.first_open {
             Some(first) if first != contents => Err(difference(first, contents).into()),
             Some(_) => Ok(()),

@@ -70,14 +70,11 @@ impl StateMachineSafety {
         *position = entry.index;
         let committed = model.committed.get(entry.index).map(|c| c.entry);
         let agreed = *self.applied.entry(entry.index).or_insert(entry);
-        match committed.filter(|c| *c != entry).or(Some(agreed)) {
-            Some(other) if other != entry => broken(format!(
-                "applied {}, others {}",
-                name(entry),
-                name_beside(other, entry)
-            )),
-            _ => Ok(()),
+        if let Some(other) = committed.into_iter().chain([agreed]).find(|e| *e != entry) {
+            let others = name_beside(other, entry);
+            return broken(format!("applied {}, others {others}", name(entry)));
         }
+        Ok(())
     }
 
     fn check_recovered(
@@ -121,8 +118,8 @@ fn check_commit(model: &ClusterModel, node: &NodeModel, index: Index) -> CheckRe
             && c.entry != entry
         {
             let others = name_beside(c.entry, entry);
-            let what = format!("committed {}, others {others}", name(entry));
-            return Err(ViolationDetail::of(&entry, what));
+            let text = format!("committed {}, others {others}", name(entry));
+            return Err(ViolationDetail::of(&entry, text));
         }
         position = position.next();
     }
@@ -181,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn one_committed_entry_an_index() {
+    fn all_nodes_commit_the_same_entry_at_an_index() {
         start().committed(2, 1, 2).passes();
         start().committed(2, 2, 2).breaks(RULE);
         start().committed(2, 3, 2).breaks(RULE);
@@ -189,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn one_applied_entry_an_index() {
+    fn all_nodes_apply_the_same_entry_at_an_index() {
         start().applied(1, "1/1").applied(2, "1/1").passes();
         start().applied(2, "1/1").applied(2, "2/2").breaks(RULE);
         let uncommitted = Stream::new().applied(1, "1/1");

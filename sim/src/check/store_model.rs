@@ -158,16 +158,16 @@ impl StoreModel {
                 self.truncate(*from);
             }
             Event::Durable { index } => self.acknowledge(*index),
-            Event::Truncated { from } => self.truncated(*from),
+            Event::Truncated { from } => self.acknowledge_truncation(*from),
             Event::HardStateSubmitted { hard_state } => self.give_hard_state(*hard_state),
             Event::HardStateDurable { hard_state } => {
                 self.give_hard_state(*hard_state);
                 self.hard_state = *hard_state;
             }
-            Event::SnapshotSaved { meta } => self.take_snapshot(meta),
+            Event::SnapshotSaved { meta } => self.set_snapshot(meta),
             Event::SnapshotInstalled { meta, kept_suffix } => {
                 self.discarding = None;
-                self.take_snapshot(meta);
+                self.set_snapshot(meta);
                 // Even with `kept_suffix`, the log may end before the snapshot does.
                 if !kept_suffix || self.log.last() < meta.last_index {
                     self.log = Span::starting_at(meta.last_index.next());
@@ -246,13 +246,13 @@ impl StoreModel {
         self.durable = self.durable.max(index);
     }
 
-    fn truncated(&mut self, from: Index) {
+    fn acknowledge_truncation(&mut self, from: Index) {
         if let Some(done) = self.replaced.iter().position(|r| r.from == from) {
             self.replaced.drain(..=done);
         }
     }
 
-    fn take_snapshot(&mut self, meta: &SnapshotMeta) {
+    fn set_snapshot(&mut self, meta: &SnapshotMeta) {
         let previous = self.snapshot_index();
         // Old segments may come back until their removal is durable, so the entries since the
         // previous snapshot are kept to compare with.

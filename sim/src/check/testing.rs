@@ -216,6 +216,7 @@ impl Stream {
         });
         found.unwrap_or_default()
     }
+    /// The node now uses the membership of the entry at `index`.
     pub fn changed(&self, node: u64, index: u64, voters: &[u64]) -> Self {
         let event = Event::MembershipChanged {
             index: Index(index),
@@ -397,16 +398,14 @@ impl Stream {
         self.event(node, event)
     }
     pub fn sent(&self, from: u64, to: u64, term: u64, body: Body) -> Self {
+        let (from, to, term) = (NodeId(from), NodeId(to), Term(term));
         let message = Message {
-            from: NodeId(from),
-            to: NodeId(to),
-            term: Term(term),
+            from,
+            to,
+            term,
             body,
         };
-        self.push(
-            Some(from),
-            TraceEvent::Sent(Sent::new(message.from, message.to, message)),
-        )
+        self.push(Some(from.0), TraceEvent::Sent(Sent::new(from, to, message)))
     }
     pub fn delivered(&self, to: u64, from: u64, kind: &'static str, term: u64) -> Self {
         let delivered = TraceEvent::Delivered {
@@ -468,12 +467,15 @@ impl Stream {
         let core = core.iter().copied().map(NodeId).collect();
         self.push(None, TraceEvent::Healed { core: Some(core) })
     }
-    pub fn converged(&self, yes: bool) -> Self {
-        let within_us = yes.then_some(1);
-        self.push(None, TraceEvent::Converged { within_us })
+    pub fn converged(&self) -> Self {
+        self.push(None, TraceEvent::Converged { within_us: Some(1) })
+    }
+    /// The time limit passes before the cluster converges.
+    pub fn timed_out(&self) -> Self {
+        self.push(None, TraceEvent::Converged { within_us: None })
     }
     /// The node's state at the end of the run.
-    pub fn last(&self, node: u64, role: Role, term: u64, applied: u64, state: u64) -> Self {
+    pub fn ends_as(&self, node: u64, role: Role, term: u64, applied: u64, state: u64) -> Self {
         let event = TraceEvent::Final {
             leader: role == Role::Leader,
             term: Term(term),

@@ -100,35 +100,35 @@ impl History {
             return;
         };
         // An answer that comes after the client went on changes nothing.
-        let Some((_, place)) = known.pending.take_if(|(s, _)| *s == sequence) else {
+        let Some((_, index)) = known.pending.take_if(|(s, _)| *s == sequence) else {
             return;
         };
-        if let Call::Read { seen } = &mut self.operations[place].call {
+        if let Call::Read { seen } = &mut self.operations[index].call {
             *seen = Some(read_value(body));
         }
-        self.end(place, Done::Ok);
+        self.end(index, Done::Ok);
     }
 
     fn abandon_pending(&mut self, client: u64) {
         let Some(known) = self.clients.get_mut(&client) else {
             return;
         };
-        let Some((_, place)) = known.pending.take() else {
+        let Some((_, index)) = known.pending.take() else {
             return;
         };
-        if let Call::Read { .. } = self.operations[place].call {
-            self.end(place, Done::Fail);
+        if let Call::Read { .. } = self.operations[index].call {
+            self.end(index, Done::Fail);
         } else {
-            self.end(place, Done::Info);
+            self.end(index, Done::Info);
             let process = self.new_process();
             let pending = None;
             self.clients.insert(client, Client { process, pending });
         }
     }
 
-    fn end(&mut self, place: usize, done: Done) {
+    fn end(&mut self, index: usize, done: Done) {
         self.events += 1;
-        self.operations[place].ended = Some((self.events, done));
+        self.operations[index].ended = Some((self.events, done));
     }
 
     fn new_process(&mut self) -> u64 {

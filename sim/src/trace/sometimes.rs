@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_engine::sometimes::take;
+use afterimage_engine::sometimes::{Spot, take};
 use afterimage_engine::{Event, Index, NodeId, Phase, Role};
 
 use super::changes::Changes;
@@ -98,22 +98,18 @@ impl Sometimes {
     /// Like `counts`, plus the engine's `Spot` counters of this thread, which are reset. Spots that
     /// this kind of run (single store or cluster) can't reach are left out.
     pub fn counts_with_spots(&self, is_single_store: bool) -> BTreeMap<&'static str, u64> {
-        let spots = take().filter(|(spot, _)| {
-            if is_single_store {
-                !spot.is_of_raft()
-            } else {
-                !spot.is_of_a_store_alone()
-            }
-        });
-        let spots = spots.map(|(spot, count)| (spot.name(), count));
+        let is_unreachable = if is_single_store {
+            Spot::is_of_raft
+        } else {
+            Spot::is_of_a_store_alone
+        };
+        let reachable = take().filter(|(spot, _)| !is_unreachable(*spot));
+        let spots = reachable.map(|(spot, count)| (spot.name(), count));
         self.counts().into_iter().chain(spots).collect()
     }
 
     pub fn record(&mut self, record: &Record) {
-        if let TraceEvent::Fault {
-            kind: "leader-in-minority",
-        } = record.event
-        {
+        if matches!(record.event, TraceEvent::Fault { kind } if kind == "leader-in-minority") {
             self.count("leader-in-minority");
         }
         let mut reached = self.changes.record(record);
@@ -252,11 +248,10 @@ impl Node {
     /// The labels that a power cut reaches in the node's current state.
     fn crash(&self, report: &CrashReport) -> Vec<&'static str> {
         let torn = |kinds: &[&str]| {
-            report
-                .torn
-                .iter()
-                .any(|name| kinds.iter().any(|kind| short(name).starts_with(kind)))
+            let is_of_kind = |name: &String| kinds.iter().any(|kind| short(name).starts_with(kind));
+            report.torn.iter().any(is_of_kind)
         };
+        let after_kill = self.since_power_cut == SincePowerCut::BootedAfterKill;
         let during = |phase| self.phases.contains(&phase);
         let before_rename = self.temporary.iter().any(|(name, file)| {
             // A preallocated segment holds only zeros. It counts only once its header is written
@@ -273,10 +268,7 @@ impl Node {
             ("crash-during-roll", during(Phase::Roll)),
             ("crash-during-truncation", during(Phase::Truncate)),
             ("crash-of-leader", self.leads),
-            (
-                "kill-then-power-cut",
-                self.since_power_cut == SincePowerCut::BootedAfterKill,
-            ),
+            ("kill-then-power-cut", after_kill),
         ]
         .into_iter()
         .filter_map(|(label, reached)| reached.then_some(label))

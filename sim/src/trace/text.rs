@@ -72,30 +72,28 @@ pub fn line(record: &Record, style: &Style) -> Option<String> {
         return None;
     }
     let mut out = String::with_capacity(80);
-    let written = write_margin(&mut out, record, style).and_then(|margin| {
-        let number = match &record.event {
-            TraceEvent::Disk(op) if op.kind.mutates() => format!(".{}", op.n),
-            _ => String::new(),
-        };
-        write!(out, "{number:<NUMBER$}")?;
-        if number.len() >= NUMBER {
-            out.push(' ');
-        }
-        write_event(&mut out, &record.event, margin)?;
-        if !style.node && !matches!(record.event, TraceEvent::Disk(_)) {
-            // There is no number. The verb takes its place, and the text after the verb stays
-            // aligned.
-            out.replace_range(margin..margin + NUMBER, "");
-            let verb_ends = margin + VERB;
-            if out.len() > verb_ends && !out[margin..verb_ends].contains('\n') {
-                out.insert_str(verb_ends, &" ".repeat(NUMBER));
-            }
-        }
-        Ok(())
-    });
-    written.expect("a String can't fail");
+    write_line(&mut out, record, style).expect("a String can't fail");
     out.truncate(out.trim_end().len());
     Some(out)
+}
+
+fn write_line(out: &mut String, record: &Record, style: &Style) -> fmt::Result {
+    let margin = write_margin(out, record, style)?;
+    match &record.event {
+        // The dot and a space are a part of the column.
+        TraceEvent::Disk(op) if op.kind.mutates() => write!(out, ".{:<1$} ", op.n, NUMBER - 2)?,
+        _ => write!(out, "{:NUMBER$}", "")?,
+    }
+    write_event(out, &record.event, margin)?;
+    if !style.node && !matches!(record.event, TraceEvent::Disk(_)) {
+        // Move the verb left into the empty number column. The text after it stays aligned.
+        out.replace_range(margin..margin + NUMBER, "");
+        let verb_ends = margin + VERB;
+        if out.len() > verb_ends && !out[margin..verb_ends].contains('\n') {
+            out.insert_str(verb_ends, &" ".repeat(NUMBER));
+        }
+    }
+    Ok(())
 }
 
 fn is_hidden(what: &TraceEvent, style: &Style) -> bool {
@@ -211,13 +209,10 @@ fn write_event(out: &mut String, what: &TraceEvent, margin: usize) -> fmt::Resul
                 "term={term} commit={commit} applied={applied}{role}"
             )
         }
-        TraceEvent::Converged { within_us } => {
-            if let Some(us) = within_us {
-                say!(out, "converged", "after {}.{:03} ms", us / 1000, us % 1000)
-            } else {
-                say!(out, "converged", "never")
-            }
-        }
+        TraceEvent::Converged { within_us: None } => say!(out, "converged", "never"),
+        TraceEvent::Converged {
+            within_us: Some(us),
+        } => say!(out, "converged", "after {}.{:03} ms", us / 1000, us % 1000),
     }
 }
 

@@ -16,7 +16,7 @@ fn digest(records: &[Record]) -> u64 {
 
 /// Messages need a test of their own: unlike the other parts of a record, they don't derive `Hash`.
 #[test]
-fn what_a_message_says_counts() {
+fn the_digest_depends_on_the_content_of_a_message() {
     let sent = |granted| Stream::new().sent(1, 2, 1, Body::VoteReply { granted });
     let (yes, no) = (sent(true).records(), sent(false).records());
     assert_eq!(digest(&yes), digest(&sent(true).records()));
@@ -24,7 +24,7 @@ fn what_a_message_says_counts() {
 }
 
 #[test]
-fn order_and_number_count() {
+fn the_digest_depends_on_the_order_and_number_of_records() {
     let ab = Stream::new().healed().killed(1).records();
     let ba = [ab[1].clone(), ab[0].clone()];
     assert_ne!(digest(&ab), digest(&ba));

@@ -59,7 +59,7 @@ fn a_write_without_an_answer_may_take_effect_later() {
 }
 
 #[test]
-fn a_read_without_an_answer_says_nothing() {
+fn a_read_without_an_answer_ends_as_failed() {
     check(
         Stream::new().get(1, 1, 7).get(1, 2, 7).put(2, 1, 7, 10),
         &[

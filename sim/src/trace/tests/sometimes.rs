@@ -89,7 +89,7 @@ fn between_write_and_rename() {
 
 /// Zero-filling a temporary segment does not count. Overwriting it, or rolling over to it, does.
 #[test]
-fn a_segment_prepared_ahead_is_no_loss() {
+fn a_preallocated_segment_counts_only_once_it_is_used() {
     const LABEL: &[&str] = &["crash-between-temp-write-and-rename"];
     let tmp = "segment-81.tmp";
     let prepared = || {
@@ -128,7 +128,7 @@ fn torn_writes() {
 }
 
 #[test]
-fn in_the_middle_of_a_protocol() {
+fn a_crash_during_a_phase() {
     let check_phase = |phase, label| {
         let begun = || Stream::new().boot(1).begin(phase);
         check(begun().power_cut(1), &[label]);
@@ -210,7 +210,7 @@ fn kill_then_power_cut() {
 }
 
 #[test]
-fn members_come_and_go() {
+fn membership_changes() {
     let leader = || {
         Stream::new()
             .members(&[1, 2, 3])
@@ -243,7 +243,7 @@ fn a_leadership_handed_over() {
 
 /// The `sometimes!` marks in the engine's code (*spots*) are counted separately for each run.
 #[test]
-fn places_of_the_engine() {
+fn spots_are_counted_for_each_run() {
     let text = include_str!("../../../tests/plans/torn-tail.plan");
     let plan: Plan = text.parse().unwrap();
     let run = || single::run(&plan, &RunOptions::default()).sometimes;
@@ -257,11 +257,14 @@ fn places_of_the_engine() {
     ] {
         assert_eq!(counts[label] > 0, reached, "{label}");
     }
-    assert!(!counts.contains_key("leader-lost-quorum"), "of one store");
+    assert!(
+        !counts.contains_key("leader-lost-quorum"),
+        "needs a cluster"
+    );
 }
 
 #[test]
-fn no_name_means_two_things() {
+fn labels_and_spots_have_unique_names() {
     let spots = Spot::ALL.iter().map(|spot| spot.name());
     let names: BTreeSet<&str> = LABELS.into_iter().chain(spots).collect();
     assert_eq!(names.len(), LABELS.len() + Spot::ALL.len());

@@ -171,8 +171,8 @@ fn a_cluster() {
             },
         )
         .healed()
-        .converged(true)
-        .last(1, Role::Leader, 3, 9, 0x5eed);
+        .converged()
+        .ends_as(1, Role::Leader, 3, 9, 0x5eed);
     insta::assert_snapshot!(text(stream, &Style::CLUSTER), @r"
     0.000 n1       role       leader term=2
     0.001 n1       send       n2 append term=2 prev=1/4 commit=3 1/5 2/6..8
@@ -193,7 +193,7 @@ fn a_cluster() {
 }
 
 #[test]
-fn a_style_leaves_out_what_it_says() {
+fn only_the_full_style_shows_phases_and_successful_reads() {
     let check = |what: TraceEvent, shown: [bool; 3]| {
         let stream = Stream::new().push(Some(1), what);
         let record = &stream.records()[0];
