@@ -31,11 +31,12 @@ impl Config {
 
     /// Whether every continuation of `other` is also possible from `self`.
     fn covers(&self, other: &Config) -> bool {
+        let spent_no_more = |(&group, &count)| count <= other.spent(group);
         self.state == other.state
             && self.spare <= other.spare
-            && other.placed.is_within(&self.placed)
-            && self.fixed.is_within(&other.fixed)
-            && (self.spent.iter()).all(|(group, n)| *n <= other.spent(*group))
+            && other.placed.is_subset(&self.placed)
+            && self.fixed.is_subset(&other.fixed)
+            && self.spent.iter().all(spent_no_more)
     }
 }
 
@@ -56,7 +57,7 @@ impl Bits {
     pub fn clear(&mut self, slot: usize) {
         self.0[slot / 64] &= !(1 << (slot % 64));
     }
-    fn is_within(&self, other: &Bits) -> bool {
+    fn is_subset(&self, other: &Bits) -> bool {
         self.0.iter().zip(&other.0).all(|(a, b)| a & !b == 0)
     }
 }
@@ -67,30 +68,30 @@ const COMPARED_MAX: usize = 64;
 
 /// The configurations that the search has visited.
 #[derive(Debug, Default)]
-pub(super) struct Seen(BTreeMap<Point, SeenAtPoint>);
+pub(super) struct Visited(BTreeMap<Point, VisitedAtPoint>);
 
 /// `(round, is_new_round, is_unseen, state)` of a `Node` of the search. Only configurations at the
 /// same point are compared.
 pub(super) type Point = (usize, bool, bool, State);
 
 #[derive(Debug, Default)]
-struct SeenAtPoint {
+struct VisitedAtPoint {
     /// The first [`COMPARED_MAX`] configurations. The `others` are only tested for equality.
     first: Vec<Config>,
     others: BTreeSet<Config>,
 }
 
-impl Seen {
+impl Visited {
     /// Adds a configuration. Returns false if it, or one that covers it, was already visited.
     pub fn add(&mut self, point: Point, config: &Config) -> bool {
-        let seen = self.0.entry(point).or_default();
-        if seen.first.iter().any(|first| first.covers(config)) || seen.others.contains(config) {
+        let here = self.0.entry(point).or_default();
+        if here.first.iter().any(|first| first.covers(config)) || here.others.contains(config) {
             return false;
         }
-        if seen.first.len() < COMPARED_MAX {
-            seen.first.push(config.clone());
+        if here.first.len() < COMPARED_MAX {
+            here.first.push(config.clone());
         } else {
-            seen.others.insert(config.clone());
+            here.others.insert(config.clone());
         }
         true
     }

@@ -18,7 +18,7 @@ impl fmt::Display for History {
         }
         events.sort_by_key(|(line, ..)| *line);
         for (_, end, operation) in events {
-            self.event(f, end, operation)?;
+            self.write_line(f, end, operation)?;
         }
         Ok(())
     }
@@ -26,7 +26,7 @@ impl fmt::Display for History {
 
 impl History {
     /// Writes the line of the operation's outcome `end`, or of its invocation if `end` is `None`.
-    fn event(
+    fn write_line(
         &self,
         f: &mut fmt::Formatter<'_>,
         end: Option<Done>,

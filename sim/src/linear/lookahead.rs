@@ -34,18 +34,14 @@ impl Problem {
                 .is_some_and(|need| count_from(&need.avoided, round) > 0)
         };
         let open = self.open_in(round).map(|operation| &operation.action);
-        let unknown = self.live[round]
-            .iter()
-            .map(|group| &self.unknown[*group].action);
-        avoided(config.state)
-            || open
-                .chain(unknown)
-                .filter_map(Action::produces)
-                .any(avoided)
+        let groups = &self.live[round];
+        let unknown = groups.iter().map(|group| &self.unknown[*group].action);
+        let mut reachable = open.chain(unknown).filter_map(Action::produces);
+        avoided(config.state) || reachable.any(avoided)
     }
 
     /// Whether only open reads still have to see `value`, so that no other operation could notice.
-    pub fn goes_unnoticed(&self, value: State, config: &Config, round: usize) -> bool {
+    pub fn only_open_reads_need(&self, value: State, config: &Config, round: usize) -> bool {
         let Some(need) = self.need(value) else {
             return false;
         };
@@ -104,17 +100,15 @@ impl Problem {
         if self.can_put(prefixes, config, round) {
             return false;
         }
-        let continues_value = |at: u32| match prefixes.ranges.get(config.state as usize) {
-            Some((begin, end)) => *begin <= at && at < *end,
-            None => false,
-        };
+        let extensions = prefixes.ranges.get(config.state as usize);
+        let continues_value = |start: u32| extensions.is_some_and(|range| range.contains(&start));
         let later = prefixes.later[round];
         if later.is_some_and(|(first, last)| !continues_value(first) || !continues_value(last)) {
             return true;
         }
         let mismatched_reads = self.count_open(round, |action, slot| match action {
             Action::Read(state) => {
-                !config.placed.has(slot) && !continues_value(prefixes.ranges[*state as usize].0)
+                !config.placed.has(slot) && !continues_value(prefixes.ranges[*state as usize].start)
             }
             _ => false,
         });
@@ -128,8 +122,7 @@ impl Problem {
         });
         open > 0
             || prefixes.last_put > Some(round)
-            || (0..self.unknown.len()).any(|group| {
-                let unknown = &self.unknown[group];
+            || self.unknown.iter().enumerate().any(|(group, unknown)| {
                 let live = match unknown.action {
                     Action::Write(to) => self.space.as_of(to, round) != OTHER,
                     _ => false,
@@ -140,7 +133,7 @@ impl Problem {
 
     /// Whether an operation could continue from this state, other than by overwriting it.
     pub fn can_be_built_on(&self, config: &Config, round: usize) -> bool {
-        let goes_on = |action: &Action| {
+        let builds_on_it = |action: &Action| {
             let to = self.apply(action, config.state, round);
             match action {
                 Action::Cas(..) => to.is_some_and(|to| to != config.state),
@@ -149,17 +142,16 @@ impl Problem {
                 Action::Read(_) | Action::FailedCas(_) | Action::Write(_) => false,
             }
         };
-        let is_next = |open: &Required| !config.fixed.has(open.slot) && goes_on(&open.action);
+        let is_next = |open: &Required| !config.fixed.has(open.slot) && builds_on_it(&open.action);
         self.open_in(round).any(is_next)
             || self.live[round].iter().any(|group| {
-                goes_on(&self.unknown[*group].action) && self.available(*group, config, round)
+                builds_on_it(&self.unknown[*group].action) && self.available(*group, config, round)
             })
     }
 
     /// Whether an unknown operation of this group has begun and has not taken effect yet.
     pub fn available(&self, group: usize, config: &Config, round: usize) -> bool {
-        let begun = self.unknown[group].begun(round);
-        begun > config.spent(group)
+        self.unknown[group].begun(round) > config.spent(group)
     }
 
     /// What the state is still needed for. `None` for [`OTHER`], and in a history with appends.

@@ -64,8 +64,8 @@ impl History {
         for (line, text) in (1..).zip(text.lines()) {
             reader.line = line;
             if !text.trim().is_empty() {
-                let wrong = |wrong| InputError { line, wrong };
-                reader.event(text).map_err(wrong)?;
+                let with_line = |wrong| InputError { line, wrong };
+                reader.event(text).map_err(with_line)?;
             }
         }
         Ok(History {
@@ -100,7 +100,7 @@ impl Reader {
             "ok" => self.end(process, &event, Done::Ok),
             "fail" => self.end(process, &event, Done::Fail),
             "info" => self.end(process, &event, Done::Info),
-            _ => Err(wrong("type", &event["type"], types)),
+            _ => Err(bad_field("type", &event["type"], types)),
         }
     }
 
@@ -194,7 +194,7 @@ impl Reader {
             "cas" => {
                 let pair = value.as_array().map(Vec::as_slice);
                 let Some([from, to]) = pair else {
-                    return Err(wrong("value", value, "[from, to]"));
+                    return Err(bad_field("value", value, "[from, to]"));
                 };
                 let (from, to) = (self.value(from)?, self.value(to)?);
                 Call::Cas { from, to }
@@ -211,8 +211,8 @@ impl Reader {
     fn value(&self, value: &Value) -> Result<String, Wrong> {
         match (self.model, value) {
             (Model::Kv, Value::String(text)) => Ok(text.clone()),
-            (Model::Kv, _) => Err(wrong("value", value, "a string")),
-            (Model::Register, Value::Array(_) | Value::Object(_)) => Err(wrong(
+            (Model::Kv, _) => Err(bad_field("value", value, "a string")),
+            (Model::Register, Value::Array(_) | Value::Object(_)) => Err(bad_field(
                 "value",
                 value,
                 "null, a number, a string or a boolean",
@@ -227,7 +227,7 @@ impl Reader {
             (_, None | Some(Value::Null)) => Ok(None),
             (Model::Register, Some(_)) => Err(Wrong::KeyOfRegister),
             (Model::Kv, Some(Value::String(key))) => Ok(Some(key.clone())),
-            (Model::Kv, Some(other)) => Err(wrong("key", other, "a string")),
+            (Model::Kv, Some(other)) => Err(bad_field("key", other, "a string")),
         }
     }
 }
@@ -237,7 +237,7 @@ fn process(event: &Object) -> Result<String, Wrong> {
         None => Err(Wrong::Missing("process")),
         Some(Value::Number(number)) if !number.is_f64() => Ok(number.to_string()),
         Some(name @ Value::String(_)) => Ok(name.to_string()),
-        Some(other) => Err(wrong("process", other, "an integer or a string")),
+        Some(other) => Err(bad_field("process", other, "an integer or a string")),
     }
 }
 
@@ -249,7 +249,7 @@ fn text_of<'a>(
     match event.get(field) {
         None => Err(Wrong::Missing(field)),
         Some(Value::String(text)) => Ok(text),
-        Some(other) => Err(wrong(field, other, expected)),
+        Some(other) => Err(bad_field(field, other, expected)),
     }
 }
 
@@ -264,7 +264,7 @@ fn numeral(number: &serde_json::Number) -> String {
     }
 }
 
-fn wrong(field: &'static str, got: &Value, expected: &'static str) -> Wrong {
+fn bad_field(field: &'static str, got: &Value, expected: &'static str) -> Wrong {
     let mut got = got.to_string();
     if got.chars().count() > 40 {
         got = got.chars().take(40).collect::<String>() + "...";

@@ -7,6 +7,7 @@
 //! distinguish. A **configuration** is a partial linearization, which the search extends.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::Part;
 use super::history::{Call, Done, Model};
@@ -94,9 +95,9 @@ pub(super) struct Need {
 #[derive(Debug)]
 pub(super) struct Prefixes {
     /// A range for each state. A value is a prefix of another if its range contains the other's.
-    pub ranges: Vec<(u32, u32)>,
-    /// For each round, the first and the last state (by range) that is read by operations that
-    /// begin after it.
+    pub ranges: Vec<Range<u32>>,
+    /// For each round, the lowest and the highest start in `ranges` among the reads that begin
+    /// after it.
     pub later: Vec<Option<(u32, u32)>>,
     /// The round in which the last put begins.
     pub last_put: Option<usize>,
@@ -153,27 +154,26 @@ impl Problem {
         returns.sort_unstable();
         let round = |line: usize| returns.partition_point(|r| *r < line);
 
-        let model = part.history.model;
-        let mut space = new_space(model, &timed, &round);
-        let mut operations: Vec<Option<Required>> = returns.iter().map(|_| None).collect();
-        let mut unknown: BTreeMap<Action, Vec<usize>> = BTreeMap::new();
+        let mut space = new_space(part.history.model, &timed, &round);
+        let mut by_round: Vec<Option<Required>> = returns.iter().map(|_| None).collect();
+        let mut unknown_by_action: BTreeMap<Action, Vec<usize>> = BTreeMap::new();
         for t in &timed {
             let (action, since) = (action(t, &space), round(t.invoked));
             match t.returned {
                 Some(line) => {
-                    operations[round(line)] = Some(Required {
+                    by_round[round(line)] = Some(Required {
                         action,
                         since,
-                        slot: 0,
+                        slot: 0, // set by `assign_slots`
                     });
                 }
-                None => unknown.entry(action).or_default().push(since),
+                None => unknown_by_action.entry(action).or_default().push(since),
             }
         }
-        let mut operations: Vec<Required> = operations.into_iter().flatten().collect();
+        let mut operations: Vec<Required> = by_round.into_iter().flatten().collect();
         assert_eq!(operations.len(), returns.len(), "one return per line");
         let (open, slots) = assign_slots(&mut operations);
-        let unknown: Vec<UnknownGroup> = unknown
+        let unknown: Vec<UnknownGroup> = unknown_by_action
             .into_iter()
             .map(|(action, since)| UnknownGroup { action, since })
             .collect();
@@ -358,27 +358,28 @@ fn live_and_spare(
 }
 
 /// For a history with appends: sums up, for each round, what later reads will see.
-fn needed_prefixes(ranges: Vec<(u32, u32)>, operations: &[Required]) -> Prefixes {
+fn needed_prefixes(ranges: Vec<Range<u32>>, operations: &[Required]) -> Prefixes {
+    let widen = |bounds: &mut Option<(u32, u32)>, low: u32, high: u32| {
+        let (min, max) = bounds.unwrap_or((low, high));
+        *bounds = Some((min.min(low), max.max(high)));
+    };
     let mut later = vec![None; operations.len()];
     let mut last_put = None;
     for operation in operations {
         match operation.action {
             Action::Read(state) if operation.since > 0 => {
-                let at = ranges[state as usize].0;
-                let (min, max) = later[operation.since - 1].unwrap_or((at, at));
-                later[operation.since - 1] = Some((at.min(min), at.max(max)));
+                let start = ranges[state as usize].start;
+                widen(&mut later[operation.since - 1], start, start);
             }
             Action::Write(_) => last_put = last_put.max(Some(operation.since)),
             _ => {}
         }
     }
-    let mut after: Option<(u32, u32)> = None;
-    for slot in later.iter_mut().rev() {
-        after = match (*slot, after) {
-            (Some((a, b)), Some((c, d))) => Some((a.min(c), b.max(d))),
-            (one, other) => one.or(other),
-        };
-        *slot = after;
+    // A read that begins after one round also begins after all earlier ones.
+    for round in (1..later.len()).rev() {
+        if let Some((low, high)) = later[round] {
+            widen(&mut later[round - 1], low, high);
+        }
     }
     Prefixes {
         ranges,

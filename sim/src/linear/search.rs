@@ -26,19 +26,19 @@
 //! - **Lost states.** If a state must still be seen, and no operation can produce it any more, the
 //!   search does not leave it. With unique values this alone decides most choices, as it does for
 //!   Gibbons and Korach (1997).
-//! - **Whole groups.** If a value must still be seen only by open reads, its write and these reads
+//! - **A write with its reads.** If only open reads must still see a value, they and its write
 //!   go together directly before any other write, where no other operation notices them.
 
 use std::collections::BTreeSet;
 
 use super::GaveUp;
-use super::config::{Bits, Config, Seen};
+use super::config::{Bits, Config, Visited};
 use super::problem::{Action, Problem};
 use super::space::{OTHER, State};
 
 pub(super) struct Search<'a> {
     problem: &'a Problem,
-    seen: Seen,
+    visited: Visited,
     /// The nodes to expand. The last one is the next.
     stack: Vec<Node>,
     /// The number of nodes that were expanded, and their maximum.
@@ -73,7 +73,7 @@ impl<'a> Search<'a> {
     pub fn new(problem: &'a Problem, limit: u64) -> Self {
         Search {
             problem,
-            seen: Seen::default(),
+            visited: Visited::default(),
             stack: Vec::new(),
             expanded: 0,
             limit,
@@ -125,9 +125,9 @@ impl<'a> Search<'a> {
         }
         let unnoticed = node.is_new_round && placed;
         if !unnoticed || self.problem.may_matter(&returning.action, config, *round) {
-            self.place_others(&node);
+            self.try_others(&node);
             if returning.action.changes() {
-                self.place_returning(&node);
+                self.try_returning(&node);
             }
         }
         if unnoticed {
@@ -135,28 +135,28 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Places one more operation before the returning one.
-    fn place_others(&mut self, node: &Node) {
+    /// Pushes a node for each operation that may go before the returning one.
+    fn try_others(&mut self, node: &Node) {
         let (problem, round) = (self.problem, node.round);
         for &group in problem.live[round].iter().rev() {
             if problem.available(group, &node.config, round) {
-                self.place_before(node, Candidate::Unknown(group));
+                self.try_before(node, Candidate::Unknown(group));
             }
         }
         if problem.spare[round] > node.config.spare {
-            self.place_before(node, Candidate::Spare);
+            self.try_before(node, Candidate::Spare);
         }
         for &open in problem.open[round].iter().rev() {
             let operation = &problem.operations[open];
             if open != round && operation.action.changes() && !node.config.fixed.has(operation.slot)
             {
-                self.place_before(node, Candidate::Required(open));
+                self.try_before(node, Candidate::Required(open));
             }
         }
     }
 
-    /// Places `candidate` before the returning operation, unless that is pointless.
-    fn place_before(&mut self, node: &Node, candidate: Candidate) {
+    /// Pushes the node with `candidate` before the returning operation, unless that is pointless.
+    fn try_before(&mut self, node: &Node, candidate: Candidate) {
         let (problem, round, config) = (self.problem, node.round, &node.config);
         let action = self.action(candidate);
         if node.is_unseen && action.is_write() {
@@ -169,10 +169,10 @@ impl<'a> Search<'a> {
         if is_same && !action.is_write() {
             return;
         }
-        // Such a write is placed later, together with its reads: see `place_unnoticed`.
+        // Such a write is placed later, together with its reads: see `place_writes_with_reads`.
         if let Action::Write(to) = *action
             && problem.operations[round].action != Action::Read(to)
-            && problem.goes_unnoticed(to, config, round)
+            && problem.only_open_reads_need(to, config, round)
         {
             return;
         }
@@ -181,14 +181,12 @@ impl<'a> Search<'a> {
         };
         // This writes the value that is already there, which helps only if others can go directly
         // before it.
-        if is_same && !self.places_others(config, &next, candidate) {
+        if is_same && !self.others_got_a_place(config, &next, candidate) {
             return;
         }
         // A compare-and-set that returns can't be placed just anywhere.
-        let is_required = matches!(
-            (candidate, action),
-            (Candidate::Required(_), Action::Cas(..))
-        );
+        let is_required =
+            matches!(candidate, Candidate::Required(_)) && matches!(action, Action::Cas(..));
         let is_unseen = !is_seen && !is_required && !is_same;
         if is_unseen && !problem.can_be_built_on(&next, round) {
             return;
@@ -202,7 +200,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether operations other than `candidate` got a place.
-    fn places_others(&self, before: &Config, after: &Config, candidate: Candidate) -> bool {
+    fn others_got_a_place(&self, before: &Config, after: &Config, candidate: Candidate) -> bool {
         let mut placed = before.placed.clone();
         if let Candidate::Required(at) = candidate {
             placed.set(self.problem.operations[at].slot);
@@ -210,7 +208,7 @@ impl<'a> Search<'a> {
         after.placed != placed
     }
 
-    fn place_returning(&mut self, node: &Node) {
+    fn try_returning(&mut self, node: &Node) {
         let (problem, round, config) = (self.problem, node.round, &node.config);
         let returning = &problem.operations[round];
         let Some(state) = problem.apply(&returning.action, config.state, round) else {
@@ -237,10 +235,8 @@ impl<'a> Search<'a> {
         let returning = &self.problem.operations[round];
         let mut next = config.clone();
         next.fixed.set(returning.slot);
-        let lost = match returning.action.produces() {
-            Some(state) => self.problem.is_lost(state, &next, round),
-            None => false,
-        };
+        let produced = returning.action.produces();
+        let lost = produced.is_some_and(|state| self.problem.is_lost(state, &next, round));
         if !lost && !self.problem.is_dead_end(&next, round) {
             self.end_round(round, next);
         }
@@ -271,7 +267,7 @@ impl<'a> Search<'a> {
                     next.placed.set(operation.slot);
                 }
             }
-            self.place_unnoticed(&mut next, state, round);
+            self.place_writes_with_reads(&mut next, state, round);
         }
         let before = std::mem::replace(&mut next.state, state);
         let seen = self.place_satisfied(&mut next, round);
@@ -294,9 +290,8 @@ impl<'a> Search<'a> {
         has_placed
     }
 
-    /// Places whole groups, each of a write and all its reads, directly before a write that leaves
-    /// `state`.
-    fn place_unnoticed(&self, config: &mut Config, state: State, round: usize) {
+    /// Applies the rule "a write with its reads", directly before a write that leaves `state`.
+    fn place_writes_with_reads(&self, config: &mut Config, state: State, round: usize) {
         let problem = self.problem;
         let wanted: BTreeSet<State> = problem
             .open_in(round)
@@ -307,7 +302,7 @@ impl<'a> Search<'a> {
             })
             .collect();
         for value in wanted {
-            if !problem.goes_unnoticed(value, config, round)
+            if !problem.only_open_reads_need(value, config, round)
                 || !self.spend_write(value, config, round)
             {
                 continue;
@@ -384,14 +379,10 @@ impl<'a> Search<'a> {
     }
 
     fn push(&mut self, node: Node) {
-        let point = (
-            node.round,
-            node.is_new_round,
-            node.is_unseen,
-            node.config.state,
-        );
+        let state = node.config.state;
+        let point = (node.round, node.is_new_round, node.is_unseen, state);
         // If there is only one path, nothing needs to be remembered.
-        if self.stack.is_empty() || self.seen.add(point, &node.config) {
+        if self.stack.is_empty() || self.visited.add(point, &node.config) {
             self.stack.push(node);
         }
     }

@@ -3,6 +3,7 @@
 //! later operation can see a value, its state merges into `OTHER`, which shrinks the search.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::history::Model;
 use super::trie::Trie;
@@ -40,7 +41,7 @@ impl Space {
         let mut matters_until: Vec<usize> = Vec::new();
         let values = if appends {
             let mut trie = Trie::new();
-            extend_to(&mut matters_until, 0, 0);
+            matters_until.push(0); // for the root, the empty string
             for (value, last_round) in seen {
                 extend_to(&mut matters_until, trie.insert(value), last_round);
             }
@@ -101,7 +102,7 @@ impl Space {
     }
 
     /// Intervals that tell whether one state is a prefix of another: see [`Trie::ranges`].
-    pub fn ranges(&self) -> Option<Vec<(u32, u32)>> {
+    pub fn ranges(&self) -> Option<Vec<Range<u32>>> {
         match &self.values {
             Values::Trie(trie) => Some(trie.ranges()),
             Values::Flat(_) => None,

@@ -2,6 +2,7 @@
 //! of the linearizability search: only such a prefix can grow into a value that is read.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// Node 0 is the empty string. A child always comes after its parent.
 #[derive(Debug)]
@@ -22,13 +23,11 @@ impl Trie {
         let mut node = 0;
         for byte in text.bytes() {
             let next = self.parents.len() as u32;
-            node = match *self.children.entry((node, byte)).or_insert(next) {
-                new if new == next => {
-                    self.parents.push(node);
-                    new
-                }
-                known => known,
-            };
+            let child = *self.children.entry((node, byte)).or_insert(next);
+            if child == next {
+                self.parents.push(node);
+            }
+            node = child;
         }
         node
     }
@@ -48,21 +47,21 @@ impl Trie {
     }
 
     /// For each node, its subtree as a half-open range of depth-first numbers. So `a` is a prefix
-    /// of `b` if `a.0 <= b.0 && b.0 < a.1`.
-    pub fn ranges(&self) -> Vec<(u32, u32)> {
+    /// of `b` if `a.contains(&b.start)`.
+    pub fn ranges(&self) -> Vec<Range<u32>> {
         let mut size = vec![1u32; self.len()];
         for node in (1..self.len()).rev() {
             size[self.parents[node] as usize] += size[node];
         }
         // Where the next child of a node begins.
         let mut next = vec![1u32; self.len()];
-        let mut ranges = vec![(0, size[0]); self.len()];
+        let mut ranges = vec![0..size[0]; self.len()];
         for node in 1..self.len() {
             let parent = self.parents[node] as usize;
             let begin = next[parent];
             next[parent] += size[node];
             next[node] = begin + 1;
-            ranges[node] = (begin, begin + size[node]);
+            ranges[node] = begin..begin + size[node];
         }
         ranges
     }

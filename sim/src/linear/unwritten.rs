@@ -13,18 +13,18 @@ use super::history::{Call, Done};
 pub(super) fn first_line(part: &Part) -> Option<usize> {
     let writers = Writers::of(part);
     let initial = part.history.model.initial();
-    let seen = part.with_ends().filter_map(|(operation, ended)| {
+    let lines = part.with_ends().filter_map(|(operation, ended)| {
         let (line, _) = ended.filter(|(_, done)| *done == Done::Ok)?;
         match &operation.call {
-            Call::Read { seen: Some(value) } | Call::Cas { from: value, .. } => {
-                Some((line, value.as_str()))
+            Call::Read { seen: Some(value) } | Call::Cas { from: value, .. }
+                if value != initial =>
+            {
+                writers.unwritten_at(value, line)
             }
             _ => None,
         }
     });
-    let seen = seen.filter(|(_, value)| *value != initial);
-    seen.filter_map(|(line, value)| writers.unwritten_at(value, line))
-        .min()
+    lines.min()
 }
 
 /// An operation that may produce a value.

@@ -42,7 +42,7 @@ impl Buggy {
     }
 
     /// Wraps the file if the bug affects writes or syncs.
-    fn file(&self, file: Box<dyn File>, path: &Path) -> Box<dyn File> {
+    fn wrap_file(&self, file: Box<dyn File>, path: &Path) -> Box<dyn File> {
         let (FsBug::NoSync(pattern) | FsBug::Rewrites(pattern)) = self.bug else {
             return file;
         };
@@ -69,8 +69,10 @@ impl Buggy {
     /// The extra operations that some bugs do before a rename to `to`.
     fn before_rename(&self, to: &Path) -> io::Result<()> {
         match self.bug {
-            FsBug::UnlinkFirst(name) if matches(name, to) => accept_missing(self.fs.unlink(to)),
-            FsBug::Marker(name) if matches(name, to) => {
+            FsBug::UnlinkFirst(name) if name_matches(name, to) => {
+                accept_missing(self.fs.unlink(to))
+            }
+            FsBug::Marker(name) if name_matches(name, to) => {
                 match self.fs.create_new(&to.with_file_name(MARKER)) {
                     Err(e) if e.kind() != ErrorKind::AlreadyExists => Err(e),
                     _ => Ok(()),
@@ -105,7 +107,7 @@ impl Buggy {
         let mut names = self.fs.list(dir)?;
         names.sort_unstable();
         let mut pool = names.iter().map(|name| dir.join(name));
-        Ok(pool.find(|path| matches(&format!("{POOL}*"), path)))
+        Ok(pool.find(|path| name_matches(&format!("{POOL}*"), path)))
     }
 }
 
@@ -142,11 +144,11 @@ impl Segment {
 
 /// Whether `path` is one of the engine's temporary files of this kind, called `{name}-*`.
 fn is_temporary_for(name: &str, path: &Path) -> bool {
-    matches(&format!("{name}-*"), path)
+    name_matches(&format!("{name}-*"), path)
 }
 
 /// Whether the file's name matches. In `pattern`, `*` stands for any characters.
-fn matches(pattern: &str, path: &Path) -> bool {
+fn name_matches(pattern: &str, path: &Path) -> bool {
     let (kind, name) = (None, pattern.to_owned());
     // Without a `kind`, the pattern ignores the operation, so `Sync` is arbitrary.
     Pattern { kind, name }.matches(OpKind::Sync, &path.to_string_lossy())
@@ -157,7 +159,7 @@ impl Fs for Buggy {
         self.fs.free_space(dir)
     }
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        Ok(self.file(self.fs.open(path)?, path))
+        Ok(self.wrap_file(self.fs.open(path)?, path))
     }
     fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let dir = path.parent().unwrap_or(Path::new(""));
@@ -173,7 +175,7 @@ impl Fs for Buggy {
             }
             _ => {}
         }
-        Ok(self.file(self.fs.create_new(path)?, path))
+        Ok(self.wrap_file(self.fs.create_new(path)?, path))
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         if matches!(self.bug, FsBug::NoTemporary(name) if is_temporary_for(name, from)) {
@@ -183,7 +185,7 @@ impl Fs for Buggy {
         self.fs.rename(from, to)?;
         self.follow_rename(from, to);
         if let FsBug::NoDirSyncAfter(name) | FsBug::Marker(name) = self.bug
-            && matches(name, to)
+            && name_matches(name, to)
         {
             self.renamed.store(true, Ordering::Relaxed);
         }
@@ -261,7 +263,7 @@ struct BuggyFile {
 impl BuggyFile {
     fn has_bug(&self) -> bool {
         let name = self.name.lock().unwrap_or_else(PoisonError::into_inner);
-        matches(self.pattern, &name)
+        name_matches(self.pattern, &name)
     }
 }
 

@@ -167,9 +167,9 @@ mod tests {
 
     #[test]
     fn every_bug_of_the_list_is_accounted_for() {
-        let planted = catalogue::PLANTED.iter().map(|mutant| mutant.rows);
+        let planted_rows = catalogue::PLANTED.iter().flat_map(|mutant| mutant.rows);
         let impossible: BTreeSet<u8> = impossible().iter().flat_map(|m| m.rows).copied().collect();
-        let planted: BTreeSet<u8> = planted.flatten().copied().collect();
+        let planted: BTreeSet<u8> = planted_rows.copied().collect();
         for row in 1..=ROWS {
             assert_ne!(
                 planted.contains(&row),
@@ -183,9 +183,9 @@ mod tests {
 
     /// Bugs that take long to find are left to `afterimage mutants`.
     #[test]
-    fn the_last_seed_of_the_catalogue_finds_the_bug() {
+    fn each_bug_is_found_by_its_listed_seed() {
         let quick = catalogue().filter(|bug| (1..=40).contains(&bug.seeds));
-        let wrong: Vec<&str> = quick
+        let missed: Vec<&str> = quick
             .filter(|bug| {
                 let plan = generate(bug.scenario, bug.seeds).unwrap();
                 let options = RunOptions::with_mutant(Some(*bug));
@@ -193,7 +193,7 @@ mod tests {
             })
             .map(|bug| bug.name)
             .collect();
-        assert_eq!(wrong, [""; 0]);
+        assert!(missed.is_empty(), "{missed:?}");
     }
 
     #[test]

@@ -30,7 +30,7 @@ struct Operation<'a> {
 }
 
 impl Operation<'_> {
-    /// The line by which it must have placed effect; `None` if its outcome is unknown.
+    /// The line by which it must have taken effect; `None` if its outcome is unknown.
     fn deadline(&self) -> Option<usize> {
         match self.ended {
             Some((line, Done::Ok | Done::Fail)) => Some(line),

@@ -23,12 +23,19 @@ pub struct Shape {
     pub refused: u64,
 }
 
-/// The operation that a process has begun.
-struct Open {
-    /// Its index in the history.
-    at: usize,
-    /// `None` until the store has handled it. Then: whether it took effect, and the value it saw.
-    effect: Option<(bool, String)>,
+/// The progress of a process. The number is the index of its operation in the history.
+#[derive(Clone, PartialEq)]
+enum Stage {
+    Idle,
+    Invoked(usize),
+    Handled(usize, Effect),
+}
+
+/// What the store did with an operation. The default is a refusal.
+#[derive(Clone, PartialEq, Default)]
+struct Effect {
+    applied: bool,
+    saw: String,
 }
 
 /// A history of a store in which every operation takes effect at one moment between its beginning
@@ -41,13 +48,13 @@ pub fn linearizable(shape: &Shape, seed: u64) -> History {
         operations: Vec::new(),
         lines: 0,
     };
-    let mut open: Vec<Option<Open>> = (0..shape.processes).map(|_| None).collect();
+    let mut stages = vec![Stage::Idle; shape.processes];
     // Operations that ended as unknown without an effect, and may still take effect.
     let mut late: Vec<usize> = Vec::new();
-    let mut fresh = 0;
+    let mut last_unique = 0;
     loop {
-        let done = history.operations.len() == shape.operations;
-        if done && open.iter().all(Option::is_none) {
+        let all_invoked = history.operations.len() == shape.operations;
+        if all_invoked && stages.iter().all(|stage| *stage == Stage::Idle) {
             return history;
         }
         if !late.is_empty() && rng.below(40) == 0 {
@@ -55,16 +62,14 @@ pub fn linearizable(shape: &Shape, seed: u64) -> History {
             apply(&history.operations[at], &mut state);
         }
         let process = rng.below(shape.processes as u64) as usize;
-        match open[process].take() {
-            None if done => {}
-            None => {
+        // One process advances by one stage.
+        match std::mem::replace(&mut stages[process], Stage::Idle) {
+            Stage::Idle if all_invoked => {}
+            Stage::Idle => {
                 history.lines += 1;
                 let key = rng.below(shape.keys);
-                open[process] = Some(Open {
-                    at: history.operations.len(),
-                    effect: None,
-                });
-                let call = draw(shape, &mut rng, &mut fresh);
+                stages[process] = Stage::Invoked(history.operations.len());
+                let call = draw_call(shape, &mut rng, &mut last_unique);
                 history.operations.push(Operation {
                     process: process.to_string(),
                     key: (shape.model == Model::Kv).then(|| key.to_string()),
@@ -73,32 +78,27 @@ pub fn linearizable(shape: &Shape, seed: u64) -> History {
                     ended: None,
                 });
             }
-            Some(Open { at, effect: None }) => {
-                let operation = &history.operations[at];
-                let effect = Some(if rng.below(100) < shape.refused {
-                    (false, String::new())
+            Stage::Invoked(at) => {
+                let effect = if rng.below(100) < shape.refused {
+                    Effect::default()
                 } else {
-                    apply(operation, &mut state)
-                });
-                if effect.as_ref().is_some_and(|(took, _)| *took)
-                    || rng.below(1000) >= shape.unknown
-                {
-                    open[process] = Some(Open { at, effect });
+                    apply(&history.operations[at], &mut state)
+                };
+                if effect.applied || rng.below(1000) >= shape.unknown {
+                    stages[process] = Stage::Handled(at, effect);
                 } else {
-                    abandon(&mut history, at);
+                    // The operation never ends. Give it a process of its own, to free this one.
+                    history.operations[at].process = (1_000_000 + at).to_string();
                 }
             }
-            Some(Open {
-                at,
-                effect: Some((took, saw)),
-            }) => {
+            Stage::Handled(at, Effect { applied, saw }) => {
                 history.lines += 1;
                 let line = history.lines;
                 let operation = &mut history.operations[at];
                 let done = if rng.below(1000) < shape.unknown {
                     Done::Info
-                } else if !took {
-                    refuse(operation, &saw)
+                } else if !applied {
+                    outcome_without_effect(operation, &saw)
                 } else {
                     Done::Ok
                 };
@@ -106,7 +106,7 @@ pub fn linearizable(shape: &Shape, seed: u64) -> History {
                 if let Call::Read { seen } = &mut operation.call {
                     *seen = (done == Done::Ok).then_some(saw);
                 }
-                if done == Done::Info && !took && rng.below(2) == 0 {
+                if done == Done::Info && !applied && rng.below(2) == 0 {
                     late.push(at);
                 }
             }
@@ -114,42 +114,36 @@ pub fn linearizable(shape: &Shape, seed: u64) -> History {
     }
 }
 
-/// The client died: its operation never ends.
-fn abandon(history: &mut History, at: usize) {
-    // Its process does not come back; the client goes on as another process.
-    history.operations[at].process = (1_000_000 + at).to_string();
-}
-
 /// An operation that took no effect fails. A compare-and-set only fails if it saw another value;
 /// otherwise its outcome is unknown.
-fn refuse(operation: &Operation, saw: &str) -> Done {
+fn outcome_without_effect(operation: &Operation, saw: &str) -> Done {
     match &operation.call {
         Call::Cas { from, .. } if saw.is_empty() || saw == from => Done::Info,
         _ => Done::Fail,
     }
 }
 
-/// Whether it took effect, and what it saw.
-fn apply(operation: &Operation, state: &mut [String]) -> (bool, String) {
+fn apply(operation: &Operation, state: &mut [String]) -> Effect {
     let key: usize = operation.key.as_ref().map_or(0, |key| key.parse().unwrap());
     let saw = state[key].clone();
+    let mut applied = true;
     match &operation.call {
         Call::Read { .. } => {}
         Call::Write { value } => state[key] = value.clone(),
         Call::Append { value } => state[key] += value,
         Call::Cas { from, to } if saw == *from => state[key] = to.clone(),
-        Call::Cas { .. } => return (false, saw),
+        Call::Cas { .. } => applied = false,
     }
-    (true, saw)
+    Effect { applied, saw }
 }
 
-fn draw(shape: &Shape, rng: &mut SimRng, fresh: &mut u64) -> Call {
+fn draw_call(shape: &Shape, rng: &mut SimRng, last_unique: &mut u64) -> Call {
     let mut value = |rng: &mut SimRng| match shape.values {
         0 => {
-            *fresh += 1;
+            *last_unique += 1;
             match shape.model {
-                Model::Register => fresh.to_string(),
-                Model::Kv => format!("{fresh},"),
+                Model::Register => last_unique.to_string(),
+                Model::Kv => format!("{last_unique},"),
             }
         }
         n => rng.below(n).to_string(),
@@ -163,7 +157,7 @@ fn draw(shape: &Shape, rng: &mut SimRng, fresh: &mut u64) -> Call {
         (Model::Register, true) => {
             let to = value(rng);
             let from = match shape.values {
-                0 => (fresh.saturating_sub(1 + rng.below(3))).to_string(),
+                0 => last_unique.saturating_sub(1 + rng.below(3)).to_string(),
                 n => rng.below(n).to_string(),
             };
             Call::Cas { from, to }
@@ -174,12 +168,10 @@ fn draw(shape: &Shape, rng: &mut SimRng, fresh: &mut u64) -> Call {
 /// Changes the value that one read saw to a value that another read saw, or that was written.
 pub fn stale_read(history: &mut History, seed: u64) {
     let mut rng = SimRng::new(seed, "stale read");
-    let mut pick = |fits: fn(&Call) -> bool| pick(history, &mut rng, |o| fits(&o.call));
-    let read = pick(|call| matches!(call, Call::Read { seen: Some(_) }));
-    let source = pick(|call| match call {
-        Call::Read { seen } => seen.is_some(),
-        _ => true,
-    });
+    let has_read = |o: &Operation| matches!(o.call, Call::Read { seen: Some(_) });
+    let has_value = |o: &Operation| o.call != Call::Read { seen: None };
+    let read = pick(history, &mut rng, has_read);
+    let source = pick(history, &mut rng, has_value);
     let (Some(read), Some(source)) = (read, source) else {
         return;
     };

@@ -13,14 +13,11 @@ const PENDING_WRITE: &str = r#"{"process":0,"type":"invoke","f":"write","value":
 "#;
 
 #[test]
-fn what_is_wrong_is_said_with_its_line() {
+fn an_error_names_its_line_and_its_cause() {
     // `line` becomes line 3, after the pending write and an empty line.
     let register = |line: &str, expected: &str| {
-        assert_rejected(
-            Model::Register,
-            &format!("{PENDING_WRITE}\n{line}"),
-            expected,
-        );
+        let text = format!("{PENDING_WRITE}\n{line}");
+        assert_rejected(Model::Register, &text, expected);
     };
     register("[1]", "line 3: not an object");
     register("{}", "line 3: `process` is missing");

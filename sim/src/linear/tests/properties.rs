@@ -15,17 +15,16 @@ fn small(seed: u64) -> Shape {
         processes: 2 + draw(2, 5) as usize,
         reads: [30, 50, 70][draw(3, 3) as usize],
         special: [0, 0, 30, 70, 100][draw(4, 5) as usize],
-        keys: 1 + draw(5, 8) / 7,
+        keys: 1 + draw(5, 8) / 7, // two keys in one of eight shapes
         values: [0, 1, 2, 2, 3][draw(6, 5) as usize],
         unknown: [0, 100, 300, 600][draw(7, 4) as usize],
         refused: [0, 0, 20, 50][draw(8, 4) as usize],
     }
 }
 
-/// The search agrees with the definition: on whole histories, and on the smallest prefix that
-/// fails.
+/// They must agree on the verdict, and on the smallest prefix that fails.
 #[test]
-fn small_histories_are_judged_by_the_definition() {
+fn the_search_agrees_with_brute_force() {
     let (mut passed, mut failed) = (0, 0);
     for seed in 0..60_000 {
         let mut history = linearizable(&small(seed), seed);
@@ -53,7 +52,7 @@ fn small_histories_are_judged_by_the_definition() {
 
 /// The `stuck` operations of an explanation are a minimal set that can't be linearized.
 #[test]
-fn stuck_operations_are_a_reason_and_no_more_than_that() {
+fn an_explanation_names_a_minimal_set_of_operations() {
     let mut failed = 0;
     for seed in 0..4_000 {
         let mut history = linearizable(&small(seed), seed);

@@ -1,8 +1,7 @@
 //! The linearizability checker on histories with thousands of concurrent operations, hundreds with
 //! an unknown outcome. There is no time assertion: without good pruning, these would not finish.
 
-use super::super::Outcome;
-use super::super::history::{Call, Model, Operation};
+use super::super::{Call, Done, Model, Operation, Outcome, check};
 use super::generate::{Shape, linearizable, stale_read};
 
 /// `reads` and `refused` are percentages, `unknown` is per 1,000. `special`: the percentage of
@@ -21,42 +20,42 @@ const MANY: Shape = Shape {
 
 /// Generates a linearizable history, which must pass. With some reads made stale, it must fail.
 #[track_caller]
-fn check(shape: &Shape) {
+fn assert_both_verdicts(shape: &Shape) {
     let mut history = linearizable(shape, 1);
-    assert_eq!(super::super::check(&history), Outcome::Linearizable);
+    assert_eq!(check(&history), Outcome::Linearizable);
     for seed in 0..10 {
         stale_read(&mut history, seed);
     }
-    assert!(matches!(super::super::check(&history), Outcome::Fails(_)));
+    assert!(matches!(check(&history), Outcome::Fails(_)));
 }
 
 #[test]
 fn a_register_with_many_unknown_writes() {
-    check(&MANY);
-    let unknown = linearizable(&MANY, 1);
-    let open = unknown.operations.iter().filter(|operation| {
+    assert_both_verdicts(&MANY);
+    let history = linearizable(&MANY, 1);
+    let unknown_writes = history.operations.iter().filter(|operation| {
         !matches!(operation.call, Call::Read { .. })
-            && !matches!(operation.ended, Some((_, done)) if done != super::super::Done::Info)
+            && matches!(operation.ended, None | Some((_, Done::Info)))
     });
-    assert!(open.count() > 200);
+    assert!(unknown_writes.count() > 200);
 }
 
 #[test]
 fn compare_and_sets() {
     let special = 40;
-    check(&Shape { special, ..MANY });
+    assert_both_verdicts(&Shape { special, ..MANY });
 }
 
 #[test]
 fn fifty_clients_at_a_time() {
     let processes = 50;
-    check(&Shape { processes, ..MANY });
+    assert_both_verdicts(&Shape { processes, ..MANY });
 }
 
 #[test]
 fn puts_and_appends() {
     for special in [30, 95] {
-        check(&Shape {
+        assert_both_verdicts(&Shape {
             model: Model::Kv,
             special,
             keys: 5,
@@ -73,8 +72,7 @@ fn few_values() {
         values: 5,
         ..MANY
     };
-    let history = linearizable(&shape, 1);
-    assert_eq!(super::super::check(&history), Outcome::Linearizable);
+    assert_eq!(check(&linearizable(&shape, 1)), Outcome::Linearizable);
 }
 
 #[test]
@@ -84,18 +82,17 @@ fn nothing_but_unknown_operations() {
         reads: 0,
         ..MANY
     };
-    let history = linearizable(&shape, 1);
-    assert_eq!(super::super::check(&history), Outcome::Linearizable);
+    assert_eq!(check(&linearizable(&shape, 1)), Outcome::Linearizable);
 }
 
 /// A read of a value that was never written is found without a search. Its line also bounds the
 /// search for the shortest failing prefix.
 #[test]
-fn a_value_from_nowhere() {
-    for (model, special) in [(Model::Register, 30), (Model::Kv, 30)] {
+fn a_read_of_an_unwritten_value() {
+    for &model in Model::ALL {
         let shape = Shape {
             model,
-            special,
+            special: 30,
             values: 5,
             processes: 30,
             unknown: 300,
@@ -113,7 +110,7 @@ fn a_value_from_nowhere() {
             seen: Some("never written".to_owned()),
         };
         let line = ended(read);
-        let Outcome::Fails(why) = super::super::check(&history) else {
+        let Outcome::Fails(why) = check(&history) else {
             panic!("no operation wrote it");
         };
         assert_eq!((why.line, why.stuck.len()), (line, 1), "{why}");
