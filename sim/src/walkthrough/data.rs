@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::fate::Fate;
 use super::spans::spans;
-use super::{About, PassingRun, Story, TraceLine, Walkthrough};
+use super::{About, Note, PassingRun, Story, TraceLine, Walkthrough};
 use crate::disk::{OpOutcome, OpRecord};
 use crate::member::{Claim, Sent};
 use crate::report::RunReport;
@@ -30,30 +30,25 @@ impl Walkthrough {
         planted: Option<&str>,
     ) -> Value {
         let links = Links::of(&self.events);
-        let events: Vec<Value> = (0..self.events.len())
-            .map(|at| {
-                let mut event = event(&self.events[at], &links);
-                if !self.timed {
-                    event["t"] = json!(at * 1000);
-                }
-                event
-            })
-            .collect();
+        let mut events = Vec::new();
+        let mut nodes = BTreeSet::new();
+        for (at, line) in self.events.iter().enumerate() {
+            let mut event = event_json(line, &links);
+            if !self.timed {
+                // Without simulated time, the events are drawn a millisecond apart.
+                event["t"] = json!(at * 1000);
+            }
+            events.push(event);
+            nodes.extend(line.record.node.map(|id| id.0));
+        }
         let violation = report.violation.as_ref();
-        let nodes: BTreeSet<u64> = (self.events.iter())
-            .filter_map(|event| Some(event.record.node?.0))
-            .collect();
         let clients: BTreeSet<u64> = links.asked.keys().map(|(client, _)| *client).collect();
         let notes = story.map_or(&[][..], |story| &story.notes[..]);
-        let notes: Vec<Value> = (notes.iter())
-            .map(|note| {
-                json!({"i": note.at, "text": note.text, "tone": note.tone.name(), "also": note.related})
-            })
-            .collect();
         let title = match story {
             Some(story) => json!([story.finding, story.reason]),
             None => json!(["No rule was broken.", ""]),
         };
+        let entry = story.and_then(|story| story.entry);
         let disk = story.is_some_and(|story| story.on_disk);
         json!({
             "format": "afterimage-events",
@@ -65,7 +60,7 @@ impl Walkthrough {
                 "invariant": violation.map(|found| found.invariant.name()),
                 "promise": violation.map(|found| found.invariant.promise()),
                 "seen": violation.map(|found| &found.detail),
-                "about": violation.map(|found| particulars(&found.about)),
+                "about": violation.map(|found| particulars_json(&found.about)),
                 "planted": planted,
                 "plan": report.resolved.to_string().trim_end(),
                 "replay": replay,
@@ -73,14 +68,14 @@ impl Walkthrough {
                 "timed": self.timed,
                 "nodes": nodes,
                 "clients": clients,
-                "entry": story.and_then(|story| story.entry).map(|entry| pair(entry.term, entry.index)),
+                "entry": entry.map(|entry| pair(entry.term, entry.index)),
                 "shows": if disk { "disk" } else { "logs" },
                 "end": story.map(|story| story.end),
                 "title": title,
                 "fix": story.map(|story| story.fix).filter(|fix| !fix.is_empty()),
                 "notation": story.map(Story::notation).filter(|notation| !notation.is_empty()),
                 "beside": beside.map(PassingRun::data),
-                "story": notes,
+                "story": notes.iter().map(note_json).collect::<Vec<_>>(),
                 "spans": spans(&self.events, &report.resolved),
             },
             "events": events,
@@ -93,10 +88,15 @@ impl Walkthrough {
 #[derive(Default)]
 struct Links {
     sent: BTreeMap<u64, usize>,
-    /// The event in which the message arrived or was lost, and in the second case the reason.
-    ended: BTreeMap<u64, (usize, Option<&'static str>)>,
+    ended: BTreeMap<u64, MessageEnd>,
     asked: BTreeMap<(u64, u64), usize>,
     answered: BTreeMap<(u64, u64), usize>,
+}
+
+/// The event in which a message arrived or was lost.
+struct MessageEnd {
+    at: usize,
+    why_lost: Option<&'static str>,
 }
 
 impl Links {
@@ -109,13 +109,14 @@ impl Links {
                 // If one copy of a duplicated message arrives and another is lost, show the
                 // arrival.
                 TraceEvent::Delivered { .. } => {
-                    links
-                        .ended
-                        .extend(message.map(|number| (number, (at, None))));
+                    let arrival = MessageEnd { at, why_lost: None };
+                    links.ended.extend(message.map(|number| (number, arrival)));
                 }
                 TraceEvent::Dropped { why, .. } => {
                     if let Some(number) = message {
-                        links.ended.entry(number).or_insert((at, Some(why)));
+                        let why_lost = Some(why);
+                        let loss = MessageEnd { at, why_lost };
+                        links.ended.entry(number).or_insert(loss);
                     }
                 }
                 TraceEvent::Invoke {
@@ -135,18 +136,22 @@ impl Links {
     }
 }
 
-fn event(line: &TraceLine, links: &Links) -> Value {
+fn note_json(note: &Note) -> Value {
+    json!({"i": note.at, "text": note.text, "tone": note.tone.name(), "also": note.related})
+}
+
+fn event_json(line: &TraceLine, links: &Links) -> Value {
     let (record, message) = (&line.record, line.message());
     let of_its_kind = match &record.event {
-        TraceEvent::Engine(event) => engine(event),
-        TraceEvent::Disk(op) => file_operation(op),
+        TraceEvent::Engine(event) => engine_json(event),
+        TraceEvent::Disk(op) => file_operation_json(op),
         TraceEvent::PowerCut(report) => {
-            let fates = report.fates.iter().filter_map(|line| fate(line));
-            json!({"k": "crash", "lost": report.lost, "kept": report.kept, "fates": fates.collect::<Vec<_>>()})
+            let fates: Vec<Value> = report.fates.iter().filter_map(|f| fate_json(f)).collect();
+            json!({"k": "crash", "lost": report.lost, "kept": report.kept, "fates": fates})
         }
         TraceEvent::Boot { incarnation } => json!({"inc": incarnation}),
-        TraceEvent::Up(contents) => self::contents(contents),
-        TraceEvent::Read(contents) => with(self::contents(contents), json!({"k": "read_back"})),
+        TraceEvent::Up(contents) => contents_json(contents),
+        TraceEvent::Read(contents) => merged(contents_json(contents), json!({"k": "read_back"})),
         TraceEvent::Leads { term } => json!({"k": "role", "role": "leader", "term": term.0}),
         TraceEvent::Reopened { contents } => json!({"ok": contents.is_ok()}),
         TraceEvent::SnapshotGiven {
@@ -156,7 +161,7 @@ fn event(line: &TraceLine, links: &Links) -> Value {
         } => json!({"e": pair(*last_term, *last_index)}),
         TraceEvent::Sent(sent) => {
             let ended = message.and_then(|number| links.ended.get(&number));
-            self::sent(sent, ended)
+            sent_json(sent, ended)
         }
         TraceEvent::Delivered { from, kind, .. } => {
             let sent = message.and_then(|number| links.sent.get(&number));
@@ -180,7 +185,7 @@ fn event(line: &TraceLine, links: &Links) -> Value {
                 Operation::Put { key, value } => json!({"do": "put", "key": key, "value": value}),
                 Operation::Get { key } => json!({"do": "get", "key": key}),
             };
-            with(asked, what)
+            merged(asked, what)
         }
         TraceEvent::Reply {
             client,
@@ -214,20 +219,20 @@ fn event(line: &TraceLine, links: &Links) -> Value {
         "x": line.text,
         "n": record.node.map(|node| node.0),
     });
-    let mut event = without_nulls(with(of_every_kind, of_its_kind));
+    let mut event = without_nulls(merged(of_every_kind, of_its_kind));
     if line.about == Some(About::Copy) {
         event["k"] = json!("copy");
     }
     event
 }
 
-fn sent(sent: &Sent, ended: Option<&(usize, Option<&'static str>)>) -> Value {
+fn sent_json(sent: &Sent, ended: Option<&MessageEnd>) -> Value {
     let mut fields = json!({
         "to": sent.to.0,
         "m": sent.message.kind(),
         "term": sent.claim.term().map(|term| term.0),
-        "end": ended.map(|(at, _)| at),
-        "fate": ended.and_then(|(_, why)| *why),
+        "end": ended.map(|end| end.at),
+        "fate": ended.and_then(|end| end.why_lost),
     });
     if let Claim::Accepts(_, index) = sent.claim {
         fields["match"] = json!(index.0);
@@ -235,7 +240,7 @@ fn sent(sent: &Sent, ended: Option<&(usize, Option<&'static str>)>) -> Value {
     fields
 }
 
-fn particulars(about: &Particulars) -> Value {
+fn particulars_json(about: &Particulars) -> Value {
     without_nulls(json!({
         "n": about.node.map(|id| id.0),
         "e": about.entry.map(|entry| pair(entry.term, entry.index)),
@@ -254,7 +259,7 @@ fn without_nulls(mut object: Value) -> Value {
     object
 }
 
-fn engine(event: &Event) -> Value {
+fn engine_json(event: &Event) -> Value {
     match event {
         Event::Appended { entries } => json!({"e": ranges(entries)}),
         Event::TruncateRequested { from } | Event::Truncated { from } => json!({"ix": from.0}),
@@ -292,7 +297,7 @@ fn engine(event: &Event) -> Value {
     }
 }
 
-fn file_operation(op: &OpRecord) -> Value {
+fn file_operation_json(op: &OpRecord) -> Value {
     let mut fields = json!({
         "k": "io",
         "op": op.n,
@@ -316,7 +321,7 @@ fn file_operation(op: &OpRecord) -> Value {
 }
 
 /// Converts one line of a power cut's report, which says whether an unsynced change was kept.
-fn fate(line: &str) -> Option<Value> {
+fn fate_json(line: &str) -> Option<Value> {
     let fate = Fate::parse(line)?;
     let mut fields = json!({
         "kept": fate.kept,
@@ -336,7 +341,7 @@ fn fate(line: &str) -> Option<Value> {
     Some(fields)
 }
 
-fn contents(contents: &Contents) -> Value {
+fn contents_json(contents: &Contents) -> Value {
     json!({
         "first": contents.first_index.0,
         "last": contents.last_index.0,
@@ -347,7 +352,7 @@ fn contents(contents: &Contents) -> Value {
 }
 
 /// Adds the fields of another object. They replace those of the same name.
-fn with(mut one: Value, other: Value) -> Value {
+fn merged(mut one: Value, other: Value) -> Value {
     if let (Some(one), Value::Object(other)) = (one.as_object_mut(), other) {
         one.extend(other);
     }

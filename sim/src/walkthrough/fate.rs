@@ -65,7 +65,7 @@ impl Fate {
     }
 
     /// What was lost or kept, in words for human readers.
-    pub fn thing(&self) -> String {
+    pub fn in_words(&self) -> String {
         match &self.to {
             Some(to) => format!("the name `{to}`"),
             None if self.span.is_some() => format!("what was written to `{}`", self.file),

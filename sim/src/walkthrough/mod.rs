@@ -85,17 +85,16 @@ impl Walkthrough {
             let copy = std::mem::take(&mut self.copy);
             // The events on a copy are kept only if its recovery broke a rule.
             if broken && self.broken_at.is_none() {
-                let events = copy
-                    .into_iter()
-                    .filter_map(|what| line_of_copy(record, what));
-                self.events.extend(events);
+                for event in copy {
+                    self.events.extend(line_of_copy(record, event));
+                }
             }
         }
         if let Some(line) = line(record, &Style::CLUSTER) {
             self.events.push(TraceLine {
                 record: record.clone(),
                 about,
-                text: bare(&line, record),
+                text: without_margin(&line, record),
             });
         }
         if broken && self.broken_at.is_none() {
@@ -105,16 +104,13 @@ impl Walkthrough {
 
     /// A step of a plan for one store. `text` is its line in the plan.
     pub(crate) fn step(&mut self, id: u32, text: &str, time_us: u64, node: NodeId) {
-        let (_, note) = text.split_once(' ').unwrap_or_default();
-        let what = TraceEvent::Step {
-            id,
-            note: note.to_owned(),
-        };
+        let (_, after_id) = text.split_once(' ').unwrap_or_default();
+        let note = after_id.to_owned();
         self.events.push(TraceLine {
             record: Record {
                 time_us,
                 node: Some(node),
-                event: what,
+                event: TraceEvent::Step { id, note },
             },
             about: None,
             text: format!("step {text}"),
@@ -141,21 +137,21 @@ impl Walkthrough {
 }
 
 /// The line for an event on a copy. It gets the time and the node of `reopened`.
-fn line_of_copy(reopened: &Record, what: TraceEvent) -> Option<TraceLine> {
+fn line_of_copy(reopened: &Record, event: TraceEvent) -> Option<TraceLine> {
     let record = Record {
-        event: what,
+        event,
         ..reopened.clone()
     };
     let line = line(&record, &Style::CLUSTER)?;
     Some(TraceLine {
-        text: format!("copy {}", bare(&line, &record)),
+        text: format!("copy {}", without_margin(&line, &record)),
         about: Some(About::Copy),
         record,
     })
 }
 
 /// The first line, with single spaces, without time and node.
-fn bare(line: &str, record: &Record) -> String {
+fn without_margin(line: &str, record: &Record) -> String {
     let first = line.lines().next().unwrap_or_default();
     let skipped = 1 + usize::from(record.node.is_some());
     let words: Vec<&str> = first.split_whitespace().skip(skipped).collect();

@@ -61,22 +61,20 @@ impl PassingRun {
             return None;
         }
         // The steps themselves do not count as a difference: one of them was left out.
-        let happened = |event: &&TraceLine| !matches!(event.record.event, TraceEvent::Step { .. });
-        let passing = passed.walkthrough?.events;
-        let mut passing = passing.iter().filter(happened);
-        let mut failing = (failing.events.iter().enumerate()).filter(|(_, event)| happened(event));
-        loop {
-            let (at, one) = failing.next()?;
-            let other = passing.next();
-            if other.is_none_or(|other| !one.is_same(other)) {
-                let rest = other.into_iter().chain(passing);
-                return Some(PassingRun {
-                    without,
-                    differs_at: at,
-                    instead: rest.take(EVENTS_KEPT).cloned().collect(),
-                });
-            }
-        }
+        let is_step = |line: &TraceLine| matches!(line.record.event, TraceEvent::Step { .. });
+        let passing_events = passed.walkthrough?.events;
+        let mut passing = passing_events
+            .into_iter()
+            .filter(|line| !is_step(line))
+            .peekable();
+        let differs_at = failing.events.iter().position(|line| {
+            !is_step(line) && passing.next_if(|other| line.is_same(other)).is_none()
+        })?;
+        Some(PassingRun {
+            without,
+            differs_at,
+            instead: passing.take(EVENTS_KEPT).collect(),
+        })
     }
 
     /// The JSON form. `t`: time, `n`: node, `x`: text, `i`: index of an event.

@@ -10,8 +10,8 @@ use crate::trace::TraceEvent;
 /// One span per fault and affected node. A `mend` step or the final healing may end it early.
 pub(super) fn spans(events: &[TraceLine], plan: &Plan) -> Vec<Value> {
     let last_us = events.last().map_or(0, |event| event.record.time_us);
-    let healed =
-        (events.iter()).find(|event| matches!(event.record.event, TraceEvent::Healed { .. }));
+    let is_healing = |line: &&TraceLine| matches!(line.record.event, TraceEvent::Healed { .. });
+    let healed = events.iter().find(is_healing);
     let healed_us = healed.map_or(last_us, |event| event.record.time_us);
     let mut spans = Vec::new();
     for event in events {
@@ -24,41 +24,35 @@ pub(super) fn spans(events: &[TraceLine], plan: &Plan) -> Vec<Value> {
         if note.starts_with("skip") {
             continue;
         }
-        let Some((kind, nodes, for_ms, whole)) = lasting_fault(step) else {
-            continue;
+        let (kind, nodes, for_ms) = match &step.action {
+            Action::Partition {
+                side: Side::Nodes(nodes),
+                for_ms,
+                ..
+            } => ("partition", nodes.clone(), for_ms),
+            Action::Slow {
+                target: Target::Node(node),
+                for_ms,
+                ..
+            } => ("slow", vec![*node], for_ms),
+            _ => continue,
         };
+        let is_one_way = matches!(step.action, Action::Partition { one_way: true, .. });
         let from_us = event.record.time_us;
-        let mended = (events.iter())
+        let mended = events
+            .iter()
             .filter(|later| later.record.time_us >= from_us)
             .find(|later| mends(&later.record.event, plan, *id));
         let ended_us = mended.map_or(healed_us, |event| event.record.time_us);
         let to_us = (from_us + for_ms * 1000).min(ended_us);
         for node in nodes {
-            spans.push(json!({"kind": kind, "n": node, "from": from_us, "to": to_us, "whole": whole, "step": id}));
+            spans.push(json!({
+                "kind": kind, "n": node.0, "from": from_us, "to": to_us,
+                "whole": !is_one_way, "step": id,
+            }));
         }
     }
     spans
-}
-
-/// `(kind, nodes, duration in ms, whole)`. `whole` is false only for a one-way partition.
-fn lasting_fault(step: &Step) -> Option<(&'static str, Vec<u64>, u64, bool)> {
-    match &step.action {
-        Action::Partition {
-            side: Side::Nodes(nodes),
-            one_way,
-            for_ms,
-            ..
-        } => {
-            let nodes = nodes.iter().map(|id| id.0).collect();
-            Some(("partition", nodes, *for_ms, !one_way))
-        }
-        Action::Slow {
-            target: Target::Node(id),
-            for_ms,
-            ..
-        } => Some(("slow", vec![id.0], *for_ms, true)),
-        _ => None,
-    }
 }
 
 /// Whether the event is the `mend` step that ends the fault of the step with ID `begun`.
@@ -66,7 +60,8 @@ fn mends(what: &TraceEvent, plan: &Plan, begun: u32) -> bool {
     let TraceEvent::Step { id, .. } = what else {
         return false;
     };
-    let mut steps = plan.steps.iter();
-    steps
-        .any(|step| step.id == *id && matches!(step.action, Action::Mend { step } if step == begun))
+    let is_mend = |step: &Step| matches!(step.action, Action::Mend { step } if step == begun);
+    plan.steps
+        .iter()
+        .any(|step| step.id == *id && is_mend(step))
 }

@@ -52,7 +52,8 @@ pub(super) fn file_notes(run: &History, node: NodeId, file: FileNumber) -> Vec<N
 
 /// The last deletions of segments. Deleting one may expose an older one that it had replaced.
 pub(super) fn deletion_notes(run: &History, node: NodeId, since: EventIndex) -> Vec<Note> {
-    (run.operations(node, since..run.failed_at).rev())
+    run.operations(node, since..run.failed_at)
+        .rev()
         .filter(|(_, op)| op.kind == OpKind::Unlink && op.path.contains("log-"))
         .take(DELETION_NOTES_MAX)
         .map(|(at, op)| {

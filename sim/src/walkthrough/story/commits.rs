@@ -20,10 +20,8 @@ pub(super) fn explain_early_commit(
 ) -> Option<Explanation> {
     let entry = run.log(node, run.failed_at).entry(index)?;
     let (won_at, term) = run.elected(node, run.failed_at)?;
-    if run
-        .leadership_end(node, won_at + 1..run.failed_at)
-        .is_some()
-    {
+    let deposed_at = run.leadership_end(node, won_at + 1..run.failed_at);
+    if deposed_at.is_some() {
         return None;
     }
     let mut notes = election_notes(run, node, run.failed_at);

@@ -34,7 +34,8 @@ pub(super) fn explain_refusal(
     };
     let text = format!("{who} refuses the file `{name}`: \"{problem}\".");
     let symptom = Note::new(run.failed_at, Tone::Symptom, text);
-    let is_directory = (run.operations(node, 0..run.failed_at))
+    let is_directory = run
+        .operations(node, 0..run.failed_at)
         .any(|(_, op)| matches!(op.kind, OpKind::SyncDir | OpKind::CreateDir) && op.path == *path);
     let occasion = occasion(run, node);
     let finding = match run.event(run.failed_at) {
@@ -46,7 +47,9 @@ pub(super) fn explain_refusal(
 }
 
 fn find_cause(run: &History, node: NodeId, path: &str) -> Cause {
-    let number = (run.operations(node, 0..run.failed_at).rev())
+    let number = run
+        .operations(node, 0..run.failed_at)
+        .rev()
         .filter(|(_, op)| op.path == path || op.to.as_deref() == Some(path))
         .find_map(|(_, op)| op.file);
     if let Some(number) = number {
@@ -56,7 +59,8 @@ fn find_cause(run: &History, node: NodeId, path: &str) -> Cause {
             path,
             number,
         };
-        return (file.early_commit_hint())
+        return file
+            .early_commit_hint()
             .or_else(|| file.early_rename())
             .or_else(|| file.early_promise())
             .unwrap_or_else(|| file.other_cause());
@@ -87,7 +91,8 @@ impl CorruptFile<'_> {
         if short(self.path) != "commit" {
             return None;
         }
-        let written_at = (run.operations(node, 0..run.failed_at))
+        let written_at = run
+            .operations(node, 0..run.failed_at)
             .last_that(|op| op.kind == OpKind::Write && op.path == self.path)?;
         let (_, committed) = run.latest(node, written_at, |event| match event {
             TraceEvent::Engine(Event::Committed { index, .. }) => Some(*index),
@@ -112,7 +117,8 @@ impl CorruptFile<'_> {
     /// The file was renamed into place before it was synced.
     fn early_rename(&self) -> Option<Cause> {
         let CorruptFile { run, node, .. } = *self;
-        let renamed_at = (run.operations(node, 0..run.failed_at))
+        let renamed_at = run
+            .operations(node, 0..run.failed_at)
             .last_that(|op| op.file == Some(self.number) && op.to.as_deref() == Some(self.path))?;
         let mut unsynced = self.unsynced_writes(renamed_at);
         unsynced.truncate(WRITES_MAX);
@@ -126,7 +132,8 @@ impl CorruptFile<'_> {
              now reach the disk before the bytes do."
         );
         notes.push(Note::new(renamed_at, Tone::Mistake, text).related_to([written_at]));
-        let directory_sync = (run.operations(node, renamed_at..run.failed_at))
+        let directory_sync = run
+            .operations(node, renamed_at..run.failed_at)
             .take_while(|(_, op)| !syncs(op, self.number))
             .find(|(_, op)| op.kind == OpKind::SyncDir);
         if let Some((at, _)) = directory_sync {
@@ -171,9 +178,8 @@ impl CorruptFile<'_> {
             let text =
                 format!("The last of {count} such writes to `{name}`. No sync has followed them.");
             let writes = unsynced.into_iter().rev().take(WRITES_MAX);
-            cause
-                .notes
-                .push(Note::new(last_at, Tone::Plain, text).related_to(writes));
+            let note = Note::new(last_at, Tone::Plain, text).related_to(writes);
+            cause.notes.push(note);
         }
         Some(cause)
     }

@@ -106,7 +106,8 @@ impl Election {
             if voters_last <= winners_last {
                 return None;
             }
-            let request = (run.received(voter, 0..voted_at))
+            let request = run
+                .received(voter, 0..voted_at)
                 .last_that(|message| message.from == winner)
                 .filter(|at| run.time_us(*at) == run.time_us(voted_at));
             let text = format!(

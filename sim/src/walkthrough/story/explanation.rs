@@ -16,7 +16,7 @@ pub(super) struct Explanation {
     pub notes: Vec<Note>,
     pub entry: Option<EntryName>,
     pub on_disk: bool,
-    /// If set, the faults of all other nodes have no part in the failure.
+    /// If set, the story shows no faults but this node's last two.
     pub only_faults_of: Option<NodeId>,
 }
 

@@ -47,7 +47,8 @@ fn last_actions(run: &History, node: NodeId) -> Vec<Note> {
         |event| matches!(event, TraceEvent::Disk(op) if op.kind != OpKind::Write),
     ];
     let last_of_each = kinds.into_iter().filter_map(|is_of_kind| {
-        (run.events_of(node, 0..run.failed_at + 1).rev())
+        run.events_of(node, 0..run.failed_at + 1)
+            .rev()
             .filter(|(_, event)| is_of_kind(event))
             .find_map(|(at, event)| Some((at, in_words(event)?)))
     });
@@ -64,10 +65,8 @@ fn in_words(event: &TraceEvent) -> Option<String> {
             Event::Appended { entries } => format!("begins to append {}", Shown(&entries[..])),
             Event::TruncateRequested { from } => format!("drops everything from entry {from} on"),
             Event::SnapshotSaved { meta } => {
-                format!(
-                    "has saved a snapshot up to {}/{}",
-                    meta.last_term, meta.last_index
-                )
+                let (term, index) = (meta.last_term, meta.last_index);
+                format!("has saved a snapshot up to {term}/{index}")
             }
             Event::SnapshotInstalled { meta, kept_suffix } => {
                 let log = if *kept_suffix {
@@ -75,10 +74,8 @@ fn in_words(event: &TraceEvent) -> Option<String> {
                 } else {
                     "has dropped its log for it"
                 };
-                format!(
-                    "has the leader's snapshot up to {}/{}, and {log}",
-                    meta.last_term, meta.last_index
-                )
+                let (term, index) = (meta.last_term, meta.last_index);
+                format!("has the leader's snapshot up to {term}/{index}, and {log}")
             }
             Event::Committed { index, .. } => {
                 format!("counts everything up to entry {index} as committed")

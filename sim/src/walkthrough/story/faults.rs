@@ -14,6 +14,7 @@ use crate::walkthrough::fate::Fate;
 
 /// A node that dies within this many of its events after a failed operation has died of it.
 const EVENTS_UNTIL_DEATH: usize = 40;
+const LOSSES_MAX: usize = 4;
 
 /// A step of the plan that was not skipped.
 pub(super) struct Executed<'a> {
@@ -47,11 +48,11 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
             for_ms,
             ..
         } => {
-            let (who, long) = (names(nodes), seconds(*for_ms));
+            let (who, time) = (names(nodes), duration(*for_ms));
             if *one_way {
-                format!("For {long}, nothing arrives that {who} sends. What others send does.")
+                format!("For {time}, nothing arrives that {who} sends. What others send does.")
             } else {
-                format!("The network cuts {who} off from the others for {long}.")
+                format!("The network cuts {who} off from the others for {time}.")
             }
         }
         Action::Crash {
@@ -77,10 +78,8 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
             bytes,
             for_ms,
         } => {
-            format!(
-                "n{node}'s disk has room for {bytes} more bytes, for {}.",
-                seconds(*for_ms)
-            )
+            let time = duration(*for_ms);
+            format!("n{node}'s disk has room for {bytes} more bytes, for {time}.")
         }
         Action::Evict {
             target: Target::Node(node),
@@ -92,16 +91,14 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
             factor,
             for_ms,
         } => {
-            format!(
-                "n{node}'s disk takes {factor} times as long, for {}.",
-                seconds(*for_ms)
-            )
+            let time = duration(*for_ms);
+            format!("n{node}'s disk takes {factor} times as long, for {time}.")
         }
         Action::Pause {
             target: Target::Node(node),
             for_ms,
         } => {
-            format!("n{node} stands still for {}.", seconds(*for_ms))
+            format!("n{node} stands still for {}.", duration(*for_ms))
         }
         // These decide when something happens, not what.
         Action::Await { .. } | Action::Mend { .. } | Action::Heal => return None,
@@ -144,7 +141,8 @@ pub(super) fn io_error_note(run: &History, node: NodeId, step_at: EventIndex) ->
     if run.plan.scenario != STORE {
         text += &format!(" on n{node}");
     }
-    let dies = (run.events_of(node, at..run.failed_at + 1))
+    let dies = run
+        .events_of(node, at..run.failed_at + 1)
         .take(EVENTS_UNTIL_DEATH)
         .any(|(_, event)| matches!(event, TraceEvent::Died { .. }));
     text += if dies { ". It stops, as it must." } else { "." };
@@ -153,16 +151,15 @@ pub(super) fn io_error_note(run: &History, node: NodeId, step_at: EventIndex) ->
 
 /// Turns a trace note of `world/operator.rs` into a sentence. It depends on the notes' wording.
 fn request_in_words(note: &str) -> String {
-    let said = |end: &str| note.strip_suffix(end);
-    if let Some(node) = said(": to be added") {
+    if let Some(node) = note.strip_suffix(": to be added") {
         format!("The operator adds {node}, without a vote at first.")
-    } else if let Some(node) = said(": to be promoted") {
+    } else if let Some(node) = note.strip_suffix(": to be promoted") {
         format!("The operator gives {node} a vote.")
-    } else if let Some(node) = said(": to be removed") {
+    } else if let Some(node) = note.strip_suffix(": to be removed") {
         format!("The operator removes {node}.")
-    } else if let Some(node) = said(": to lead") {
+    } else if let Some(node) = note.strip_suffix(": to lead") {
         format!("The operator wants {node} to lead.")
-    } else if let Some(leader) = said(" says that it is done") {
+    } else if let Some(leader) = note.strip_suffix(" says that it is done") {
         format!("{leader} reports that change as done.")
     } else if let Some((leader, entry)) = note.split_once(" proposes it as ") {
         format!("{leader} proposes that change as {entry}.")
@@ -180,24 +177,24 @@ pub(super) fn losses(report: &CrashReport) -> String {
         return "Nothing was waiting to be written, so that alone lost nothing.".to_owned();
     }
     let fates = report.fates.iter().filter_map(|line| Fate::parse(line));
-    let mut fates: Vec<Fate> = fates.filter(|fate| !fate.kept).collect();
+    let mut lost: Vec<Fate> = fates.filter(|fate| !fate.kept).collect();
     // The most important loss comes first.
-    fates.sort_by_key(Fate::rank);
+    lost.sort_by_key(Fate::rank);
     let mut things: Vec<String> = Vec::new();
-    for thing in fates.iter().map(Fate::thing) {
+    for thing in lost.iter().map(Fate::in_words) {
         if !things.contains(&thing) {
             things.push(thing);
         }
     }
-    let more = things.len().saturating_sub(4);
-    things.truncate(4);
+    let more = things.len().saturating_sub(LOSSES_MAX);
+    things.truncate(LOSSES_MAX);
     match more {
         0 => format!("Lost: {}.", things.join(", ")),
         more => format!("Lost: {}, and {more} more.", things.join(", ")),
     }
 }
 
-fn seconds(ms: u64) -> String {
+fn duration(ms: u64) -> String {
     match ms {
         0..1000 => format!("{ms} ms"),
         _ => format!("{}.{} s", ms / 1000, ms % 1000 / 100),

@@ -11,7 +11,7 @@ use crate::disk::{CrashReport, OpKind, OpOutcome, OpRecord};
 use crate::member::Claim;
 use crate::plan::Plan;
 use crate::trace::names::EntryName;
-use crate::trace::{Operation, TraceEvent};
+use crate::trace::{Contents, Operation, TraceEvent};
 use crate::walkthrough::data::answered_value;
 use crate::walkthrough::{About, TraceLine};
 
@@ -136,10 +136,11 @@ impl<'a> History<'a> {
     /// The events of one node in this part of the run.
     pub fn events_of(&self, node: NodeId, range: Range<EventIndex>) -> impl Events<&'a TraceEvent> {
         let events = self.events;
-        let places = self.by_node.get(&node).map_or(&[][..], Vec::as_slice);
-        let begin = places.partition_point(|at| *at < range.start);
-        let end = places.partition_point(|at| *at < range.end).max(begin);
-        (places[begin..end].iter()).map(move |at| (*at, &events[*at].record.event))
+        let all = self.by_node.get(&node).map_or(&[][..], Vec::as_slice);
+        let begin = all.partition_point(|at| *at < range.start);
+        let end = all.partition_point(|at| *at < range.end).max(begin);
+        let in_range = &all[begin..end];
+        in_range.iter().map(|&at| (at, &events[at].record.event))
     }
 
     /// The node's last event before `before` that has a `value`: its index, and that value.
@@ -163,9 +164,7 @@ impl<'a> History<'a> {
     /// The messages that reached one node in this part of the run.
     pub fn received(&self, node: NodeId, range: Range<EventIndex>) -> impl Events<Received> {
         self.events_of(node, range).pick(|event| match *event {
-            TraceEvent::Delivered {
-                from, kind, claim, ..
-            } => Some(Received { from, kind, claim }),
+            TraceEvent::Delivered { from, kind, claim } => Some(Received { from, kind, claim }),
             _ => None,
         })
     }
@@ -220,11 +219,10 @@ impl<'a> History<'a> {
         let appended_at = self.appended_at(entry, node)?;
         let covers = |event: &TraceEvent| match event {
             TraceEvent::Engine(Event::Durable { index }) => *index >= entry.index,
-            TraceEvent::Up(contents) => (contents.entries.iter())
-                .any(|found| (found.term, found.index) == (entry.term, entry.index)),
+            TraceEvent::Up(contents) => has_entry(contents, entry),
             _ => false,
         };
-        (self.events_of(node, appended_at..before)).first_that(covers)
+        self.events_of(node, appended_at..before).first_that(covers)
     }
 
     /// The nodes at which an entry became durable before the event `before`.
@@ -290,6 +288,10 @@ pub(super) fn appended(event: &TraceEvent) -> impl Iterator<Item = EntryName> {
     entries.iter().map(EntryName::from)
 }
 
+pub(super) fn has_entry(contents: &Contents, entry: EntryName) -> bool {
+    contents.entries.iter().any(|id| entry == id.into())
+}
+
 pub(super) fn power_cut(event: &TraceEvent) -> Option<&CrashReport> {
     match event {
         TraceEvent::PowerCut(report) => Some(report),
@@ -311,6 +313,6 @@ pub(super) fn commits(event: &TraceEvent, entry: Index) -> bool {
 
 /// Whether this is a successful sync of the file.
 pub(super) fn syncs(op: &OpRecord, file: FileNumber) -> bool {
-    let this = op.kind == OpKind::Sync && op.file == Some(file) || op.kind == OpKind::SyncAll;
-    this && op.outcome == OpOutcome::Ok
+    let is_of_file = op.kind == OpKind::Sync && op.file == Some(file);
+    (is_of_file || op.kind == OpKind::SyncAll) && op.outcome == OpOutcome::Ok
 }

@@ -80,12 +80,12 @@ impl DoubleVote {
         });
         let (first_at, first) = votes.next()?;
         let (second_at, second) = votes.find(|(_, candidate)| *candidate != first)?;
-        let votes = format!("n{voter} votes for n{first} in term {term}.");
+        let votes_once = format!("n{voter} votes for n{first} in term {term}.");
         let votes_again = format!("n{voter} votes again in term {term}, for n{second}.");
         Some(DoubleVote {
             candidates: [first, second],
             notes: vec![
-                Note::new(first_at, Tone::Promise, votes),
+                Note::new(first_at, Tone::Promise, votes_once),
                 Note::new(second_at, Tone::Mistake, votes_again).related_to([first_at]),
             ],
         })
@@ -119,13 +119,12 @@ pub(super) fn explain_incomplete_leader(run: &History, node: NodeId) -> Option<E
         1 => "its own log was",
         _ => "their own logs were",
     };
-    let voters = names(&voters);
-    explanation.reason = format!("{voters} had voted for it, although {logs} more up to date.");
+    let who = names(&voters);
+    explanation.reason = format!("{who} had voted for it, although {logs} more up to date.");
     explanation.fix =
         "Vote only for a candidate whose log is at least as up to date as the voter's.";
-    explanation
-        .notes
-        .extend(candidacy_without(run, &election, entry));
+    let candidacy = candidacy_without(run, &election, entry);
+    explanation.notes.extend(candidacy);
     Some(explanation)
 }
 
@@ -138,7 +137,8 @@ fn missing_committed_entry(run: &History, node: NodeId, term: Term) -> Option<En
     let (committed_at, commit_index) = commits.max_by_key(|(at, index)| (*index, Reverse(*at)))?;
     let committed = run.log(run.node(committed_at)?, committed_at);
     let own = run.log(node, run.failed_at);
-    (committed.entries_after(own.snapshot.unwrap_or_default().index))
+    committed
+        .entries_after(own.snapshot.unwrap_or_default().index)
         .take_while(|entry| entry.index <= commit_index)
         .find(|entry| !own.has(*entry))
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::{EntryId, Event, Index, Term};
 
+use crate::trace::TraceEvent;
 use crate::trace::names::EntryName;
-use crate::trace::{Contents, TraceEvent};
 
 /// The contents of a node's log at one moment.
 #[derive(Debug, Default)]
@@ -18,13 +18,11 @@ pub(super) struct Log {
 impl Log {
     /// The last entry, or the snapshot's if that is later. Term and index are 0 without either.
     pub fn last(&self) -> EntryName {
-        let last = self
-            .entries
-            .last_key_value()
-            .map(|(index, term)| name(*term, *index));
         let covered = self.snapshot.unwrap_or_default();
-        last.filter(|last| last.index >= covered.index)
-            .unwrap_or(covered)
+        match self.entries.last_key_value() {
+            Some((&index, &term)) if index >= covered.index => name(term, index),
+            _ => covered,
+        }
     }
 
     pub fn entry(&self, index: Index) -> Option<EntryName> {
@@ -56,7 +54,11 @@ impl Log {
                     self.entries.clear();
                 }
             }
-            TraceEvent::Up(contents) => *self = Log::read(contents),
+            TraceEvent::Up(contents) => {
+                self.snapshot = contents.snapshot.map(|(index, term, _)| name(term, index));
+                self.entries.clear();
+                self.append(&contents.entries);
+            }
             _ => {}
         }
     }
@@ -67,15 +69,6 @@ impl Log {
         }
         self.entries
             .extend(entries.iter().map(|e| (e.index, e.term)));
-    }
-
-    fn read(contents: &Contents) -> Log {
-        let mut log = Log {
-            snapshot: contents.snapshot.map(|(index, term, _)| name(term, index)),
-            ..Log::default()
-        };
-        log.append(&contents.entries);
-        log
     }
 }
 

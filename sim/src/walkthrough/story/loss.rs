@@ -6,11 +6,11 @@ use afterimage_engine::{Event, NodeId};
 
 use super::background::{file_notes, occasion, recovery_notes};
 use super::explanation::{Cause, Explanation};
-use super::history::{EventIndex, Events, FileNumber, History, syncs};
+use super::history::{EventIndex, Events, FileNumber, History, has_entry, syncs};
 use super::misuse::last_misuse;
 use super::note::{Note, Tone};
 use crate::disk::{OpKind, OpOutcome, OpRecord};
-use crate::trace::names::{EntryName, short};
+use crate::trace::names::short;
 use crate::trace::{Contents, TraceEvent};
 
 /// A node's report that some data is durable.
@@ -74,7 +74,8 @@ fn explain_lost_snapshot(run: &History, node: NodeId, found: &Contents) -> Optio
     if found.snapshot.is_some_and(|(index, ..)| index >= last) {
         return None;
     }
-    let created_at = (run.operations(node, 0..reported_at))
+    let created_at = run
+        .operations(node, 0..reported_at)
         .last_that(|op| op.kind == OpKind::Create && op.path.contains("snapshot"));
     let promise = Promise {
         node,
@@ -93,10 +94,11 @@ fn explain_lost_entries(run: &History, node: NodeId, found: &Contents) -> Option
         TraceEvent::Up(contents) => contents.entries.last().map(|last| last.index),
         _ => None,
     })?;
-    let first_lost = (run.log(node, run.failed_at))
+    let first_lost = run
+        .log(node, run.failed_at)
         .entries_after(found.snapshot_index())
         .take_while(|entry| entry.index <= durable)
-        .find(|entry| !found.entries.iter().any(|id| EntryName::from(id) == *entry))?;
+        .find(|entry| !has_entry(found, *entry))?;
     let promise = Promise {
         node,
         data: format!("entry {first_lost}"),
@@ -133,12 +135,7 @@ impl Promise {
 
     fn cause_of_loss(&self, run: &History, file_prefix: &str) -> Cause {
         let node = self.node;
-        let Some(Write {
-            at: written_at,
-            file,
-            name,
-        }) = self.find_write(run, file_prefix)
-        else {
+        let Some(write) = self.find_write(run, file_prefix) else {
             let text = format!("{}, and has written nothing.", self.in_words(run));
             return Cause {
                 reason: "It had never been written.".to_owned(),
@@ -146,9 +143,10 @@ impl Promise {
                 notes: vec![Note::new(self.reported_at, Tone::Mistake, text)],
             };
         };
+        let (written_at, file) = (write.at, write.file);
         let mut operations = successful_until(run, node, self.reported_at);
         if !operations.any(|(at, op)| at > written_at && syncs(op, file)) {
-            return self.unsynced_write(run, written_at, &name);
+            return self.unsynced_write(run, written_at, &write.name);
         }
         let text = format!("{}.", self.in_words(run));
         let report = Note::new(self.reported_at, Tone::Promise, text).related_to([written_at]);
@@ -174,7 +172,7 @@ impl Promise {
         let writes = || operations().filter(|(_, op)| op.kind == OpKind::Write);
         let (at, write) = writes()
             .find(|(_, op)| name_at_report(op).starts_with(file_prefix))
-            // Another protocol than the engine's has other names.
+            // Other protocols name their files differently.
             .or_else(|| writes().next())?;
         Some(Write {
             at,
@@ -249,7 +247,7 @@ fn successful_until<'a>(
     until: EventIndex,
 ) -> impl Iterator<Item = (EventIndex, &'a OpRecord)> {
     // File operations are recorded after the other events of the same instant, so compare times.
-    (run.operations(node, 0..run.failed_at))
+    run.operations(node, 0..run.failed_at)
         .take_while(move |(at, _)| run.time_us(*at) <= run.time_us(until))
         .filter(|(_, op)| op.outcome == OpOutcome::Ok)
 }

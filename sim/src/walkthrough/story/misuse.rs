@@ -30,7 +30,7 @@ pub(super) fn last_misuse(
             continue;
         };
         if let Some((rule, action)) = files.broken_by(op) {
-            let failed_write = (op.file).and_then(|file| files.by_number.get(&file)?.failed_write);
+            let failed_write = files.file_of(op).and_then(|file| file.failed_write);
             let hole_at = failed_write
                 .filter(|_| rule == Rule::NoHole)
                 .map(|write| write.at);
@@ -90,6 +90,10 @@ struct FailedWrite {
 }
 
 impl Files {
+    fn file_of(&self, op: &OpRecord) -> Option<&File> {
+        self.by_number.get(&op.file?)
+    }
+
     fn follow_event(&mut self, event: &TraceEvent) {
         match event {
             TraceEvent::Boot { .. } => {
@@ -116,13 +120,11 @@ impl Files {
                 }
             }
             TraceEvent::Engine(Event::Recovered(report)) => {
-                let torn = report.torn_tail.as_ref();
-                let torn = torn.and_then(|(path, offset)| {
-                    let path = path.to_string_lossy();
-                    Some((*self.by_path.get(path.trim_start_matches('/'))?, *offset))
-                });
-                if let Some((file, offset)) = torn {
-                    self.by_number.entry(file).or_default().torn = Some(offset);
+                if let Some((path, offset)) = &report.torn_tail
+                    && let path = path.to_string_lossy()
+                    && let Some(&file) = self.by_path.get(path.trim_start_matches('/'))
+                {
+                    self.by_number.entry(file).or_default().torn = Some(*offset);
                 }
             }
             TraceEvent::Engine(Event::Appended { entries }) => {
@@ -148,20 +150,22 @@ impl Files {
 
     /// Notes that no segment is needed any more, because the log is empty.
     fn discard_segments(&mut self) {
-        let segments = self.by_path.keys().filter_map(|path| segment(&short(path)));
+        let segments = self
+            .by_path
+            .keys()
+            .filter_map(|path| parse_segment(&short(path)));
         self.discarded_generation = segments.map(|(_, generation)| generation).max();
     }
 
     /// The rule that `op` breaks, if any, and a description of the operation for the story.
     fn broken_by(&self, op: &OpRecord) -> Option<(Rule, String)> {
-        let is_broken_off = matches!(op.outcome, OpOutcome::Crash(CrashPoint::Mid));
-        if !is_done(op) && !is_broken_off {
+        let is_interrupted = matches!(op.outcome, OpOutcome::Crash(CrashPoint::Mid));
+        if !is_done(op) && !is_interrupted {
             return None;
         }
         let name = short(&op.path);
         let unknown = File::default();
-        let file = (op.file).and_then(|file| self.by_number.get(&file));
-        let file = file.unwrap_or(&unknown);
+        let file = self.file_of(op).unwrap_or(&unknown);
         match op.kind {
             // The two slots of this file are written in turn.
             OpKind::Write if name == "hardstate" => None,
@@ -211,7 +215,7 @@ impl Files {
                 Some((Rule::SnapshotStays, text))
             }
             OpKind::Unlink if !self.is_opening => self.broken_by_deletion(&name),
-            OpKind::Unlink if segment(&name).is_some() => {
+            OpKind::Unlink if parse_segment(&name).is_some() => {
                 let newer = self.unsynced_name.as_deref()?;
                 let text = format!(
                     "opens again, and deletes `{name}`, because `{newer}` replaces it. But the name \
@@ -225,14 +229,15 @@ impl Files {
 
     /// The rule that the deletion of this segment breaks.
     fn broken_by_deletion(&self, name: &str) -> Option<(Rule, String)> {
-        let (base, generation) = segment(name)?;
-        if self
-            .discarded_generation
-            .is_some_and(|newest| generation <= newest)
-        {
+        let (base, generation) = parse_segment(name)?;
+        if Some(generation) <= self.discarded_generation {
             return None;
         }
-        let others = || self.by_path.keys().filter_map(|path| segment(&short(path)));
+        let others = || {
+            self.by_path
+                .keys()
+                .filter_map(|path| parse_segment(&short(path)))
+        };
         // The segment's entries end where the next segment begins, or where a newer one hides them.
         let next = others().map(|(base, _)| base).filter(|other| *other > base);
         let newer = others().filter(|(_, other)| *other > generation);
@@ -264,7 +269,9 @@ impl Files {
         }
         let Some(number) = op.file else {
             if op.kind == OpKind::SyncAll && op.outcome == OpOutcome::Ok {
-                (self.by_number.values_mut()).for_each(|file| file.synced = file.written);
+                for file in self.by_number.values_mut() {
+                    file.synced = file.written;
+                }
             }
             return;
         };
@@ -303,17 +310,13 @@ impl Files {
             self.unsynced_name = Some(to.into_owned());
         }
         match (op.kind, &op.to) {
-            (OpKind::Unlink, _) => {
-                self.by_path.remove(&op.path);
-            }
+            (OpKind::Unlink, _) => self.by_path.remove(&op.path),
             (OpKind::Rename, Some(to)) => {
                 self.by_path.remove(&op.path);
-                self.by_path.insert(to.clone(), number);
+                self.by_path.insert(to.clone(), number)
             }
-            _ => {
-                self.by_path.insert(op.path.clone(), number);
-            }
-        }
+            _ => self.by_path.insert(op.path.clone(), number),
+        };
     }
 }
 
@@ -323,14 +326,14 @@ fn is_done(op: &OpRecord) -> bool {
 }
 
 /// Parses a segment's short name: `log-2.3` has first index 2 and generation 3.
-fn segment(name: &str) -> Option<(Index, u64)> {
+fn parse_segment(name: &str) -> Option<(Index, u64)> {
     let (base, generation) = name.strip_prefix("log-")?.split_once('.')?;
     Some((Index(base.parse().ok()?), generation.parse().ok()?))
 }
 
 /// Whether this is the final name of a file that holds acknowledged data.
 fn is_final(name: &str) -> bool {
-    segment(name).is_some() || ["snapshot", "hardstate"].contains(&name)
+    parse_segment(name).is_some() || ["snapshot", "hardstate"].contains(&name)
 }
 
 #[cfg(test)]
@@ -345,7 +348,7 @@ mod tests {
     #[test]
     fn no_run_that_passes_breaks_a_rule() {
         let mut operations = 0;
-        let mut accused = Vec::new();
+        let mut false_alarms = Vec::new();
         for (scenario, seeds) in [(STORE, 1..=30), ("raft-3", 1..=4)] {
             for seed in seeds {
                 let plan = generate(scenario, seed).expect("a known scenario");
@@ -360,11 +363,11 @@ mod tests {
                 for node in history.nodes() {
                     operations += history.operations(node, 0..usize::MAX).count();
                     let misuse = last_misuse(&history, node, None);
-                    accused.extend(misuse.map(|cause| (scenario, seed, cause.notes)));
+                    false_alarms.extend(misuse.map(|cause| (scenario, seed, cause.notes)));
                 }
             }
         }
-        assert!(accused.is_empty(), "{accused:#?}");
+        assert!(false_alarms.is_empty(), "{false_alarms:#?}");
         assert!(operations > 10_000, "{operations} file operations");
     }
 }

@@ -67,32 +67,36 @@ impl Story {
     /// Explains the names of entries and segments in the story; empty if it has none.
     pub fn notation(&self) -> String {
         // The first name of each kind is explained. Finding, reason and mistake are searched first.
-        let (wrong, others): (Vec<&Note>, Vec<&Note>) = (self.notes.iter())
-            .partition(|note| matches!(note.tone, Tone::Mistake | Tone::Symptom));
-        let texts = wrong.iter().chain(&others).map(|note| &note.text);
-        let texts: Vec<&str> = ([&self.finding, &self.reason].into_iter().chain(texts))
+        let mut notes: Vec<&Note> = self.notes.iter().collect();
+        notes.sort_by_key(|note| !matches!(note.tone, Tone::Mistake | Tone::Symptom));
+        let words: Vec<&str> = [&self.finding, &self.reason]
+            .into_iter()
+            .chain(notes.iter().map(|note| &note.text))
             .flat_map(|text| text.split(|c: char| c.is_whitespace() || "`,:;".contains(c)))
             .map(|word| word.trim_end_matches('.'))
             .collect();
-        let pair = |word: &str, mark| {
-            let (one, other) = word.split_once(mark)?;
+        let two_numbers = |word: &str, separator| {
+            let (one, other) = word.split_once(separator)?;
             Some((one.parse::<u64>().ok()?, other.parse::<u64>().ok()?))
         };
-        let entry = texts.iter().find_map(|word| pair(word, '/'));
-        let segment = (texts.iter()).find_map(|word| pair(word.strip_prefix("log-")?, '.'));
-        let mut notes = Vec::new();
+        let entry = words.iter().find_map(|word| two_numbers(word, '/'));
+        let segment = words
+            .iter()
+            .find_map(|word| two_numbers(word.strip_prefix("log-")?, '.'));
+        let mut sentences = Vec::new();
         if let Some((term, index)) = entry {
-            notes.push(format!(
+            sentences.push(format!(
                 "{term}/{index} is entry {index} of the log, written in term {term}."
             ));
         }
         if let Some((base, generation)) = segment {
-            notes.push(format!(
-                "log-{base}.{generation} is the segment that begins with entry {base}, the {} file of the log.",
+            sentences.push(format!(
+                "log-{base}.{generation} is the segment that begins with entry {base}, the {} \
+                 file of the log.",
                 ordinal(generation)
             ));
         }
-        notes.join(" ")
+        sentences.join(" ")
     }
 }
 

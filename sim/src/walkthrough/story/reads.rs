@@ -7,15 +7,16 @@ use super::commits::commit_notes;
 use super::election::election_notes;
 use super::explanation::Explanation;
 use super::fallback;
-use super::history::History;
+use super::history::{History, Request};
 use super::note::{Note, Tone};
 use crate::verdict::Violation;
 
 pub(super) fn explain_stale_read(run: &History, violation: &Violation) -> Option<Explanation> {
     let requests = run.answered_requests(run.failed_at + 1);
-    let read =
-        (requests.last()).filter(|last| last.answered_at == run.failed_at && !last.is_put)?;
-    let newest = (requests.iter())
+    let is_failed_read = |last: &&Request| last.answered_at == run.failed_at && !last.is_put;
+    let read = requests.last().filter(is_failed_read)?;
+    let newest = requests
+        .iter()
         .filter(|other| other.key == read.key && other.answered_at < read.invoked_at)
         .max_by_key(|other| (other.version, Reverse(other.answered_at)))
         .filter(|newest| newest.version > read.version)?;
@@ -53,11 +54,9 @@ pub(super) fn explain_stale_read(run: &History, violation: &Violation) -> Option
     );
     notes.push(Note::new(run.failed_at, Tone::Mistake, text).related_to([read.invoked_at]));
     let mut since_election = run.events(won_at..run.failed_at);
-    let deposed = match since_election.find(|(_, event)| event.leads() > Some(term)) {
-        Some((at, _)) => format!(
-            " a leader that had been deposed {} ms before,",
-            ms_since(at)
-        ),
+    let successor = since_election.find(|(_, event)| event.leads() > Some(term));
+    let deposed = match successor.map(|(at, _)| ms_since(at)) {
+        Some(ms) => format!(" a leader that had been deposed {ms} ms before,"),
         None => String::new(),
     };
     Some(Explanation {

@@ -25,12 +25,8 @@ pub(super) fn explain_contents(
     match violation.invariant {
         Invariant::NoResurrection => {
             let how_changed = "Only a part of them had reached the disk";
-            Some(explain_entry(
-                run,
-                node,
-                violation.about.entry?,
-                how_changed,
-            ))
+            let entry = violation.about.entry?;
+            Some(explain_entry(run, node, entry, how_changed))
         }
         // A sector was damaged, and the node did not report that.
         Invariant::CorruptionReported => {
@@ -90,15 +86,15 @@ fn explain_entry(run: &History, node: NodeId, entry: EntryName, how_changed: &st
 /// The engine drops entries by renaming a new segment into place, which hides them. So an entry
 /// returns if that rename is lost, or if the new segment is deleted before the old one.
 fn cause_of_return(run: &History, node: NodeId, entry: EntryName) -> Cause {
-    let drop = drop_note(run, node, entry);
-    let dropped_at = drop.as_ref().map_or(0, |note| note.at);
-    let cause = lost_rename(run, node, dropped_at).or_else(|| lost_deletion(run, node));
-    let cause = cause.unwrap_or_else(|| {
+    let dropped = drop_note(run, node, entry);
+    let dropped_at = dropped.as_ref().map_or(0, |note| note.at);
+    let direct = lost_rename(run, node, dropped_at).or_else(|| lost_deletion(run, node));
+    let cause = direct.unwrap_or_else(|| {
         last_misuse(run, node, None)
             .unwrap_or_else(|| Cause::unknown(recovery_notes(run, node)))
             .with_notes(deletion_notes(run, node, dropped_at))
     });
-    cause.with_notes(drop)
+    cause.with_notes(dropped)
 }
 
 /// How the entry left the node's log.

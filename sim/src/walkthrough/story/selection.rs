@@ -39,10 +39,12 @@ pub(super) fn select(run: &History, faults: Vec<Note>, explanation: &Explanation
         let last_two: Vec<EventIndex> = own.rev().take(2).map(|note| note.at).collect();
         notes.retain(|note| note.tone != Tone::Fault || last_two.contains(&note.at));
     }
-    let early_until = (notes.iter())
+    let early_until = notes
+        .iter()
         .find(|note| matches!(note.tone, Tone::Mistake | Tone::Promise))
         .map_or(0, |note| note.at);
-    let involved: BTreeSet<NodeId> = (notes.iter())
+    let involved: BTreeSet<NodeId> = notes
+        .iter()
         .filter(|note| note.tone != Tone::Fault)
         .filter_map(|note| run.node(note.at))
         .collect();
@@ -62,6 +64,7 @@ pub(super) fn select(run: &History, faults: Vec<Note>, explanation: &Explanation
             Tone::Symptom => Relevance::Symptom,
         }
     };
+    // Remove the least relevant note, the earliest of equals, until the story is short enough.
     while let Some((lowest, position)) = notes.iter().map(relevance).zip(0..).min() {
         let is_unlikely = lowest < Relevance::EarlyFault
             || (lowest == Relevance::EarlyFault && notes.len() > NOTES_SHORT);

@@ -19,11 +19,10 @@ pub(super) fn explain_no_convergence(run: &History) -> Option<Explanation> {
     let all = || run.events(0..run.failed_at);
     let is_healing = |event: &TraceEvent| matches!(event, TraceEvent::Healed { .. });
     let healed_at = all().last_that(is_healing).unwrap_or(0);
-    if let Some(found) = run
-        .nodes()
-        .find_map(|node| explain_wait_for_space(run, node, healed_at))
-    {
-        return Some(found);
+    for node in run.nodes() {
+        if let Some(found) = explain_wait_for_space(run, node, healed_at) {
+            return Some(found);
+        }
     }
     let won_at = all().last_that(|event| event.leads().is_some())?;
     let leader = run.node(won_at)?;
@@ -41,11 +40,8 @@ fn explain_wait_for_space(
 ) -> Option<Explanation> {
     let since = |start| run.events_of(node, start..run.failed_at);
     let is_stall = |event: &TraceEvent| matches!(event, TraceEvent::Engine(Event::Stalled));
-    if since(healed_at)
-        .filter(|(_, event)| is_stall(event))
-        .count()
-        < TIMES_STUCK
-    {
+    let stalls = since(healed_at).filter(|(_, event)| is_stall(event));
+    if stalls.count() < TIMES_STUCK {
         return None;
     }
     let progress_at = since(0).last_that(|event| {
@@ -104,17 +100,12 @@ fn explain_lagging_follower(
 ) -> Option<Explanation> {
     let last_of = |node| run.log(node, run.failed_at).last();
     let leaders_last = last_of(leader);
-    let (
-        node,
-        Repeated {
-            last_at,
-            times,
-            text,
-        },
-    ) = (run.nodes())
+    let (node, message) = run
+        .nodes()
         .filter(|node| last_of(*node) < leaders_last)
         .filter_map(|node| Some((node, most_repeated(run, leader, node, since)?)))
         .min_by_key(|(node, _)| last_of(*node))?;
+    let (times, text) = (message.times, message.text);
     let nth = ordinal(times as u64);
     let mut sends = format!("n{leader} sends n{node} the same for the {nth} time: `{text}`.");
     let mut notes = election_notes(run, leader, run.failed_at);
@@ -130,7 +121,7 @@ fn explain_lagging_follower(
         sends += &format!(" n{node} gets it, and does not answer.");
         format!("It got the same message {times} times.")
     };
-    notes.push(Note::new(last_at, Tone::Plain, sends));
+    notes.push(Note::new(message.last_at, Tone::Plain, sends));
     let last = last_of(node);
     let text = format!("n{node}'s log still ends at {last}, that of n{leader} at {leaders_last}.");
     notes.push(Note::new(run.failed_at, Tone::Symptom, text));
@@ -163,7 +154,8 @@ fn most_repeated(run: &History, from: NodeId, to: NodeId, since: EventIndex) -> 
             sends_by_text.entry(run.text(at)).or_default().push(at);
         }
     }
-    let (text, sends) = (sends_by_text.iter())
+    let (text, sends) = sends_by_text
+        .iter()
         .filter(|(_, sends)| sends.len() >= TIMES_STUCK)
         .max_by_key(|(_, sends)| (sends.len(), sends.last()))?;
     Some(Repeated {
