@@ -71,6 +71,16 @@ impl Action {
 /// Each action of a cluster's plan, with the defaults of its keys.
 pub(super) fn cluster_actions() -> Vec<Action> {
     let target = Target::Leader;
+    let damage = |kind| Action::Damage {
+        target,
+        damage: damage_in("*", kind),
+    };
+    let ask = |ask| Action::Ask {
+        ask,
+        target,
+        stop: false,
+        for_ms: 3000,
+    };
     vec![
         Action::Partition {
             side: Side::Leader,
@@ -106,14 +116,8 @@ pub(super) fn cluster_actions() -> Vec<Action> {
             factor: 10,
             for_ms: 1000,
         },
-        Action::Damage {
-            target,
-            damage: damage_in("*", DamageKind::Rot),
-        },
-        Action::Damage {
-            target,
-            damage: damage_in("*", DamageKind::Unreadable),
-        },
+        damage(DamageKind::Rot),
+        damage(DamageKind::Unreadable),
         Action::Lose {
             from: Side::Leader,
             to: None,
@@ -143,15 +147,6 @@ pub(super) fn cluster_actions() -> Vec<Action> {
         ask(Ask::Transfer),
         Action::LoseDisk { target },
     ]
-}
-
-fn ask(ask: Ask) -> Action {
-    Action::Ask {
-        ask,
-        target: Target::Leader,
-        stop: false,
-        for_ms: 3000,
-    }
 }
 
 impl Line for Action {

@@ -68,10 +68,10 @@ impl Action {
         quantities.found
     }
 
-    /// Sets the field at index `place` of [`Action::quantities`] to `value`.
-    pub(crate) fn lower(&mut self, place: usize, value: u64) {
+    /// Sets the field at this `index` of [`Action::quantities`] to `value`.
+    pub(crate) fn lower(&mut self, index: usize, value: u64) {
         let mut quantities = Quantities {
-            lower: Some((place, value)),
+            lower: Some((index, value)),
             ..Quantities::default()
         };
         self.visit(&mut quantities);
@@ -89,10 +89,10 @@ struct Quantities {
 impl Quantities {
     /// Adds a number. Returns its new value if it is the one to lower.
     fn add(&mut self, value: u64, min: u64) -> Option<u64> {
-        let place = self.found.len();
+        let index = self.found.len();
         self.found.push(Quantity { value, min });
-        let (lowered_place, new_value) = self.lower?;
-        (lowered_place == place).then_some(new_value)
+        let (lowered_index, new_value) = self.lower?;
+        (lowered_index == index).then_some(new_value)
     }
 }
 
@@ -104,9 +104,8 @@ impl Visit for Quantities {
         }
     }
     fn number<N: Number>(&mut self, _: &'static str, value: &mut N, allowed: Bounds) {
-        let lower = self.add((*value).into(), *allowed.start());
-        if let Some(lower) = lower.and_then(|lower| N::try_from(lower).ok()) {
-            *value = lower;
+        if let Some(lower) = self.add((*value).into(), *allowed.start()) {
+            *value = N::try_from(lower).unwrap_or(*value);
         }
     }
     fn flag(&mut self, _: &'static str, value: &mut bool) {

@@ -40,6 +40,11 @@ pub(super) trait Visit {
     fn flag(&mut self, name: &'static str, value: &mut bool) {}
     /// Makes parsing fail if the key is missing. Call it before visiting that field.
     fn require(&mut self, key: &'static str) {}
+    /// Like `number`, but it must not be left out.
+    fn required_number<N: Number>(&mut self, key: &'static str, value: &mut N, allowed: Bounds) {
+        self.require(key);
+        self.number(key, value, allowed);
+    }
     /// Whether the line being parsed has this key, and no field has consumed it yet.
     fn has_key(&self, key: &'static str) -> bool {
         false
@@ -156,7 +161,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Takes the value of `key`, if the line has it.
-    fn value(&mut self, key: &'static str) -> Option<&'a str> {
+    fn take_value(&mut self, key: &'static str) -> Option<&'a str> {
         self.known.push(key);
         let token = self.take(|token| value_of(token, key).is_some())?;
         if self.has_key(key) {
@@ -188,23 +193,25 @@ impl Visit for Reader<'_> {
         }
     }
     fn words<T: Word>(&mut self, what: &'static str, values: &mut Vec<T>) {
-        let texts = self.tokens.extract_if(.., |token| !token.contains('='));
-        let texts = texts.collect::<Vec<_>>().into_iter();
-        *values = texts.map_while(|text| self.parse(what, text)).collect();
+        let has_no_key = |token: &mut &str| !token.contains('=');
+        let texts: Vec<_> = self.tokens.extract_if(.., has_no_key).collect();
+        *values = texts.iter().map_while(|t| self.parse(what, t)).collect();
         if values.is_empty() {
             self.refuse(Problem::Missing { what });
         }
     }
     fn key<T: Word>(&mut self, key: &'static str, value: &mut T) {
-        if let Some(read) = self.value(key).and_then(|text| self.parse(key, text)) {
+        if let Some(read) = self.take_value(key).and_then(|text| self.parse(key, text)) {
             *value = read;
         }
     }
     fn option<T: Word>(&mut self, key: &'static str, value: &mut Option<T>) {
-        *value = self.value(key).and_then(|text| self.parse(key, text));
+        *value = self.take_value(key).and_then(|text| self.parse(key, text));
     }
     fn number<N: Number>(&mut self, key: &'static str, value: &mut N, allowed: Bounds) {
-        let Some(text) = self.value(key) else { return };
+        let Some(text) = self.take_value(key) else {
+            return;
+        };
         if let Some(number) = read_number(text, &allowed) {
             *value = number;
         } else {
@@ -213,7 +220,9 @@ impl Visit for Reader<'_> {
         }
     }
     fn span(&mut self, key: &'static str, min: &mut u64, max: &mut u64, allowed: Bounds) {
-        let Some(text) = self.value(key) else { return };
+        let Some(text) = self.take_value(key) else {
+            return;
+        };
         if let Some((low, high)) = text.split_once("..")
             && let Some((low, high)) = read_number(low, &allowed).zip(read_number(high, &allowed))
             && low <= high

@@ -35,22 +35,22 @@ use crate::stories::{self, STORIES};
 /// The scenario in which everything is drawn.
 pub const SWARM: &str = "swarm";
 
-/// The scenarios for clusters of a fixed size: the name, the number of members, and the kinds of
+/// The scenarios whose initial size is fixed: the name, the number of members, and the kinds of
 /// faults in addition to the common ones.
 const CLUSTERS: [(&str, u32, &[Kind]); 3] = [
     ("raft-3", 3, &[]),
     ("raft-5", 5, &[]),
-    ("membership-5", 5, &Kind::OF_MEMBERS),
+    ("membership-5", 5, &Kind::MEMBERSHIP),
 ];
 
 /// No plans can be generated for a scenario of this name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("unknown scenario `{}`; plans can be drawn for: {}", name.escape_debug(), known())]
+#[error("unknown scenario `{}`; plans can be drawn for: {}", name.escape_debug(), known_names())]
 pub struct UnknownScenario {
     pub name: String,
 }
 
-fn known() -> String {
+fn known_names() -> String {
     if let Some(protocol) = protocol::custom() {
         return format!("{}-3, and other numbers of members", protocol.name);
     }
@@ -94,7 +94,7 @@ fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, Unkn
         _ => {
             let found = CLUSTERS.into_iter().find(|(name, ..)| *name == scenario);
             let (_, nodes, more_kinds) = found.ok_or_else(unknown)?;
-            draw(scenario, seed, nodes, more_kinds, unbounded)
+            draw_plan(scenario, seed, nodes, more_kinds, unbounded)
         }
     })
 }
@@ -103,7 +103,7 @@ fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, Unkn
 /// disk corrupts data, because not every protocol has checksums.
 pub fn generate_for(protocol: &str, members: u32, seed: u64) -> Plan {
     let scenario = format!("{protocol}-{members}");
-    let mut plan = draw(&scenario, seed, members, &[], /* unbounded */ false);
+    let mut plan = draw_plan(&scenario, seed, members, &[], /* unbounded */ false);
     plan.steps.retain(|step| match &step.action {
         Action::Damage { .. } => false,
         Action::Fail { trigger, .. } => !trigger.fault.is_latent(),
@@ -114,7 +114,7 @@ pub fn generate_for(protocol: &str, members: u32, seed: u64) -> Plan {
 
 /// The plan for a cluster of `nodes` members. `more_kinds` are membership faults: with them, the
 /// cluster also gets spare nodes that can be added.
-fn draw(scenario: &str, seed: u64, nodes: u32, more_kinds: &[Kind], unbounded: bool) -> Plan {
+fn draw_plan(scenario: &str, seed: u64, nodes: u32, more_kinds: &[Kind], unbounded: bool) -> Plan {
     let stream = |concern: &str| SimRng::new(seed, &format!("plan/{concern}"));
     let mut cluster = with_store_options(seed, draw_cluster(&mut stream("cluster"), nodes));
     if !more_kinds.is_empty() {

@@ -9,12 +9,9 @@ use crate::disk::FaultKind;
 impl Action {
     /// The names under which a report may count this step's effect. There are none if an effect
     /// can't be observed, or if the step is not a fault.
-    fn observed(&self) -> Vec<&'static str> {
+    fn effect_names(&self) -> Vec<&'static str> {
         let name = match self {
-            Action::Fail { .. } => {
-                let faults = FaultKind::ALL.iter();
-                return faults.map(|fault| fault.observed()).collect();
-            }
+            Action::Fail { .. } => return FaultKind::ALL.map(FaultKind::observed).into(),
             // An eviction has an effect only if the cache differs from the disk.
             Action::Evict { .. }
             | Action::Mend { .. }
@@ -61,13 +58,15 @@ impl Plan {
             ("disk-short", disk.short),
             ("disk-stall", disk.stall),
         ];
-        let rates = rates.iter().filter(|(_, rate)| rate.numerator > 0);
-        let bandwidth = (net.bandwidth > 0).then_some("net-queue");
-        let mut kinds: BTreeMap<_, _> = (rates.map(|(name, _)| *name).chain(bandwidth))
-            .map(|name| (name, observed.contains_key(name)))
-            .collect();
+        let mut kinds = BTreeMap::new();
+        for (name, _) in rates.into_iter().filter(|(_, rate)| !rate.is_never()) {
+            kinds.insert(name, observed.contains_key(name));
+        }
+        if net.bandwidth > 0 {
+            kinds.insert("net-queue", observed.contains_key("net-queue"));
+        }
         for step in &self.steps {
-            let names = step.action.observed();
+            let names = step.action.effect_names();
             if !names.is_empty() {
                 let had_effect = names.iter().any(|name| observed.contains_key(name));
                 *kinds.entry(step.action.name()).or_default() |= had_effect;
@@ -99,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_that_are_no_faults_are_no_kinds() {
+    fn only_faults_are_listed() {
         let plan = "plan 1\nscenario raft-3\ns1 lose n1 kind=append\ns2 await n1 until=leads\n\
                     s3 mend 1\ns4 heal";
         let plan: Plan = plan.parse().unwrap();

@@ -165,15 +165,13 @@ fn read_expectations(
 fn read_plan(text: &str, raw: &Spanned<String>) -> Result<Plan, SeedFileError> {
     let span = raw.span();
     let source = text.get(span.clone()).unwrap_or_default();
-    let quotes = source.get(..3).unwrap_or_default();
-    let after = source.get(3..).unwrap_or_default();
     // A newline right after the opening quotes is not part of the string.
-    let opens_line = ["'''", "\"\"\""].contains(&quotes)
-        && (after.starts_with('\n') || after.starts_with("\r\n"));
-    let before = line_of(text, span.start) - usize::from(!opens_line);
+    let openings = ["'''\n", "'''\r\n", "\"\"\"\n", "\"\"\"\r\n"];
+    let skips_newline = openings.iter().any(|opening| source.starts_with(opening));
+    let first_line = line_of(text, span.start) + usize::from(skips_newline);
     raw.get_ref().parse().map_err(|e: PlanError| {
         SeedFileError::Plan(PlanError {
-            line: before + e.line,
+            line: first_line + e.line - 1,
             problem: e.problem,
         })
     })

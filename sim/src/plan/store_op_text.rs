@@ -42,32 +42,32 @@ impl StoreOp {
 
 /// One value of each kind of step, with the defaults for fields that a line leaves out.
 pub(super) fn store_actions() -> Vec<Action> {
-    let start = Index(0);
+    let unset = Index(0);
     [
         StoreOp::Append {
             entries: Vec::new(),
             unsynced: false,
         },
         StoreOp::Sync,
-        StoreOp::Truncate { from: start },
+        StoreOp::Truncate { from: unset },
         StoreOp::HardState {
             term: Term(0),
             vote: None,
         },
         StoreOp::Save {
-            upto: start,
+            upto: unset,
             bytes: 0,
             background: false,
         },
         StoreOp::Install {
-            last: start,
+            last: unset,
             term: Term(0),
             bytes: 0,
             background: false,
         },
-        StoreOp::Commit { upto: start },
+        StoreOp::Commit { upto: unset },
         StoreOp::Read {
-            from: start,
+            from: unset,
             background: false,
         },
         StoreOp::Clean { background: false },
@@ -102,13 +102,9 @@ impl Line for StoreOp {
                 v.flag("unsynced", unsynced);
                 v.words("entry", entries);
             }
-            StoreOp::Truncate { from } => {
-                v.require("from");
-                v.number("from", &mut from.0, position);
-            }
+            StoreOp::Truncate { from } => v.required_number("from", &mut from.0, position),
             StoreOp::HardState { term, vote } => {
-                v.require("term");
-                v.number("term", &mut term.0, position);
+                v.required_number("term", &mut term.0, position);
                 v.option("vote", vote);
             }
             StoreOp::Save {
@@ -117,8 +113,7 @@ impl Line for StoreOp {
                 background,
             } => {
                 v.flag("background", background);
-                v.require("upto");
-                v.number("upto", &mut upto.0, position);
+                v.required_number("upto", &mut upto.0, position);
                 v.number("bytes", bytes, 0..=DATA_BYTES_MAX);
             }
             StoreOp::Install {
@@ -128,21 +123,15 @@ impl Line for StoreOp {
                 background,
             } => {
                 v.flag("background", background);
-                v.require("last");
-                v.number("last", &mut last.0, position.clone());
-                v.require("term");
-                v.number("term", &mut term.0, position);
+                v.required_number("last", &mut last.0, position.clone());
+                v.required_number("term", &mut term.0, position);
                 v.number("bytes", bytes, 0..=DATA_BYTES_MAX);
             }
             StoreOp::Read { from, background } => {
                 v.flag("background", background);
-                v.require("from");
-                v.number("from", &mut from.0, position);
+                v.required_number("from", &mut from.0, position);
             }
-            StoreOp::Commit { upto } => {
-                v.require("upto");
-                v.number("upto", &mut upto.0, position);
-            }
+            StoreOp::Commit { upto } => v.required_number("upto", &mut upto.0, position),
             StoreOp::Crash { trigger, keep } => {
                 v.key("op", &mut trigger.pattern);
                 v.number("nth", &mut trigger.nth, 1..=NTH_MAX);

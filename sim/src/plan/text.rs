@@ -7,7 +7,7 @@
 //! seed 0x2a                                # or decimal; 0 if left out
 //! cluster nodes=3 tick_ms=10 duration_ms=20000
 //! net latency_us=500..2000 loss=1/100
-//! disk op_us=20..100 profile=xfs direct    # written through, where asked to
+//! disk op_us=20..100 profile=xfs direct    # the disk supports direct I/O
 //! workload clients=3 keys=4 reads=1/3
 //! s4 @1200 partition leader one_way for=3000
 //! s5 @1500 crash n2 op=sync:log-* nth=3 point=mid down=400
@@ -197,19 +197,7 @@ impl Parser {
         let Some((&name, fields)) = rest.split_first() else {
             return Err(Problem::Missing { what: "the action" });
         };
-        let known = if on_store {
-            store_actions()
-        } else {
-            cluster_actions()
-        };
-        let names: Vec<&str> = known.iter().map(Action::name).collect();
-        let Some(mut action) = known.into_iter().find(|action| action.name() == name) else {
-            return Err(Problem::Unknown {
-                what: "action",
-                found: quote(name),
-                known: names.join(", "),
-            });
-        };
+        let mut action = default_action(name, on_store)?;
         fields::read(&mut action, fields)?;
         action.check(&self.plan.cluster)?;
         if !self.step_ids.insert(id) {
@@ -235,6 +223,22 @@ impl Parser {
     }
 }
 
+/// The action of this name, with the defaults of its fields.
+fn default_action(name: &str, on_store: bool) -> Result<Action, Problem> {
+    let known = if on_store {
+        store_actions()
+    } else {
+        cluster_actions()
+    };
+    let names: Vec<&str> = known.iter().map(Action::name).collect();
+    let action = known.into_iter().find(|action| action.name() == name);
+    action.ok_or_else(|| Problem::Unknown {
+        what: "action",
+        found: quote(name),
+        known: names.join(", "),
+    })
+}
+
 fn read_version(first: &str, rest: &[&str]) -> Result<(), Problem> {
     let version = match rest {
         [version] if first == "plan" => version.parse().ok(),
@@ -258,8 +262,8 @@ fn only_word<'a>(what: &'static str, rest: &[&'a str]) -> Result<&'a str, Proble
 }
 
 fn read_scenario(text: &str) -> Result<String, Problem> {
-    let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
-    if text.len() > SCENARIO_BYTES_MAX || !text.chars().all(allowed) {
+    let is_valid = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
+    if text.len() > SCENARIO_BYTES_MAX || !text.chars().all(is_valid) {
         let allowed = format!("up to {SCENARIO_BYTES_MAX} of a-z, 0-9, - and _");
         return Err(Problem::invalid("scenario", text, allowed));
     }

@@ -61,7 +61,7 @@ pub(super) const ANY_OP: Aim = any_op(60);
 
 /// An operation on one kind of file, drawn from those that the members have used. Rare ones are hit
 /// as often as frequent ones.
-const fn drawn(kind: Option<OpKind>, nth_max: u64) -> Aim {
+const fn on_drawn_file(kind: Option<OpKind>, nth_max: u64) -> Aim {
     Aim {
         kind,
         name: "?",
@@ -71,36 +71,36 @@ const fn drawn(kind: Option<OpKind>, nth_max: u64) -> Aim {
 
 /// Where power cuts land while a member works.
 pub(super) const WORK: &[Aim] = &[
-    drawn(None, 8),
-    drawn(None, 8),
-    drawn(None, 8),
-    drawn(None, 1),
-    drawn(None, 1),
+    on_drawn_file(None, 8),
+    on_drawn_file(None, 8),
+    on_drawn_file(None, 8),
+    on_drawn_file(None, 1),
+    on_drawn_file(None, 1),
     ANY_OP,
 ];
 
 /// Only the next operation of the drawn kind.
-pub(super) const RARE: &[Aim] = &[drawn(None, 1)];
+pub(super) const RARE: &[Aim] = &[on_drawn_file(None, 1)];
 
 /// Where power cuts land while a member opens its files.
-pub(super) const OPENING: &[Aim] = &[any_op(12), drawn(None, 3), drawn(None, 1)];
+pub(super) const OPENING: &[Aim] = &[any_op(12), on_drawn_file(None, 3), on_drawn_file(None, 1)];
 
 /// Syncs that fail.
 pub(super) const SYNCS: &[Aim] = &[
-    drawn(Some(OpKind::Sync), 5),
-    drawn(Some(OpKind::Sync), 5),
-    drawn(Some(OpKind::Sync), 2),
-    drawn(Some(OpKind::Sync), 1),
+    on_drawn_file(Some(OpKind::Sync), 5),
+    on_drawn_file(Some(OpKind::Sync), 5),
+    on_drawn_file(Some(OpKind::Sync), 2),
+    on_drawn_file(Some(OpKind::Sync), 1),
     aim(OpKind::SyncDir, "*", 3),
 ];
 
 /// Other operations that fail, and how.
 pub(super) const FAILURES: &[(Aim, FaultKind)] = &[
-    (drawn(Some(OpKind::Write), 5), FaultKind::Eio),
+    (on_drawn_file(Some(OpKind::Write), 5), FaultKind::Eio),
     (aim(OpKind::Write, "*", 10), FaultKind::Eio),
-    (drawn(Some(OpKind::Write), 5), FaultKind::Short),
+    (on_drawn_file(Some(OpKind::Write), 5), FaultKind::Short),
     (aim(OpKind::Write, "*", 10), FaultKind::Enospc),
-    (drawn(Some(OpKind::Sync), 5), FaultKind::Enospc),
+    (on_drawn_file(Some(OpKind::Sync), 5), FaultKind::Enospc),
     (aim(OpKind::Allocate, "*", 2), FaultKind::Enospc),
     (aim(OpKind::Create, "*", 2), FaultKind::Enospc),
     (aim(OpKind::Rename, "*", 2), FaultKind::Eio),

@@ -12,6 +12,10 @@ use super::ratio;
 use crate::disk::CrashPoint;
 use crate::plan::{Action, CountFrom, Side, Target};
 
+/// `(nth, point)`: a power cut comes before, in or after the `nth` matching operation.
+type Trigger = (u64, CrashPoint);
+const AT_ONCE: Trigger = (0, CrashPoint::Before);
+
 impl FaultGenerator {
     pub(super) fn single_crash(&mut self, at_ms: u64, aims: &[Aim]) {
         let target = self.target();
@@ -51,32 +55,32 @@ impl FaultGenerator {
             let target = Target::Node(NodeId(n));
             let down_ms = self.rng.between(50, 600);
             let trigger = if at_once {
-                (0, CrashPoint::Before)
+                AT_ONCE
             } else {
                 (self.rng.between(1, 4), self.point())
             };
-            self.push(at_ms, crash(target, &ANY_OP, trigger, None, down_ms));
+            self.push_crash(at_ms, target, &ANY_OP, trigger, None, down_ms);
         }
     }
 
     pub(super) fn kill_then_cut(&mut self, at_ms: u64) {
         let target = self.any_machine();
         let down_ms = self.rng.between(10, 300);
-        let again_ms = self.rng.between(20, 500);
+        let cut_down_ms = self.rng.between(20, 500);
         self.push(at_ms, Action::Kill { target, down_ms });
         if self.rng.chance(ratio(1, 2)) {
-            self.crash(at_ms, target, OPENING, Some(CountFrom::Recovery), again_ms);
+            let during = Some(CountFrom::Recovery);
+            self.crash(at_ms, target, OPENING, during, cut_down_ms);
         } else {
             let at_ms = at_ms + down_ms + self.rng.between(5, 150);
-            let nth = self.rng.below(6);
-            let point = self.point();
-            self.push(at_ms, crash(target, &ANY_OP, (nth, point), None, again_ms));
+            let trigger = (self.rng.below(6), self.point());
+            self.push_crash(at_ms, target, &ANY_OP, trigger, None, cut_down_ms);
         }
     }
 
     /// Partitions the leader from the others, and often cuts its power when it learns of a new
     /// term. Both steps begin at the same time, so they hit the same leader.
-    pub(super) fn deposed(&mut self, at_ms: u64) {
+    pub(super) fn depose_leader(&mut self, at_ms: u64) {
         let for_ms = self.rng.between(500, 2500);
         // If one way, the leader still hears the others, but they do not hear it.
         let one_way = self.rng.chance(ratio(1, 4));
@@ -85,10 +89,7 @@ impl FaultGenerator {
             let trigger = (self.rng.between(1, 10), self.point());
             let down_ms = self.down_ms();
             let during = Some(CountFrom::NewTerm);
-            self.push(
-                at_ms,
-                crash(Target::Leader, &ANY_OP, trigger, during, down_ms),
-            );
+            self.push_crash(at_ms, Target::Leader, &ANY_OP, trigger, during, down_ms);
         }
     }
 
@@ -99,7 +100,7 @@ impl FaultGenerator {
             let target = Target::Leader;
             if self.rng.chance(ratio(1, 2)) {
                 let trigger = (self.rng.below(8), self.point());
-                self.push(at_ms, crash(target, &ANY_OP, trigger, None, down_ms));
+                self.push_crash(at_ms, target, &ANY_OP, trigger, None, down_ms);
             } else {
                 self.push(at_ms, Action::Kill { target, down_ms });
             }
@@ -121,8 +122,7 @@ impl FaultGenerator {
 
     /// A power cut that waits for no file operation.
     pub(super) fn cut_power(&mut self, at_ms: u64, target: Target, down_ms: u64) {
-        let at_once = (0, CrashPoint::Before);
-        self.push(at_ms, crash(target, &ANY_OP, at_once, None, down_ms));
+        self.push_crash(at_ms, target, &ANY_OP, AT_ONCE, None, down_ms);
     }
 
     /// A power cut at one of `aims`.
@@ -136,29 +136,31 @@ impl FaultGenerator {
     ) {
         let aim = self.rng.pick(aims);
         let trigger = (aim.nth(&mut self.rng), self.point());
-        self.push(at_ms, crash(target, aim, trigger, during, down_ms));
+        self.push_crash(at_ms, target, aim, trigger, during, down_ms);
     }
 
     fn point(&mut self) -> CrashPoint {
         *self.rng.pick(&CrashPoint::ALL)
     }
-}
 
-/// A power cut before, in or after (`point`) the `nth` operation matching `aim`. 0 means at once.
-fn crash(
-    target: Target,
-    aim: &Aim,
-    (nth, point): (u64, CrashPoint),
-    during: Option<CountFrom>,
-    down_ms: u64,
-) -> Action {
-    Action::Crash {
-        target,
-        pattern: aim.pattern(),
-        nth,
-        point,
-        during,
-        down_ms,
-        keep: None,
+    fn push_crash(
+        &mut self,
+        at_ms: u64,
+        target: Target,
+        aim: &Aim,
+        (nth, point): Trigger,
+        during: Option<CountFrom>,
+        down_ms: u64,
+    ) {
+        let action = Action::Crash {
+            target,
+            pattern: aim.pattern(),
+            nth,
+            point,
+            during,
+            down_ms,
+            keep: None,
+        };
+        self.push(at_ms, action);
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn draw(
             victims: Vec::new(),
             planned: Vec::new(),
         };
-        generator.draw(kind, gap, cluster);
+        generator.plan_series(kind, gap, cluster);
         last_spare = generator.last_spare;
         planned.extend(generator.planned);
     }
@@ -51,10 +51,10 @@ pub(super) fn draw(
 }
 
 impl FaultGenerator {
-    fn draw(&mut self, kind: Kind, gap: Ratio, cluster: &Cluster) {
+    fn plan_series(&mut self, kind: Kind, gap: Ratio, cluster: &Cluster) {
         let (low, high) = kind.gap_ms();
-        let gap_ms = self.rng.between(low, high) * u64::from(gap.numerator);
-        let gap_ms = gap_ms / u64::from(gap.denominator);
+        let usual_gap_ms = self.rng.between(low, high);
+        let gap_ms = usual_gap_ms * u64::from(gap.numerator) / u64::from(gap.denominator);
         if kind == Kind::RecoveryCrash && self.rng.chance(ratio(1, 3)) {
             self.crash_first_open();
         }
@@ -85,7 +85,7 @@ impl FaultGenerator {
             Kind::Absence => self.absence(at_ms),
             Kind::FailedSync => self.failed_sync(at_ms),
             Kind::RareCrash => self.single_crash(at_ms, RARE),
-            Kind::Deposed => self.deposed(at_ms),
+            Kind::Deposed => self.depose_leader(at_ms),
             Kind::Churn => self.churn(at_ms),
             Kind::FailedOp => self.failed_op(at_ms),
             Kind::Full => self.full(at_ms),
@@ -94,7 +94,7 @@ impl FaultGenerator {
             Kind::Membership => self.membership(at_ms),
             Kind::Handover => self.handover(at_ms),
             Kind::LostDisk => self.lost_disk(at_ms),
-            Kind::Shape => self.ring_or_bridge(at_ms),
+            Kind::RingOrBridge => self.ring_or_bridge(at_ms),
             Kind::Flap => self.flap(at_ms),
             Kind::Pause => self.pause(at_ms),
             Kind::Jump => self.jump(at_ms),

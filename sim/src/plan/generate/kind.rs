@@ -47,8 +47,8 @@ pub(super) enum Kind {
     Handover,
     /// A disk is lost, and a new member takes the place of the old one.
     LostDisk,
-    /// A partition of another form: a ring or a bridge.
-    Shape,
+    /// A partition in which members hear only their neighbours, or one member joins two halves.
+    RingOrBridge,
     /// A partition that comes and goes.
     Flap,
     /// A machine is paused for a while.
@@ -78,12 +78,12 @@ impl Kind {
     /// Each of these is enabled in one seed out of the given number.
     pub(super) const RARE: [(Kind, u32); 2] = [(Kind::ReadOnly, 4), (Kind::Decay, 8)];
     /// Kinds that only the scenarios `swarm` and `storm-5` have.
-    pub(super) const EXOTIC: [Kind; 4] = [Kind::Shape, Kind::Flap, Kind::Pause, Kind::Jump];
+    pub(super) const EXTRA: [Kind; 4] = [Kind::RingOrBridge, Kind::Flap, Kind::Pause, Kind::Jump];
     /// For scenarios with spare machines that can join. Each is enabled in three seeds of four.
-    pub(super) const OF_MEMBERS: [Kind; 3] = [Kind::Membership, Kind::Handover, Kind::LostDisk];
+    pub(super) const MEMBERSHIP: [Kind; 3] = [Kind::Membership, Kind::Handover, Kind::LostDisk];
     /// Kinds that have an effect whatever the workload does. Every seed has one of them, so that
     /// its run tests something.
-    const CERTAIN: [Kind; 4] = [Kind::Partition, Kind::Crash, Kind::PowerLoss, Kind::Kill];
+    const EFFECTIVE: [Kind; 4] = [Kind::Partition, Kind::Crash, Kind::PowerLoss, Kind::Kill];
 
     /// The name of the kind's random stream.
     pub(super) fn name(self) -> &'static str {
@@ -107,7 +107,7 @@ impl Kind {
             Kind::Membership => "membership",
             Kind::Handover => "handover",
             Kind::LostDisk => "lost-disk",
-            Kind::Shape => "shape",
+            Kind::RingOrBridge => "shape",
             Kind::Flap => "flap",
             Kind::Pause => "pause",
             Kind::Jump => "jump",
@@ -124,7 +124,7 @@ impl Kind {
         let needs_two = [
             Kind::Partition,
             Kind::Deposed,
-            Kind::Shape,
+            Kind::RingOrBridge,
             Kind::Flap,
             Kind::Handover,
             Kind::Membership,
@@ -136,20 +136,16 @@ impl Kind {
     /// The range from which each seed draws the mean time between two faults of the kind.
     pub(super) fn gap_ms(self) -> (u64, u64) {
         match self {
-            Kind::Crash => (1500, 6000),
+            Kind::Crash | Kind::Handover => (1500, 6000),
             Kind::Partition | Kind::Kill => (2000, 8000),
-            Kind::RecoveryCrash | Kind::KillThenCut | Kind::FailedSync | Kind::FailedOp => {
-                (3000, 9000)
-            }
-            Kind::RareCrash | Kind::Deposed => (3000, 9000),
+            Kind::RecoveryCrash | Kind::KillThenCut | Kind::RareCrash => (3000, 9000),
+            Kind::FailedSync | Kind::FailedOp | Kind::Deposed | Kind::Jump => (3000, 9000),
             Kind::PowerLoss | Kind::Absence | Kind::Churn => (5000, 12_000),
             Kind::Full | Kind::Slow | Kind::ReadOnly => (4000, 10_000),
             Kind::Decay => (8000, 20_000),
             Kind::Membership => (800, 4000),
-            Kind::Handover => (1500, 6000),
             Kind::LostDisk => (6000, 15_000),
-            Kind::Shape | Kind::Flap | Kind::Pause => (2000, 9000),
-            Kind::Jump => (3000, 9000),
+            Kind::RingOrBridge | Kind::Flap | Kind::Pause => (2000, 9000),
         }
     }
 }
@@ -159,12 +155,14 @@ impl Kind {
 pub(super) fn kinds(seed: u64, members: u32, more: &[Kind]) -> Vec<Kind> {
     let mut kinds = common_kinds(&mut SimRng::new(seed, "plan/kinds"), members);
     for (kind, one_in) in Kind::RARE {
-        let mut rng = kind.own_stream(seed);
-        kinds.extend(rng.chance(ratio(1, one_in)).then_some(kind));
+        if kind.own_stream(seed).chance(ratio(1, one_in)) {
+            kinds.push(kind);
+        }
     }
     for kind in more {
-        let mut rng = kind.own_stream(seed);
-        kinds.extend(rng.chance(ratio(3, 4)).then_some(*kind));
+        if kind.own_stream(seed).chance(ratio(3, 4)) {
+            kinds.push(*kind);
+        }
     }
     kinds
 }
@@ -172,10 +170,10 @@ pub(super) fn kinds(seed: u64, members: u32, more: &[Kind]) -> Vec<Kind> {
 fn common_kinds(rng: &mut SimRng, members: u32) -> Vec<Kind> {
     let mut kinds = Kind::COMMON.to_vec();
     kinds.retain(|kind| rng.chance(ratio(1, 2)) && kind.fits(members));
-    if !kinds.iter().any(|kind| Kind::CERTAIN.contains(kind)) {
-        let mut certain = Kind::CERTAIN.to_vec();
-        certain.retain(|kind| kind.fits(members));
-        kinds.push(*rng.pick(&certain));
+    if !kinds.iter().any(|kind| Kind::EFFECTIVE.contains(kind)) {
+        let mut effective = Kind::EFFECTIVE.to_vec();
+        effective.retain(|kind| kind.fits(members));
+        kinds.push(*rng.pick(&effective));
     }
     kinds
 }

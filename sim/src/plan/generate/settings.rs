@@ -76,20 +76,21 @@ pub(super) fn draw_disk(seed: u64, rng: &mut SimRng) -> Disk {
         op_us_max: op_us_min + rng.between(10, 150),
         sync_us_min,
         sync_us_max: sync_us_min + *rng.pick(&[200, 1000, 4000, 9000]),
-        short: if rng.chance(ratio(1, 4)) {
-            ratio(1, *rng.pick(&[50, 200, 1000]))
-        } else {
-            Ratio::NEVER
-        },
+        short: rate_or_never(rng, ratio(1, 4), &[50, 200, 1000]),
         // While one job stalls, others can overtake it.
-        stall: if rng.chance(ratio(1, 2)) {
-            ratio(1, *rng.pick(&[100, 300, 1000]))
-        } else {
-            Ratio::NEVER
-        },
+        stall: rate_or_never(rng, ratio(1, 2), &[100, 300, 1000]),
         stall_us_max: *rng.pick(&[20_000, 100_000, 500_000]),
         direct: SimRng::new(seed, "plan/direct").chance(ratio(1, 4)),
         ..Disk::default()
+    }
+}
+
+/// With the probability `enabled`, a rate of 1/n, where n is drawn from `denominators`.
+fn rate_or_never(rng: &mut SimRng, enabled: Ratio, denominators: &[u32]) -> Ratio {
+    if rng.chance(enabled) {
+        ratio(1, *rng.pick(denominators))
+    } else {
+        Ratio::NEVER
     }
 }
 

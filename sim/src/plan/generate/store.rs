@@ -12,13 +12,11 @@ use super::settings::{draw_cluster, draw_disk, draw_sometimes};
 use crate::plan::{Cluster, Disk, Plan, STORE, StoreOp};
 use crate::rng::SimRng;
 
-/// The bounds of the number of steps to aim for, not counting `LAST_STEPS`.
-const STEPS: (u64, u64) = (30, 110);
-
 /// Every plan ends by checking all acknowledged data: after a restart, and after a power cut.
 const LAST_STEPS: [StoreOp; 9] = [
     StoreOp::Space,
     StoreOp::Restart,
+    // An I/O error that was still armed may have made that open fail.
     StoreOp::Restart,
     StoreOp::Check,
     StoreOp::Kill,
@@ -32,7 +30,7 @@ pub(super) fn draw(seed: u64) -> Plan {
     let cluster = draw_cluster(&mut SimRng::new(seed, "plan/cluster"), 1);
     let disk = draw_disk(seed, &mut SimRng::new(seed, "plan/disk"));
     let mut rng = SimRng::new(seed, "plan/unsynced");
-    let unsynced = rng
+    let unsynced_bytes = rng
         .chance(ratio(1, 3))
         .then(|| *rng.pick(&[600, 6000, 65_536, 65_536]));
     let plan = Plan {
@@ -45,7 +43,7 @@ pub(super) fn draw(seed: u64) -> Plan {
             cache_bytes: cluster.cache_bytes,
             trailing_entries: draw_sometimes(seed, "plan/trail", &[1, 3, 20]),
             commit_hint_every: draw_sometimes(seed, "plan/commit-hint", &[1, 1, 4]),
-            unsynced_bytes: unsynced.unwrap_or(Cluster::default().unsynced_bytes),
+            unsynced_bytes: unsynced_bytes.unwrap_or(Cluster::default().unsynced_bytes),
             // The space set aside for a full disk: much more than any batch needs.
             reserve_bytes: draw_sometimes(seed, "plan/reserve", &[1 << 20]),
             ..Cluster::default()
@@ -57,7 +55,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         },
         ..Plan::default()
     };
-    let steps = draw_steps(&plan, unsynced.is_some());
+    let steps = draw_steps(&plan, unsynced_bytes.is_some());
     plan.with_store_ops(steps)
 }
 
@@ -72,7 +70,7 @@ fn draw_steps(plan: &Plan, unsynced: bool) -> Vec<StoreOp> {
     }
     let bytes_max = *rng.pick(&[40, 200, 600, 1500, 5000]);
     let fault_every = rng.between(3, 9);
-    let steps_max = rng.between(STEPS.0, STEPS.1) as usize;
+    let steps_wanted = rng.between(30, 110) as usize;
     let clean_every = *rng.pick(&[1, 1, 1, 8]);
     let mut generator = StoreGenerator::new(plan, rng, bytes_max, clean_every, unsynced);
     // Usually the faults begin after the first open, and sometimes during it.
@@ -81,7 +79,7 @@ fn draw_steps(plan: &Plan, unsynced: bool) -> Vec<StoreOp> {
         generator.push(StoreOp::Restart);
         generator.reopen();
     }
-    while generator.steps.len() < steps_max {
+    while generator.steps.len() < steps_wanted {
         if generator.rng.below(fault_every) == 0 {
             let fault = *generator.rng.pick(&faults);
             generator.fault(fault);

@@ -31,7 +31,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
         ..draw_cluster(&mut stream("cluster"), 5)
     };
     let rare = Kind::RARE.map(|(kind, _)| kind);
-    let kinds = [&Kind::COMMON[..], &rare, &Kind::EXOTIC].concat();
+    let kinds = [&Kind::COMMON[..], &rare, &Kind::EXTRA].concat();
     let steps = faults::draw(seed, &cluster, &kinds, FAULT_GAP_FACTOR, Focus::None);
     Plan {
         scenario: STORM.to_string(),

@@ -23,7 +23,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     let stream = |concern: &str| SimRng::new(seed, &format!("swarm/{concern}"));
     let mut cluster = with_store_options(seed, cluster(&mut stream("cluster")));
     let kinds = kinds(seed, &mut stream("kinds"), &cluster, unbounded);
-    if !kinds.iter().any(|kind| Kind::OF_MEMBERS.contains(kind)) {
+    if !kinds.iter().any(|kind| Kind::MEMBERSHIP.contains(kind)) {
         cluster.spares = 0;
     }
     if unbounded {
@@ -98,7 +98,7 @@ fn workload(rng: &mut SimRng) -> Workload {
     Workload {
         clients: rng.between(1, 6) as u32,
         reads: match *rng.pick(&[0, 1, 3, 5, 9]) {
-            0 => Ratio::default(),
+            0 => Ratio::NEVER,
             tenths => ratio(tenths, 10),
         },
         ..workload
@@ -110,12 +110,8 @@ fn workload(rng: &mut SimRng) -> Workload {
 fn kinds(seed: u64, rng: &mut SimRng, cluster: &Cluster, unbounded: bool) -> Vec<Kind> {
     let odds = *rng.pick(&[ratio(1, 8), ratio(1, 4), ratio(1, 2), ratio(3, 4)]);
     let rare = Kind::RARE.map(|(kind, _)| kind);
-    let all = Kind::COMMON.into_iter().chain(rare).chain(Kind::EXOTIC);
-    let all = all.chain(Kind::OF_MEMBERS);
-    let mut kinds: Vec<Kind> = all
-        .filter(|kind| kind.own_stream(seed).chance(odds))
-        .filter(|kind| kind.fits(cluster.nodes))
-        .collect();
+    let mut kinds = [&Kind::COMMON[..], &rare, &Kind::EXTRA, &Kind::MEMBERSHIP].concat();
+    kinds.retain(|kind| kind.own_stream(seed).chance(odds) && kind.fits(cluster.nodes));
     if unbounded && !kinds.contains(&Kind::Decay) {
         kinds.push(Kind::Decay);
     }

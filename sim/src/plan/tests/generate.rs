@@ -3,57 +3,39 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use afterimage_engine::NodeId;
+
 use super::{SCENARIOS, drawn};
 use crate::plan::generate::{STORM, generate_for, generate_unbounded};
-use crate::plan::{Action, Heal, Plan, Side, Step, Target, generate};
+use crate::plan::{Action, Heal, Side, Step, Target, generate};
 
 #[test]
 fn a_drawn_plan_has_faults_within_its_time() {
     let mut names = BTreeSet::new();
     for seed in 0..1000 {
         for scenario in SCENARIOS {
-            let drawn = || generate(scenario, seed).unwrap();
-            let plan = drawn();
+            let plan = drawn(scenario, seed);
             assert!(!plan.steps.is_empty(), "seed {seed} has no fault");
             assert!(plan.steps.len() < 400, "seed {seed}: {}", plan.steps.len());
             assert!(plan.steps.is_sorted_by_key(|step| step.at_ms));
-            assert!(
-                plan.steps
-                    .iter()
-                    .all(|step| step.at_ms < plan.cluster.duration_ms)
-            );
+            let end_ms = plan.cluster.duration_ms;
+            assert!(plan.steps.iter().all(|step| step.at_ms < end_ms));
             // The parser rejects values that are out of bounds.
             assert_eq!(plan.to_string().parse(), Ok(plan.clone()), "seed {seed}");
-            assert_eq!(drawn(), plan, "seed {seed} drawn twice");
+            assert_eq!(drawn(scenario, seed), plan, "seed {seed} drawn twice");
             names.extend(plan.steps.iter().map(|step| step.action.name()));
         }
     }
-    let all = [
-        "add_learner",
-        "crash",
-        "evict",
-        "fail",
-        "full",
-        "jump",
-        "kill",
-        "lose_disk",
-        "partition",
-        "pause",
-        "promote",
-        "remove",
-        "rot",
-        "slow",
-        "transfer",
-        "unreadable",
-    ];
-    assert_eq!(names, BTreeSet::from(all));
+    let all = "add_learner crash evict fail full jump kill lose_disk partition pause promote \
+               remove rot slow transfer unreadable";
+    assert_eq!(names, all.split(' ').collect());
 }
 
 #[test]
 fn a_drawn_plan_for_one_store_reads_back() {
     let mut names = BTreeSet::new();
     for seed in 0..500 {
-        let plan = generate("store", seed).unwrap();
+        let plan = drawn("store", seed);
         assert!((30..150).contains(&plan.steps.len()), "seed {seed}");
         assert_eq!(plan.to_string().parse(), Ok(plan.clone()), "seed {seed}");
         assert_eq!(generate("store", seed), Ok(plan.clone()), "seed {seed}");
@@ -64,17 +46,17 @@ fn a_drawn_plan_for_one_store_reads_back() {
 
 #[test]
 fn some_plans_cut_the_power_of_all_members_at_once() {
-    let all_at_once = |plan: &Plan| {
-        plan.steps.windows(3).any(|steps| {
-            let hit = |step: &Step, n: u64| {
-                step.at_ms == steps[0].at_ms
-                    && matches!(&step.action, Action::Crash { target: Target::Node(id), during: None, .. } if id.0 == n)
-            };
-            steps.iter().zip(1..).all(|(step, n)| hit(step, n))
-        })
+    let cuts_node = |step: &Step, id| {
+        matches!(step.action, Action::Crash { during: None, .. })
+            && step.action.target() == Some(Target::Node(NodeId(id)))
+    };
+    let cuts_all = |steps: &[Step]| {
+        (1..)
+            .zip(steps)
+            .all(|(id, step)| cuts_node(step, id) && step.at_ms == steps[0].at_ms)
     };
     let count = (0..200)
-        .filter(|seed| all_at_once(&drawn("raft-3", *seed)))
+        .filter(|seed| drawn("raft-3", *seed).steps.windows(3).any(cuts_all))
         .count();
     assert!((50..=150).contains(&count), "{count} of 200 seeds");
 }
@@ -101,7 +83,7 @@ fn disks_go_bad_in_a_minority_only() {
 }
 
 #[test]
-fn a_random_side_is_a_proper_part() {
+fn a_partition_cuts_off_some_members_but_not_all() {
     for seed in 0..300 {
         for step in drawn("raft-5", seed).steps {
             if let Action::Partition {
@@ -118,19 +100,16 @@ fn a_random_side_is_a_proper_part() {
 /// A seed gives both scenarios the same settings, except for the spares (machines that can join).
 #[test]
 fn only_some_scenarios_change_members() {
-    let changes = |plan: &Plan| {
-        let steps = plan.steps.iter();
-        let members =
-            |step: &&Step| matches!(step.action, Action::Ask { .. } | Action::LoseDisk { .. });
-        steps.filter(members).count()
-    };
+    let is_change =
+        |step: &Step| matches!(step.action, Action::Ask { .. } | Action::LoseDisk { .. });
     let mut count = 0;
     for seed in 0..100 {
         let fixed = drawn("raft-5", seed);
-        assert_eq!((changes(&fixed), fixed.cluster.spares), (0, 0));
-        let mut plan = generate("membership-5", seed).unwrap();
+        assert!(!fixed.steps.iter().any(is_change));
+        assert_eq!(fixed.cluster.spares, 0);
+        let mut plan = drawn("membership-5", seed);
         assert!((2..=4).contains(&plan.cluster.spares));
-        count += usize::from(changes(&plan) > 0);
+        count += usize::from(plan.steps.iter().any(is_change));
         plan.cluster.spares = 0;
         assert_eq!(plan.cluster, fixed.cluster);
         assert_eq!(plan.net, fixed.net);
@@ -139,24 +118,25 @@ fn only_some_scenarios_change_members() {
 }
 
 #[test]
-fn a_swarm_draws_everything() {
+fn swarm_plans_vary_in_size_settings_and_partitions() {
     let mut sizes = BTreeSet::new();
     let mut heals = BTreeSet::new();
     let (mut drifting, mut narrow, mut flapping, mut rings) = (0, 0, 0, 0);
     for seed in 0..200 {
-        let plan = generate("swarm", seed).unwrap();
+        let plan = drawn("swarm", seed);
         sizes.insert(plan.cluster.nodes);
         heals.insert(format!("{:?}", plan.cluster.heal));
         drifting += u32::from(plan.cluster.drift.numerator > 0);
         narrow += u32::from(plan.net.bandwidth > 0);
-        let sides = plan.steps.iter().filter_map(|step| match &step.action {
-            Action::Partition { side, flap_ms, .. } => Some((side, *flap_ms)),
-            _ => None,
-        });
-        let sides: Vec<_> = sides.collect();
-        flapping += u32::from(sides.iter().any(|(_, flap_ms)| *flap_ms > 0));
-        let ring = |side: &Side| matches!(side, Side::Ring | Side::Bridge(_));
-        rings += u32::from(sides.iter().any(|(side, _)| ring(side)));
+        let (mut flaps, mut has_ring) = (false, false);
+        for step in &plan.steps {
+            if let Action::Partition { side, flap_ms, .. } = &step.action {
+                flaps |= *flap_ms > 0;
+                has_ring |= matches!(side, Side::Ring | Side::Bridge(_));
+            }
+        }
+        flapping += u32::from(flaps);
+        rings += u32::from(has_ring);
     }
     assert_eq!(sizes, (1..=7).collect());
     assert_eq!(heals.len(), 2, "{heals:?}");
@@ -169,42 +149,19 @@ fn a_swarm_draws_everything() {
 fn a_storm_has_every_kind_of_fault() {
     let mut names = BTreeSet::new();
     for seed in 0..200 {
-        let plan = generate(STORM, seed).unwrap();
+        let plan = drawn(STORM, seed);
         names.extend(plan.kinds(&BTreeMap::new()).into_keys());
-        let chances = [
-            plan.net.loss,
-            plan.net.duplicate,
-            plan.net.reorder,
-            plan.net.corrupt,
-        ];
-        assert!(
-            chances.iter().all(|chance| !chance.is_never()),
-            "seed {seed}"
-        );
+        let net = &plan.net;
+        for rate in [net.loss, net.duplicate, net.reorder, net.corrupt] {
+            assert!(!rate.is_never(), "seed {seed}");
+        }
         assert!(!plan.disk.short.is_never() && !plan.disk.stall.is_never());
         let heartbeat_ms = plan.cluster.tick_ms * plan.cluster.heartbeat_ticks;
         assert!((40..=100).contains(&heartbeat_ms), "{heartbeat_ms} ms");
     }
-    let all = [
-        "crash",
-        "disk-short",
-        "disk-stall",
-        "fail",
-        "full",
-        "jump",
-        "kill",
-        "net-corrupt",
-        "net-duplicate",
-        "net-loss",
-        "net-queue",
-        "net-reorder",
-        "partition",
-        "pause",
-        "rot",
-        "slow",
-        "unreadable",
-    ];
-    assert_eq!(names, BTreeSet::from(all));
+    let all = "crash disk-short disk-stall fail full jump kill net-corrupt net-duplicate \
+               net-loss net-queue net-reorder partition pause rot slow unreadable";
+    assert_eq!(names, all.split(' ').collect());
 }
 
 /// *Unbounded*: any number of disks may be damaged, so the cluster need not recover.

@@ -22,18 +22,26 @@ fn drawn(scenario: &str, seed: u64) -> Plan {
 }
 
 fn pattern() -> impl Strategy<Value = Pattern> {
-    sample::select(vec![
-        "*",
-        "write",
-        "sync:log-*",
-        "rename:snapshot",
-        "sync_dir",
-    ])
-    .prop_map(|text| text.parse().unwrap())
+    let texts = vec!["*", "write", "sync:log-*", "rename:snapshot", "sync_dir"];
+    sample::select(texts).prop_map(|text| text.parse().unwrap())
 }
 
 fn keep() -> impl Strategy<Value = Option<Keep>> {
     option::of(Just(Keep::default()))
+}
+
+/// Entries with consecutive indexes, whose terms never decrease.
+fn entries() -> impl Strategy<Value = Vec<StoreEntry>> {
+    let rises_and_sizes = vec((0u64..3, 0u64..5000), 1..6);
+    (1u64..1000, rises_and_sizes).prop_map(|(first_index, rises_and_sizes)| {
+        let mut term = Term(1);
+        let mut entries = Vec::new();
+        for (index, (term_rise, bytes)) in (first_index..).map(Index).zip(rises_and_sizes) {
+            term.0 += term_rise;
+            entries.push(StoreEntry { term, index, bytes });
+        }
+        entries
+    })
 }
 
 fn store_op() -> impl Strategy<Value = StoreOp> {
@@ -41,21 +49,8 @@ fn store_op() -> impl Strategy<Value = StoreOp> {
     let bytes = 0u64..5000;
     let point = sample::select(CrashPoint::ALL.to_vec());
     let fault = sample::select(FaultKind::ALL.to_vec());
-    let entries =
-        (position.clone(), vec((0u64..3, bytes.clone()), 1..6)).prop_map(|(first, entries)| {
-            let mut term = 1;
-            let entry = |(index, (later, bytes)): (u64, (u64, u64))| {
-                term += later;
-                StoreEntry {
-                    term: Term(term),
-                    index: Index(index),
-                    bytes,
-                }
-            };
-            (first..).zip(entries).map(entry).collect()
-        });
     prop_oneof![
-        (entries, any::<bool>())
+        (entries(), any::<bool>())
             .prop_map(|(entries, unsynced)| StoreOp::Append { entries, unsynced }),
         position
             .clone()
@@ -110,18 +105,13 @@ fn store_op() -> impl Strategy<Value = StoreOp> {
 fn damage() -> impl Strategy<Value = Damage> {
     let file = sample::select(vec!["*", "log-*", "hardstate", "raft/snapshot"]);
     let kind = sample::select(DamageKind::ALL.to_vec());
-    (
+    let number = || option::of(any::<u32>());
+    (kind, file, number(), number()).prop_map(|(kind, file, sector, bit)| Damage {
         kind,
-        file,
-        option::of(any::<u32>()),
-        option::of(any::<u32>()),
-    )
-        .prop_map(|(kind, file, sector, bit)| Damage {
-            kind,
-            file: file.to_owned(),
-            sector,
-            bit: bit.filter(|_| kind == DamageKind::Rot),
-        })
+        file: file.to_owned(),
+        sector,
+        bit: bit.filter(|_| kind == DamageKind::Rot),
+    })
 }
 
 fn store_plan() -> impl Strategy<Value = Plan> {

@@ -36,7 +36,7 @@ fn check_refusals(scenario: &str, cases: &str) {
 }
 
 /// An accepted text must round-trip. A rejected one must get a short error with a valid line.
-fn accepted_means_stable(text: &str) -> Result<(), TestCaseError> {
+fn check_parse(text: &str) -> Result<(), TestCaseError> {
     match text.parse::<Plan>() {
         Ok(plan) => {
             prop_assert!(plan.steps.len() <= text.lines().count());
@@ -69,12 +69,12 @@ proptest! {
 
     #[test]
     fn arbitrary_text_never_panics(text in "(plan 1\n)?(\\PC|[\n\r\t\\x00-\\x1f]){0,200}") {
-        accepted_means_stable(&text)?;
+        check_parse(&text)?;
     }
 
     #[test]
     fn damaged_plans_never_panic(plan in plan(), edits in vec(edit(), 1..6)) {
-        accepted_means_stable(&apply(&plan.to_string(), &edits))?;
+        check_parse(&apply(&plan.to_string(), &edits))?;
     }
 }
 

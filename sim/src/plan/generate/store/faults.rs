@@ -40,67 +40,74 @@ pub(super) const FAULTS: [Fault; 6] = [
 impl StoreGenerator {
     pub(super) fn fault(&mut self, fault: Fault) {
         match fault {
-            Fault::Crash => {
-                let (op, effect) = match self.rng.below(6) {
-                    0 if self.can_save() => self.save_and_clean(),
-                    _ => self.draw_work(),
-                };
-                self.arm_crash(aims_in(&op));
-                self.push(op.clone());
-                self.reopen();
-                self.apply_uncertain(op, effect);
-            }
+            Fault::Crash => self.crash_during_work(),
             Fault::Cut => {
                 if self.unsynced_rng.is_some() {
                     // With unsynced appends enabled, give the power cut several segments to lose.
                     self.appends(2, 5);
                 }
-                self.push(StoreOp::Cut { keep: None });
-                self.reopen();
+                self.cut_and_reopen();
             }
-            Fault::Kill => {
-                let (op, effect) = self.draw_work();
-                self.arm_kill(aims_in(&op));
-                self.push(op.clone());
-                self.reopen();
-                self.sometimes_cut();
-                self.apply_uncertain(op, effect);
-            }
-            Fault::FailedSync => {
-                let (op, effect) = self.draw_work();
-                let is_sync = |aim: &&Aim| matches!(aim.kind, Some(OpKind::Sync | OpKind::SyncDir));
-                let syncs: Vec<&Aim> = aims_in(&op).iter().filter(is_sync).collect();
-                let sync = if syncs.is_empty() {
-                    &ANY_OP
-                } else {
-                    *self.rng.pick(&syncs)
-                };
-                let fault = match self.rng.below(4) {
-                    0 => FaultKind::Enospc,
-                    1 => FaultKind::Erofs,
-                    _ => FaultKind::Eio,
-                };
-                self.fail(op, effect, sync.failure(1, fault));
-            }
-            Fault::FailedOp => {
-                let (op, effect) = self.draw_work();
-                let mut failing = self.rng.pick(aims_in(&op));
-                let nth = failing.nth(&mut self.rng);
-                let read = aim(OpKind::Read, "*", nth);
-                if self.rng.chance(ratio(1, 6)) {
-                    failing = &read;
-                }
-                let faults = [
-                    FaultKind::Eio,
-                    FaultKind::EioDone,
-                    FaultKind::Enospc,
-                    FaultKind::Short,
-                ];
-                let fault = *self.rng.pick(&faults);
-                self.fail(op, effect, failing.failure(nth, fault));
-            }
+            Fault::Kill => self.kill_during_work(),
+            Fault::FailedSync => self.failed_sync(),
+            Fault::FailedOp => self.failed_op(),
             Fault::Full => self.full(),
         }
+    }
+
+    fn crash_during_work(&mut self) {
+        let (op, effect) = match self.rng.below(6) {
+            0 if self.can_save() => self.save_and_clean(),
+            _ => self.draw_work(),
+        };
+        self.arm_crash(aims_in(&op));
+        self.push(op.clone());
+        self.reopen();
+        self.apply_uncertain(op, effect);
+    }
+
+    fn kill_during_work(&mut self) {
+        let (op, effect) = self.draw_work();
+        self.arm_kill(aims_in(&op));
+        self.push(op.clone());
+        self.reopen();
+        self.sometimes_cut();
+        self.apply_uncertain(op, effect);
+    }
+
+    fn failed_sync(&mut self) {
+        let (op, effect) = self.draw_work();
+        let is_sync = |aim: &&Aim| matches!(aim.kind, Some(OpKind::Sync | OpKind::SyncDir));
+        let syncs: Vec<&Aim> = aims_in(&op).iter().filter(is_sync).collect();
+        let sync = if syncs.is_empty() {
+            &ANY_OP
+        } else {
+            *self.rng.pick(&syncs)
+        };
+        let fault = match self.rng.below(4) {
+            0 => FaultKind::Enospc,
+            1 => FaultKind::Erofs,
+            _ => FaultKind::Eio,
+        };
+        self.fail(op, effect, sync.failure(1, fault));
+    }
+
+    fn failed_op(&mut self) {
+        let (op, effect) = self.draw_work();
+        let mut failing = self.rng.pick(aims_in(&op));
+        let nth = failing.nth(&mut self.rng);
+        let read = aim(OpKind::Read, "*", nth);
+        if self.rng.chance(ratio(1, 6)) {
+            failing = &read;
+        }
+        let faults = [
+            FaultKind::Eio,
+            FaultKind::EioDone,
+            FaultKind::Enospc,
+            FaultKind::Short,
+        ];
+        let fault = *self.rng.pick(&faults);
+        self.fail(op, effect, failing.failure(nth, fault));
     }
 
     /// A file operation of this step fails, or a later one if the step has no such operation. The
@@ -148,10 +155,7 @@ impl StoreGenerator {
                 self.push(StoreOp::Evict);
                 self.reopen();
             }
-            _ => {
-                self.push(StoreOp::Cut { keep: None });
-                self.reopen();
-            }
+            _ => self.cut_and_reopen(),
         }
         self.push(StoreOp::Check);
     }
@@ -173,10 +177,14 @@ impl StoreGenerator {
         StoreOp::Damage(damage_in(file, kind))
     }
 
+    fn cut_and_reopen(&mut self) {
+        self.push(StoreOp::Cut { keep: None });
+        self.reopen();
+    }
+
     fn sometimes_cut(&mut self) {
         if self.rng.chance(ratio(1, 2)) {
-            self.push(StoreOp::Cut { keep: None });
-            self.reopen();
+            self.cut_and_reopen();
         }
     }
 
@@ -204,21 +212,21 @@ impl StoreGenerator {
     }
 
     /// Picks one of `aims`. Returns its pattern, and at which matching operation the fault fires.
-    fn aim(&mut self, aims: &[Aim]) -> (Pattern, u64) {
+    fn draw_aim(&mut self, aims: &[Aim]) -> (Pattern, u64) {
         let aim = self.rng.pick(aims);
         (aim.pattern(), aim.nth(&mut self.rng))
     }
 
     /// Cuts the power within the next step, at one of `aims`.
     pub(super) fn arm_crash(&mut self, aims: &[Aim]) {
-        let (pattern, nth) = self.aim(aims);
+        let (pattern, nth) = self.draw_aim(aims);
         let point = *self.rng.pick(&CrashPoint::ALL);
         self.push(StoreOp::crash(pattern, nth, point, None));
     }
 
     /// Kills the process within the next step, after one of `aims`.
     fn arm_kill(&mut self, aims: &[Aim]) {
-        let (pattern, nth) = self.aim(aims);
+        let (pattern, nth) = self.draw_aim(aims);
         self.push(StoreOp::KillAt { pattern, nth });
     }
 

@@ -14,7 +14,7 @@ use crate::plan::{Plan, StoreEntry, StoreOp};
 use crate::rng::{SimRng, hash};
 
 /// A reader begins at most this many entries before the last applied one.
-const READ_BEHIND: u64 = 12;
+const READ_BACK_MAX: u64 = 12;
 
 pub(super) struct StoreGenerator {
     seed: u64,
@@ -53,21 +53,20 @@ pub(super) struct StoreGenerator {
 /// What a step changes if it is not interrupted.
 pub(super) enum Effect {
     Nothing,
-    /// The log now ends with these entries, which begin at `from`.
+    /// The log now ends with entries of these terms, which begin at `from`.
     Log {
         from: u64,
-        /// The index and the term of each.
-        entries: Vec<(u64, u64)>,
+        terms: Vec<u64>,
         /// These and all entries before them are durable.
         synced: bool,
     },
     /// The whole log is durable.
     Synced,
     Applied(u64),
-    /// A leader's snapshot was installed. `keeps`: the log after it stays.
+    /// A leader's snapshot was installed. `keeps_log`: the log after it stays.
     Installed {
         last: u64,
-        keeps: bool,
+        keeps_log: bool,
     },
 }
 
@@ -122,12 +121,12 @@ impl StoreGenerator {
         if saves_in_background && self.rng.chance(ratio(1, 2)) {
             self.push(StoreOp::Clean { background: true });
         }
-        self.commit();
-        self.read();
-        self.prepare();
+        self.sometimes_commit();
+        self.sometimes_read();
+        self.sometimes_prepare();
     }
 
-    fn prepare(&mut self) {
+    fn sometimes_prepare(&mut self) {
         if let Some(rng) = &mut self.prepare_rng
             && rng.chance(ratio(1, 3))
         {
@@ -137,12 +136,12 @@ impl StoreGenerator {
 
     /// Sometimes adds a read near the entries that the next purge removes. If they are purged
     /// already, the run skips the step.
-    fn read(&mut self) {
+    fn sometimes_read(&mut self) {
         if let Some(rng) = &mut self.read_rng
             && self.last > 0
             && rng.chance(ratio(1, 6))
         {
-            let oldest = self.applied.saturating_sub(READ_BEHIND).max(1);
+            let oldest = self.applied.saturating_sub(READ_BACK_MAX).max(1);
             let from = Index(rng.between(oldest, self.last));
             let background = rng.chance(ratio(3, 4));
             self.push(StoreOp::Read { from, background });
@@ -150,7 +149,7 @@ impl StoreGenerator {
     }
 
     /// Sometimes adds a commit of synced entries, which then count as applied.
-    fn commit(&mut self) {
+    fn sometimes_commit(&mut self) {
         if let Some(rng) = &mut self.commit_rng
             && self.synced > self.applied
             && rng.chance(ratio(1, 3))
@@ -167,22 +166,22 @@ impl StoreGenerator {
             Effect::Nothing => {}
             Effect::Log {
                 from,
-                entries,
+                terms,
                 synced,
             } => {
                 // An append that replaces entries is always synced.
                 let synced = synced || from <= self.last;
                 self.terms.split_off(&from);
-                self.last = entries.last().map_or(from - 1, |(index, _)| *index);
-                self.terms.extend(entries);
+                self.last = from - 1 + terms.len() as u64;
+                self.terms.extend((from..).zip(terms));
                 if synced {
                     self.synced = self.last;
                 }
             }
             Effect::Synced => self.synced = self.last,
             Effect::Applied(upto) => self.applied = self.applied.max(upto),
-            Effect::Installed { last, keeps } => {
-                if !keeps {
+            Effect::Installed { last, keeps_log } => {
+                if !keeps_log {
                     self.terms.clear();
                     self.last = last;
                 }
@@ -225,6 +224,7 @@ impl StoreGenerator {
     /// Draws the next step of the workload. The caller pushes it, and applies its effect.
     pub(super) fn draw_work(&mut self) -> (StoreOp, Effect) {
         assert!(self.applied <= self.last, "an applied entry is missing");
+        // The width of a range is its weight. If no arm applies, the step is an append.
         match self.rng.below(32) {
             0..12 => self.append(),
             12..15 => self.replace(),
@@ -233,7 +233,7 @@ impl StoreGenerator {
                 self.new_term();
                 let effect = Effect::Log {
                     from,
-                    entries: Vec::new(),
+                    terms: Vec::new(),
                     synced: true,
                 };
                 (StoreOp::Truncate { from: Index(from) }, effect)
@@ -294,10 +294,8 @@ impl StoreGenerator {
 
     fn append_from(&mut self, from: u64, term: u64) -> (StoreOp, Effect) {
         let count = *self.rng.pick(&[1, 1, 2, 3, 6]);
-        let ids: Vec<(u64, u64)> = (from..from + count).map(|i| (i, term)).collect();
-        let entries = ids
-            .iter()
-            .map(|&(index, term)| StoreEntry {
+        let entries = (from..from + count)
+            .map(|index| StoreEntry {
                 term: Term(term),
                 index: Index(index),
                 bytes: hash(&[self.seed, term, index]) % (self.bytes_max + 1),
@@ -307,7 +305,7 @@ impl StoreGenerator {
         let unsynced = unsynced_rng.is_some_and(|rng| rng.chance(ratio(5, 6)));
         let effect = Effect::Log {
             from,
-            entries: ids,
+            terms: vec![term; count as usize],
             synced: !unsynced,
         };
         (StoreOp::Append { entries, unsynced }, effect)
@@ -315,13 +313,13 @@ impl StoreGenerator {
 
     fn hard_state(&mut self) -> (StoreOp, Effect) {
         self.vote_term = (self.vote_term + self.rng.between(1, 2)).max(self.term);
-        let vote = self.rng.chance(ratio(2, 3));
-        let vote = vote.then(|| NodeId(self.rng.between(1, 3)));
+        let has_vote = self.rng.chance(ratio(2, 3));
+        let vote = has_vote.then(|| NodeId(self.rng.between(1, 3)));
         let term = Term(self.vote_term);
         (StoreOp::HardState { term, vote }, Effect::Nothing)
     }
 
-    fn state_bytes(&mut self) -> u64 {
+    fn snapshot_bytes(&mut self) -> u64 {
         let bytes_max = *self.rng.pick(&[0, 100, 1500, 6000]);
         self.rng.between(0, bytes_max)
     }
@@ -343,7 +341,7 @@ impl StoreGenerator {
         let upto = self.rng.between(self.applied + 1, self.last);
         let op = StoreOp::Save {
             upto: Index(upto),
-            bytes: self.state_bytes(),
+            bytes: self.snapshot_bytes(),
             background: self.rng.chance(ratio(1, 2)),
         };
         (op, Effect::Applied(upto))
@@ -362,9 +360,9 @@ impl StoreGenerator {
         };
         // The log after the snapshot stays only if the log has the snapshot's last entry.
         let own_term = self.terms.get(&last).copied();
-        let keeps = own_term.is_some() && self.rng.chance(ratio(1, 2));
+        let keeps_log = own_term.is_some() && self.rng.chance(ratio(1, 2));
         let term = match own_term {
-            Some(own_term) if keeps => own_term,
+            Some(own_term) if keeps_log => own_term,
             _ => {
                 self.new_term();
                 self.term
@@ -373,9 +371,9 @@ impl StoreGenerator {
         let op = StoreOp::Install {
             last: Index(last),
             term: Term(term),
-            bytes: self.state_bytes(),
+            bytes: self.snapshot_bytes(),
             background: false,
         };
-        (op, Effect::Installed { last, keeps })
+        (op, Effect::Installed { last, keeps_log })
     }
 }
