@@ -11,18 +11,18 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for (position, step) in plan.steps.iter().enumerate() {
-        let mut simpler = |edit: &dyn Fn(&mut Action)| {
+        let mut propose = |edit: &dyn Fn(&mut Action)| {
             candidates.push(edited(plan, |plan| edit(&mut plan.steps[position].action)));
         };
-        for (place, quantity) in step.action.quantities().into_iter().enumerate() {
+        for (field_index, quantity) in step.action.quantities().into_iter().enumerate() {
             for lower in lower_values(quantity.value, quantity.min) {
-                simpler(&|action| action.lower(place, lower));
+                propose(&|action| action.lower(field_index, lower));
             }
         }
         for point in [CrashPoint::Before, CrashPoint::Mid] {
-            simpler(&|action| {
-                if let Some(now) = point_mut(action) {
-                    *now = point;
+            propose(&|action| {
+                if let Some(current) = point_mut(action) {
+                    *current = point;
                 }
             });
         }

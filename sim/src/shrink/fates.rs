@@ -16,11 +16,11 @@ pub(super) fn fewer_kept(failed: &RunReport) -> Vec<Plan> {
         let units: Vec<_> = keep.units().collect();
         let mut chunk = units.len();
         while chunk > 0 {
-            for (number, lost) in units.chunks(chunk).enumerate() {
-                let (before, after) = (&units[..number * chunk], number * chunk + lost.len());
-                let kept = before.iter().chain(&units[after..]).copied();
+            for start in (0..units.len()).step_by(chunk) {
+                let (before, after) = (units.iter().take(start), units.iter().skip(start + chunk));
+                let kept = before.chain(after).copied().collect();
                 let mut fewer = plan.clone();
-                fewer.steps[position].action.set_keep(Some(kept.collect()));
+                fewer.steps[position].action.set_keep(Some(kept));
                 candidates.push(fewer);
             }
             chunk /= 2;

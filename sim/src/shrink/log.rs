@@ -2,6 +2,8 @@
 //! appends and entries, lower indexes and terms, less data. If an entry is removed, the indexes in
 //! later steps are lowered, so that these steps stay valid.
 
+use std::collections::BTreeSet;
+
 use afterimage_engine::{Index, Term};
 
 use super::candidate::lower_values;
@@ -13,12 +15,12 @@ pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
     for position in (0..plan.steps.len()).rev() {
-        candidates.extend(without(plan, position));
+        candidates.extend(without_step(plan, position));
         candidates.extend(joined(plan, position));
     }
     for position in (0..plan.steps.len()).rev() {
-        let entries = entries(&plan.steps[position]).map_or(0, <[_]>::len);
-        for entry in (0..entries).rev() {
+        let count = entries(&plan.steps[position]).unwrap_or_default().len();
+        for entry in (0..count).rev() {
             candidates.push(without_entry(plan, position, entry));
         }
     }
@@ -28,13 +30,10 @@ pub(super) fn shorter(failed: &RunReport) -> Vec<Plan> {
 /// Candidates with lower terms, with lower indexes from one step on, and with less data.
 pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
-    let mut candidates = vec![with_few_terms(plan)];
+    let mut candidates = vec![with_ranked_terms(plan)];
     for (position, step) in plan.steps.iter().enumerate() {
-        let lowest = step_indexes(&mut step.clone())
-            .into_iter()
-            .map(|i| i.0)
-            .min();
-        let Some(first) = lowest.filter(|first| *first > 1) else {
+        let lowest = step_indexes(&mut step.clone()).iter().map(|i| i.0).min();
+        let Some(first @ 2..) = lowest else {
             continue;
         };
         for by in [first - 1, first / 2, 1] {
@@ -59,21 +58,18 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
 
 /// The plan without the append or install at `position`; the next append moves down into the gap.
 /// `None` for other steps, or if there is no such append.
-fn without(plan: &Plan, position: usize) -> Option<Plan> {
+fn without_step(plan: &Plan, position: usize) -> Option<Plan> {
     let first = match &plan.steps[position].action {
         Action::Store(StoreOp::Append { entries, .. }) => entries.first()?.index.0,
         Action::Store(StoreOp::Install { .. }) => end_of_log(&plan.steps[..position]) + 1,
         _ => return None,
     };
-    let later = plan.steps[position + 1..].iter().find_map(entries);
-    let next = later.and_then(<[_]>::first)?.index.0;
+    let next_append = plan.steps[position + 1..].iter().find_map(entries)?;
+    let next = next_append.first()?.index.0;
     let mut fewer = plan.clone();
     fewer.steps.remove(position);
-    lower_indexes(
-        &mut fewer.steps[position..],
-        first,
-        next.checked_sub(first)?,
-    );
+    let gap = next.checked_sub(first)?;
+    lower_indexes(&mut fewer.steps[position..], first, gap);
     Some(fewer)
 }
 
@@ -89,11 +85,8 @@ fn end_of_log(steps: &[Step]) -> u64 {
 
 /// The plan with this append and the next step joined, if the next one continues it.
 fn joined(plan: &Plan, position: usize) -> Option<Plan> {
-    let (end, next) = (
-        entries(&plan.steps[position])?.last()?,
-        plan.steps.get(position + 1)?,
-    );
-    let more = entries(next)?;
+    let end = entries(&plan.steps[position])?.last()?;
+    let more = entries(plan.steps.get(position + 1)?)?;
     if !more.first()?.follows(end) {
         return None;
     }
@@ -119,19 +112,14 @@ fn without_entry(plan: &Plan, position: usize, entry: usize) -> Plan {
 }
 
 /// The plan with its terms numbered in order: the lowest becomes 1, the next 2.
-fn with_few_terms(plan: &Plan) -> Plan {
+fn with_ranked_terms(plan: &Plan) -> Plan {
     let mut fewer = plan.clone();
-    let mut terms: Vec<Term> = Vec::new();
-    for step in &mut fewer.steps {
-        terms.extend(step_terms(step).into_iter().map(|term| *term));
+    let mut terms = BTreeSet::new();
+    for term in fewer.steps.iter_mut().flat_map(step_terms) {
+        terms.insert(*term);
     }
-    terms.sort_unstable();
-    terms.dedup();
-    for step in &mut fewer.steps {
-        for term in step_terms(step) {
-            let rank = terms.partition_point(|other| *other < *term);
-            *term = Term(rank as u64 + 1);
-        }
+    for term in fewer.steps.iter_mut().flat_map(step_terms) {
+        *term = Term(terms.range(..=*term).count() as u64);
     }
     fewer
 }

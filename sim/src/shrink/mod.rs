@@ -77,12 +77,12 @@ pub struct Shrunk {
 pub fn shrink(failed: RunReport, budget: u64, run: &mut dyn FnMut(&[Plan]) -> Tried) -> Shrunk {
     let mut search = Search {
         report: failed,
-        passed: BTreeSet::new(),
+        rejected: BTreeSet::new(),
         tried: 0,
         budget,
         run,
     };
-    let end = search.shrink();
+    let end = search.shrink().break_value().unwrap_or(End::Minimum);
     Shrunk {
         report: search.report,
         tried: search.tried,
@@ -103,7 +103,7 @@ enum Way {
 
 /// The ways, starting with those that remove the most.
 const WAYS: &[Way] = &[
-    Way::Each(time::after_the_violation),
+    Way::Each(time::without_unreached_steps),
     Way::Each(members::fewer),
     Way::Chunks(steps::fewer),
     Way::Each(log::shorter),
@@ -117,31 +117,23 @@ const WAYS: &[Way] = &[
 ];
 
 /// Tried only when `WAYS` find nothing more: there are many candidates, and few of them fail.
-const LAST_WAYS: &[Way] = &[Way::Each(steps::far_fewer)];
+const LAST_WAYS: &[Way] = &[Way::Each(steps::ranges_and_pairs)];
 
 struct Search<'a> {
     /// The smallest failure so far.
     report: RunReport,
     /// The texts of candidates that passed or turned out no smaller, so that none is run twice.
-    passed: BTreeSet<String>,
+    rejected: BTreeSet<String>,
     tried: u64,
     budget: u64,
     run: &'a mut dyn FnMut(&[Plan]) -> Tried,
 }
 
 impl Search<'_> {
-    fn shrink(&mut self) -> End {
-        loop {
-            let became_smaller = match self.follow_all(WAYS) {
-                ControlFlow::Continue(false) => self.follow_all(LAST_WAYS),
-                result => result,
-            };
-            match became_smaller {
-                ControlFlow::Continue(true) => {}
-                ControlFlow::Continue(false) => return End::Minimum,
-                ControlFlow::Break(end) => return end,
-            }
-        }
+    /// Goes on until no way finds a smaller plan. Here and below, `Break` ends the search early.
+    fn shrink(&mut self) -> ControlFlow<End> {
+        while self.follow_all(WAYS)? || self.follow_all(LAST_WAYS)? {}
+        ControlFlow::Continue(())
     }
 
     /// Follows each of these ways as far as possible. Returns whether the plan became smaller.
@@ -192,7 +184,7 @@ impl Search<'_> {
                 continue;
             }
             let text = plan.to_string();
-            if is_valid(&text) && !self.passed.contains(&text) && !texts.contains(&text) {
+            if is_valid(&text) && !self.rejected.contains(&text) && !texts.contains(&text) {
                 texts.push(text);
                 plans.push(plan.clone());
                 indexes.push(index);
@@ -200,28 +192,28 @@ impl Search<'_> {
         }
         let mut next = 0;
         while next < plans.len() {
-            let left = usize::try_from(self.budget - self.tried).unwrap_or(usize::MAX);
-            if left == 0 {
+            let budget_left = usize::try_from(self.budget - self.tried).unwrap_or(usize::MAX);
+            if budget_left == 0 {
                 return ControlFlow::Break(End::Budget);
             }
-            let end = plans.len().min(next.saturating_add(left));
+            let end = plans.len().min(next.saturating_add(budget_left));
             match (self.run)(&plans[next..end]) {
                 Tried::Stopped => return ControlFlow::Break(End::Stopped),
                 Tried::Passed => {
                     self.tried += (end - next) as u64;
-                    self.passed.extend(texts[next..end].iter().cloned());
+                    self.rejected.extend(texts[next..end].iter().cloned());
                     next = end;
                 }
                 Tried::Failed { at, report } => {
                     self.tried += at as u64 + 1;
-                    self.passed.extend(texts[next..next + at].iter().cloned());
+                    self.rejected.extend(texts[next..next + at].iter().cloned());
                     next += at;
                     // The run has written its choices into the plan, so it may have grown.
                     if Size::of(&report.resolved) < size {
                         self.report = *report;
                         return ControlFlow::Continue(Some(indexes[next]));
                     }
-                    self.passed.insert(texts[next].clone());
+                    self.rejected.insert(texts[next].clone());
                     next += 1;
                 }
             }

@@ -9,13 +9,10 @@ use crate::report::RunReport;
 pub(super) fn fewer(failed: &RunReport, chunk: usize) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
-    let mut end = plan.steps.len();
-    while end > 0 {
-        let start = end.saturating_sub(chunk);
-        candidates.push(keep_steps(plan, |position| {
-            !(start..end).contains(&position)
-        }));
-        end = start;
+    for end in (1..=plan.steps.len()).rev().step_by(chunk) {
+        let mut fewer = plan.clone();
+        fewer.steps.drain(end.saturating_sub(chunk)..end);
+        candidates.push(fewer);
     }
     candidates
 }
@@ -24,29 +21,24 @@ pub(super) fn fewer(failed: &RunReport, chunk: usize) -> Vec<Plan> {
 ///
 /// Removing a step shifts the timing of later events. So the candidates get more time, and each is
 /// also tried without its lists of the changes that survive each power cut.
-pub(super) fn far_fewer(failed: &RunReport) -> Vec<Plan> {
-    let plan = &super::time::longer(failed);
+pub(super) fn ranges_and_pairs(failed: &RunReport) -> Vec<Plan> {
+    let plan = super::time::with_slack(failed);
     let n = plan.steps.len();
     let mut candidates = Vec::new();
     for length in 1..n {
         for start in 0..=n - length {
-            let few = keep_steps(plan, |position| (start..start + length).contains(&position));
+            let mut few = plan.clone();
+            few.steps = plan.steps[start..start + length].to_vec();
             candidates.extend([super::fates::without_fates(&few), few]);
         }
     }
     for first in 0..n {
         for second in first + 1..n {
-            let fewer = keep_steps(plan, |position| position != first && position != second);
+            let mut fewer = plan.clone();
+            fewer.steps.remove(second);
+            fewer.steps.remove(first);
             candidates.extend([super::fates::without_fates(&fewer), fewer]);
         }
     }
     candidates
-}
-
-fn keep_steps(plan: &Plan, stays: impl Fn(usize) -> bool) -> Plan {
-    let mut fewer = plan.clone();
-    let steps = plan.steps.iter().enumerate();
-    let steps = steps.filter(|(position, _)| stays(*position));
-    fewer.steps = steps.map(|(_, step)| step.clone()).collect();
-    fewer
 }

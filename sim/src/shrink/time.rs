@@ -6,21 +6,21 @@ use super::candidate::edited;
 use crate::plan::{Plan, STORE};
 use crate::report::RunReport;
 
-/// When a step is removed, the same failure may come later. So `longer` multiplies the time of the
-/// violation by this factor, and adds `LONGER_MS`.
-const LONGER_FACTOR: u64 = 2;
-const LONGER_MS: u64 = 1000;
+/// When a step is removed, the same failure may come later. So `with_slack` multiplies the time
+/// of the violation by this factor, and adds `SLACK_MS`.
+const SLACK_FACTOR: u64 = 2;
+const SLACK_MS: u64 = 1000;
 /// A gap between two steps that is no longer than this is not worth halving.
 const GAP_MS_MIN: u64 = 20;
 
 /// Two candidates without the steps that were due after the violation, and so never ran. The first
 /// also has a shorter fault phase.
-pub(super) fn after_the_violation(failed: &RunReport) -> Vec<Plan> {
+pub(super) fn without_unreached_steps(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     if plan.scenario == STORE {
         return Vec::new();
     }
-    let mut shorter = longer(failed);
+    let mut shorter = with_slack(failed);
     shorter.cluster.duration_ms = shorter.cluster.duration_ms.min(plan.cluster.duration_ms);
     let mut candidates = vec![shorter, plan.clone()];
     for candidate in &mut candidates {
@@ -32,10 +32,10 @@ pub(super) fn after_the_violation(failed: &RunReport) -> Vec<Plan> {
 }
 
 /// The plan with a fault phase that ends well after the violation. `steps.rs` starts from it.
-pub(super) fn longer(failed: &RunReport) -> Plan {
+pub(super) fn with_slack(failed: &RunReport) -> Plan {
     let mut plan = failed.resolved.clone();
     if plan.scenario != STORE {
-        plan.cluster.duration_ms = failed.simulated_us / 1000 * LONGER_FACTOR + LONGER_MS;
+        plan.cluster.duration_ms = failed.simulated_us / 1000 * SLACK_FACTOR + SLACK_MS;
     }
     plan
 }
@@ -44,10 +44,10 @@ pub(super) fn longer(failed: &RunReport) -> Plan {
 pub(super) fn sooner(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
-    let mut before = 0;
+    let mut previous_ms = 0;
     for (position, step) in plan.steps.iter().enumerate() {
-        let gap = step.at_ms.saturating_sub(before);
-        before = step.at_ms.max(before);
+        let gap = step.at_ms.saturating_sub(previous_ms);
+        previous_ms = step.at_ms.max(previous_ms);
         let half = if gap > GAP_MS_MIN { gap / 2 } else { gap };
         for less in [gap, half] {
             candidates.push(earlier(plan, position, less));

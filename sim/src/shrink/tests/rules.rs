@@ -25,9 +25,9 @@ fn drawn(scenario: &str, seed: u64) -> Plan {
 }
 
 /// Whether the plan has the steps with these ids.
-fn has(plan: &Plan, ids: &[u32]) -> bool {
-    let there: BTreeSet<u32> = plan.steps.iter().map(|step| step.id).collect();
-    ids.iter().all(|id| there.contains(id))
+fn has_steps(plan: &Plan, ids: &[u32]) -> bool {
+    let present: BTreeSet<u32> = plan.steps.iter().map(|step| step.id).collect();
+    ids.iter().all(|id| present.contains(id))
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn the_steps_that_are_needed_remain_in_their_simplest_form() {
                 s5 @500 slow n2 factor=9 for=800\n";
     check(
         &text.parse().unwrap(),
-        |plan| has(plan, &[2, 3]) && plan.workload.clients >= 1,
+        |plan| has_steps(plan, &[2, 3]) && plan.workload.clients >= 1,
         "plan 1\nscenario raft-3\nseed 0x1\ncluster nodes=2 duration_ms=0\n\
          workload clients=1\n\
          s2 partition n1 for=0\n\
@@ -98,7 +98,7 @@ fn members_that_no_step_names_are_removed_first() {
                 s1 kill n4\ns2 kill n2\ns3 kill n4\n";
     check(
         &text.parse().unwrap(),
-        |plan| has(plan, &[1, 2]) && plan.steps[0].action != plan.steps[1].action,
+        |plan| has_steps(plan, &[1, 2]) && plan.steps[0].action != plan.steps[1].action,
         "plan 1\nscenario raft-5\nseed 0x0\ncluster nodes=2 duration_ms=0\n\
          workload clients=0\ns1 kill n2 down=0\ns2 kill n1 down=0\n",
     );
@@ -161,7 +161,7 @@ fn commits_and_reads_of_the_last_entry_follow_it() {
 #[test]
 fn each_candidate_is_a_valid_plan_and_none_is_run_again_after_it_passed() {
     let plan = drawn("raft-3", 7);
-    let fails = |plan: &Plan| has(plan, &[3, 11]);
+    let fails = |plan: &Plan| has_steps(plan, &[3, 11]);
     let mut passed = BTreeSet::new();
     let failed = report(&plan, BROKEN);
     let smallest = shrunk(failed, 10_000, |candidate| {
@@ -186,11 +186,11 @@ fn a_budget_or_a_stop_ends_the_search_with_the_smallest_plan_so_far() {
     let mut runs = 0;
     let short = shrunk(report(&plan, BROKEN), 9, |candidate| {
         runs += 1;
-        report(candidate, broken_if(has(candidate, &[3])))
+        report(candidate, broken_if(has_steps(candidate, &[3])))
     });
     assert_eq!((short.end, short.tried, runs), (End::Budget, 9, 9));
     assert!(short.report.resolved.steps.len() < plan.steps.len());
-    assert!(has(&short.report.resolved, &[3]));
+    assert!(has_steps(&short.report.resolved, &[3]));
 
     let stopped = shrink(report(&plan, BROKEN), 9, &mut |_| Tried::Stopped);
     assert_eq!((stopped.end, stopped.tried), (End::Stopped, 0));
