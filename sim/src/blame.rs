@@ -15,7 +15,7 @@ pub(crate) enum Blame {
     /// An I/O error or a power cut that the plan injected.
     Fault,
     /// Damaged files. The member named the file and the offset.
-    Decay,
+    Corruption,
     /// The member itself: this is a bug.
     Member,
 }
@@ -28,7 +28,7 @@ impl Blame {
             Some(EngineError::Io { source, .. }) if is_fault(source) => Blame::Fault,
             // The failed operation that poisoned the store was reported where it happened.
             Some(EngineError::Poisoned) => Blame::Fault,
-            Some(EngineError::Corrupt { .. }) => Blame::Decay,
+            Some(EngineError::Corrupt { .. }) => Blame::Corruption,
             Some(_) => Blame::Member,
             None if error.downcast_ref().is_some_and(is_fault) => Blame::Fault,
             None => error.source().map_or(Blame::Member, Blame::of),
@@ -42,7 +42,7 @@ pub(crate) fn died(error: &(dyn Error + 'static)) -> TraceEvent {
     TraceEvent::Died {
         error: Complaint::of(error),
         excused: blame == Blame::Fault,
-        corrupt: blame == Blame::Decay,
+        corrupt: blame == Blame::Corruption,
     }
 }
 
@@ -51,6 +51,6 @@ pub(crate) fn open_failed(error: &(dyn Error + 'static), blame: Blame) -> TraceE
     TraceEvent::OpenFailed {
         error: Complaint::of(error),
         excused: blame == Blame::Fault,
-        corrupt: blame == Blame::Decay,
+        corrupt: blame == Blame::Corruption,
     }
 }

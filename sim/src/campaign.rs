@@ -125,11 +125,11 @@ impl Campaign {
             return runner.replay(&plan_of(seed));
         }
         let mut campaigned = Campaigned::default();
-        let mut next = self.first_seed;
         let end = self.first_seed + self.seeds;
-        while next < end && campaigned.failure.is_none() {
-            let batch_ends = end.min(next + 4 * self.jobs as u64);
-            let plans = (next..batch_ends).map(plan_of).collect();
+        // Small batches, so that few seeds are run after the first one that fails.
+        let batch_len = 4 * self.jobs;
+        for first in (self.first_seed..end).step_by(batch_len) {
+            let plans = (first..end).take(batch_len).map(plan_of).collect();
             let reports = parallel::map(self.jobs, plans, |plan: Plan| {
                 let report = runner.run(&plan);
                 let mut difference = None;
@@ -141,15 +141,14 @@ impl Campaign {
             for (plan, report, difference) in reports {
                 campaigned.count(&report);
                 if let Some(difference) = difference {
-                    campaigned.failure = Some(Failure::differs(plan, difference));
-                    break;
+                    campaigned.failure = Some(Failure::nondeterministic(plan, difference));
+                    return campaigned;
                 }
                 if fails(&report) {
                     campaigned.failure = Some(runner.shrink(report));
-                    break;
+                    return campaigned;
                 }
             }
-            next = batch_ends;
         }
         campaigned
     }

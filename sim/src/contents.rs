@@ -82,11 +82,9 @@ impl Contents {
                 Err(e) => return self.note_unreadable(e),
             };
             let bytes: usize = entries.iter().map(|e| e.data.len()).sum();
-            let same = entries
-                .iter()
-                .map(Entry::id)
-                .eq(expected.iter().copied().take(entries.len()));
-            if entries.is_empty() || !same || (bytes > piece && entries.len() > 1) {
+            let ids: Vec<_> = entries.iter().map(Entry::id).collect();
+            let is_too_long = bytes > piece && entries.len() > 1;
+            if entries.is_empty() || !expected.starts_with(&ids) || is_too_long {
                 let what = format!(
                     "{} entries of {bytes} bytes from {} on, {piece} asked for: not what is there",
                     entries.len(),
@@ -126,11 +124,9 @@ fn read_snapshot(store: &Store, contents: &mut Contents) -> Result<(), Error> {
         offset += piece.len() as u64;
     }
     let meta = reader.meta();
-    if offset != reader.data_len() {
-        let why = format!(
-            "the snapshot has {} bytes, {offset} read",
-            reader.data_len()
-        );
+    let len = reader.data_len();
+    if offset != len {
+        let why = format!("the snapshot has {len} bytes, {offset} read");
         contents.unreadable.get_or_insert(why.into());
     }
     if store.snapshot().as_ref() != Some(meta) {

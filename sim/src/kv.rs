@@ -59,17 +59,19 @@ pub fn decode(kind: RequestKind, body: &[u8]) -> Option<Operation> {
 }
 
 /// Reads the numbers of a body, from the front.
-struct Fields<'a>(&'a [u8]);
+struct Fields<'a> {
+    rest: &'a [u8],
+}
 
 impl Fields<'_> {
     /// Panics if there are too few bytes. Clients send only valid requests, so a log, a snapshot or
     /// a message has returned wrong data, and the run must fail.
     fn take<const N: usize>(&mut self) -> [u8; N] {
         let (bytes, rest) = self
-            .0
+            .rest
             .split_first_chunk()
             .expect("the state machine got bytes that no client sent");
-        self.0 = rest;
+        self.rest = rest;
         *bytes
     }
     fn u32(&mut self) -> u32 {
@@ -81,11 +83,11 @@ impl Fields<'_> {
 
     /// Takes a key and its slot, if all their bytes are there.
     fn slot(&mut self) -> Option<(u32, Slot)> {
-        let (header, rest) = self.0.split_at_checked(SLOT_HEADER)?;
-        let mut header = Fields(header);
+        let (header, rest) = self.rest.split_at_checked(SLOT_HEADER)?;
+        let mut header = Fields { rest: header };
         let (key, version, value) = (header.u32(), header.u64(), header.u64());
         let (padding, rest) = rest.split_at_checked(header.u32() as usize)?;
-        self.0 = rest;
+        self.rest = rest;
         let slot = Slot {
             version,
             value,
@@ -137,11 +139,11 @@ impl Kv {
     }
 
     /// Restores the slots that this piece of a snapshot completes.
-    fn take_piece(&mut self, piece: &[u8]) -> Result<(), String> {
+    fn restore_piece(&mut self, piece: &[u8]) -> Result<(), String> {
         let Restoring { unread, left, .. } = &mut self.restoring;
         unread.extend_from_slice(piece);
-        let mut fields = Fields(unread);
-        if left.is_none() && fields.0.len() >= size_of::<u64>() {
+        let mut fields = Fields { rest: unread };
+        if left.is_none() && fields.rest.len() >= size_of::<u64>() {
             *left = Some(fields.u64());
         }
         while let Some(left @ 1..) = left
@@ -155,7 +157,7 @@ impl Kv {
             self.slots.insert(key, slot);
             *left -= 1;
         }
-        unread.drain(..unread.len() - fields.0.len());
+        unread.drain(..unread.len() - fields.rest.len());
         Ok(())
     }
 }
@@ -174,12 +176,12 @@ impl Slot {
 
 impl StateMachine for Kv {
     fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8> {
-        let mut fields = Fields(command);
+        let mut fields = Fields { rest: command };
         let key = fields.u32();
         let slot = Slot {
             version: index.0,
             value: fields.u64(),
-            padding: fields.0.into(),
+            padding: fields.rest.into(),
         };
         let old = self.slots.insert(key, slot);
         assert!(old.is_none_or(|old| old.version < index.0));
@@ -187,9 +189,9 @@ impl StateMachine for Kv {
     }
 
     fn query(&self, request: &[u8]) -> Vec<u8> {
-        let mut fields = Fields(request);
+        let mut fields = Fields { rest: request };
         let slot = self.slots.get(&fields.u32());
-        assert!(fields.0.is_empty(), "a get is a key and nothing else");
+        assert!(fields.rest.is_empty(), "a get is a key and nothing else");
         let (version, value) = slot.map_or((0, 0), |slot| (slot.version, slot.value));
         let mut answer = version.to_le_bytes().to_vec();
         answer.extend_from_slice(&value.to_le_bytes());
@@ -210,7 +212,7 @@ impl StateMachine for Kv {
 
     fn restore(&mut self, piece: &[u8]) {
         if self.restoring.error.is_none() {
-            self.restoring.error = self.take_piece(piece).err();
+            self.restoring.error = self.restore_piece(piece).err();
         }
     }
 
@@ -271,16 +273,14 @@ mod tests {
     }
 
     /// Checks the answer to a get of `key`: version and value.
-    fn check(kv: &Kv, key: u32, expected: (u64, u64)) {
+    fn assert_get(kv: &Kv, key: u32, expected: (u64, u64)) {
         let (kind, body) = encode(&Operation::Get { key }, 0);
         assert_eq!(kind, RequestKind::Query);
         assert_eq!(decode(kind, &body), Some(Operation::Get { key }));
         let answer = kv.query(&body);
-        let mut fields = Fields(&answer);
-        assert_eq!(
-            (fields.u64(), fields.u64(), fields.0.len()),
-            (expected.0, expected.1, 0)
-        );
+        let mut fields = Fields { rest: &answer };
+        assert_eq!((fields.u64(), fields.u64()), expected);
+        assert!(fields.rest.is_empty());
     }
 
     fn saved(kv: &Kv, max: usize) -> Vec<u8> {
@@ -301,12 +301,12 @@ mod tests {
     #[test]
     fn a_get_returns_what_the_last_put_wrote() {
         let mut kv = Kv::new();
-        check(&kv, 7, (0, 0));
+        assert_get(&kv, 7, (0, 0));
         assert_eq!(put(&mut kv, 3, 7, 70, 5), 3u64.to_le_bytes());
         put(&mut kv, 4, 8, 80, 0);
         put(&mut kv, 9, 7, 71, 0);
-        check(&kv, 7, (9, 71));
-        check(&kv, 8, (4, 80));
+        assert_get(&kv, 7, (9, 71));
+        assert_get(&kv, 8, (4, 80));
     }
 
     #[test]
@@ -362,12 +362,12 @@ mod tests {
             for (index, &(key, value, padding)) in (1..).zip(&puts) {
                 put(&mut kv, index, key, value, padding);
             }
-            let source = kv.snapshot();
+            let mut source = kv.snapshot();
             let restored = restore(&saved(&kv, max), split).unwrap();
             prop_assert_eq!(&restored.slots, &kv.slots);
             prop_assert_eq!(restored.digest(), kv.digest());
             // The source is frozen: later commands do not change a snapshot that was begun before.
-            let (mut source, mut before) = (source, Vec::new());
+            let mut before = Vec::new();
             put(&mut kv, 1000, 3, 3, 3);
             while source.read(&mut before, max) {}
             prop_assert_eq!(restore(&before, split).unwrap().digest(), restored.digest());

@@ -43,7 +43,7 @@ impl Recorder {
             checkers,
             own_violation: None,
             text: options.trace.is_some().then(String::new),
-            walkthrough: (options.trace.is_some()).then(|| Walkthrough::new(usual_style.time)),
+            walkthrough: options.trace.map(|_| Walkthrough::new(usual_style.time)),
             last_message_number: 0,
             style: match options.trace {
                 Some(Detail::Everything) => Style::FULL,
@@ -59,11 +59,10 @@ impl Recorder {
         self.count(&record.event);
         self.sometimes.record(record);
         self.watermarks.record(record);
-        if let Some(text) = &mut self.text
+        if self.text.is_some()
             && let Some(line) = line(record, &self.style)
         {
-            text.push_str(&line);
-            text.push('\n');
+            self.add_line(&line);
         }
         if let Some(history) = &mut self.history {
             history.record(record);
@@ -181,6 +180,7 @@ impl Recorder {
             None if self.report.faults.is_empty() => Verdict::Vacuous,
             None => Verdict::Pass,
         };
+        let is_single_store = resolved.scenario == STORE;
         RunReport {
             verdict,
             violation,
@@ -191,7 +191,7 @@ impl Recorder {
                 ..self.report.activity
             },
             kinds: resolved.kinds(&self.report.faults),
-            sometimes: (self.sometimes).counts_with_spots(resolved.scenario == STORE),
+            sometimes: self.sometimes.counts_with_spots(is_single_store),
             watermarks: self.watermarks.highest().clone(),
             resolved,
             trace: self.text,
@@ -201,8 +201,8 @@ impl Recorder {
         }
     }
 
-    fn count(&mut self, what: &TraceEvent) {
-        match what {
+    fn count(&mut self, event: &TraceEvent) {
+        match event {
             TraceEvent::Sent(_) => self.report.activity.messages += 1,
             TraceEvent::PowerCut(report) => {
                 self.report.activity.crashes += 1;

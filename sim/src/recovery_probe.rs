@@ -57,8 +57,8 @@ impl RecoveryProbe {
         disk.disarm_crash();
         disk.disarm_fails();
         disk.limit_space(None);
-        disk.short_io(Ratio::default());
-        let begin = |attempt: u64| {
+        disk.short_io(Ratio::NEVER);
+        let start_recovery = |attempt: u64| {
             let env = Arc::new(SimEnv::new(*draw, &format!("twin {attempt}")));
             let host = Host {
                 fs: wrap(disk.boot(), self.mutant),
@@ -67,15 +67,16 @@ impl RecoveryProbe {
             (env, recover(host))
         };
         let mut context = Context::from_waker(Waker::noop());
-        let steps = if self.settled {
+        let steps_before_cut = if self.settled {
             draw % STEPS_MAX
         } else {
             u64::MAX
         };
+        // The end of this block drops the first recovery, before the power is cut.
         {
-            let (env, first) = begin(1);
+            let (env, first) = start_recovery(1);
             let mut first = pin!(first);
-            for _ in 0..steps {
+            for _ in 0..steps_before_cut {
                 if let Poll::Ready(contents) = first.as_mut().poll(&mut context) {
                     contents.map_err(|e| Complaint::of(&*e).during("first open"))?;
                     break;
@@ -89,7 +90,7 @@ impl RecoveryProbe {
         }
         until_cut.extend(disk.take_ops().into_iter().map(TraceEvent::Disk));
         until_cut.push(TraceEvent::PowerCut(disk.power_cut(&Fates::Random(*draw))));
-        let (_, second) = begin(2);
+        let (_, second) = start_recovery(2);
         let mut second = pin!(second);
         loop {
             if let Poll::Ready(contents) = second.as_mut().poll(&mut context) {

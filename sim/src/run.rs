@@ -23,13 +23,9 @@ static CUSTOM_RUN: OnceLock<watchdog::Run> = OnceLock::new();
 ///
 /// If it is called twice.
 pub fn set_protocol<M: Member>() {
-    let first = protocol::CUSTOM
-        .set(Protocol {
-            name: M::NAME,
-            mutants: M::MUTANTS,
-        })
-        .is_ok();
-    assert!(first, "a program is about one protocol");
+    let (name, mutants) = (M::NAME, M::MUTANTS);
+    let is_first = protocol::CUSTOM.set(Protocol { name, mutants }).is_ok();
+    assert!(is_first, "a program is about one protocol");
     CUSTOM_RUN.get_or_init(|| crate::world::run::<M>);
 }
 

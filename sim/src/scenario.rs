@@ -77,15 +77,15 @@ const SPOTS_OF_STORES: [Spot; 6] = [
 
 /// The labels and spots that a campaign of this scenario must reach.
 fn required(name: &str) -> Vec<&'static str> {
-    let labels = || LABELS.into_iter();
-    let everywhere = SPOTS_OF_CLUSTERS.map(Spot::name);
+    let labels = LABELS.into_iter();
+    let cluster_spots = SPOTS_OF_CLUSTERS.map(Spot::name);
     match name {
-        "raft-3" | "raft-5" | STORM => labels()
+        "raft-3" | "raft-5" | STORM => labels
             .filter(|label| !LABELS_OF_CHANGES.contains(label))
-            .chain(everywhere)
+            .chain(cluster_spots)
             .collect(),
-        "membership-5" | SWARM => labels()
-            .chain(everywhere)
+        "membership-5" | SWARM => labels
+            .chain(cluster_spots)
             .chain(SPOTS_OF_CHANGES.map(Spot::name))
             .collect(),
         STORE => SPOTS_OF_STORES.map(Spot::name).into(),

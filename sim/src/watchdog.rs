@@ -31,22 +31,32 @@ thread_local! {
 struct Calls {
     /// Incremented at the beginning and at the end of each call, so it is odd during a call.
     count: AtomicU64,
-    /// The latest call, packed as `node_id * NAMES.len() + name_index`.
+    /// The latest call, packed as `node_id * NAMES.len() + function`.
     latest: AtomicU64,
 }
 
-/// Functions of a member that may fail to return.
-pub(crate) const NAMES: [&str; 6] = ["open", "handle", "step", "operate", "contents", "status"];
+/// A function of a member that may fail to return.
+pub(crate) enum Function {
+    Open,
+    Handle,
+    Step,
+    Operate,
+    Contents,
+    Status,
+}
 
-/// Calls a function of a member. `name_index` is its index in [`NAMES`].
-pub(crate) fn watched<T>(node: NodeId, name_index: usize, call: impl FnOnce() -> T) -> T {
+/// In the order of [`Function`].
+const NAMES: [&str; 6] = ["open", "handle", "step", "operate", "contents", "status"];
+
+/// Calls a function of a member, so that the watching thread can name it.
+pub(crate) fn watched<T>(node: NodeId, function: Function, call: impl FnOnce() -> T) -> T {
     CALLS.with_borrow(|calls| {
-        let latest = node.0 * NAMES.len() as u64 + name_index as u64;
+        let latest = node.0 * NAMES.len() as u64 + function as u64;
         calls.latest.store(latest, Ordering::Relaxed);
         calls.count.fetch_add(1, Ordering::Relaxed);
-        let done = call();
+        let result = call();
         calls.count.fetch_add(1, Ordering::Relaxed);
-        done
+        result
     })
 }
 
@@ -71,14 +81,14 @@ pub(crate) fn run_fresh(run: Run, plan: &Plan, options: RunOptions) -> RunReport
 }
 
 fn run_within(call_max: Duration, run: Run, plan: &Plan, options: RunOptions) -> RunReport {
-    let (done, result) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let calls = Arc::new(Calls::default());
     let (own_plan, own_calls) = (plan.clone(), calls.clone());
     let body = move || {
         CALLS.set(own_calls);
         let _ambient = Ambient::of_run(own_plan.seed);
         // Sending fails if the run was given up meanwhile.
-        let _ = done.send(panics::caught(|| run(&own_plan, &options)));
+        let _ = sender.send(panics::caught(|| run(&own_plan, &options)));
     };
     let name = format!("seed-{:#x}", plan.seed);
     if let Err(e) = thread::Builder::new().name(name).spawn(body) {
@@ -87,7 +97,7 @@ fn run_within(call_max: Duration, run: Run, plan: &Plan, options: RunOptions) ->
     let (mut call, mut since_second) = (None, 0);
     // Count timeouts instead of reading a clock, so that a suspended process does not look hung.
     for second in 0..RUN_MAX.as_secs() {
-        match result.recv_timeout(Duration::from_secs(1)) {
+        match receiver.recv_timeout(Duration::from_secs(1)) {
             Ok(Ok(report)) => return report,
             Ok(Err(panic)) => return failed(plan, format!("the run panicked: {panic}")),
             Err(mpsc::RecvTimeoutError::Timeout) => {}
@@ -123,14 +133,14 @@ mod tests {
 
     #[test]
     fn a_call_that_never_returns_is_named() {
-        fn never(_: &Plan, _: &RunOptions) -> RunReport {
-            let (_open, end) = mpsc::channel::<RunReport>();
-            watched(NodeId(2), 1, || end.recv().expect("it never comes"))
+        fn hangs(_: &Plan, _: &RunOptions) -> RunReport {
+            let (_sender, receiver) = mpsc::channel::<RunReport>();
+            watched(NodeId(2), Function::Handle, || receiver.recv().unwrap())
         }
         let plan = "plan 1\nscenario raft-3".parse().expect("a plan");
         let options = RunOptions::default();
-        let report = run_within(Duration::from_secs(1), never, &plan, options);
-        let said = report.violation.map(|violation| violation.detail);
-        assert_eq!(said.as_deref(), Some("n2: `handle` does not return"));
+        let report = run_within(Duration::from_secs(1), hangs, &plan, options);
+        let detail = report.violation.map(|violation| violation.detail);
+        assert_eq!(detail.as_deref(), Some("n2: `handle` does not return"));
     }
 }

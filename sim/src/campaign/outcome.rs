@@ -99,7 +99,7 @@ impl Failure {
     }
 
     /// Two runs of the plan differ. `difference` shows where.
-    pub(super) fn differs(plan: Plan, difference: String) -> Self {
+    pub(super) fn nondeterministic(plan: Plan, difference: String) -> Self {
         Failure {
             seed: plan.seed,
             verdict: Verdict::Nondeterministic,
@@ -117,22 +117,15 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (scenario, seed) = (&self.plan.scenario, self.seed);
-        writeln!(
-            f,
-            "{scenario}, seed {seed}: {}: {}",
-            self.verdict, self.what
-        )?;
+        let (scenario, seed, verdict) = (&self.plan.scenario, self.seed, self.verdict);
+        writeln!(f, "{scenario}, seed {seed}: {verdict}: {}", self.what)?;
         if let Some(hint) = self.hint {
             writeln!(f, "{hint}")?;
         }
-        if self.verdict != Verdict::Nondeterministic {
+        if verdict != Verdict::Nondeterministic {
             let (before, left) = (self.steps, self.plan.steps.len());
-            writeln!(
-                f,
-                "\nthe smallest plan, {left} of {before} steps:\n{}",
-                self.plan
-            )?;
+            writeln!(f, "\nthe smallest plan, {left} of {before} steps:")?;
+            writeln!(f, "{}", self.plan)?;
         }
         let lines: Vec<&str> = self.trace.lines().collect();
         let hidden = lines.len().saturating_sub(TRACE_LINES_MAX);
@@ -142,8 +135,9 @@ impl fmt::Display for Failure {
         for line in &lines[hidden..] {
             writeln!(f, "{line}")?;
         }
-        let test = thread::current();
-        let test = test.name().filter(|name| *name != "main").unwrap_or("");
+        // `cargo test` names each thread after its test.
+        let thread = thread::current();
+        let test = thread.name().filter(|name| *name != "main").unwrap_or("");
         let command = format!("{REPLAY}={seed} cargo test {test} -- --nocapture");
         write!(f, "\nall of the seed: {command}")
     }

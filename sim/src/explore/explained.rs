@@ -7,7 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::recovery_run::{Broken, Promised};
+use super::recovery_run::{FoundViolation, Promised};
 use super::{StoreUnderTest, recovery_run};
 use crate::disk::{Keep, SimFs};
 use crate::explain::{CrashChecker, Explained, Options, explain};
@@ -33,13 +33,13 @@ pub fn explained(
     level: Level,
     jobs: usize,
 ) -> io::Result<(Recording, Explained)> {
-    let options = RunOptions::with_mutant(mutant);
-    let (checkpoints, recording) = single::recorded_checkpoints(workload, &options);
+    let run_options = RunOptions::with_mutant(mutant);
+    let (checkpoints, recording) = single::recorded_checkpoints(workload, &run_options);
     let store = StoreUnderTest {
         options: single::store_options(workload),
         mutant,
     };
-    let (recording, checker) = Promises::insert(&store, recording, checkpoints);
+    let (recording, checker) = Promises::insert_into_recording(&store, recording, checkpoints);
     let options = Options {
         profile: workload.disk.profile,
         level,
@@ -63,23 +63,23 @@ struct Promises<'a> {
 impl<'a> Promises<'a> {
     /// Inserts the store's promises between the file operations of the recording. There is a
     /// `Checkpoint` before each mutating operation, with the promises made since the previous one.
-    fn insert(
+    fn insert_into_recording(
         store: &'a StoreUnderTest,
         recording: Recording,
         checkpoints: Vec<single::Checkpoint>,
     ) -> (Recording, Self) {
         let mut operations = recording.events.into_iter();
-        let mut taken = 0;
+        let mut copied = 0;
         let mut events: Vec<Event> = Vec::new();
         let (mut promised, mut promised_after) = (Vec::<Promised>::new(), Vec::new());
         for checkpoint in checkpoints {
-            // `mark` is the number of operations so far. The last checkpoint has no capture: it comes
-            // after all of them.
+            // `mark` is the number of operations so far. The last checkpoint has no capture: it
+            // comes after all of them.
             let ops_done = checkpoint
                 .capture
                 .map_or(usize::MAX, |capture| capture.mark as usize);
-            events.extend(operations.by_ref().take(ops_done.saturating_sub(taken)));
-            taken = taken.max(ops_done);
+            events.extend(operations.by_ref().take(ops_done.saturating_sub(copied)));
+            copied = copied.max(ops_done);
             events.extend(checkpoint.promises.into_iter().map(|line| Event {
                 op: Op::Print { line },
                 stack: None,
@@ -109,13 +109,13 @@ impl<'a> Promises<'a> {
 }
 
 impl CrashChecker for Promises<'_> {
-    fn check(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
-        let promised = &self.promised[promised];
+    fn check(&self, disk: &SimFs, promise_index: usize) -> Result<(), String> {
+        let promised = &self.promised[promise_index];
         let (end, with_points) = (End::Cut(Keep::default()), false);
         let run = recovery_run::recover(self.store, disk, promised, &end, with_points);
         match run.violation {
             None => Ok(()),
-            Some(Broken { violation, .. }) => {
+            Some(FoundViolation { violation, .. }) => {
                 let name = violation.invariant.name();
                 Err(format!("{name}: {}", violation.detail))
             }

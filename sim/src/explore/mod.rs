@@ -21,7 +21,7 @@ use crate::verdict::{Verdict, Violation};
 pub use afterimage_disk::explore::{Bounds, Counts, End, Level, Op, Place};
 use afterimage_disk::explore::{FailedRecovery, Point, RecoveryRun, SystemUnderTest, search};
 pub use explained::explained;
-use recovery_run::{Broken, Promised};
+use recovery_run::{FoundViolation, Promised};
 pub use scenarios::{SCENARIOS, Scenario, find};
 
 /// The result of an exploration.
@@ -77,7 +77,7 @@ struct StoreUnderTest {
 
 impl SystemUnderTest for StoreUnderTest {
     type Promised = Promised;
-    type Violation = Broken;
+    type Violation = FoundViolation;
 
     fn recover(
         &self,
@@ -85,7 +85,7 @@ impl SystemUnderTest for StoreUnderTest {
         promised: &Promised,
         end: &End,
         with_points: bool,
-    ) -> RecoveryRun<Promised, Broken> {
+    ) -> RecoveryRun<Promised, FoundViolation> {
         recovery_run::recover(self, disk, promised, end, with_points)
     }
 }
@@ -119,9 +119,9 @@ pub fn explore(
         mutant,
     };
     let searched = search(&store, crash_points(checkpoints), bounds, watch);
-    let replay = |found: FailedRecovery<Broken>| {
+    let replay = |found: FailedRecovery<FoundViolation>| {
         let crashes = found.trail.crashes();
-        let Broken {
+        let FoundViolation {
             violation,
             appended,
         } = found.violation;

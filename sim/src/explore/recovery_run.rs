@@ -19,8 +19,7 @@ use crate::env::SimEnv;
 use crate::explore::{End, Place, Point, RecoveryRun};
 use crate::mutants::wrap;
 use crate::panics;
-use crate::plan::NODE;
-use crate::plan::StoreEntry;
+use crate::plan::{NODE, StoreEntry};
 use crate::rng::hash;
 use crate::single::{STEPS_MAX, entry};
 use crate::trace::{Contents, Record, TraceEvent};
@@ -68,7 +67,7 @@ impl Promised {
 }
 
 /// A violation, with the entries that the recoveries up to then appended.
-pub(super) struct Broken {
+pub(super) struct FoundViolation {
     pub violation: Violation,
     pub appended: Vec<Option<StoreEntry>>,
 }
@@ -76,13 +75,13 @@ pub(super) struct Broken {
 /// Runs the store once after a crash. `end` is how the run before it ended. `with_points`:
 /// the search will go on from the crash points of this run.
 pub(super) fn recover(
-    subject: &StoreUnderTest,
+    under_test: &StoreUnderTest,
     disk: &SimFs,
     promised: &Promised,
     end: &End,
     with_points: bool,
-) -> RecoveryRun<Promised, Broken> {
-    let _mutant_guard = subject.mutant.and_then(|mutant| mutant.broken());
+) -> RecoveryRun<Promised, FoundViolation> {
+    let _mutant_guard = under_test.mutant.and_then(|mutant| mutant.broken());
     // Successive runs must draw different file names.
     let draw = hash(&[promised.fingerprint, promised.appended.len() as u64]);
     let mut appended = promised.appended.to_vec();
@@ -97,13 +96,13 @@ pub(super) fn recover(
         appended: Arc::new(appended),
         with_points,
     };
-    let checked = panics::caught(|| run.carry_out(subject, end));
+    let checked = panics::caught(|| run.open_append_and_read(under_test, end));
     let panicked = |detail: String| Err(Violation::new(Invariant::NoPanic, detail));
     let violation = checked.unwrap_or_else(panicked).err();
     let appended = run.appended.to_vec();
     RecoveryRun {
         points: run.points,
-        violation: violation.map(|violation| Broken {
+        violation: violation.map(|violation| FoundViolation {
             violation,
             appended,
         }),
@@ -115,6 +114,7 @@ struct Run<'a> {
     env: Arc<SimEnv>,
     checkers: Checkers,
     points: Vec<Point<Promised>>,
+    /// `OPEN` or `APPEND`.
     part: usize,
     /// The number of mutating operations in this part so far.
     nth: u64,
@@ -126,15 +126,15 @@ struct Run<'a> {
 type Checked<T = ()> = Result<T, Violation>;
 
 impl Run<'_> {
-    fn carry_out(&mut self, subject: &StoreUnderTest, end: &End) -> Checked {
+    fn open_append_and_read(&mut self, under_test: &StoreUnderTest, end: &End) -> Checked {
         self.record(match end {
             End::Cut(_) => TraceEvent::PowerCut(CrashReport::default()),
             End::Kill => TraceEvent::Killed,
         })?;
         self.record(TraceEvent::Boot { incarnation: 1 })?;
         self.disk.capture(self.with_points);
-        let fs = wrap(self.disk.boot(), subject.mutant);
-        let (store, contents) = self.open(fs, subject.options.clone(), end)?;
+        let fs = wrap(self.disk.boot(), under_test.mutant);
+        let (store, contents) = self.open(fs, under_test.options.clone(), end)?;
         self.append(&store, &contents)?;
         let contents = Contents::read(&store).map_err(|e| failed("reading back", &e))?;
         self.record(TraceEvent::Read(contents))?;
@@ -157,7 +157,7 @@ impl Run<'_> {
         let env = self.env.clone();
         let mut job = Store::open(Host { fs, env }, Path::new(DIR), options);
         let opened = (0..STEPS_MAX).find_map(|_| job.step());
-        let store = match opened.ok_or_else(|| endless("the open never ends"))? {
+        let store = match opened.ok_or_else(|| hang("the open never ends"))? {
             Ok((store, _)) => store,
             Err(e) => {
                 self.record(blame::open_failed(&e, Blame::of(&e)))?;
@@ -216,11 +216,11 @@ impl Run<'_> {
                 Step::Ran => {}
                 Step::Idle => return check_acknowledged(store, ticket, next.index),
                 Step::Stalled => {
-                    return Err(endless("the writer waits for space on an empty disk"));
+                    return Err(hang("the writer waits for space on an empty disk"));
                 }
             }
         }
-        Err(endless("the append never ends"))
+        Err(hang("the append never ends"))
     }
 
     /// What is promised by now, if crash points are wanted.
@@ -264,13 +264,11 @@ fn check_acknowledged(store: &Store, ticket: Ticket, index: Index) -> Checked {
 
 /// On a disk without faults a store has no reason to fail.
 fn failed(what: &str, error: &Error) -> Violation {
-    Violation::new(
-        Invariant::RecoveryAvailable,
-        format!("{what} failed: {error}"),
-    )
+    let detail = format!("{what} failed: {error}");
+    Violation::new(Invariant::RecoveryAvailable, detail)
 }
 
 /// A hang counts as a violation of the same invariant as a panic.
-fn endless(what: &str) -> Violation {
+fn hang(what: &str) -> Violation {
     Violation::new(Invariant::NoPanic, what)
 }

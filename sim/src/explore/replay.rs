@@ -20,29 +20,25 @@ pub(super) fn plan_of(
     appended: &[Option<StoreEntry>],
 ) -> Plan {
     let mut workload_ops: Vec<StoreOp> = workload.store_ops().cloned().collect();
-    if crashes.is_empty() {
+    let [(first_place, first_end), later_crashes @ ..] = crashes else {
         return workload.clone().with_store_ops(workload_ops);
-    }
+    };
     let is_fault = |op: &StoreOp| matches!(op, StoreOp::Fail(_) | StoreOp::Full { .. });
     let has_faults = workload_ops.iter().any(is_fault);
-    // `Place::step` counts the first open as step 0, even if the workload does not list it.
+    // `Place::step` counts the listed steps from 1. Step 0 is the implicit open, if there is one.
     let opens_implicitly = !matches!(workload_ops.first(), Some(StoreOp::Restart));
     if opens_implicitly {
         workload_ops.insert(0, StoreOp::Restart);
     }
     let mut ops = Vec::new();
-    for (n, (place, end)) in crashes.iter().enumerate() {
-        if n == 0 {
-            let part = place.step - usize::from(!opens_implicitly);
-            push_until_crash(&mut ops, &workload_ops, part, place, end);
-            // Disk faults that the workload set up must not affect the recoveries.
-            if has_faults {
-                ops.push(StoreOp::Heal);
-            }
-        } else {
-            let run = recovery_ops(appended[n - 1]);
-            push_until_crash(&mut ops, &run, place.step, place, end);
-        }
+    let part = first_place.step - usize::from(!opens_implicitly);
+    push_until_crash(&mut ops, &workload_ops, part, first_place, first_end);
+    // Disk faults that the workload set up must not affect the recoveries.
+    if has_faults {
+        ops.push(StoreOp::Heal);
+    }
+    for ((place, end), entry) in later_crashes.iter().zip(appended) {
+        push_until_crash(&mut ops, &recovery_ops(*entry), place.step, place, end);
     }
     ops.extend(recovery_ops(appended.last().copied().flatten()));
     ops.push(StoreOp::Check);
@@ -53,7 +49,7 @@ pub(super) fn plan_of(
     workload.clone().with_store_ops(ops)
 }
 
-/// What a run after a crash does.
+/// What a run after a crash does. The index of each operation is its `Place::step`.
 fn recovery_ops(appended: Option<StoreEntry>) -> Vec<StoreOp> {
     let mut ops = vec![StoreOp::Restart];
     debug_assert_eq!((OPEN, APPEND), (0, 1));

@@ -22,11 +22,8 @@ impl From<&Request> for Command {
     fn from(request: &Request) -> Self {
         let kind = u8::from(request.kind == RequestKind::Query);
         let numbers = [request.client, request.sequence].map(u64::to_le_bytes);
-        Command(
-            [&[kind], numbers.as_flattened(), &request.body]
-                .concat()
-                .into(),
-        )
+        let bytes = [&[kind], numbers.as_flattened(), &request.body].concat();
+        Command(bytes.into())
     }
 }
 

@@ -9,9 +9,6 @@ use afterimage_engine::fs::{File, FileExt, Fs, FsExt, SyncMode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Before each record: its length and its checksum.
-const HEADER_BYTES: usize = 8;
-
 /// A file to which records are appended. They can be of any type that serde supports, for example a
 /// tuple.
 ///
@@ -32,13 +29,13 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
             Err(e) if e.kind() == ErrorKind::NotFound => Vec::new(),
             old => old?,
         };
-        let new = PathBuf::from(format!("{}.new", path.display()));
-        match fs.unlink(&new) {
+        let new_path = PathBuf::from(format!("{}.new", path.display()));
+        match fs.unlink(&new_path) {
             Err(e) if e.kind() == ErrorKind::NotFound => {}
             removed => removed?,
         }
         let mut journal = Journal {
-            file: fs.create_new(&new)?,
+            file: fs.create_new(&new_path)?,
             end: 0,
             records: PhantomData,
         };
@@ -54,7 +51,7 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         journal.file.write_all_at(intact, 0)?;
         journal.end = intact.len() as u64;
         journal.sync()?;
-        fs.rename(&new, path)?;
+        fs.rename(&new_path, path)?;
         fs.sync_dir(path.parent().unwrap_or(Path::new(".")))?;
         Ok((journal, records))
     }
@@ -80,10 +77,10 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
 
 /// The first record, and the bytes after it. `None` at the end, or if the record is torn.
 fn split_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
-    let number = |offset: usize| u32::from_le_bytes([0, 1, 2, 3].map(|i| header[offset + i]));
-    let (record, rest) = rest.split_at_checked(number(0) as usize)?;
-    (checksum(record) == number(4)).then_some((record, rest))
+    let (len, rest) = bytes.split_first_chunk()?;
+    let (crc, rest) = rest.split_first_chunk()?;
+    let (record, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    (checksum(record) == u32::from_le_bytes(*crc)).then_some((record, rest))
 }
 
 /// The checksum includes the length, so that zeros are not a valid record.

@@ -71,11 +71,10 @@ impl Service {
 
     /// Restores the state from the result of [`Service::to_bytes`]. Other bytes give an error.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
-        let answers = bytes.split_first_chunk().and_then(|(len, rest)| {
-            let len = usize::try_from(u64::from_le_bytes(*len)).ok()?;
-            rest.split_at_checked(len)
-        });
-        let (answers, state) = answers.ok_or("the bytes are cut off")?;
+        let cut_off = "the bytes are cut off";
+        let (len, rest) = bytes.split_first_chunk().ok_or(cut_off)?;
+        let answers_len = usize::try_from(u64::from_le_bytes(*len)).map_err(|_| cut_off)?;
+        let (answers, state) = rest.split_at_checked(answers_len).ok_or(cut_off)?;
         let mut kv = Kv::new();
         kv.restore(state);
         kv.restored()?;

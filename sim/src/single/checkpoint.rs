@@ -1,4 +1,4 @@
-//! Runs a plan for one store and collects its crash points, here called *checkpoints*. `explore` then
+//! Runs a plan for one store and collects its crash points, here called *checkpoints*. `explore`
 //! tries a crash at each. A *promise* is an acknowledgement that must still hold after the crash.
 
 use afterimage_engine::Event;
@@ -20,7 +20,7 @@ pub(crate) struct Checkpoint {
     pub disk: SimFs,
     /// A copy of the checkers, which know what has been promised so far.
     pub checkers: Checkers,
-    /// The promises since the previous checkpoint, in words. Only `recorded_checkpoints` fills this.
+    /// The promises since the previous checkpoint, in words. Filled by `recorded_checkpoints`.
     pub promises: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ impl Single {
     fn collect_checkpoints(&mut self) -> Vec<Checkpoint> {
         self.disk.capture(true);
         self.checkpoints = Some(Vec::new());
-        self.carry_out_all();
+        self.run_plan();
         self.disk.take_captures();
         let mut checkpoints = self.checkpoints.take().unwrap_or_default();
         checkpoints.push(Checkpoint {

@@ -24,7 +24,7 @@ pub(super) struct Expected {
     /// The index of the batch's first entry.
     pub first: Option<Index>,
     /// All work up to this ticket must be durable.
-    pub ticket: Ticket,
+    pub persisted: Ticket,
     /// All work up to this ticket must be written. It need not be synced.
     pub written: Ticket,
     /// The log must be durable up to here.
@@ -37,28 +37,26 @@ pub(super) struct Expected {
 impl Expected {
     /// The first unmet expectation, going by the store's own state and the events it `reported`.
     fn problem(&self, store: &Store, reported: &StoreModel) -> Option<String> {
-        let (persisted, last) = (store.persisted(), store.last_index());
-        if persisted < self.ticket {
+        let (persisted, written, last) = (store.persisted(), store.written(), store.last_index());
+        if persisted < self.persisted {
             return Some(format!(
                 "the writer is done with batch {}, but has persisted only {persisted}",
-                self.ticket
+                self.persisted
             ));
         }
-        let written = store.written();
         if written < self.written {
             return Some(format!(
                 "the writer is done with batch {}, but has written only {written}",
                 self.written
             ));
         }
-        let durable = [store.durable_index(), reported.durable_index()];
+        let (durable, reported_durable) = (store.durable_index(), reported.durable_index());
         if let Some(index) = self.durable
-            && durable != [index; 2]
+            && (durable != index || reported_durable != index)
         {
             return Some(format!(
-                "the writer is done, and the log is durable up to {}, by its events up to {}, \
-                 instead of {index}",
-                durable[0], durable[1]
+                "the writer is done, and the log is durable up to {durable}, \
+                 by its events up to {reported_durable}, instead of {index}"
             ));
         }
         if let Some(from) = self.ends_before
@@ -68,10 +66,8 @@ impl Expected {
                 "the log still reaches {last} after a truncation from {from}"
             ));
         }
-        let hard_state = [store.hard_state(), reported.hard_state()];
-        let differs = self
-            .hard_state
-            .is_some_and(|expected| hard_state != [expected; 2]);
+        let hard_state = self.hard_state?;
+        let differs = store.hard_state() != hard_state || reported.hard_state() != hard_state;
         differs.then(|| "the writer is done, but the hard state differs".to_owned())
     }
 }
@@ -104,13 +100,12 @@ impl Single {
         let held = up.store.status().reserved_bytes;
         let snapshot_index = up.store.snapshot().map_or(Index(0), |s| s.last_index);
         let may_take = held == all || first.prev() <= snapshot_index;
-        let took_too_much = !up.is_stalled() && !may_take;
-        self.report_problem(took_too_much.then(|| {
-            format!(
+        if !up.is_stalled() && !may_take {
+            self.expectation_failed(format!(
                 "the disk is full, and the log took entry {first}: it must refuse while less than \
                  {all} bytes are reserved for a snapshot, and only {held} are"
-            )
-        }));
+            ));
+        }
     }
 
     /// Checks what a step of a task returned.
@@ -120,17 +115,16 @@ impl Single {
             (Task::Writer, Step::Stalled) if !self.found_disk_full => Some(format!(
                 "{task:?} waits for space on a disk that is not full"
             )),
-            (_, Step::Stalled) if !self.has_failure => {
+            (_, Step::Stalled) if !self.had_io_error => {
                 Some(format!("{task:?} was put off, and nothing has failed"))
             }
             // What was written before the batch must become durable all the same: then a snapshot
             // can cover it and free space.
             (Task::Writer, Step::Stalled) => {
-                let (written, durable) = (up.store.written(), up.store.persisted());
-                (durable < written).then(|| {
+                let unsynced = up.store.written().saturating_sub(up.store.persisted());
+                (unsynced > 0).then(|| {
                     format!(
-                        "a batch waits for space, and {} written before it wait with it",
-                        written - durable
+                        "a batch waits for space, and {unsynced} written before it wait with it"
                     )
                 })
             }
@@ -153,19 +147,14 @@ impl Single {
     pub(super) fn expect_read(&mut self) {
         let Some(up) = &mut self.up else { return };
         let reported = &self.recorder.model().node(NODE).store;
-        let mut problem = None;
         for entry in std::mem::take(&mut up.read_entries) {
-            let (next, id) = (up.next_read, entry.id());
-            if entry.index != next || !reported.may_be_read(id) {
-                let (term, index) = (id.term, id.index);
-                problem = Some(format!(
-                    "a reader was given {term}/{index} for entry {next}"
-                ));
-                break;
+            let (next, term, index) = (up.next_read, entry.term, entry.index);
+            if index != next || !reported.may_be_read(entry.id()) {
+                let problem = format!("a reader was given {term}/{index} for entry {next}");
+                return self.expectation_failed(problem);
             }
             up.next_read = next.next();
         }
-        self.report_problem(problem);
     }
 
     /// Whether this error only says that the log changed under a reader, which then just stops.
@@ -202,8 +191,8 @@ impl Single {
             SegmentState::Hidden | SegmentState::Dead => true,
         };
         let mut garbage = None;
-        let inspected = Inspector::open(self.disk.fork().boot(), Path::new(DIR));
-        let inspected = inspected.and_then(|inspector| {
+        let opened = Inspector::open(self.disk.fork().boot(), Path::new(DIR));
+        let inspected = opened.and_then(|inspector| {
             inspector.dump(|item| {
                 if let Item::Segment { segment, .. } = item
                     && is_garbage(segment.state)
@@ -262,6 +251,6 @@ impl Single {
     /// Called for each file operation. Failures excuse a store that later leaves work undone.
     pub(super) fn note_failure(&mut self, op: &OpRecord) {
         self.found_disk_full |= op.outcome == OpOutcome::Injected(FaultKind::Enospc);
-        self.has_failure |= matches!(op.outcome, OpOutcome::Injected(_));
+        self.had_io_error |= matches!(op.outcome, OpOutcome::Injected(_));
     }
 }

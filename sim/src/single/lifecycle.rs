@@ -52,7 +52,7 @@ impl Single {
     pub(super) fn open(&mut self) {
         self.incarnation += 1;
         self.found_disk_full = false;
-        self.has_failure = false;
+        self.had_io_error = false;
         self.gave_up = false;
         let reserved = self.reserved.take();
         let incarnation = self.incarnation;
@@ -123,10 +123,10 @@ impl Single {
         for _ in 0..STEPS_MAX {
             let result = job.step();
             self.take_records();
-            if self.is_end_due() {
+            if self.is_crash_due() {
                 // The job's files are closed before the process ends, as in `end_process`.
                 drop(job);
-                self.end_if_due();
+                self.crash_if_due();
                 return None;
             }
             if result.is_some() {
@@ -142,12 +142,12 @@ impl Single {
     }
 
     /// Whether the last file operation triggered an armed power cut or kill.
-    fn is_end_due(&self) -> bool {
+    fn is_crash_due(&self) -> bool {
         self.disk.crash_fired() || self.armed_kill.as_ref().is_some_and(|kill| kill.left == 0)
     }
 
     /// Ends the process if an armed power cut or kill is due. Returns whether it did.
-    pub(super) fn end_if_due(&mut self) -> bool {
+    pub(super) fn crash_if_due(&mut self) -> bool {
         if self.disk.crash_fired() {
             let Some((step_index, _)) = self.armed_crash.take() else {
                 unreachable!("a crash fires only if it was armed");

@@ -44,7 +44,7 @@ pub(crate) const STEPS_MAX: u32 = 100_000;
 pub fn run(plan: &Plan, options: &RunOptions) -> RunReport {
     let mut single = Single::new(plan, options);
     // A panic is a failure like any other: the trace must show what led to it.
-    if let Err(panic) = panics::caught(|| single.carry_out_all()) {
+    if let Err(panic) = panics::caught(|| single.run_plan()) {
         single.take_records();
         single.fail(format!("the run panicked: {panic}"));
     }
@@ -61,7 +61,7 @@ pub(crate) fn store_options(plan: &Plan) -> Options {
 }
 
 /// Whether the plan opens the store itself: its first step that is not a fault is a `restart`.
-fn opens_store(plan: &Plan) -> bool {
+fn begins_with_restart(plan: &Plan) -> bool {
     use StoreOp::{Crash, Fail, Full, KillAt, Restart};
     let is_fault =
         |op: &StoreOp| matches!(op, Crash { .. } | KillAt { .. } | Fail(_) | Full { .. });
@@ -86,7 +86,7 @@ struct Single {
     /// Whether an operation found the disk full since the last open.
     found_disk_full: bool,
     /// Whether the plan made any operation fail since the last open, a full disk included.
-    has_failure: bool,
+    had_io_error: bool,
     /// Whether a task gave up since the last open. It may have left work undone.
     gave_up: bool,
     /// The space that the store held back when its disk became full. With it, the store must be
@@ -112,7 +112,7 @@ struct Single {
     /// What the store acknowledged since the last crash point. Collected only while `tape` is on.
     promises: Vec<String>,
     /// Keeps a planted bug (a broken rule of the engine) active until it is dropped.
-    _broken: Option<Broken>,
+    _mutant_guard: Option<Broken>,
 }
 
 /// A tape is a filesystem that writes down its operations and passes them on to the disk.
@@ -134,7 +134,7 @@ impl Single {
             committed: Index(0),
             settled: true,
             found_disk_full: false,
-            has_failure: false,
+            had_io_error: false,
             gave_up: false,
             reserved: None,
             step_id: 0,
@@ -145,7 +145,7 @@ impl Single {
             checkpoints: None,
             tape: TapeState::Off,
             promises: Vec::new(),
-            _broken: options.mutant.and_then(|mutant| mutant.broken()),
+            _mutant_guard: options.mutant.and_then(|mutant| mutant.broken()),
             ops: 0,
             last_op: 0,
         }
@@ -191,19 +191,19 @@ impl Single {
         }
     }
 
-    fn carry_out_all(&mut self) {
-        if !opens_store(&self.plan) {
+    fn run_plan(&mut self) {
+        if !begins_with_restart(&self.plan) {
             self.open_new();
         }
         for step_index in 0..self.plan.steps.len() {
             if self.recorder.violation().is_some() {
                 break;
             }
-            self.carry_out(step_index);
+            self.run_plan_step(step_index);
         }
     }
 
-    fn carry_out(&mut self, step_index: usize) {
+    fn run_plan_step(&mut self, step_index: usize) {
         let step = self.plan.steps[step_index].clone();
         self.step_number = step_index + 1;
         self.step_id = step.id;
@@ -216,7 +216,6 @@ impl Single {
             StoreOp::Crash { trigger, .. } => {
                 self.skip_unfired();
                 self.armed_crash = Some((step_index, trigger));
-                return;
             }
             StoreOp::KillAt { pattern, nth } => {
                 self.skip_unfired();
@@ -225,19 +224,19 @@ impl Single {
                     pattern,
                     left: nth,
                 });
-                return;
             }
-            _ => {}
+            op => {
+                if let Some((_, trigger)) = &self.armed_crash {
+                    self.disk.arm_crash(trigger.clone());
+                }
+                if let Err(why) = self.operate(step_index, op) {
+                    self.skip(step.id, why);
+                }
+                self.take_records();
+                self.disk.disarm_crash();
+                self.skip_unfired();
+            }
         }
-        if let Some((_, trigger)) = &self.armed_crash {
-            self.disk.arm_crash(trigger.clone());
-        }
-        if let Err(why) = self.operate(step_index, op) {
-            self.skip(step.id, why);
-        }
-        self.take_records();
-        self.disk.disarm_crash();
-        self.skip_unfired();
     }
 
     /// Disarms crashes and kills whose operation did not come, and records them as skipped.
@@ -261,7 +260,7 @@ impl Single {
     }
 
     /// Adds a line with a result of the checkers to the trace.
-    fn say_result(&mut self, result: &str, detail: &str) {
+    fn trace_result(&mut self, result: &str, detail: &str) {
         self.recorder.add_line(&format!("  {result:<16}{detail}"));
     }
 
@@ -269,12 +268,12 @@ impl Single {
         self.skip_unfired();
         let unfired = self.disk.disarm_fails();
         if unfired > 0 {
-            self.say_result("unmet", &format!("{unfired} armed failures"));
+            self.trace_result("unmet", &format!("{unfired} armed failures"));
         }
         match self.recorder.violation().cloned() {
             Some(v) => {
                 let detail = v.detail.strip_prefix("n1: ").unwrap_or(&v.detail);
-                self.say_result("FAIL", &format!("{:<19} {detail}", v.invariant.name()));
+                self.trace_result("FAIL", &format!("{:<19} {detail}", v.invariant.name()));
                 self.recorder.add_line("FAIL");
             }
             None => self.recorder.add_line("PASS"),

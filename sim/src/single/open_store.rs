@@ -33,7 +33,7 @@ pub(super) struct OpenStore {
     pub read_entries: Vec<Entry>,
     /// The index that the reader must return next.
     pub next_read: Index,
-    /// Tasks that are interleaved with other work: each takes one step for each of its steps.
+    /// Tasks that each take one step after every step of the task in the foreground.
     pub background: BTreeSet<Task>,
     /// Entries up to here are committed, and never replaced.
     pub applied: Index,
@@ -42,6 +42,7 @@ pub(super) struct OpenStore {
 impl OpenStore {
     /// `commit_hint`: the committed index, as far as the store has saved it.
     pub fn new(store: Store, commit_hint: Index) -> Self {
+        let snapshot_index = store.snapshot().map_or(Index(0), |s| s.last_index);
         OpenStore {
             tasks: store.tasks(),
             save: None,
@@ -52,7 +53,7 @@ impl OpenStore {
             read_entries: Vec::new(),
             next_read: Index(0),
             background: BTreeSet::new(),
-            applied: (store.snapshot()).map_or(commit_hint, |s| s.last_index.max(commit_hint)),
+            applied: snapshot_index.max(commit_hint),
             store,
         }
     }
@@ -69,36 +70,9 @@ impl OpenStore {
             Task::Cleaner => self.tasks.cleaner.step(),
             Task::Preallocator => self.tasks.preallocator.step(),
             Task::CommitHintWriter => self.tasks.hint_writer.step(),
-            Task::Reader => match self.reader.as_mut().map(|reader| reader.read(READ_BYTES)) {
-                Some(Ok(entries)) if !entries.is_empty() => {
-                    self.read_entries.extend(entries);
-                    Ok(Step::Ran)
-                }
-                ended => {
-                    self.reader = None;
-                    ended.unwrap_or(Ok(Vec::new())).map(|_| Step::Idle)
-                }
-            },
-            Task::Save => match self.save.as_mut().map(Job::step) {
-                Some(None) => Ok(Step::Ran),
-                Some(Some(result)) => {
-                    self.save = None;
-                    result.map(|_| Step::Idle)
-                }
-                None => Ok(Step::Idle),
-            },
-            Task::Install => match self.install.as_mut() {
-                // The install waits for the log to be synced, so run the writer instead.
-                Some(install) if !install.has_work() => self.tasks.writer.step(),
-                Some(install) => match install.step() {
-                    Ok(_) if install.outcome().is_none() => Ok(Step::Ran),
-                    ended => {
-                        self.install = None;
-                        ended.map(|_| Step::Idle)
-                    }
-                },
-                None => Ok(Step::Idle),
-            },
+            Task::Reader => self.step_reader(),
+            Task::Save => self.step_save(),
+            Task::Install => self.step_install(),
         };
         // Other tasks, such as the cleaner, stay in the background and wait for more work.
         let has_ended = match task {
@@ -111,5 +85,45 @@ impl OpenStore {
             self.background.remove(&task);
         }
         step
+    }
+
+    fn step_reader(&mut self) -> Result<Step> {
+        let Some(mut reader) = self.reader.take() else {
+            return Ok(Step::Idle);
+        };
+        let entries = reader.read(READ_BYTES)?;
+        if entries.is_empty() {
+            return Ok(Step::Idle);
+        }
+        self.read_entries.extend(entries);
+        self.reader = Some(reader);
+        Ok(Step::Ran)
+    }
+
+    fn step_save(&mut self) -> Result<Step> {
+        let Some(save) = &mut self.save else {
+            return Ok(Step::Idle);
+        };
+        let Some(result) = save.step() else {
+            return Ok(Step::Ran);
+        };
+        self.save = None;
+        result.map(|_| Step::Idle)
+    }
+
+    fn step_install(&mut self) -> Result<Step> {
+        let Some(install) = &mut self.install else {
+            return Ok(Step::Idle);
+        };
+        if !install.has_work() {
+            // The install waits for the log to be synced, so run the writer instead.
+            return self.tasks.writer.step();
+        }
+        let result = install.step();
+        if result.is_ok() && install.outcome().is_none() {
+            return Ok(Step::Ran);
+        }
+        self.install = None;
+        result.map(|_| Step::Idle)
     }
 }

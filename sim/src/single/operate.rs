@@ -27,7 +27,7 @@ impl Single {
             StoreOp::Append { entries, unsynced } => self.append(&entries, unsynced)?,
             StoreOp::Sync => self.submit(|store| {
                 Ok(Expected {
-                    ticket: store.submit(Batch::default())?,
+                    persisted: store.submit(Batch::default())?,
                     durable: Some(store.last_index()),
                     ..Expected::default()
                 })
@@ -39,7 +39,7 @@ impl Single {
                 bytes,
                 background,
             } => {
-                self.save(upto, bytes)?;
+                self.start_save(upto, bytes)?;
                 self.run_task(Task::Save, background);
             }
             StoreOp::Install {
@@ -48,12 +48,12 @@ impl Single {
                 bytes,
                 background,
             } => {
-                self.install(last, term, bytes)?;
+                self.start_install(last, term, bytes)?;
                 self.run_task(Task::Install, background);
             }
             StoreOp::Commit { upto } => self.commit(upto)?,
             StoreOp::Read { from, background } => {
-                self.read(from)?;
+                self.start_read(from)?;
                 self.run_task(Task::Reader, background);
             }
             StoreOp::Clean { background } => {
@@ -126,10 +126,9 @@ impl Single {
                     ..Expected::default()
                 });
             }
-            let batch = Batch::from(entries);
             Ok(Expected {
                 first: Some(from),
-                ticket: store.submit(batch)?,
+                persisted: store.submit(Batch::from(entries))?,
                 durable: last,
                 ..Expected::default()
             })
@@ -140,7 +139,7 @@ impl Single {
         self.require_replaceable(from)?;
         self.submit(|store| {
             Ok(Expected {
-                ticket: store.truncate_suffix(from)?,
+                persisted: store.truncate_suffix(from)?,
                 ends_before: Some(from),
                 ..Expected::default()
             })
@@ -154,7 +153,7 @@ impl Single {
 
     /// Damages durable data, and writes the exact place back into the plan, for replays.
     fn damage(&mut self, step_index: usize, damage: &Damage) -> StepResult {
-        let id = self.plan.steps[step_index].id;
+        let id = self.step_id;
         let draw = self.plan.draw_for(step_index);
         let damage = self.disk.damage(damage, draw).ok_or("nothing to damage")?;
         let kind = damage.kind.observed();
@@ -211,23 +210,20 @@ impl Single {
     fn hard_state(&mut self, next: HardState) -> StepResult {
         let up = self.require_no_install()?;
         let now = up.store.hard_state();
-        if next.term < now.term
-            || (next.term == now.term && now.vote.is_some() && next.vote != now.vote)
-        {
+        let changes_vote = next.term == now.term && now.vote.is_some() && next.vote != now.vote;
+        if next.term < now.term || changes_vote {
             return Err("the hard state would go back");
         }
-        let batch = Batch::from(next);
         self.submit(|store| {
-            let ticket = store.submit(batch)?;
             Ok(Expected {
-                ticket,
+                persisted: store.submit(Batch::from(next))?,
                 hard_state: Some(next),
                 ..Expected::default()
             })
         })
     }
 
-    fn save(&mut self, upto: Index, bytes: u64) -> StepResult {
+    fn start_save(&mut self, upto: Index, bytes: u64) -> StepResult {
         let reserved = self.reserved;
         let up = self.require_up()?;
         if up.save.is_some() {
@@ -260,7 +256,7 @@ impl Single {
         Ok(())
     }
 
-    fn read(&mut self, from: Index) -> StepResult {
+    fn start_read(&mut self, from: Index) -> StepResult {
         let up = self.require_up()?;
         if up.reader.is_some() {
             return Err("a reader is at work");
@@ -284,7 +280,7 @@ impl Single {
         Ok(())
     }
 
-    fn install(&mut self, last: Index, term: Term, bytes: u64) -> StepResult {
+    fn start_install(&mut self, last: Index, term: Term, bytes: u64) -> StepResult {
         let up = self.require_no_install()?;
         if up.is_stalled() {
             return Err("batches wait for space");
@@ -304,22 +300,23 @@ impl Single {
     /// Reads everything back, and lets the checkers judge it.
     fn check(&mut self) -> StepResult {
         let store = &self.require_up()?.store;
-        let contents = Contents::read(store);
-        let contents =
-            contents.and_then(|mut c| c.compare_in_pieces(store, READ_BYTES).map(|()| c));
+        let contents = Contents::read(store).and_then(|mut contents| {
+            contents.compare_in_pieces(store, READ_BYTES)?;
+            Ok(contents)
+        });
         let (first, last) = (store.first_index(), store.last_index());
         if self.record_contents(contents, TraceEvent::Read) && self.recorder.violation().is_none() {
             let durable = self.recorder.model().node(NODE).store.durable_index();
-            self.say_result("ok", &format!("acked-durable       acked up to {durable}"));
-            self.say_result("ok", "no-resurrection");
+            self.trace_result("ok", &format!("acked-durable       acked up to {durable}"));
+            self.trace_result("ok", "no-resurrection");
             let extent = if first <= last {
                 format!("{first}..{last}")
             } else {
                 "none".to_owned()
             };
-            self.say_result("ok", &format!("log-contiguous      {extent}"));
-            self.say_result("ok", "snapshot-covers-log");
-            self.say_result("ok", "recovery-idempotent");
+            self.trace_result("ok", &format!("log-contiguous      {extent}"));
+            self.trace_result("ok", "snapshot-covers-log");
+            self.trace_result("ok", "recovery-idempotent");
         }
         Ok(())
     }

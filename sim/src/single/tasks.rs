@@ -79,7 +79,7 @@ impl Single {
         let result = self.up.as_mut()?.step(task);
         self.take_records();
         self.expect_read();
-        if self.end_if_due() {
+        if self.crash_if_due() {
             return None;
         }
         let error = match result {

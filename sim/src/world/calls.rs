@@ -7,8 +7,8 @@ use afterimage_engine::{NodeId, Term};
 
 use super::World;
 use super::process::{Command, Outcome};
-use crate::disk;
-use crate::member::{Input, Member, Output};
+use crate::disk::{OpKind, OpRecord};
+use crate::member::{Input, Member, Output, Status};
 use crate::plan::CountFrom;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
@@ -42,7 +42,7 @@ impl<M: Member> World<M> {
             }
             ProcessEvent::BootStep => self.boot_step(node),
             ProcessEvent::TaskStep(task) => {
-                self.machine(node).due[task] = false;
+                self.machine(node).task_queued[task] = false;
                 let outcome = self.call(node, Command::Step(task));
                 self.after_call(node, outcome, Some(task));
             }
@@ -55,7 +55,7 @@ impl<M: Member> World<M> {
         let now_us = self.now_us;
         let machine = self.machine(node);
         machine.env.set_now(now_us, machine.clock_ahead_ms);
-        watched(node, command.name_index(), || machine.process.call(command))
+        watched(node, command.function(), || machine.process.call(command))
     }
 
     pub(super) fn handle(&mut self, node: NodeId, input: Input<M::Message>) {
@@ -86,16 +86,31 @@ impl<M: Member> World<M> {
             self.send_outputs(node, outcome.outputs);
         } else {
             // The call took as long as its file operations.
-            let done_us = self.now_us + took_us;
-            let machine = self.machine(node);
-            let done_us = done_us.max(machine.busy_until_us);
-            machine.busy_until_us = done_us;
+            let done_us = (self.now_us + took_us).max(self.machine(node).busy_until_us);
+            self.machine(node).busy_until_us = done_us;
             let send = ProcessEvent::SendOutputs(outcome.outputs);
             self.queue_for(node, done_us - self.now_us, send);
         }
         let Some(status) = outcome.status else {
             return; // still opening
         };
+        self.update_status(node, status);
+        for task in 0..M::TASKS {
+            let machine = self.machine(node);
+            if !outcome.has_work[task] || machine.task_queued[task] {
+                continue;
+            }
+            machine.task_queued[task] = true;
+            let delay_us = match ran {
+                Some(ran) if ran == task && outcome.is_stalled => STALLED_US,
+                Some(ran) if ran == task => took_us,
+                _ => WAKE_US,
+            };
+            self.queue_for(node, delay_us, ProcessEvent::TaskStep(task));
+        }
+    }
+
+    fn update_status(&mut self, node: NodeId, status: Status) {
         let before = mem::replace(&mut self.machine(node).status, status);
         // A rise from 0 is not a new term: after a boot, the member only restores its old one.
         if status.term > before.term && before.term > Term(0) {
@@ -106,19 +121,6 @@ impl<M: Member> World<M> {
         if status.leader && !led_before && !self.machine(node).shows_log {
             let term = status.term;
             self.record(Some(node), TraceEvent::Leads { term });
-        }
-        for task in 0..M::TASKS {
-            let machine = self.machine(node);
-            if !outcome.has_work[task] || machine.due[task] {
-                continue;
-            }
-            machine.due[task] = true;
-            let delay_us = match ran {
-                Some(ran) if ran == task && outcome.is_stalled => STALLED_US,
-                Some(ran) if ran == task => took_us,
-                _ => WAKE_US,
-            };
-            self.queue_for(node, delay_us, ProcessEvent::TaskStep(task));
         }
     }
 
@@ -146,38 +148,39 @@ impl<M: Member> World<M> {
         if machine.is_up() && !machine.shows_log {
             events.clear();
         }
-        let op_count = machine.disk.op_count();
-        let slow_factor = machine.slow_factor();
         let opening = !machine.is_up();
         for event in events.drain(..) {
             self.watch_phase(node, &event);
             self.record(Some(node), TraceEvent::Engine(event));
         }
+        let took_us = self.draw_duration_us(node, &ops);
+        self.fs_ops += ops.len() as u64;
+        for op in ops.drain(..) {
+            self.op_stats.count(opening, &op);
+            self.record(Some(node), TraceEvent::Disk(op));
+        }
+        self.buffers = (events, ops);
+        took_us
+    }
+
+    /// How long `ops`, the latest operations of this node's disk, take together.
+    fn draw_duration_us(&mut self, node: NodeId, ops: &[OpRecord]) -> u64 {
+        let first_number = self.machine(node).disk.op_count() - ops.len() as u64;
         let timing = &self.plan.disk;
         let (mut took_us, mut stalled_us) = (0, 0);
-        let n = ops.len() as u64;
-        for (i, op) in ops.iter().enumerate() {
-            let is_sync = matches!(op.kind, disk::OpKind::Sync | disk::OpKind::SyncDir);
-            let (low, high) = if is_sync {
-                (timing.sync_us_min, timing.sync_us_max)
-            } else {
-                (timing.op_us_min, timing.op_us_max)
+        for (op_number, op) in (first_number..).zip(ops) {
+            let (low, high) = match op.kind {
+                OpKind::Sync | OpKind::SyncDir => (timing.sync_us_min, timing.sync_us_max),
+                _ => (timing.op_us_min, timing.op_us_max),
             };
-            let op_number = op_count - n + i as u64;
-            let draw = |what| hash(&[self.plan.seed, node.0, op_number, what]);
+            let draw = |nth_draw| hash(&[self.plan.seed, node.0, op_number, nth_draw]);
             took_us += low + draw(0) % (high.saturating_sub(low) + 1);
             if !timing.stall.is_never() && !self.is_healed() && timing.stall.holds(draw(1)) {
                 stalled_us += draw(2) % (timing.stall_us_max + 1);
                 self.recorder.fault("disk-stall");
             }
         }
-        self.fs_ops += n;
-        for op in ops.drain(..) {
-            self.op_stats.count(opening, &op);
-            self.record(Some(node), TraceEvent::Disk(op));
-        }
-        self.buffers = (events, ops);
         // Stalls are not multiplied: they could then outlast the phase of the run that has faults.
-        took_us.max(WAKE_US) * slow_factor + stalled_us
+        took_us.max(WAKE_US) * self.machine(node).slow_factor() + stalled_us
     }
 }

@@ -1,6 +1,6 @@
 //! The simulated clients. Each retries its current operation, at other members if need be, until it
 //! is answered. Members recognise a retry by its client and sequence number, so that it is applied
-//! at most once. The world's event loop calls `World::client` for each `ClientEvent`.
+//! at most once. The world's event loop calls `handle_client` for each `ClientEvent`.
 
 use afterimage_engine::NodeId;
 use afterimage_engine::node::{Reply, Request};
@@ -111,7 +111,7 @@ impl Client {
 }
 
 impl<M: Member> World<M> {
-    pub(super) fn client(&mut self, index: usize, event: ClientEvent) {
+    pub(super) fn handle_client(&mut self, index: usize, event: ClientEvent) {
         match event {
             ClientEvent::Invoke => {
                 // Once the faults have ended, no new load is generated, so the cluster can settle.
@@ -120,7 +120,7 @@ impl<M: Member> World<M> {
                     self.invoke(index, operation, padding);
                 }
             }
-            ClientEvent::Retry => self.attempt(index),
+            ClientEvent::Retry => self.send_request(index),
             ClientEvent::Arrive(node, attempt) => {
                 if let Some(request) = self.clients[index].request_of(attempt).cloned()
                     && self.machine(node).is_up()
@@ -136,7 +136,7 @@ impl<M: Member> World<M> {
                 let client = &mut self.clients[index];
                 if client.request_of(attempt).is_some() {
                     client.leader = leader;
-                    self.attempt(index);
+                    self.send_request(index);
                 }
             }
             ClientEvent::Reply {
@@ -164,11 +164,11 @@ impl<M: Member> World<M> {
             operation,
         };
         self.record(None, invoke);
-        self.attempt(index);
+        self.send_request(index);
     }
 
     /// Sends the outstanding operation, for the first time or again.
-    fn attempt(&mut self, index: usize) {
+    fn send_request(&mut self, index: usize) {
         let machines = self.machines.len() as u64;
         let client = &mut self.clients[index];
         let node = client.target(machines);

@@ -36,9 +36,8 @@ impl<M: Member> World<M> {
         self.healed_us = Some(self.now_us);
         let core = (self.plan.cluster.heal == Heal::Core).then(|| self.choose_core());
         self.core.clone_from(&core);
-        let is_healed = |id: &NodeId| core.as_ref().is_none_or(|core| core.contains(id));
-        self.net
-            .heal(|(from, to)| !is_healed(from) || !is_healed(to));
+        let in_core = |id: &NodeId| core.as_ref().is_none_or(|core| core.contains(id));
+        self.net.heal(|(from, to)| !in_core(from) || !in_core(to));
         // This comes after `net.heal`, which makes flapping cuts outside the core permanent.
         if let Some(core) = &core {
             self.net.sever(self.links_to_sever(core));
@@ -134,13 +133,14 @@ impl<M: Member> World<M> {
     /// hear a leader outside it. They keep that leader, and the one member never catches up (Howard
     /// and Abraham, "Raft does not guarantee liveness in the face of network faults", 2020).
     fn links_to_sever(&self, core: &[NodeId]) -> BTreeSet<Link> {
-        let outside = self.ids().into_iter().filter(|id| !core.contains(id));
-        let links = |id: NodeId| {
-            core.iter()
-                .flat_map(move |&inner| [(id, inner), (inner, id)])
-        };
-        let is_any_cut = |id: &NodeId| links(*id).any(|(from, to)| self.net.is_cut(from, to));
-        outside.filter(is_any_cut).flat_map(links).collect()
+        let mut severed = BTreeSet::new();
+        for outer in self.ids().into_iter().filter(|id| !core.contains(id)) {
+            let links = core.iter().flat_map(|&id| [(outer, id), (id, outer)]);
+            if links.clone().any(|(from, to)| self.net.is_cut(from, to)) {
+                severed.extend(links);
+            }
+        }
+        severed
     }
 
     /// If the member is down it stays down, and if it is paused it stays paused.
@@ -160,10 +160,10 @@ impl<M: Member> World<M> {
             return false;
         };
         let model = self.recorder.model();
-        let newest = model.members.as_ref().map(|(_, membership)| membership);
-        let own = model.node(leader).membership.as_ref().map(|(_, m)| m);
+        let newest_membership = model.members.as_ref().map(|(_, membership)| membership);
+        let leaders_membership = model.node(leader).membership.as_ref().map(|(_, m)| m);
         // A membership change that is under way must finish first.
-        if newest != own {
+        if newest_membership != leaders_membership {
             return false;
         }
         // Every client must have its answer, including the last one.

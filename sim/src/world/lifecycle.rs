@@ -5,7 +5,7 @@ use afterimage_engine::{Host, NodeId};
 
 use super::calls::{ProcessEvent, WAKE_US};
 use super::machine::{Duty, ProcessState};
-use super::process::{Command, Process};
+use super::process::{Command, Outcome, Process};
 use super::{SimEvent, World};
 use crate::blame::{self, Blame};
 use crate::member::{Error, Member, Start};
@@ -28,29 +28,33 @@ impl<M: Member> World<M> {
 
     /// Starts the process: it begins to open its store. Each start is a new *incarnation*.
     pub(super) fn boot(&mut self, node: NodeId) {
-        let machine = self.machine(node);
-        if !machine.is_down() || machine.duty != Duty::Active {
-            return;
-        }
         let mutant = self.options.mutant;
         let seed = self.plan.seed;
         let now_us = self.now_us;
         let honest_cache = self.options.safeguard == Some(Safeguard::HonestCache);
         let machine = self.machine(node);
+        if !machine.is_down() || machine.duty != Duty::Active {
+            return;
+        }
         if honest_cache {
             machine.disk.evict();
         }
-        machine.heard.clear();
+        machine.known_incarnations.clear();
         machine.incarnation += 1;
         machine.state = ProcessState::Booting;
         machine.cache_misled_open = false;
-        machine.due = Default::default();
+        machine.task_queued = Default::default();
         let incarnation = machine.incarnation;
         let draw = hash(&[seed, node.0, incarnation, now_us]);
-        let probes =
+        let is_probed =
             incarnation > 1 && draw.is_multiple_of(PROBE_EVERY) && !machine.disk.is_read_only();
-        let copy = probes.then(|| machine.disk.fork());
         let settled = std::mem::take(&mut machine.settled);
+        let probe = is_probed.then(|| RecoveryProbe {
+            disk: machine.disk.fork(),
+            mutant,
+            settled,
+            draw: draw / PROBE_EVERY,
+        });
         let host = Host {
             fs: crate::mutants::wrap(machine.disk.boot(), mutant),
             env: machine.env.clone(),
@@ -64,13 +68,7 @@ impl<M: Member> World<M> {
         self.record(Some(node), TraceEvent::Boot { incarnation });
         // The copy is recovered first, because this boot may be interrupted. The checkers compare
         // the next boot that succeeds with it.
-        if let Some(disk) = copy {
-            let probe = RecoveryProbe {
-                disk,
-                mutant,
-                settled,
-                draw: draw / PROBE_EVERY,
-            };
+        if let Some(probe) = probe {
             let start_on = |host| Start {
                 host,
                 ..start.clone()
@@ -91,7 +89,7 @@ impl<M: Member> World<M> {
         Start {
             id,
             members: if id.0 <= u64::from(self.plan.cluster.nodes) {
-                self.founders().voters
+                self.initial_members().voters
             } else {
                 Vec::new()
             },
@@ -101,12 +99,9 @@ impl<M: Member> World<M> {
         }
     }
 
-    /// Continues the open until it next yields, usually after one file operation. Once the open is
-    /// done, records the recovered log for the checkers and schedules the first tick.
+    /// Continues the open until it next yields, usually after one file operation.
     pub(super) fn boot_step(&mut self, node: NodeId) {
         let mut outcome = self.call(node, Command::BootStep);
-        let incarnation = self.machine(node).incarnation;
-        let opened = outcome.status.is_some();
         if outcome.panic.is_some() || self.machine(node).disk.crash_fired() {
             self.after_call(node, outcome, None);
             return;
@@ -115,11 +110,18 @@ impl<M: Member> World<M> {
             self.open_failed(node, &error);
             return;
         }
-        if !opened {
+        if outcome.status.is_none() {
+            // The open is not done yet.
             let took_us = self.take_records(node);
             self.queue_for(node, took_us, ProcessEvent::BootStep);
             return;
         }
+        self.finish_boot(node, outcome);
+    }
+
+    /// Records the recovered log for the checkers, and schedules the first tick. `outcome` is that
+    /// of the open's last step.
+    fn finish_boot(&mut self, node: NodeId, outcome: Outcome<M>) {
         let inspected = self.call(node, Command::Inspect);
         if inspected.panic.is_some() {
             self.after_call(node, inspected, None);
@@ -147,8 +149,9 @@ impl<M: Member> World<M> {
             return;
         }
         // Members do not tick in unison.
-        let phase = hash(&[self.plan.seed, node.0, incarnation]) % self.machine(node).tick_us;
-        self.queue_for(node, phase, ProcessEvent::Tick);
+        let incarnation = self.machine(node).incarnation;
+        let offset_us = hash(&[self.plan.seed, node.0, incarnation]) % self.machine(node).tick_us;
+        self.queue_for(node, offset_us, ProcessEvent::Tick);
         self.after_call(node, outcome, None);
     }
 
@@ -161,7 +164,7 @@ impl<M: Member> World<M> {
             blame => blame,
         };
         self.end_process(node, blame::open_failed(&**error, blame));
-        if blame == Blame::Decay {
+        if blame == Blame::Corruption {
             return; // The next open would fail in the same way: the disk must be replaced.
         }
         let machine = self.machine(node);

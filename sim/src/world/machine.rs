@@ -22,14 +22,14 @@ pub(super) struct Machine<M> {
     /// Counts the boots. Queued events of an earlier boot are ignored.
     pub incarnation: u64,
     /// For each other member, the incarnation that sent the last message received from it.
-    pub heard: BTreeMap<NodeId, u64>,
+    pub known_incarnations: BTreeMap<NodeId, u64>,
     pub state: ProcessState,
     pub duty: Duty,
     pub status: Status,
     /// Whether `Member::contents` returns a log, which the Raft checkers need.
     pub shows_log: bool,
     /// For each background task: whether its next turn is in the world's event queue.
-    pub due: [bool; TASKS_MAX],
+    pub task_queued: [bool; TASKS_MAX],
     /// The index of the plan step whose power cut is armed.
     pub armed_crash: Option<usize>,
     /// The indexes of plan steps that cut the power during recovery. Each boot arms the next one.
@@ -84,7 +84,7 @@ impl<M> Machine<M> {
             env: Arc::new(SimEnv::new(hash(&[plan.seed, id.0]), "env")),
             process: Process::Off,
             incarnation: 0,
-            heard: BTreeMap::new(),
+            known_incarnations: BTreeMap::new(),
             state: ProcessState::Down,
             duty: if id.0 <= u64::from(plan.cluster.nodes) {
                 Duty::Active
@@ -93,7 +93,7 @@ impl<M> Machine<M> {
             },
             status: Status::default(),
             shows_log: false,
-            due: Default::default(),
+            task_queued: Default::default(),
             armed_crash: None,
             recovery_crashes: VecDeque::new(),
             waiting_crash: None,
@@ -138,7 +138,7 @@ impl<M> Machine<M> {
         self.disk.disarm_crash();
         self.disk.disarm_fails();
         self.disk.limit_space(None);
-        self.disk.short_io(Ratio::default());
+        self.disk.short_io(Ratio::NEVER);
         self.armed_crash = None;
         self.recovery_crashes.clear();
         self.waiting_crash = None;

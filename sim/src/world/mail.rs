@@ -44,16 +44,16 @@ impl<M: Member> World<M> {
         let is_cut = self.net.is_cut(from, to);
         if is_cut || self.net.loses(from, to, kind) {
             let why = if is_cut { "partition" } else { "loss" };
-            self.lost(number, (from, to), kind, why);
+            self.record_drop(number, (from, to), kind, why);
             return;
         }
         if let Some(why) = fate.dropped {
-            self.lost(number, (from, to), kind, why);
+            self.record_drop(number, (from, to), kind, why);
         }
         if fate.queued {
             self.recorder.fault("net-queue");
         }
-        if fate.again_us.is_some() {
+        if fate.duplicate_us.is_some() {
             self.recorder.fault("net-duplicate");
         }
         if fate.reordered {
@@ -64,8 +64,8 @@ impl<M: Member> World<M> {
         };
         let sender = self.machine(from);
         let from_incarnation = sender.incarnation;
-        let to_incarnation = sender.heard.get(&to).copied();
-        for delay in [Some(delay), fate.again_us].into_iter().flatten() {
+        let to_incarnation = sender.known_incarnations.get(&to).copied();
+        for delay in [Some(delay), fate.duplicate_us].into_iter().flatten() {
             let mail = Mail {
                 from,
                 to,
@@ -79,9 +79,7 @@ impl<M: Member> World<M> {
     }
 
     pub(super) fn deliver(&mut self, mail: Mail<M::Message>) {
-        let Mail {
-            from, to, message, ..
-        } = mail;
+        let (from, to, message) = (mail.from, mail.to, mail.message);
         let kind = message.kind();
         let incarnation = self.machine(to).incarnation;
         // The receiver has restarted since the sender last heard from it.
@@ -98,10 +96,12 @@ impl<M: Member> World<M> {
             None
         };
         if let Some(why) = why {
-            self.lost(mail.number, (from, to), kind, why);
+            self.record_drop(mail.number, (from, to), kind, why);
             return;
         }
-        self.machine(to).heard.insert(from, mail.from_incarnation);
+        self.machine(to)
+            .known_incarnations
+            .insert(from, mail.from_incarnation);
         let claim = self.claim(from, to, &message);
         self.recorder.annotate(About::Message(mail.number));
         self.record(Some(to), TraceEvent::Delivered { from, kind, claim });
@@ -109,7 +109,7 @@ impl<M: Member> World<M> {
         self.handle(to, Input::Message { from, message });
     }
 
-    fn lost(&mut self, number: u64, link: Link, kind: &'static str, why: &'static str) {
+    fn record_drop(&mut self, number: u64, link: Link, kind: &'static str, why: &'static str) {
         let (from, to) = link;
         let dropped = TraceEvent::Dropped {
             from,

@@ -35,7 +35,7 @@ use self::mail::Mail;
 use self::nemesis::Followup;
 use self::net::SimNet;
 use self::op_stats::OpStats;
-use self::operator::PendingAdmin;
+use self::operator::PendingAsk;
 use self::queue::Queue;
 use self::schedule::Schedule;
 use crate::check::Checkers;
@@ -69,7 +69,7 @@ enum SimEvent<W> {
     /// A later part of a step that has begun, such as the end of a fault.
     Followup(Followup),
     /// The simulated operator retries a request, such as a membership change.
-    Admin(PendingAdmin),
+    Ask(PendingAsk),
     Heal,
     CheckConverged,
 }
@@ -93,7 +93,7 @@ impl<W> SimEvent<W> {
 /// Carries out `plan` with members of this kind, on this thread.
 pub fn run<M: Member>(plan: &Plan, options: &RunOptions) -> RunReport {
     // If a bug is planted in the engine, it is active as long as this guard lives.
-    let _broken = options.mutant.and_then(|mutant| mutant.broken());
+    let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
     let mut world = World::<M>::new(plan, options);
     world.run();
     world.report()
@@ -148,11 +148,10 @@ impl<M: Member> World<M> {
             is_finished: false,
             buffers: Default::default(),
         };
-        let founders = world.founders();
-        world.record(None, TraceEvent::Members(founders));
+        world.record(None, TraceEvent::Members(world.initial_members()));
         // Steps are queued before the boots, so that a step at time 0 precedes them.
         world.queue_steps(0);
-        for node in world.founders().voters {
+        for node in world.initial_members().voters {
             world.boot_in(node, 0);
         }
         for index in 0..world.clients.len() {
@@ -184,7 +183,7 @@ impl<M: Member> World<M> {
 
     fn dispatch(&mut self, event: SimEvent<M::Message>) {
         if let Some(node) = event.machine()
-            && let Some(until_us) = self.delay_of(node)
+            && let Some(until_us) = self.blocked_until_us(node)
         {
             // Delayed events keep their order, because the queue orders equal times by insertion.
             self.queue.push(until_us, event);
@@ -199,10 +198,10 @@ impl<M: Member> World<M> {
                     self.resume(node, event);
                 }
             }
-            SimEvent::Client { index, event } => self.client(index, event),
+            SimEvent::Client { index, event } => self.handle_client(index, event),
             SimEvent::Step(step_index) => self.begin_step(step_index),
             SimEvent::Followup(followup) => self.follow_up(followup),
-            SimEvent::Admin(pending) => self.try_admin(pending),
+            SimEvent::Ask(pending) => self.attempt_ask(pending),
             // A step of the plan may have healed the cluster already.
             SimEvent::Heal if self.is_healed() => {}
             SimEvent::Heal => self.end_faults(),
@@ -212,7 +211,7 @@ impl<M: Member> World<M> {
 
     /// Until when the machine handles no events, because it is paused or waits for its disk. The
     /// first event that a pause delays records the pause as a fault.
-    fn delay_of(&mut self, node: NodeId) -> Option<u64> {
+    fn blocked_until_us(&mut self, node: NodeId) -> Option<u64> {
         let now_us = self.now_us;
         let machine = self.machine(node);
         let (paused_until_us, busy_until_us) = (machine.paused_until_us, machine.busy_until_us);
@@ -240,7 +239,7 @@ impl<M: Member> World<M> {
     }
 
     /// The members at the beginning.
-    fn founders(&self) -> Membership {
+    fn initial_members(&self) -> Membership {
         Membership::of((1..=u64::from(self.plan.cluster.nodes)).map(NodeId))
     }
 

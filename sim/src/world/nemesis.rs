@@ -76,7 +76,7 @@ impl<M: Member> World<M> {
             action => {
                 let target = action.target();
                 match target.and_then(|target| self.resolve_target(step_index, target)) {
-                    Some(node) => self.hit(node, step_index, action),
+                    Some(node) => self.apply_to_node(node, step_index, action),
                     None => "skip: no such target now".to_owned(),
                 }
             }
@@ -86,7 +86,7 @@ impl<M: Member> World<M> {
     }
 
     /// Carries out a step that aims at one member. Returns the step's note.
-    fn hit(&mut self, node: NodeId, step_index: usize, action: Action) -> String {
+    fn apply_to_node(&mut self, node: NodeId, step_index: usize, action: Action) -> String {
         let step_id = self.plan.steps[step_index].id;
         match action {
             Action::Crash { nth, during, .. } => self.crash(step_index, node, nth, during),
@@ -117,9 +117,9 @@ impl<M: Member> World<M> {
             }
             Action::Pause { for_ms, .. } => self.pause(node, for_ms),
             Action::Jump { by_ms, back, .. } => {
-                self.jump(node, if back { -(by_ms as i64) } else { by_ms as i64 })
+                self.jump_clock(node, if back { -(by_ms as i64) } else { by_ms as i64 })
             }
-            Action::Ask { ask, .. } => self.begin_admin(step_index, ask, node),
+            Action::Ask { ask, .. } => self.begin_ask(step_index, ask, node),
             Action::LoseDisk { .. } => self.lose_disk(node),
             Action::Partition { .. }
             | Action::Lose { .. }
@@ -147,7 +147,7 @@ impl<M: Member> World<M> {
         format!("n{node}: stands still")
     }
 
-    fn jump(&mut self, node: NodeId, by_ms: i64) -> String {
+    fn jump_clock(&mut self, node: NodeId, by_ms: i64) -> String {
         self.machine(node).clock_ahead_ms += by_ms;
         self.record(Some(node), TraceEvent::Fault { kind: "clock-jump" });
         format!("n{node}: its clock jumps by {by_ms} ms")

@@ -12,8 +12,8 @@ use crate::rng::{Ratio, hash};
 #[derive(Debug, Default)]
 pub(super) struct SimNet {
     seed: u64,
-    /// The plan's settings: fault rates, latency, and bandwidth in bytes per millisecond.
-    net: Net,
+    /// From the plan: fault rates, latency, and bandwidth in bytes per millisecond.
+    settings: Net,
     /// The number of messages sent so far on each link.
     sent: BTreeMap<Link, u64>,
     /// Partitions, by the id of the step that began them.
@@ -42,7 +42,7 @@ pub(super) struct Fate {
     /// The time until it arrives. `None` if it is dropped.
     pub delay_us: Option<u64>,
     /// The time until its duplicate arrives.
-    pub again_us: Option<u64>,
+    pub duplicate_us: Option<u64>,
     /// Why the message does not arrive, if it is dropped.
     pub dropped: Option<&'static str>,
     pub reordered: bool,
@@ -67,10 +67,10 @@ enum Draw {
 }
 
 impl SimNet {
-    pub fn new(seed: u64, net: Net) -> Self {
+    pub fn new(seed: u64, settings: Net) -> Self {
         SimNet {
             seed,
-            net,
+            settings,
             ..SimNet::default()
         }
     }
@@ -78,15 +78,15 @@ impl SimNet {
     /// From here on, no message is lost, duplicated or held back. The links of current partitions
     /// for which `stays_cut` is true are cut until the end of the run.
     pub fn heal(&mut self, stays_cut: impl Fn(&Link) -> bool) {
-        self.net.loss = Ratio::NEVER;
-        self.net.duplicate = Ratio::NEVER;
-        self.net.reorder = Ratio::NEVER;
+        self.settings.loss = Ratio::NEVER;
+        self.settings.duplicate = Ratio::NEVER;
+        self.settings.reorder = Ratio::NEVER;
         self.losses.clear();
-        self.net.corrupt = Ratio::NEVER;
-        self.net.bandwidth = 0;
+        self.settings.corrupt = Ratio::NEVER;
+        self.settings.bandwidth = 0;
         // `uneven` is the largest factor by which a link is slowed down. It is reset too: no member
         // can lead over links that take longer than an election timeout.
-        self.net.uneven = 1;
+        self.settings.uneven = 1;
         let cuts = std::mem::take(&mut self.cuts).into_values();
         let links = cuts.flat_map(|cut| cut.links);
         self.severed = links.filter(stays_cut).collect();
@@ -119,7 +119,8 @@ impl SimNet {
 
     /// Whether a message of this kind is lost on this link.
     pub fn loses(&self, from: NodeId, to: NodeId, kind: &str) -> bool {
-        (self.losses.values())
+        self.losses
+            .values()
             .any(|(lost, links)| lost.name() == kind && links.contains(&(from, to)))
     }
 
@@ -143,13 +144,13 @@ impl SimNet {
     /// Decides the fate of the next message on this link. The caller checks `is_cut` and `loses`.
     pub fn send(&mut self, now_us: u64, link: Link, bytes: u64) -> Fate {
         let (from, to) = link;
-        let number = self.sent.entry(link).or_default();
-        *number += 1;
-        let parts = [self.seed, from.0, to.0, *number];
-        let draw = |d: Draw| hash(&[parts[0], parts[1], parts[2], parts[3], d as u64]);
+        let sent = self.sent.entry(link).or_default();
+        *sent += 1;
+        let (seed, number) = (self.seed, *sent);
+        let draw = |d: Draw| hash(&[seed, from.0, to.0, number, d as u64]);
         let happens = |ratio: Ratio, d: Draw| !ratio.is_never() && ratio.holds(draw(d));
         let mut fate = Fate::default();
-        if happens(self.net.loss, Draw::Loss) {
+        if happens(self.settings.loss, Draw::Loss) {
             fate.dropped = Some("loss");
             return fate;
         }
@@ -158,24 +159,24 @@ impl SimNet {
             return fate;
         };
         fate.queued = wait_us > 0;
-        if happens(self.net.corrupt, Draw::Corrupt) {
+        if happens(self.settings.corrupt, Draw::Corrupt) {
             fate.dropped = Some("corrupt");
             return fate;
         }
-        let factor = match self.net.uneven {
+        let factor = match self.settings.uneven {
             1 => 1,
             factor_max => 1 + hash(&[self.seed, from.0, to.0]) % factor_max,
         };
-        let (low, high) = (self.net.latency_us_min, self.net.latency_us_max);
+        let (low, high) = (self.settings.latency_us_min, self.settings.latency_us_max);
         let latency = |d| factor * (low + draw(d) % (high.saturating_sub(low) + 1));
         let mut delay = wait_us + latency(Draw::Latency);
-        if happens(self.net.reorder, Draw::Reorder) {
-            delay += draw(Draw::ReorderDelay) % (self.net.reorder_us_max + 1);
+        if happens(self.settings.reorder, Draw::Reorder) {
+            delay += draw(Draw::ReorderDelay) % (self.settings.reorder_us_max + 1);
             fate.reordered = true;
         }
         fate.delay_us = Some(delay);
-        if happens(self.net.duplicate, Draw::Duplicate) {
-            fate.again_us = Some(delay + latency(Draw::SecondLatency));
+        if happens(self.settings.duplicate, Draw::Duplicate) {
+            fate.duplicate_us = Some(delay + latency(Draw::SecondLatency));
         }
         fate
     }
@@ -183,7 +184,7 @@ impl SimNet {
     /// How long the bandwidth delays the message: it waits for the messages before it, and for the
     /// transfer of its own bytes. `None`: the link drops it.
     fn wait_us(&mut self, now_us: u64, link: Link, bytes: u64) -> Option<u64> {
-        if self.net.bandwidth == 0 {
+        if self.settings.bandwidth == 0 {
             return Some(0);
         }
         let busy = self.busy_until_us.entry(link).or_default();
@@ -191,7 +192,7 @@ impl SimNet {
         if begins_us - now_us > BACKLOG_US_MAX {
             return None;
         }
-        *busy = begins_us + bytes * 1000 / self.net.bandwidth;
+        *busy = begins_us + bytes * 1000 / self.settings.bandwidth;
         Some(*busy - now_us)
     }
 }

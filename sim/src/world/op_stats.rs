@@ -22,13 +22,17 @@ struct Seen {
     count: u64,
 }
 
-/// A hash of the letters at the beginning of a file's name, whether the name contains a digit, and,
-/// if not, a hash of the whole name. So `log-1` and `log-2` are of the same kind, and `log-a` and
-/// `log-b` are of two others.
+/// `log-1` and `log-2` are of the same kind, and `log-a` and `log-b` are of two others.
 ///
 /// The order of the kinds decides which one is drawn, so another order would change the runs of
 /// known seeds.
-type FileKind = (u64, bool, u64);
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct FileKind {
+    leading_letters_hash: u64,
+    has_digit: bool,
+    /// 0 if the name has a digit.
+    name_hash: u64,
+}
 
 impl OpStats {
     /// `opening`: the member is still opening its store.
@@ -82,8 +86,11 @@ impl OpStats {
 fn file_kind(name: &str) -> FileKind {
     let letters = name.bytes().take_while(u8::is_ascii_alphabetic);
     let has_digit = name.bytes().any(|byte| byte.is_ascii_digit());
-    let whole_name = if has_digit { 0 } else { fnv_1a(name.bytes()) };
-    (fnv_1a(letters), has_digit, whole_name)
+    FileKind {
+        leading_letters_hash: fnv_1a(letters),
+        has_digit,
+        name_hash: if has_digit { 0 } else { fnv_1a(name.bytes()) },
+    }
 }
 
 fn fnv_1a(bytes: impl Iterator<Item = u8>) -> u64 {
@@ -104,9 +111,8 @@ fn pattern(name: &str) -> String {
             format!("*.{end}")
         }
         _ => {
-            let separator = name[letters..].chars().next();
-            let separator = separator.filter(char::is_ascii_punctuation);
-            let prefix_len = letters + separator.map_or(0, char::len_utf8);
+            let has_separator = name[letters..].starts_with(|c: char| c.is_ascii_punctuation());
+            let prefix_len = letters + usize::from(has_separator);
             format!("{}*", &name[..prefix_len])
         }
     }
@@ -169,31 +175,22 @@ mod tests {
 
     #[test]
     fn a_rare_operation_is_chosen_as_often_and_hit_at_once() {
-        let ops = [
+        let op_stats = counted(&[
             (OpKind::Write, "n/log-1", 500),
             (OpKind::Sync, "n/log-2", 400),
-        ];
-        let op_stats = counted(&[ops[0], ops[1], (OpKind::Rename, "snapshot", 2)]);
+            (OpKind::Rename, "snapshot", 2),
+        ]);
         let choose = |text: &str, draw| {
             let (mut pattern, mut nth) = (text.parse().unwrap(), 7);
             op_stats.choose(NOT_OPENING, &mut pattern, &mut nth, draw, 10);
-            (pattern.to_string(), nth)
+            format!("{pattern} nth={nth}")
         };
-        let drawn = [0, 1, 2, 3].map(|draw| choose("*:?", draw));
-        let expected = [
-            ("write:log-*", 7),
-            ("sync:log-*", 7),
-            ("rename:snapshot", 1),
-        ];
-        let expected = expected.map(|(pattern, nth)| (pattern.to_owned(), nth));
-        assert_eq!(drawn[..3], expected);
-        assert_eq!(drawn[3], expected[0]);
-        assert_eq!(choose("sync:?", 5), expected[1]);
-        assert_eq!(
-            choose("unlink:?", 5),
-            ("unlink".to_owned(), 7),
-            "none was seen"
-        );
-        assert_eq!(choose("sync:log-*", 5), ("sync:log-*".to_owned(), 7));
+        assert_eq!(choose("*:?", 0), "write:log-* nth=7");
+        assert_eq!(choose("*:?", 1), "sync:log-* nth=7");
+        assert_eq!(choose("*:?", 2), "rename:snapshot nth=1");
+        assert_eq!(choose("*:?", 3), "write:log-* nth=7");
+        assert_eq!(choose("sync:?", 5), "sync:log-* nth=7");
+        assert_eq!(choose("unlink:?", 5), "unlink nth=7", "none was seen");
+        assert_eq!(choose("sync:log-*", 5), "sync:log-* nth=7");
     }
 }

@@ -1,4 +1,4 @@
-//! The simulated administrator of a cluster. It carries out the plan's steps that change the
+//! The simulated operator of a cluster. It carries out the plan's steps that change the
 //! membership, transfer the leadership or lose a disk. A returned `String` is a note for the trace.
 //!
 //! The operator knows nothing of terms and logs. It asks a member that says it leads, which may be
@@ -26,11 +26,12 @@ const REPLACED_US: u64 = 500_000;
 
 /// An [`Action::Ask`] that has begun.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct PendingAdmin {
-    /// The step's place in the plan.
-    step_index: usize,
+pub(super) struct PendingAsk {
+    step_id: u32,
     ask: Ask,
     node: NodeId,
+    /// Whether the node is stopped for good once it is removed.
+    stop: bool,
     deadline_us: u64,
     attempts: u64,
     /// Whether a leader has agreed to do it.
@@ -48,9 +49,9 @@ enum Attempt {
 
 impl<M: Member> World<M> {
     /// Begins an [`Action::Ask`].
-    pub(super) fn begin_admin(&mut self, step_index: usize, ask: Ask, node: NodeId) -> String {
-        let Action::Ask { for_ms, .. } = self.plan.steps[step_index].action else {
-            unreachable!("an operator's step");
+    pub(super) fn begin_ask(&mut self, step_index: usize, ask: Ask, node: NodeId) -> String {
+        let Action::Ask { for_ms, stop, .. } = self.plan.steps[step_index].action else {
+            unreachable!("the step is an `Ask`");
         };
         let machine = self.machine(node);
         if machine.duty == Duty::Retired && ask != Ask::Remove {
@@ -63,15 +64,16 @@ impl<M: Member> World<M> {
             machine.duty = Duty::Active;
             self.boot_in(node, 0);
         }
-        let pending = PendingAdmin {
-            step_index,
+        let pending = PendingAsk {
+            step_id: self.plan.steps[step_index].id,
             ask,
             node,
+            stop,
             deadline_us: self.now_us + for_ms * 1000,
             attempts: 0,
             agreed: false,
         };
-        self.queue.push(self.now_us, SimEvent::Admin(pending));
+        self.queue.push(self.now_us, SimEvent::Ask(pending));
         match ask {
             Ask::AddLearner => format!("n{node}: to be added"),
             Ask::Promote => format!("n{node}: to be promoted"),
@@ -81,12 +83,12 @@ impl<M: Member> World<M> {
     }
 
     /// Makes one attempt, and queues the next one if it is needed.
-    pub(super) fn try_admin(&mut self, mut pending: PendingAdmin) {
+    pub(super) fn attempt_ask(&mut self, mut pending: PendingAsk) {
         if self.is_healed() {
             return;
         }
         pending.attempts += 1;
-        let id = self.plan.steps[pending.step_index].id;
+        let id = pending.step_id;
         match self.ask_a_leader(&pending) {
             Attempt::Over(note) => {
                 self.record(None, TraceEvent::Step { id, note });
@@ -109,22 +111,20 @@ impl<M: Member> World<M> {
         if pending.agreed && pending.ask == Ask::Transfer {
             return;
         }
-        self.queue_in(RETRY_US, SimEvent::Admin(pending));
+        self.queue_in(RETRY_US, SimEvent::Ask(pending));
     }
 
-    fn ask_a_leader(&mut self, pending: &PendingAdmin) -> Attempt {
+    fn ask_a_leader(&mut self, pending: &PendingAsk) -> Attempt {
         let node = pending.node;
         if self.machine(node).duty == Duty::Retired && pending.ask != Ask::Remove {
             return Attempt::Over(format!("given up: n{node} is gone"));
         }
-        let leaders = self.machines.iter().filter(|m| m.leads());
-        let leaders: Vec<NodeId> = leaders.map(|m| m.id).collect();
+        let leaders: Vec<_> = self.machines.iter().filter(|m| m.leads()).collect();
         if leaders.is_empty() {
             return Attempt::Failed;
         }
-        let step_id = u64::from(self.plan.steps[pending.step_index].id);
-        let draw = hash(&[self.plan.seed, step_id, pending.attempts]);
-        let leader = leaders[(draw % leaders.len() as u64) as usize];
+        let draw = hash(&[self.plan.seed, pending.step_id.into(), pending.attempts]);
+        let leader = leaders[(draw % leaders.len() as u64) as usize].id;
         let operate = match pending.ask {
             Ask::AddLearner => Operate::Change(Change::AddLearner(node)),
             Ask::Promote if !self.recorder.model().is_healthy(node) => {
@@ -156,7 +156,7 @@ impl<M: Member> World<M> {
             (Some(Err(refused @ (Refused::LastVoter(_) | Refused::NotVoter(_)))), _) => {
                 Attempt::Over(format!("given up: {refused}"))
             }
-            // Without an answer, the leader's power was cut.
+            // Without an answer, the call failed, or the protocol has no such request.
             (Some(Err(_)) | None, _) => Attempt::Failed,
         }
     }
@@ -169,12 +169,9 @@ impl<M: Member> World<M> {
 
     /// The leader says that the node is removed. The node is stopped for good only when no other
     /// node still counts it as a member, because the answer may have come from a deposed leader.
-    fn finish_removal(&mut self, pending: &PendingAdmin, leader: NodeId) -> Attempt {
+    fn finish_removal(&mut self, pending: &PendingAsk, leader: NodeId) -> Attempt {
         let node = pending.node;
-        let Action::Ask { stop, .. } = self.plan.steps[pending.step_index].action else {
-            unreachable!("an operator's step");
-        };
-        if !stop {
+        if !pending.stop {
             return already_done(leader);
         }
         let model = self.recorder.model();

@@ -154,9 +154,9 @@ mod tests {
 
     #[track_caller]
     fn check(links: BTreeSet<Link>, expected: &[(u64, u64)]) {
-        let both = expected.iter().flat_map(|&(a, b)| [(a, b), (b, a)]);
-        let both = both.map(|(a, b)| (NodeId(a), NodeId(b)));
-        assert_eq!(links, both.collect());
+        let both_ways = expected.iter().flat_map(|&(a, b)| [(a, b), (b, a)]);
+        let expected_links = both_ways.map(|(a, b)| (NodeId(a), NodeId(b)));
+        assert_eq!(links, expected_links.collect());
     }
 
     fn ids(n: u64) -> Vec<NodeId> {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_ring_each_hears_two() {
+    fn a_ring_leaves_only_the_links_between_neighbours() {
         check(
             cuts_for_ring(&ids(5)),
             &[(1, 3), (1, 4), (2, 4), (2, 5), (3, 5)],
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_hears_all() {
+    fn only_the_bridge_keeps_links_to_both_halves() {
         check(
             cuts_for_bridge(&ids(5), NodeId(3)),
             &[(1, 4), (1, 5), (2, 4), (2, 5)],

@@ -119,18 +119,14 @@ impl<M: Member> World<M> {
             .waiting_crash
             .take_if(|(waiting, _)| Some(*waiting) == step_index);
         machine.settled = true; // the disk has no unsynced writes now
-        let mut down_ms = DOWN_MS;
-        if let Some(index) = step_index
-            && let Action::Crash {
-                keep,
-                down_ms: planned_ms,
-                ..
-            } = &mut self.plan.steps[index].action
-        {
+        let action = step_index.map(|index| &mut self.plan.steps[index].action);
+        let down_ms = if let Some(Action::Crash { keep, down_ms, .. }) = action {
             // Write the outcome into the plan, so that a replay loses exactly the same writes.
             *keep = Some(report.keep.clone());
-            down_ms = *planned_ms;
-        }
+            *down_ms
+        } else {
+            DOWN_MS
+        };
         self.record(Some(node), TraceEvent::PowerCut(report));
         self.boot_in(node, down_ms * 1000);
     }

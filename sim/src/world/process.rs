@@ -10,6 +10,7 @@ use afterimage_engine::Step;
 use crate::member::{Answer, Error, Input, Member, Operate, Out, Output, Start, Status};
 use crate::panics;
 use crate::trace::Contents;
+use crate::watchdog::Function;
 
 /// The maximum number of background tasks of a member.
 pub(super) const TASKS_MAX: usize = 8;
@@ -31,15 +32,15 @@ pub(super) enum Command<M: Member> {
 }
 
 impl<M: Member> Command<M> {
-    /// The index in [`NAMES`](crate::watchdog::NAMES) of the member's function that this calls.
-    pub fn name_index(&self) -> usize {
+    /// The member's function that this calls.
+    pub fn function(&self) -> Function {
         match self {
-            Command::Boot(_) | Command::BootStep => 0,
-            Command::Handle(_) => 1,
-            Command::Step(_) => 2,
-            Command::Operate(_) => 3,
-            Command::Inspect => 4,
-            Command::Status => 5,
+            Command::Boot(_) | Command::BootStep => Function::Open,
+            Command::Handle(_) => Function::Handle,
+            Command::Step(_) => Function::Step,
+            Command::Operate(_) => Function::Operate,
+            Command::Inspect => Function::Contents,
+            Command::Status => Function::Status,
         }
     }
 }
@@ -120,7 +121,7 @@ impl<M: Member> Process<M> {
                 .contents()
                 .map(|contents| outcome.contents = contents),
             (Command::Status, Process::Up(_)) => Ok(()),
-            _ => unreachable!("the dispatcher knows what each process is doing"),
+            _ => unreachable!("the command does not fit the state of the process"),
         };
         outcome.error = result.err();
         if let Process::Up(member) = self {

@@ -80,11 +80,11 @@ impl<M: Member> World<M> {
     }
 
     /// Called as an event is recorded. Ends the wait once the milestone was reached often enough.
-    pub(super) fn watch_milestone(&mut self, node: Option<NodeId>, what: &TraceEvent) {
+    pub(super) fn watch_milestone(&mut self, node: Option<NodeId>, event: &TraceEvent) {
         let Some(awaited) = &mut self.schedule.awaited else {
             return;
         };
-        if node != Some(awaited.node) || !awaited.milestone.matches(what) {
+        if node != Some(awaited.node) || !awaited.milestone.matches(event) {
             return;
         }
         awaited.left -= 1;
