@@ -1,5 +1,5 @@
 //! Makes one sync fail in any of the compared log libraries, by replacing libc's `fsync` and
-//! `fdatasync`. A child process calls `arm`; its parent later calls `Lost::read` and `take_back`.
+//! `fdatasync`. A child process calls `arm`; its parent later calls `Lost::read` and `revert`.
 //!
 //! After a failed sync the kernel marks the pages clean although the disk does not have them.
 //! [`Lost`] notes these pages. To imitate a restart of the machine, it restores the old content of
@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::fs;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -74,10 +74,11 @@ fn fails(fd: c_int) -> bool {
     true
 }
 
-/// Whether some page holds the marker. Files are long, and mostly zeros.
+/// Whether some page holds the marker. Most pages are all zeros, and are skipped for speed.
 fn holds(bytes: &[u8], marker: &[u8]) -> bool {
-    let pages = bytes.chunks(PAGE);
-    let mut pages = pages.filter(|page| **page != [0; PAGE][..page.len()]);
+    let mut pages = bytes
+        .chunks(PAGE)
+        .filter(|page| **page != [0; PAGE][..page.len()]);
     pages.any(|page| page.windows(marker.len()).any(|w| w == marker))
 }
 
@@ -103,8 +104,13 @@ replace_in_libc!(fdatasync, SYS_fdatasync);
 /// The pages of one file that a failed sync did not write.
 pub struct Lost {
     path: PathBuf,
-    /// (offset, content on the disk, content in the cache)
-    pages: Vec<(usize, Vec<u8>, Vec<u8>)>,
+    pages: Vec<Page>,
+}
+
+struct Page {
+    offset: usize,
+    on_disk: Vec<u8>,
+    cached: Vec<u8>,
 }
 
 impl Lost {
@@ -115,57 +121,57 @@ impl Lost {
             page.resize(PAGE, 0);
             page
         };
-        let pages = (0..now.len()).step_by(PAGE);
-        let pages = pages.map(|at| (at, page_of(before, at), page_of(now, at)));
-        let pages = pages.filter(|(_, before, now)| before != now);
-        Lost {
-            path,
-            pages: pages.collect(),
-        }
+        let pages = (0..now.len())
+            .step_by(PAGE)
+            .map(|offset| Page {
+                offset,
+                on_disk: page_of(before, offset),
+                cached: page_of(now, offset),
+            })
+            .filter(|page| page.on_disk != page.cached)
+            .collect();
+        Lost { path, pages }
     }
 
     fn write(&self, to: &Path) -> Result<()> {
         let mut file = fs::File::create(to)?;
         writeln!(file, "{}", self.path.display())?;
-        for (at, before, now) in &self.pages {
-            file.write_all(&(*at as u64).to_le_bytes())?;
-            file.write_all(before)?;
-            file.write_all(now)?;
+        for page in &self.pages {
+            file.write_all(&(page.offset as u64).to_le_bytes())?;
+            file.write_all(&page.on_disk)?;
+            file.write_all(&page.cached)?;
         }
         Ok(())
     }
 
     pub fn read(from: &Path) -> Result<Self> {
-        let mut bytes = Vec::new();
-        fs::File::open(from)?.read_to_end(&mut bytes)?;
+        let bytes = fs::read(from)?;
         let end = bytes.iter().position(|&b| b == b'\n').ok_or("no path")?;
         let path = str::from_utf8(&bytes[..end])?.into();
-        let pages = bytes[end + 1..].chunks_exact(8 + 2 * PAGE).map(|page| {
-            let at = page[..8]
-                .iter()
-                .rev()
-                .fold(0, |n, &b| n << 8 | usize::from(b));
-            (at, page[8..8 + PAGE].to_vec(), page[8 + PAGE..].to_vec())
-        });
-        Ok(Lost {
-            path,
-            pages: pages.collect(),
-        })
+        let mut pages = Vec::new();
+        for record in bytes[end + 1..].chunks_exact(8 + 2 * PAGE) {
+            pages.push(Page {
+                offset: u64::from_le_bytes(record[..8].try_into()?) as usize,
+                on_disk: record[8..8 + PAGE].to_vec(),
+                cached: record[8 + PAGE..].to_vec(),
+            });
+        }
+        Ok(Lost { path, pages })
     }
 
     /// Imitates a restart: pages that were not written since get their old content back. Returns
     /// their number.
-    pub fn take_back(&self) -> Result<usize> {
+    pub fn revert(&self) -> Result<usize> {
         let mut bytes = fs::read(&self.path)?;
-        let mut taken = 0;
-        for (at, before, now) in &self.pages {
-            let len = PAGE.min(bytes.len().saturating_sub(*at));
-            if len > 0 && bytes[*at..*at + len] == now[..len] {
-                bytes[*at..*at + len].copy_from_slice(&before[..len]);
-                taken += 1;
+        let mut reverted = 0;
+        for page in &self.pages {
+            let len = PAGE.min(bytes.len().saturating_sub(page.offset));
+            if len > 0 && bytes[page.offset..][..len] == page.cached[..len] {
+                bytes[page.offset..][..len].copy_from_slice(&page.on_disk[..len]);
+                reverted += 1;
             }
         }
         fs::write(&self.path, bytes)?;
-        Ok(taken)
+        Ok(reverted)
     }
 }

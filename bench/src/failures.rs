@@ -3,7 +3,7 @@
 //! makes the sync fail.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -54,17 +54,17 @@ pub fn run(settings: &Settings) -> Result<()> {
     for peer in PEERS.into_iter().filter(|peer| settings.wants(peer)) {
         let tmp = tempfile::tempdir_in(&settings.dir)?;
         let dir = tmp.path().join("log");
-        let output = child(peer, "write", &dir)?;
+        let output = step_in_child(peer, "write", &dir)?;
         println!("\n{peer}");
         output.lines().for_each(|line| println!("  {line}"));
         let lost = lost_pages_file(&dir);
         if lost.exists() {
-            let pages = Lost::read(&lost)?.take_back()?;
+            let pages = Lost::read(&lost)?.revert()?;
             println!("  restart: {pages} pages of the failed sync are not on the disk");
         }
         for output in [
-            child(peer, "read", &dir)?,
-            child(peer, "ask", &tmp.path().join("another"))?,
+            step_in_child(peer, "read", &dir)?,
+            step_in_child(peer, "count-syncs", &tmp.path().join("another"))?,
         ] {
             output.lines().for_each(|line| println!("  {line}"));
         }
@@ -77,9 +77,9 @@ fn lost_pages_file(dir: &Path) -> PathBuf {
 }
 
 /// Runs one step in a child process. Returns its output, plus a line if it hung or failed.
-fn child(peer: &str, what: &str, dir: &Path) -> Result<String> {
+fn step_in_child(peer: &str, step: &str, dir: &Path) -> Result<String> {
     let mut child = Command::new(std::env::current_exe()?)
-        .args([CHILD, peer, what])
+        .args([CHILD, peer, step])
         .arg(dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -96,16 +96,16 @@ fn child(peer: &str, what: &str, dir: &Path) -> Result<String> {
         child.kill()?;
         child.wait()?;
     }
-    let mut output = String::new();
-    let (out, err) = (child.stdout.as_mut(), child.stderr.as_mut());
-    out.ok_or("no output")?.read_to_string(&mut output)?;
-    let mut stderr = String::new();
-    err.ok_or("no output")?.read_to_string(&mut stderr)?;
+    let mut output = io::read_to_string(child.stdout.ok_or("no output")?)?;
+    let stderr = io::read_to_string(child.stderr.ok_or("no output")?)?;
     match status {
         None => output += &format!("hangs: nothing for {} s\n", CHILD_TIMEOUT.as_secs()),
         Some(status) if !status.success() => {
-            let first = stderr.lines().filter(|line| !line.is_empty()).take(2);
-            let first: Vec<_> = first.collect();
+            let first: Vec<_> = stderr
+                .lines()
+                .filter(|line| !line.is_empty())
+                .take(2)
+                .collect();
             output += &format!("process ends, {status}: {}\n", first.join(" "));
         }
         Some(_) => {}
@@ -114,19 +114,19 @@ fn child(peer: &str, what: &str, dir: &Path) -> Result<String> {
 }
 
 /// If this process is such a child: its peer, step and directory, for `run_child`.
-pub fn child_of() -> Option<[String; 3]> {
+pub fn child_args() -> Option<[String; 3]> {
     let mut args = std::env::args().skip(1);
     (args.next()? == CHILD).then_some(())?;
     Some([args.next()?, args.next()?, args.next()?])
 }
 
-pub fn run_child([peer, what, dir]: [String; 3]) -> Result<()> {
+pub fn run_child([peer, step, dir]: [String; 3]) -> Result<()> {
     let dir = Path::new(&dir);
-    match what.as_str() {
+    match step.as_str() {
         "write" => write(&peer, dir),
-        "ask" => count_syncs(&peer, dir),
+        "count-syncs" => count_syncs(&peer, dir),
         _ => {
-            let found = found(&peer, dir)?;
+            let found = intact_entries(&peer, dir)?;
             println!("found: {found:?}");
             Ok(())
         }
@@ -134,7 +134,7 @@ pub fn run_child([peer, what, dir]: [String; 3]) -> Result<()> {
 }
 
 fn say(what: String) -> Result<()> {
-    let mut out = std::io::stdout();
+    let mut out = io::stdout();
     writeln!(out, "{what}")?;
     Ok(out.flush()?)
 }
@@ -204,11 +204,11 @@ fn count_syncs(peer: &str, dir: &Path) -> Result<()> {
 }
 
 /// Reopens the log, and returns the numbers of its intact entries.
-fn found(peer: &str, dir: &Path) -> Result<BTreeSet<u64>> {
+fn intact_entries(peer: &str, dir: &Path) -> Result<BTreeSet<u64>> {
     let mut numbers = BTreeSet::new();
     match peer {
         "ours" => {
-            let (store, _) = Ours::just_open(dir)?;
+            let (store, _) = Ours::recover(dir)?;
             let mut next = store.first_index();
             while next <= store.last_index() {
                 for entry in store.entries(next, 1 << 20)? {

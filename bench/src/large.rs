@@ -39,7 +39,7 @@ fn make(name: &str, dir: &Path) -> Result<Box<dyn Log>> {
 }
 
 /// The logs to measure: the first of `names`, which is the baseline, and those the user selected.
-fn names(settings: &Settings, names: &[&'static str]) -> Vec<&'static str> {
+fn selected(settings: &Settings, names: &[&'static str]) -> Vec<&'static str> {
     let wanted = |name: &&&str| **name == names[0] || settings.wants(name);
     names.iter().filter(wanted).copied().collect()
 }
@@ -59,22 +59,22 @@ fn append(settings: &Settings, rounds: usize) -> Result<()> {
     let mib = settings.mib;
     let mut all = NAMES.to_vec();
     all.extend([UNSYNCED, SYNCED]);
-    let names = names(settings, &all);
+    let names = selected(settings, &all);
     let mut peaks = vec![0; names.len()];
     // One warm-up round, because the first large file after a pause is slow.
-    let rows = interleave(&names, 1, rounds, |who| {
+    let rows = interleave(&names, 1, rounds, |contestant| {
         // Flush the previous log's writes and deletions, and pre-fault memory, outside the timing.
         rustix::fs::sync();
         touch(2 * mib)?;
         let here = tempfile::tempdir_in(&settings.dir)?;
-        let log = make(names[who], here.path())?;
+        let log = make(names[contestant], here.path())?;
         let (took, grown) = peak_growth(|| {
             timed(|| {
                 fill(&*log, mib)?;
                 log.write_out()
             })
         })?;
-        peaks[who] = grown.max(peaks[who]);
+        peaks[contestant] = grown.max(peaks[contestant]);
         Ok(took)
     })?;
     let title = format!("W4: {mib} MiB of 1 KiB entries, no waiting caller");
@@ -92,23 +92,23 @@ fn append(settings: &Settings, rounds: usize) -> Result<()> {
 fn read(settings: &Settings, rounds: usize) -> Result<()> {
     let mib = settings.mib;
     let last = mib << 10;
-    let names = names(settings, &NAMES);
+    let names = selected(settings, &NAMES);
     let dirs: Vec<_> = names
         .iter()
         .map(|_| tempfile::tempdir_in(&settings.dir))
         .collect::<std::io::Result<_>>()?;
     let mut logs = Vec::new();
-    for (who, dir) in dirs.iter().enumerate() {
-        let log = make(names[who], dir.path())?;
+    for (contestant, dir) in dirs.iter().enumerate() {
+        let log = make(names[contestant], dir.path())?;
         fill(&*log, mib)?;
         log.sync()?;
         log.scan(last, &mut |_| ())?;
         logs.push(log);
     }
-    let rows = interleave(&names, 1, rounds, |who| {
+    let rows = interleave(&names, 1, rounds, |contestant| {
         let mut expected = 1;
         let took = timed(|| {
-            logs[who].scan(last, &mut |data| {
+            logs[contestant].scan(last, &mut |data| {
                 assert_eq!(number_of(data), expected);
                 expected += 1;
             })
@@ -124,7 +124,9 @@ fn read(settings: &Settings, rounds: usize) -> Result<()> {
     );
     let mut random = Random(0x1234_5678_9abc_def1);
     let numbers: Vec<u64> = (0..READS).map(|_| 1 + random.next() % last).collect();
-    let rows = interleave(&names, 1, rounds, |who| read_some(&*logs[who], &numbers))?;
+    let rows = interleave(&names, 1, rounds, |contestant| {
+        read_some(&*logs[contestant], &numbers)
+    })?;
     print("W6: read by index, warm", "reads/s", READS as f64, &rows);
     Ok(())
 }

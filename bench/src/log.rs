@@ -2,6 +2,7 @@
 //! measurement) implements, and the generator of the payloads that are appended.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -55,6 +56,13 @@ pub fn unsupported() -> Error {
 pub fn is_unsupported(e: &Error) -> bool {
     e.downcast_ref::<io::Error>()
         .is_some_and(|e| e.kind() == io::ErrorKind::Unsupported)
+}
+
+/// Creates the directory of one contestant.
+pub fn subdir(parent: &tempfile::TempDir, name: &str) -> Result<PathBuf> {
+    let path = parent.path().join(name);
+    std::fs::create_dir(&path)?;
+    Ok(path)
 }
 
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

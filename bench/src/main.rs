@@ -1,5 +1,5 @@
 //! Benchmarks the engine against plain write-and-sync loops and against other log libraries. The
-//! contenders take turns within each round, so that they see the same machine load.
+//! contestants take turns within each round, so that they see the same machine load.
 //!
 //! `just bench --help` lists the options. `docs/performance.md` describes the method and the
 //! workloads.
@@ -37,10 +37,10 @@ use settings::Settings;
 
 fn main() -> Result<()> {
     // Two workloads run this program again as a child process. Is this such a child?
-    if let Some(dir) = open::child_of() {
-        return open::child(&dir);
+    if let Some(dir) = open::child_args() {
+        return open::run_child(&dir);
     }
-    if let Some(task) = failures::child_of() {
+    if let Some(task) = failures::child_args() {
         return failures::run_child(task);
     }
     let settings = Settings::parse();

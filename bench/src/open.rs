@@ -21,16 +21,16 @@ const CHILD: &str = "--open-and-leave";
 /// The number of entries that fill half of the last segment.
 const TAIL_ENTRIES: usize = 16 << 10;
 /// The buffer size of `scan`.
-const READ: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 
 /// A log as a kill leaves it, and its files.
-struct Large {
+struct LargeLog {
     dir: tempfile::TempDir,
     files: Vec<PathBuf>,
     records: u64,
 }
 
-impl Large {
+impl LargeLog {
     fn new(settings: &Settings) -> Result<Self> {
         let dir = tempfile::tempdir_in(&settings.dir)?;
         let log = Ours::open(dir.path())?;
@@ -49,8 +49,8 @@ impl Large {
             Ok(())
         };
         append(1)?;
-        let before = segments(dir.path())?;
-        while segments(dir.path())? == before {
+        let before = count_segments(dir.path())?;
+        while count_segments(dir.path())? == before {
             append(TAIL_ENTRIES / 16)?;
         }
         for batch in [vec![TAIL_ENTRIES / 16; 15], vec![1; 100]].concat() {
@@ -63,7 +63,7 @@ impl Large {
             .collect::<std::io::Result<Vec<_>>>()?;
         files.sort();
         let records = (settings.mib << 10) + number;
-        Ok(Large {
+        Ok(LargeLog {
             dir,
             files,
             records,
@@ -94,7 +94,7 @@ fn copy_file(file: &Path, into: &Path) -> Result<()> {
     Ok(())
 }
 
-fn segments(dir: &Path) -> Result<usize> {
+fn count_segments(dir: &Path) -> Result<usize> {
     let mut count = 0;
     for entry in std::fs::read_dir(dir)? {
         count += usize::from(entry?.path().extension().is_some_and(|end| end == "seg"));
@@ -104,16 +104,16 @@ fn segments(dir: &Path) -> Result<usize> {
 
 /// Times the open with a cold and a warm page cache.
 pub fn run(settings: &Settings) -> Result<()> {
-    let large = Large::new(settings)?;
+    let large = LargeLog::new(settings)?;
     let mut peak = 0;
     let names = ["ours, cold", "ours, warm"];
-    let rows = interleave(&names, 1, settings.rounds.min(9), |who| {
+    let rows = interleave(&names, 1, settings.rounds.min(9), |contestant| {
         // Work on a copy, because an open adds a new segment.
         let copy = tempfile::tempdir_in(&settings.dir)?;
         for file in &large.files {
             copy_file(file, copy.path())?;
         }
-        if who == 0 {
+        if contestant == 0 {
             large.evict_caches()?;
         }
         let (took, kib) = open_in_child(copy.path())?;
@@ -129,14 +129,14 @@ pub fn run(settings: &Settings) -> Result<()> {
 
 /// Times reading and checksumming the whole log on one thread.
 pub fn verify(settings: &Settings) -> Result<()> {
-    let large = Large::new(settings)?;
+    let large = LargeLog::new(settings)?;
     for warmth in ["cold", "warm"] {
         let names = ["raw scan", "verify"];
-        let rows = interleave(&names, 1, settings.rounds.min(5), |who| {
+        let rows = interleave(&names, 1, settings.rounds.min(5), |contestant| {
             if warmth == "cold" {
                 large.evict_caches()?;
             }
-            timed(|| match who {
+            timed(|| match contestant {
                 0 => large.files.iter().try_for_each(|path| scan(path)),
                 _ => verify_all(large.dir.path(), large.records),
             })
@@ -150,7 +150,7 @@ pub fn verify(settings: &Settings) -> Result<()> {
 fn scan(path: &Path) -> Result<()> {
     use std::io::Read;
     let mut file = File::open(path)?;
-    let mut bytes = vec![0; READ];
+    let mut bytes = vec![0; READ_BYTES];
     let mut crc = crc32fast::Hasher::new();
     loop {
         match file.read(&mut bytes)? {
@@ -180,18 +180,18 @@ fn open_in_child(dir: &Path) -> Result<(Duration, u64)> {
     }
 }
 
-/// If `open_in_child` started this process: the directory that `main` passes to `child`.
-pub fn child_of() -> Option<PathBuf> {
+/// If `open_in_child` started this process: the directory that `main` passes to `run_child`.
+pub fn child_args() -> Option<PathBuf> {
     let mut args = std::env::args_os().skip(1);
-    (args.next()? == CHILD)
-        .then(|| args.next())?
-        .map(PathBuf::from)
+    let (flag, dir) = (args.next()?, args.next()?);
+    (flag == CHILD).then(|| dir.into())
 }
 
-pub fn child(dir: &Path) -> Result<()> {
+pub fn run_child(dir: &Path) -> Result<()> {
+    // Kept outside, so that closing the store is not timed.
     let mut opened = None;
     let took = timed(|| {
-        opened = Some(Ours::just_open(dir)?);
+        opened = Some(Ours::recover(dir)?);
         Ok(())
     })?;
     println!("{} {}", took.as_nanos(), peak_kib()?);

@@ -22,7 +22,7 @@ pub struct Ours {
     /// Whether `Log::append` leaves its entries unsynced.
     unsynced: bool,
     /// The ticket (the batch's sequence number) of the last `Log::append`.
-    last: AtomicU64,
+    last_ticket: AtomicU64,
 }
 
 impl Ours {
@@ -36,22 +36,22 @@ impl Ours {
     }
 
     fn on(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<Self> {
-        let (store, report) = Ours::just_open_on(fs, dir, options)?;
+        let (store, report) = Ours::recover_on(fs, dir, options)?;
         Ok(Ours {
             threads: Threads::start(store)?,
             next: Mutex::new(report.last_index.next()),
             wakes: false,
             unsynced: false,
-            last: AtomicU64::new(0),
+            last_ticket: AtomicU64::new(0),
         })
     }
 
     /// Only recovers the store, and starts no threads.
-    pub fn just_open(dir: &Path) -> Result<(Store, Report)> {
-        Ours::just_open_on(Arc::new(OsFs), dir, Options::default())
+    pub fn recover(dir: &Path) -> Result<(Store, Report)> {
+        Ours::recover_on(Arc::new(OsFs), dir, Options::default())
     }
 
-    fn just_open_on(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<(Store, Report)> {
+    fn recover_on(fs: Arc<dyn Fs>, dir: &Path, options: Options) -> Result<(Store, Report)> {
         let host = Host {
             fs,
             env: Arc::new(SystemEnv::unobserved()?),
@@ -109,21 +109,21 @@ impl Ours {
     /// deleted and closed, which frees their space.
     pub fn purge(&self, last: u64) -> Result<()> {
         self.save(Index(last), Box::new(std::io::empty()))?;
-        while self.segments_from_before(last)? > 1 || holds_deleted_segment()? {
+        while self.segments_starting_up_to(last)? > 1 || holds_deleted_segment()? {
             std::thread::sleep(Duration::from_millis(1));
         }
         Ok(())
     }
 
-    fn segments_from_before(&self, last: u64) -> Result<usize> {
+    fn segments_starting_up_to(&self, last: u64) -> Result<usize> {
         let mut count = 0;
         for entry in std::fs::read_dir(self.threads.store().dir())? {
             let name = entry?.file_name();
+            // A segment's name has its first index, in 20 digits.
             let base = name
                 .to_str()
-                .and_then(|name| name.strip_prefix("log-")?.get(..20));
-            count +=
-                usize::from(base.is_some_and(|base| base.parse().is_ok_and(|n: u64| n <= last)));
+                .and_then(|name| name.strip_prefix("log-")?.get(..20)?.parse().ok());
+            count += usize::from(base.is_some_and(|base: u64| base <= last));
         }
         Ok(count)
     }
@@ -177,12 +177,12 @@ impl Log for Ours {
     fn append(&self, entries: &[Payload]) -> Result<()> {
         let wakes = true;
         let ticket = self.submit(entries, wakes, self.unsynced)?;
-        self.last.store(ticket, Relaxed);
+        self.last_ticket.store(ticket, Relaxed);
         Ok(())
     }
 
     fn write_out(&self) -> Result<()> {
-        while self.threads.store().written() < self.last.load(Relaxed) {
+        while self.threads.store().written() < self.last_ticket.load(Relaxed) {
             std::thread::sleep(Duration::from_micros(100));
         }
         Ok(())

@@ -177,19 +177,18 @@ impl Log for Commitlog {
         for entry in entries {
             messages.push(entry).map_err(|e| format!("{e:?}"))?;
         }
-        let mut log = lock(&self.0);
-        log.append(&mut messages)?;
+        lock(&self.0).append(&mut messages)?;
         Ok(())
     }
 
     fn sync(&self) -> Result<()> {
         // This only flushes to the operating system: nothing becomes durable.
-        let mut log = lock(&self.0);
-        Ok(log.flush()?)
+        Ok(lock(&self.0).flush()?)
     }
 
     fn read(&self, number: u64, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
         let log = lock(&self.0);
+        // The limit has room for just one entry of 1 KiB.
         let messages = log.read(number - 1, ReadLimit::max_bytes(1100))?;
         let message = messages.iter().next().ok_or("the entry is not there")?;
         if !message.verify_hash() {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::large::fill;
-use crate::log::{Log, Payload, Payloads, Result, lock};
+use crate::log::{Log, Payload, Payloads, Result, lock, subdir};
 use crate::ours::Ours;
 use crate::peers::RaftEngine;
 use crate::raw::{RawZero, zeros};
@@ -30,18 +30,13 @@ pub fn run(settings: &Settings) -> Result<()> {
 
 fn truncate(settings: &Settings) -> Result<()> {
     let dir = tempfile::tempdir_in(&settings.dir)?;
-    let subdir = |name: &str| -> Result<PathBuf> {
-        let path = dir.path().join(name);
-        std::fs::create_dir(&path)?;
-        Ok(path)
-    };
-    let raw: Box<dyn Log> = Box::new(RawFile::new(&subdir("raw")?)?);
+    let raw: Box<dyn Log> = Box::new(RawFile::new(&subdir(&dir, "raw")?)?);
     let mut logs = vec![
         ("raw, file cut", raw),
-        ("ours", Box::new(Ours::open(&subdir("ours")?)?)),
+        ("ours", Box::new(Ours::open(&subdir(&dir, "ours")?)?)),
     ];
     if settings.wants("raft-engine") {
-        let engine = RaftEngine::open(&subdir("raft-engine")?)?.past_the_first_file()?;
+        let engine = RaftEngine::open(&subdir(&dir, "raft-engine")?)?.past_the_first_file()?;
         logs.push(("raft-engine, prefilled", Box::new(engine)));
     }
     let names: Vec<_> = logs.iter().map(|(name, _)| *name).collect();
@@ -116,14 +111,12 @@ impl Latencies {
     /// Prints how much a purge raises the p99 latency: in microseconds, and as a multiple of the
     /// median append (one sync). The rise is computed per round; its quartiles are printed.
     fn print_rise(&self, name: &str) {
-        let rounds = self.quiet.iter().zip(&self.during);
-        let rises: Vec<_> = rounds
-            .map(|(quiet, during)| {
-                let rise = quantile(during, 0.99) - quantile(quiet, 0.99);
-                (1e6 * rise, rise / quantile(quiet, 0.5))
-            })
-            .collect();
-        let (us, syncs): (Vec<_>, Vec<_>) = rises.into_iter().unzip();
+        let (mut us, mut syncs) = (Vec::new(), Vec::new());
+        for (quiet, during) in self.quiet.iter().zip(&self.during) {
+            let rise = quantile(during, 0.99) - quantile(quiet, 0.99);
+            us.push(1e6 * rise);
+            syncs.push(rise / quantile(quiet, 0.5));
+        }
         let [a, b, c] = [0.25, 0.5, 0.75].map(|q| quantile(&us, q));
         let [d, e, f] = [0.25, 0.5, 0.75].map(|q| quantile(&syncs, q));
         println!("  {name:<22} {b:>8.0} us ({a:.0}..{c:.0}); {e:.1} syncs ({d:.1}..{f:.1})");

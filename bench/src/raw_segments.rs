@@ -14,7 +14,7 @@ const SEGMENT_BYTES: u64 = 64 << 20;
 const BUFFER: usize = 256 << 10;
 /// A scan reads this many bytes at a time.
 const READ: usize = 1 << 20;
-const HEAD: usize = 8;
+const HEADER_BYTES: usize = 8;
 
 pub struct RawSegments {
     dir: PathBuf,
@@ -35,7 +35,7 @@ struct Segments {
     /// Whether to start write-back while a segment fills, and sync it before the next one begins.
     synced: bool,
     /// The offset in the last segment up to which write-back has been started.
-    begun: u64,
+    write_back_from: u64,
 }
 
 impl RawSegments {
@@ -61,10 +61,10 @@ impl Segments {
     fn flush(&mut self) -> Result<()> {
         if let Some(file) = self.files.last() {
             file.write_all_at(&self.buffer, self.len - self.buffer.len() as u64)?;
-            let whole = self.len / 4096 * 4096;
-            if self.synced && whole >= self.begun + WRITE_BACK {
-                write_back(file, self.begun, whole - self.begun)?;
-                self.begun = whole;
+            let page_end = self.len / 4096 * 4096;
+            if self.synced && page_end >= self.write_back_from + WRITE_BACK {
+                write_back(file, self.write_back_from, page_end - self.write_back_from)?;
+                self.write_back_from = page_end;
             }
         }
         self.buffer.clear();
@@ -96,7 +96,7 @@ pub fn write_back(file: &File, offset: u64, len: u64) -> Result<()> {
 
 /// Checks the first record in `bytes`. Returns its data and total length; `None` if it is cut off.
 fn parse_record(bytes: &[u8]) -> Result<Option<(&[u8], usize)>> {
-    let Some((head, rest)) = bytes.split_first_chunk::<HEAD>() else {
+    let Some((head, rest)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
         return Ok(None);
     };
     let [l0, l1, l2, l3, crc @ ..] = *head;
@@ -107,7 +107,7 @@ fn parse_record(bytes: &[u8]) -> Result<Option<(&[u8], usize)>> {
     if crc32fast::hash(data) != u32::from_le_bytes(crc) {
         return Err("a bad CRC".into());
     }
-    Ok(Some((data, HEAD + len)))
+    Ok(Some((data, HEADER_BYTES + len)))
 }
 
 impl Log for RawSegments {
@@ -119,7 +119,7 @@ impl Log for RawSegments {
     fn append(&self, entries: &[Payload]) -> Result<()> {
         let mut state = lock(&self.state);
         for entry in entries {
-            let frame = (HEAD + entry.len()) as u64;
+            let frame = (HEADER_BYTES + entry.len()) as u64;
             if state.files.is_empty() || state.len + frame > SEGMENT_BYTES {
                 state.flush()?;
                 if state.synced {
@@ -127,7 +127,7 @@ impl Log for RawSegments {
                         file.sync_data()?;
                     }
                     File::open(&self.dir)?.sync_all()?;
-                    state.begun = 0;
+                    state.write_back_from = 0;
                 }
                 let path = self.path(state.files.len());
                 let file = File::create_new(path)?;
@@ -161,7 +161,7 @@ impl Log for RawSegments {
     fn read(&self, number: u64, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
         let state = lock(&self.state);
         let (file, offset) = state.place(number)?;
-        let mut bytes = [0; HEAD + 2048];
+        let mut bytes = [0; HEADER_BYTES + 2048];
         let got = file.read_at(&mut bytes, offset)?;
         let (data, _) = parse_record(&bytes[..got])?.ok_or("cut short")?;
         visit(data);

@@ -35,15 +35,15 @@ pub fn interleave(
         .collect();
     for n in 0..unmeasured + rounds {
         for turn in 0..names.len() {
-            let who = (n + turn) % names.len();
-            let Some(took) = &mut rows[who].took else {
+            let contestant = (n + turn) % names.len();
+            let Some(took) = &mut rows[contestant].took else {
                 continue;
             };
-            match round(who) {
+            match round(contestant) {
                 Ok(time) if n >= unmeasured => took.push(time),
                 Ok(_) => {}
-                Err(e) if is_unsupported(&e) => rows[who].took = None,
-                Err(e) => return Err(format!("{}: {e}", names[who]).into()),
+                Err(e) if is_unsupported(&e) => rows[contestant].took = None,
+                Err(e) => return Err(format!("{}: {e}", names[contestant]).into()),
             }
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use afterimage_engine::store::SnapshotSource;
 
-use crate::log::{Log, Payloads, Result};
+use crate::log::{Log, Payloads, Result, subdir};
 use crate::ours::Ours;
 use crate::raw_segments::write_back;
 use crate::rounds::{interleave, print, timed};
@@ -30,9 +30,7 @@ pub fn run(settings: &Settings) -> Result<()> {
         "ours",
     ];
     let dir = tempfile::tempdir_in(&settings.dir)?;
-    let ours = dir.path().join("ours");
-    std::fs::create_dir(&ours)?;
-    let ours = Ours::open(&ours)?;
+    let ours = Ours::open(&subdir(&dir, "ours")?)?;
     let data = Payloads::new(PIECE).get(1);
     let entry = Payloads::new(16).batch(1, 1);
     let warm_ups = 2;
@@ -67,13 +65,13 @@ pub fn run(settings: &Settings) -> Result<()> {
 fn write(path: &Path, piece: &[u8], early_write_back: bool) -> Result<()> {
     let tmp = path.with_extension("tmp");
     let file = File::create(&tmp)?;
-    let mut begun = 0;
+    let mut write_back_from = 0;
     for at in (0..(MIB as u64) << 20).step_by(PIECE) {
         file.write_all_at(piece, at)?;
         let end = at + PIECE as u64;
-        if early_write_back && end >= begun + WRITE_BACK_BYTES {
-            write_back(&file, begun, end - begun)?;
-            begun = end;
+        if early_write_back && end >= write_back_from + WRITE_BACK_BYTES {
+            write_back(&file, write_back_from, end - write_back_from)?;
+            write_back_from = end;
         }
     }
     file.sync_all()?;

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::log::{Log, Payloads, Result};
+use crate::log::{Log, Payloads, Result, subdir};
 use crate::ours::Ours;
 use crate::peers::{OkayWal, RaftEngine};
 use crate::raw::{RawGroup, RawZero};
@@ -11,8 +11,7 @@ use crate::raw_direct::RawDirect;
 use crate::rounds::{interleave, print, timed};
 use crate::settings::Settings;
 
-/// Data of one entry.
-const BYTES: usize = 256;
+const ENTRY_BYTES: usize = 256;
 /// The bytes that our format adds to each entry. One bare loop adds as many, to show their cost.
 const FRAME: usize = 48;
 /// Not measured: at first no segment is preallocated, and the caches and the allocator are cold.
@@ -27,57 +26,40 @@ struct Workload {
     times: usize,
 }
 
-const WORKLOADS: [(&str, Workload); 3] = [
-    (
-        "w1",
-        Workload {
+pub fn run(name: &str, settings: &Settings) -> Result<()> {
+    let workload = match name {
+        "w1" => Workload {
             title: "W1: one 256 B entry a sync",
             writers: 1,
             batch: 1,
             times: 400,
         },
-    ),
-    (
-        "w2",
-        Workload {
+        "w2" => Workload {
             title: "W2: batches of 64 entries",
             writers: 1,
             batch: 64,
             times: 150,
         },
-    ),
-    (
-        "w3",
-        Workload {
+        "w3" => Workload {
             title: "W3: 16 writers, each waiting for each of its entries",
             writers: 16,
             batch: 1,
             times: 100,
         },
-    ),
-];
-
-pub fn run(name: &str, settings: &Settings) -> Result<()> {
-    for (_, workload) in WORKLOADS.iter().filter(|(key, _)| *key == name) {
-        compare(workload, settings)?;
-    }
-    Ok(())
+        other => unreachable!("{other} is not a workload of this module"),
+    };
+    compare(&workload, settings)
 }
 
 fn compare(workload: &Workload, settings: &Settings) -> Result<()> {
     let dir = tempfile::tempdir_in(&settings.dir)?;
-    let subdir = |name: &str| -> Result<std::path::PathBuf> {
-        let path = dir.path().join(name);
-        std::fs::create_dir(&path)?;
-        Ok(path)
-    };
     type Make<'a> = &'a dyn Fn(&Path) -> Result<Box<dyn Log>>;
-    let raw: (&str, Make) = match workload.writers {
+    let baseline: (&str, Make) = match workload.writers {
         1 => ("raw_zero", &|path| Ok(Box::new(RawZero::new(path, 0)?))),
         _ => ("raw_gc", &|path| Ok(Box::new(RawGroup::new(path)?))),
     };
     let mut makers: Vec<(&str, Make)> = vec![
-        raw,
+        baseline,
         ("ours", &|path| Ok(Box::new(Ours::open(path)?))),
         ("ours, buffered", &|path| {
             Ok(Box::new(Ours::buffered(path)?))
@@ -98,15 +80,15 @@ fn compare(workload: &Workload, settings: &Settings) -> Result<()> {
         }));
         makers.push(("raw_direct", &|path| Ok(Box::new(RawDirect::new(path)?))));
     }
-    makers.retain(|(name, _)| name.starts_with("raw_") && *name == raw.0 || settings.wants(name));
+    makers.retain(|(name, _)| *name == baseline.0 || settings.wants(name));
     let mut logs = Vec::new();
     for (name, make) in makers {
-        logs.push((name, make(&subdir(name)?)?));
+        logs.push((name, make(&subdir(&dir, name)?)?));
     }
     let names: Vec<_> = logs.iter().map(|(name, _)| *name).collect();
-    let payloads = Payloads::new(BYTES);
-    let rows = interleave(&names, WARM_UP_ROUNDS, settings.rounds, |who| {
-        round(workload, &payloads, &*logs[who].1)
+    let payloads = Payloads::new(ENTRY_BYTES);
+    let rows = interleave(&names, WARM_UP_ROUNDS, settings.rounds, |contestant| {
+        round(workload, &payloads, &*logs[contestant].1)
     })?;
     let entries = workload.writers * workload.batch * workload.times;
     print(workload.title, "entries/s", entries as f64, &rows);
