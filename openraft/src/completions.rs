@@ -1,8 +1,8 @@
 //! Calls OpenRaft's `IOFlushed` callbacks when their writes are durable.
 //!
-//! `LogStore` awaits `room`, submits a batch to the engine, and passes its *ticket* (sequence
-//! number) to `push`. One thread waits for the tickets in order, so no async task has to block.
-//! Without threads, the caller steps the store and calls `answer_to`.
+//! `LogStore` calls `wait_for_room`, submits a batch to the engine, and passes its *ticket*
+//! (sequence number) to `push`. One thread waits for the tickets in order, so no async task has to
+//! block. Without threads, the caller steps the store and calls `complete_up_to`.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -36,8 +36,8 @@ pub(crate) struct Completions<C: Config> {
 
 enum Queue<C: Config> {
     ToThread(Sender<Ack<C>>),
-    /// Without threads: callbacks wait here for [`Completions::answer_to`].
-    Here(Mutex<VecDeque<Ack<C>>>),
+    /// Without threads: callbacks wait here for [`Completions::complete_up_to`].
+    Stepped(Mutex<VecDeque<Ack<C>>>),
     /// The queue is being dropped.
     Closed,
 }
@@ -98,7 +98,7 @@ impl<C: Config> Completions<C> {
             .name("afterimage-completions".into())
             .spawn(move || match &*driver {
                 LogDriver::Threads(threads) => call_back(threads, &completions),
-                LogDriver::Caller(_) => unreachable!("it calls back itself"),
+                LogDriver::Stepped(_) => unreachable!("a stepped log has no thread"),
             })?;
         Ok(Completions {
             queue: Queue::ToThread(queue),
@@ -107,26 +107,26 @@ impl<C: Config> Completions<C> {
         })
     }
 
-    /// For a caller that calls [`Completions::answer_to`] itself.
+    /// For a caller that calls [`Completions::complete_up_to`] itself.
     pub fn without_threads() -> Self {
         Completions {
-            queue: Queue::Here(Mutex::default()),
+            queue: Queue::Stepped(Mutex::default()),
             room: Arc::default(),
             thread: None,
         }
     }
 
-    /// Whether [`Completions::answer_to`] would call a callback.
+    /// Whether [`Completions::complete_up_to`] would call a callback.
     pub fn has_due(&self, persisted: &Result<Ticket>) -> bool {
-        let Queue::Here(queue) = &self.queue else {
+        let Queue::Stepped(queue) = &self.queue else {
             return false;
         };
         lock(queue).front().is_some_and(|ack| ack.is_due(persisted))
     }
 
     /// Completes the callbacks up to the ticket `persisted`. An error fails all waiting callbacks.
-    pub fn answer_to(&self, persisted: &Result<Ticket>) {
-        let Queue::Here(queue) = &self.queue else {
+    pub fn complete_up_to(&self, persisted: &Result<Ticket>) {
+        let Queue::Stepped(queue) = &self.queue else {
             return;
         };
         // The queue is unlocked while a callback runs.
@@ -137,7 +137,7 @@ impl<C: Config> Completions<C> {
     }
 
     /// Waits, without blocking, while too much data is not durable yet.
-    pub async fn room(&self) {
+    pub async fn wait_for_room(&self) {
         loop {
             let freed = {
                 let mut room = lock(&self.room);
@@ -171,7 +171,7 @@ impl<C: Config> Completions<C> {
                     unsent.0.complete(Err(gone));
                 }
             }
-            Queue::Here(queue) => lock(queue).push_back(ack),
+            Queue::Stepped(queue) => lock(queue).push_back(ack),
             Queue::Closed => unreachable!("open until it is dropped"),
         }
     }

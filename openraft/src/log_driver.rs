@@ -13,10 +13,10 @@ use afterimage_engine::{Error, Index, Result, SnapshotMeta, Step};
 pub(crate) enum LogDriver {
     Threads(Threads),
     /// No threads: queued writes wait for [`crate::Stepper::step`], or for an install.
-    Caller(Box<Caller>),
+    Stepped(Box<Stepped>),
 }
 
-pub(crate) struct Caller {
+pub(crate) struct Stepped {
     store: Store,
     work: Mutex<Work>,
 }
@@ -36,27 +36,27 @@ impl LogDriver {
             submitted: store.persisted(),
             failure: None,
         });
-        LogDriver::Caller(Box::new(Caller { store, work }))
+        LogDriver::Stepped(Box::new(Stepped { store, work }))
     }
 
     pub fn store(&self) -> &Store {
         match self {
             LogDriver::Threads(threads) => threads.store(),
-            LogDriver::Caller(caller) => &caller.store,
+            LogDriver::Stepped(stepped) => &stepped.store,
         }
     }
 
     pub fn append(&self, batch: Batch) -> Result<Ticket> {
         match self {
             LogDriver::Threads(threads) => threads.append(batch),
-            LogDriver::Caller(caller) => caller.submit(|store| store.submit(batch)),
+            LogDriver::Stepped(stepped) => stepped.submit(|store| store.submit(batch)),
         }
     }
 
     pub fn truncate_suffix(&self, from: Index) -> Result<Ticket> {
         match self {
             LogDriver::Threads(threads) => threads.truncate_suffix(from),
-            LogDriver::Caller(caller) => caller.submit(|store| store.truncate_suffix(from)),
+            LogDriver::Stepped(stepped) => stepped.submit(|store| store.truncate_suffix(from)),
         }
     }
 
@@ -70,21 +70,18 @@ impl LogDriver {
     pub fn hint_commit(&self, index: Index) {
         match self {
             LogDriver::Threads(threads) => threads.hint_commit(index),
-            LogDriver::Caller(caller) => caller.store.hint_commit(index),
+            LogDriver::Stepped(stepped) => stepped.store.hint_commit(index),
         }
     }
 
     /// Saves a snapshot without data; `false` if it is not newer than the current one. Does not
     /// wait for earlier changes: on a full disk, only the purge after the snapshot frees space.
     pub fn save(&self, meta: SnapshotMeta) -> Result<bool> {
+        let no_data = Box::new(io::empty());
         match self {
-            LogDriver::Threads(threads) => threads.save_snapshot(meta, Box::new(io::empty())),
-            LogDriver::Caller(caller) => {
-                let saved = caller
-                    .store
-                    .save_snapshot(meta, Box::new(io::empty()))
-                    .run();
-                caller.remember_failure(saved)
+            LogDriver::Threads(threads) => threads.save_snapshot(meta, no_data),
+            LogDriver::Stepped(stepped) => {
+                stepped.remember_failure(stepped.store.save_snapshot(meta, no_data).run())
             }
         }
     }
@@ -93,12 +90,12 @@ impl LogDriver {
     pub fn install(&self, install: Install) -> Result<Installed> {
         match self {
             LogDriver::Threads(threads) => threads.install(install),
-            LogDriver::Caller(caller) => caller.remember_failure(caller.install(install)),
+            LogDriver::Stepped(stepped) => stepped.remember_failure(stepped.install(install)),
         }
     }
 }
 
-impl Caller {
+impl Stepped {
     fn install(&self, install: Install) -> Result<Installed> {
         let mut work = self.work();
         work.check_not_failed()?;
@@ -146,11 +143,8 @@ impl Caller {
     pub fn step(&self) -> Result<Step> {
         let mut work = self.work();
         work.check_not_failed()?;
-        let stepped = work.tasks.step();
-        if let Err(failure) = &stepped {
-            work.failure = Some(failure.clone());
-        }
-        stepped
+        let step = work.tasks.step();
+        step.inspect_err(|failure| work.failure = Some(failure.clone()))
     }
 }
 

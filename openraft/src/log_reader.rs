@@ -50,7 +50,7 @@ impl<C: Config> LogReader<C> {
             entries
         } else {
             let driver = self.driver.clone();
-            C::spawn_blocking(move || read(driver.store(), from, end, max_bytes))
+            C::spawn_blocking(move || read_with_retries(driver.store(), from, end, max_bytes))
                 .await?
                 .map_err(to_io)?
         };
@@ -63,7 +63,12 @@ fn first_index(store: &Store) -> Index {
     to_index(purged(store).map_or(0, |id| id.index + 1))
 }
 
-fn read(store: &Store, from: Index, end: Index, max_bytes: usize) -> Result<Vec<Entry>, Error> {
+fn read_with_retries(
+    store: &Store,
+    from: Index,
+    end: Index,
+    max_bytes: usize,
+) -> Result<Vec<Entry>, Error> {
     loop {
         let from = from.max(first_index(store));
         match read_once(store, from, end, max_bytes) {

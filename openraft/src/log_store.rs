@@ -28,7 +28,7 @@ use openraft::{LogState, OptionalSend};
 use crate::completions::Completions;
 use crate::config::{Config, LogId, position, to_index, to_log_id};
 use crate::error::{invalid_input, to_io};
-use crate::log_driver::{Caller, LogDriver};
+use crate::log_driver::{LogDriver, Stepped};
 use crate::log_reader::LogReader;
 use crate::{payload, vote};
 
@@ -147,21 +147,21 @@ impl<C: Config> Stepper<C> {
     /// Whether a step would find something to do.
     pub fn has_work(&self) -> bool {
         // A purge writes queued appends, but leaves their callbacks to the next step.
-        self.caller().has_work() || self.completions.has_due(&self.caller().persisted())
+        self.stepped().has_work() || self.completions.has_due(&self.stepped().persisted())
     }
 
     /// Does at most one file operation, then calls the callbacks of the writes that became durable.
     /// `Stalled`: the disk is full; try again later. An error is also passed to the callbacks, and
     /// the log must then be reopened.
     pub fn step(&self) -> io::Result<Step> {
-        let stepped = self.caller().step();
-        self.completions.answer_to(&self.caller().persisted());
-        stepped.map_err(to_io)
+        let step = self.stepped().step();
+        self.completions.complete_up_to(&self.stepped().persisted());
+        step.map_err(to_io)
     }
 
-    fn caller(&self) -> &Caller {
+    fn stepped(&self) -> &Stepped {
         match &*self.driver {
-            LogDriver::Caller(caller) => caller,
+            LogDriver::Stepped(stepped) => stepped,
             LogDriver::Threads(_) => unreachable!("made with a log that has no threads"),
         }
     }
@@ -195,7 +195,7 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
         if self.appended > self.store().persisted() {
             self.completions.wait(self.appended).await?;
         }
-        self.completions.room().await;
+        self.completions.wait_for_room().await;
         let ticket = self.driver.append(batch).map_err(to_io)?;
         self.completions.wait(ticket).await
     }
@@ -205,9 +205,8 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some((index, term)) = committed.as_ref().map(position) {
             // Skip the hint if the entry is not cached: it is not worth a disk read.
-            let ours = self.store().cached_entries(index, index.next(), 0);
-            let ours = ours.and_then(|entries| Some(entries.first()?.term));
-            if ours == Some(term) {
+            let cached = self.store().cached_entries(index, index.next(), 0);
+            if cached.and_then(|entries| Some(entries.first()?.term)) == Some(term) {
                 self.driver.hint_commit(index);
             }
         }
@@ -229,7 +228,7 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
             .map(|entry| payload::to_entry::<C>(&entry, now_ms))
             .collect::<io::Result<_>>()?;
         let bytes = Entry::bytes_of(&entries);
-        self.completions.room().await;
+        self.completions.wait_for_room().await;
         if let Some(first) = entries.first() {
             let (last, _) = self.last()?;
             if first.index > last.next() && last == Index(0) {
@@ -243,7 +242,7 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
             }
         }
         let batch = Batch::from(entries);
-        // This does not block: no entry is replaced, and `room` has waited for queue space.
+        // This does not block: no entry is replaced, and the queue has room.
         let ticket = self.driver.append(batch).map_err(to_io)?;
         self.appended = ticket;
         self.completions.push(ticket, bytes, callback);
@@ -252,9 +251,9 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let kept = last_log_id.map_or(Index(0), |id| to_index(id.index));
-        let begin = self.store().snapshot().map_or(Index(0), |s| s.last_index);
-        let from = kept.min(self.store().last_index()).max(begin).next();
-        self.completions.room().await;
+        let last_purged = self.store().snapshot().map_or(Index(0), |s| s.last_index);
+        let from = kept.min(self.store().last_index()).max(last_purged).next();
+        self.completions.wait_for_room().await;
         let driver = self.driver.clone();
         // This may have to read the term of the entry before.
         let ticket = C::spawn_blocking(move || driver.truncate_suffix(from));

@@ -56,11 +56,11 @@ impl<C: Config, M: Machine<C>> StateMachine<C, M> {
             snapshots: SnapshotStore::open(host, dir, options)?,
             applied: SnapshotMetaOf::<C>::default(),
         };
-        if let Some((meta, data)) = this.snapshots.current_now()? {
+        if let Some((meta, data)) = this.snapshots.current_blocking()? {
             let mut offset = 0;
             this.machine.reset();
             loop {
-                let piece = data.read_now(offset)?;
+                let piece = data.read_blocking(offset)?;
                 if piece.is_empty() {
                     break;
                 }

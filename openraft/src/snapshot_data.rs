@@ -32,20 +32,17 @@ impl SnapshotData {
     /// The piece at `offset`, of at most one chunk; empty at the end.
     pub async fn read<C: Config>(&self, offset: u64) -> io::Result<Vec<u8>> {
         let Data::Stored(reader, start) = &self.0 else {
-            return self.read_now(offset);
+            return self.read_blocking(offset);
         };
         let stored = SnapshotData(Data::Stored(reader.clone(), *start));
-        C::spawn_blocking(move || stored.read_now(offset)).await?
+        C::spawn_blocking(move || stored.read_blocking(offset)).await?
     }
 
     /// Like [`SnapshotData::read`], but on the caller's thread.
-    pub(crate) fn read_now(&self, offset: u64) -> io::Result<Vec<u8>> {
+    pub(crate) fn read_blocking(&self, offset: u64) -> io::Result<Vec<u8>> {
         match &self.0 {
             Data::Initial => Ok(Vec::new()),
-            Data::Stored(reader, start) => {
-                let piece = reader.read(start.saturating_add(offset));
-                piece.map_err(to_io)
-            }
+            Data::Stored(reader, start) => reader.read(start.saturating_add(offset)).map_err(to_io),
             Data::Arriving(_) => Err(invalid_input("the snapshot is not there yet".into())),
         }
     }
@@ -79,10 +76,7 @@ pub(crate) fn lock(install: &Mutex<Install>) -> MutexGuard<'_, Install> {
 /// Writes a piece to the file.
 pub(crate) fn push(install: &mut Install, piece: Vec<u8>) -> afterimage_engine::Result<()> {
     let taken = install.push(install.wanted(), piece, /* done */ false);
-    assert!(
-        taken,
-        "the offset is the one wanted, and it was not the last"
-    );
+    assert!(taken, "an unfinished install accepts its next piece");
     while install.has_work() {
         install.step()?;
     }

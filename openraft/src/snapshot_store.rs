@@ -62,7 +62,7 @@ impl<C: Config> SnapshotStore<C> {
     }
 
     /// Like [`SnapshotStore::current`], but on the caller's thread.
-    pub(crate) fn current_now(&self) -> io::Result<Option<(SnapshotMetaOf<C>, SnapshotData)>> {
+    pub(crate) fn current_blocking(&self) -> io::Result<Option<(SnapshotMetaOf<C>, SnapshotData)>> {
         self.shared.current::<C>()
     }
 

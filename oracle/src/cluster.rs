@@ -10,7 +10,7 @@ use crate::translate::{self, translate};
 use crate::{Answer, Role, Standing};
 
 /// The most messages in flight. Beyond that, the oldest are dropped.
-const WIRE_MAX: usize = 60;
+const IN_FLIGHT_MAX: usize = 60;
 
 /// Event counts, with which a test checks that its runs covered the interesting cases.
 #[derive(Debug, Default, Clone, Copy)]
@@ -33,7 +33,7 @@ struct Member {
 
 pub struct Cluster {
     members: Vec<Member>,
-    wire: Vec<Message>,
+    in_flight: Vec<Message>,
     pub seen: Seen,
 }
 
@@ -71,7 +71,7 @@ impl Cluster {
         };
         Cluster {
             members: (1..=members).map(member).collect(),
-            wire: Vec::new(),
+            in_flight: Vec::new(),
             seen: Seen::default(),
         }
     }
@@ -118,19 +118,19 @@ impl Cluster {
         loss_percent: u64,
         isolated: Option<u64>,
     ) -> Result<(), String> {
-        if self.wire.is_empty() {
+        if self.in_flight.is_empty() {
             return Ok(());
         }
         let at = if disorder {
-            rng.below(self.wire.len() as u64) as usize
+            rng.below(self.in_flight.len() as u64) as usize
         } else {
             0
         };
         let is_duplicated = disorder && rng.chance(1, 3);
         let message = if is_duplicated {
-            self.wire[at].clone()
+            self.in_flight[at].clone()
         } else {
-            self.wire.remove(at)
+            self.in_flight.remove(at)
         };
         let cut = isolated.is_some_and(|id| message.from.0 == id || message.to.0 == id);
         if cut || rng.chance(loss_percent, 100) {
@@ -146,8 +146,8 @@ impl Cluster {
         let (mut our_answer, mut their_answer) = (None, None);
         self.apply_and_compare(to, &format!("{message:?}"), |member| {
             let commit = before.commit;
-            let shadow = translate(&message, (commit, member.ours.term_at(commit)));
-            let theirs = member.theirs.step(shadow);
+            let translated = translate(&message, commit, member.ours.term_at(commit));
+            let theirs = member.theirs.step(translated);
             let ours = member.ours.step(message.clone());
             let to_asker = ours.iter().filter(|answer| answer.to.0 == from);
             our_answer = to_asker.filter_map(translate::answer).next_back();
@@ -177,9 +177,9 @@ impl Cluster {
         let member = &mut self.members[id as usize - 1];
         let sent = input(member);
         let (ours, theirs) = (member.ours.standing(), member.theirs.standing());
-        self.wire.extend(sent);
-        let old = self.wire.len().saturating_sub(WIRE_MAX);
-        self.wire.drain(..old);
+        self.in_flight.extend(sent);
+        let old = self.in_flight.len().saturating_sub(IN_FLIGHT_MAX);
+        self.in_flight.drain(..old);
         self.count(&before, &ours);
         if ours == theirs {
             Ok(())
@@ -193,12 +193,10 @@ impl Cluster {
     fn count(&mut self, before: &Standing, after: &Standing) {
         let seen = &mut self.seen;
         let (led, leads) = (before.role == Role::Leader, after.role == Role::Leader);
-        let common = before.log.iter().zip(&after.log);
-        let common = common.take_while(|(a, b)| a == b).count();
         seen.inputs += 1;
         seen.elections_won += u64::from(!led && leads);
         seen.step_downs += u64::from(led && !leads);
-        seen.truncations += u64::from(common < before.log.len());
+        seen.truncations += u64::from(!after.log.starts_with(&before.log));
         seen.commits += u64::from(after.commit > before.commit);
     }
 
@@ -215,7 +213,7 @@ impl Cluster {
 
     /// Removes and returns the messages in flight, oldest first.
     pub fn take_wire(&mut self) -> Vec<Message> {
-        std::mem::take(&mut self.wire)
+        std::mem::take(&mut self.in_flight)
     }
 }
 

@@ -128,7 +128,7 @@ fn boot(id: u64, storage: MemStorage) -> RawNode<MemStorage> {
         ..Config::default()
     };
     let hard_state: HardState = storage.initial_state().expect("in memory").hard_state;
-    assert_eq!(hard_state.commit, 0, "it is made to forget that");
+    assert_eq!(hard_state.commit, 0, "a restart resets the commit index");
     let logger = Logger::root(Discard, o!());
     RawNode::new(&config, storage, &logger).expect("a configuration that works")
 }

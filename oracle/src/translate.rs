@@ -10,9 +10,9 @@ use crate::Answer;
 /// Marks a vote request that is part of a leadership transfer.
 const HANDOVER: &[u8] = raft::CAMPAIGN_TRANSFER;
 
-/// `commit` is the receiver's commit index and the term of that entry. An append that begins below
-/// it is trimmed to begin there: raft-rs would ignore its new entries, but the engine uses them.
-pub fn translate(message: &Message, commit: (u64, u64)) -> eraftpb::Message {
+/// `commit_index` and `commit_term` are the receiver's. An append that begins below that index is
+/// trimmed to begin there: raft-rs would ignore its new entries, but the engine uses them.
+pub fn translate(message: &Message, commit_index: u64, commit_term: u64) -> eraftpb::Message {
     let mut out = eraftpb::Message {
         from: message.from.0,
         to: message.to.0,
@@ -55,15 +55,12 @@ pub fn translate(message: &Message, commit: (u64, u64)) -> eraftpb::Message {
             entries,
         } => {
             out.set_msg_type(MessageType::MsgAppend);
-            let (index, term) = (prev_index.0, prev_term.0);
-            let uncommitted = entries.iter().filter(|entry| entry.index.0 > commit.0);
-            let (index, term) = if index < commit.0 {
-                commit
+            let uncommitted = entries.iter().filter(|entry| entry.index.0 > commit_index);
+            (out.index, out.log_term) = if prev_index.0 < commit_index {
+                (commit_index, commit_term)
             } else {
-                (index, term)
+                (prev_index.0, prev_term.0)
             };
-            out.index = index;
-            out.log_term = term;
             out.commit = leader_commit.0;
             out.entries = uncommitted.map(entry).collect::<Vec<_>>().into();
         }
@@ -100,7 +97,7 @@ pub fn translate(message: &Message, commit: (u64, u64)) -> eraftpb::Message {
 fn entry(entry: &Entry) -> eraftpb::Entry {
     assert!(
         entry.kind != EntryKind::Membership,
-        "these tests never change it"
+        "these tests never change the membership"
     );
     eraftpb::Entry {
         index: entry.index.0,

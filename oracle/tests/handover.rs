@@ -10,12 +10,12 @@ fn led_by_1() -> Cluster {
     let mut cluster = Cluster::new(3);
     while cluster.standing(1).role != Role::Leader {
         cluster.tick(1).unwrap();
-        settle(&mut cluster);
+        deliver_all(&mut cluster);
     }
     cluster
 }
 
-fn settle(cluster: &mut Cluster) {
+fn deliver_all(cluster: &mut Cluster) {
     loop {
         let wire = cluster.take_wire();
         if wire.is_empty() {
@@ -50,11 +50,11 @@ fn enters_new_term(handover: bool) -> bool {
 }
 
 #[test]
-fn both_vote_when_the_leader_wants_it() {
+fn both_grant_a_handover_vote_during_a_lease() {
     assert!(enters_new_term(true));
 }
 
 #[test]
-fn both_are_deaf_in_a_lease() {
+fn both_ignore_an_ordinary_vote_request_during_a_lease() {
     assert!(!enters_new_term(false));
 }

@@ -7,7 +7,6 @@ use std::error::Error;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -69,7 +68,7 @@ fn demonstrate(cluster: &mut Cluster, writes: u64) -> Fallible {
     cluster.call(1, &Request::Initialize)?;
     let leader = cluster.leader()?;
     println!("node {leader} leads; {WRITERS} writers begin");
-    let load = Load::start(cluster.addresses.clone(), writes)?;
+    let load = Load::start(&cluster.addresses, writes)?;
 
     load.wait_for(writes / 3)?;
     let victim = cluster.leader()?;
@@ -108,7 +107,8 @@ fn demonstrate(cluster: &mut Cluster, writes: u64) -> Fallible {
 
 /// Each writer writes each key once, so its value is known.
 fn compare(who: &str, acknowledged: &Map, found: &Map) -> Fallible {
-    let lost: Vec<_> = (acknowledged.iter())
+    let lost: Vec<_> = acknowledged
+        .iter()
         .filter(|(key, value)| found.get(*key) != Some(value))
         .collect();
     if !lost.is_empty() {
@@ -137,8 +137,9 @@ struct Cluster {
 impl Cluster {
     fn start(dir: &Path) -> Fallible<Self> {
         // The ports are bound and released. Another process is unlikely to take them meanwhile.
-        let listeners = (1..=NODES).map(|_| TcpListener::bind("127.0.0.1:0"));
-        let listeners = listeners.collect::<Result<Vec<_>, _>>()?;
+        let listeners = (1..=NODES)
+            .map(|_| TcpListener::bind("127.0.0.1:0"))
+            .collect::<Result<Vec<_>, _>>()?;
         let addresses = listeners.iter().map(|l| Ok(l.local_addr()?.to_string()));
         let mut cluster = Cluster {
             dir: dir.to_owned(),
@@ -161,7 +162,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// With SIGKILL: it gets to do nothing more.
+    /// Sends SIGKILL, so that the node cannot clean up.
     fn kill(&mut self, id: u64) {
         if let Some(mut child) = self.children.remove(&id) {
             // The node may have ended by itself. Its data is checked all the same.
@@ -175,10 +176,13 @@ impl Cluster {
 
     /// Sends the request again and again, until the node accepts it.
     fn call(&self, id: u64, request: &Request) -> Fallible<Reply> {
-        let mut line = Connection::to(&self.addresses[id as usize - 1]);
+        let mut connection = Connection::to(&self.addresses[id as usize - 1]);
         let began = Instant::now();
         loop {
-            match self.runtime.block_on(line.call(request, CALL_TIMEOUT)) {
+            match self
+                .runtime
+                .block_on(connection.call(request, CALL_TIMEOUT))
+            {
                 Ok(Reply::Failed(why)) if began.elapsed() > DEADLINE => return Err(why.into()),
                 Err(error) if began.elapsed() > DEADLINE => return Err(error.into()),
                 Ok(Reply::Failed(_)) | Err(_) => std::thread::sleep(PAUSE),
@@ -187,7 +191,7 @@ impl Cluster {
         }
     }
 
-    /// Who leads, in the eyes of a node that runs.
+    /// Waits until some node names a leader that is running.
     fn leader(&self) -> Fallible<u64> {
         let began = Instant::now();
         while began.elapsed() < DEADLINE {
@@ -210,10 +214,10 @@ impl Cluster {
     fn read(&self) -> Fallible<(Map, u64)> {
         let began = Instant::now();
         loop {
-            let mut line = Connection::to(&self.addresses[self.leader()? as usize - 1]);
+            let mut connection = Connection::to(&self.addresses[self.leader()? as usize - 1]);
             match self
                 .runtime
-                .block_on(line.call(&Request::Read, CALL_TIMEOUT))
+                .block_on(connection.call(&Request::Read, CALL_TIMEOUT))
             {
                 Ok(Reply::Map { map, applied }) => return Ok((map, applied)),
                 Ok(Reply::Failed(why)) if began.elapsed() > DEADLINE => return Err(why.into()),
@@ -243,59 +247,60 @@ fn runtime() -> std::io::Result<Runtime> {
         .build()
 }
 
+/// Writes `count` keys. Each write goes to one node after another until it is acknowledged.
+/// Repeating a write is harmless, because a key always gets the same value.
+fn write_keys(
+    writer: u64,
+    count: u64,
+    mut nodes: Vec<Connection>,
+    acknowledged: &Mutex<Map>,
+) -> Result<(), String> {
+    let runtime = runtime().map_err(|e| e.to_string())?;
+    let mut target = writer as usize % nodes.len();
+    for n in 0..count {
+        let put = Put {
+            key: format!("w{writer}-{n}"),
+            value: writer << 32 | n,
+        };
+        let request = Request::Put(put.clone());
+        let began = Instant::now();
+        while !matches!(
+            runtime.block_on(nodes[target].call(&request, CALL_TIMEOUT)),
+            Ok(Reply::Done)
+        ) {
+            if began.elapsed() > DEADLINE {
+                return Err(format!("{put} is never acknowledged"));
+            }
+            target = (target + 1) % nodes.len();
+            std::thread::sleep(PAUSE / 4);
+        }
+        let mut map = acknowledged.lock().map_err(|e| e.to_string())?;
+        map.insert(put.key, put.value);
+    }
+    Ok(())
+}
+
 /// Writers in threads of their own, and what was acknowledged to them.
+#[derive(Default)]
 struct Load {
-    acknowledged: Arc<AtomicU64>,
-    writes: Arc<Mutex<Map>>,
+    acknowledged: Arc<Mutex<Map>>,
     writers: Vec<std::thread::JoinHandle<Result<(), String>>>,
 }
 
 impl Load {
-    fn start(addresses: Vec<String>, writes: u64) -> Fallible<Self> {
-        let mut load = Load {
-            acknowledged: Arc::default(),
-            writes: Arc::default(),
-            writers: Vec::new(),
-        };
+    fn start(addresses: &[String], writes: u64) -> Fallible<Self> {
+        let mut load = Load::default();
         for writer in 0..WRITERS {
-            let (addresses, count) = (addresses.clone(), load.acknowledged.clone());
-            let (all, share) = (load.writes.clone(), writes / WRITERS);
-            load.writers
-                .push(std::thread::Builder::new().spawn(move || {
-                    let runtime = runtime().map_err(|e| e.to_string())?;
-                    let mut lines: Vec<_> = addresses.iter().map(|a| Connection::to(a)).collect();
-                    let mut at = writer as usize % lines.len();
-                    for n in 0..share {
-                        let put = Put {
-                            key: format!("w{writer}-{n}"),
-                            value: writer << 32 | n,
-                        };
-                        let request = Request::Put(put.clone());
-                        let began = Instant::now();
-                        // Written again until a node says that it is done: a key
-                        // has one value, so twice is as good as once.
-                        while !matches!(
-                            runtime.block_on(lines[at].call(&request, CALL_TIMEOUT)),
-                            Ok(Reply::Done)
-                        ) {
-                            if began.elapsed() > DEADLINE {
-                                return Err(format!("{put} is never acknowledged"));
-                            }
-                            at = (at + 1) % lines.len();
-                            std::thread::sleep(PAUSE / 4);
-                        }
-                        let mut all = all.lock().map_err(|e| e.to_string())?;
-                        all.insert(put.key, put.value);
-                        count.fetch_add(1, Ordering::SeqCst);
-                    }
-                    Ok(())
-                })?);
+            let nodes = addresses.iter().map(|a| Connection::to(a)).collect();
+            let acknowledged = load.acknowledged.clone();
+            let work = move || write_keys(writer, writes / WRITERS, nodes, &acknowledged);
+            load.writers.push(std::thread::Builder::new().spawn(work)?);
         }
         Ok(load)
     }
 
     fn acknowledged(&self) -> u64 {
-        self.acknowledged.load(Ordering::SeqCst)
+        self.acknowledged.lock().map_or(0, |map| map.len() as u64)
     }
 
     fn wait_for(&self, writes: u64) -> Fallible {
@@ -313,7 +318,7 @@ impl Load {
         for writer in self.writers {
             writer.join().map_err(|_| "a writer panicked")??;
         }
-        let mut writes = self.writes.lock().map_err(|e| e.to_string())?;
+        let mut writes = self.acknowledged.lock().map_err(|e| e.to_string())?;
         Ok(std::mem::take(&mut *writes))
     }
 }

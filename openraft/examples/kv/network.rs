@@ -28,7 +28,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// The client for another node. A `Connection` is a connection.
+/// The client for another node.
 pub struct Peer(Connection);
 
 fn to_unreachable(error: io::Error) -> Unreachable<Types> {
@@ -45,12 +45,8 @@ impl Peer {
         request: Request,
         timeout: Duration,
     ) -> Result<Reply, Unreachable<Types>> {
-        let reply = self
-            .0
-            .call(&request, timeout)
-            .await
-            .map_err(to_unreachable)?;
-        match reply {
+        let reply = self.0.call(&request, timeout).await;
+        match reply.map_err(to_unreachable)? {
             Reply::Failed(why) => Err(to_unreachable(io::Error::other(why))),
             reply => Ok(reply),
         }

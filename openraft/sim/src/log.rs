@@ -35,7 +35,7 @@ pub struct Log {
 impl Log {
     /// Reports the initial role, from the stored vote, before OpenRaft starts. `restores_leader`:
     /// OpenRaft lets a leader go on leading after a restart.
-    pub fn begin(&mut self, hard_state: HardState, restores_leader: bool) {
+    pub fn report_initial_role(&mut self, hard_state: HardState, restores_leader: bool) {
         if let Some(NodeId(number)) = hard_state.vote {
             // The stored number is the node's id times two, plus one if the vote is committed.
             let (node, committed) = (NodeId(number >> 1), number & 1 == 1);
@@ -79,7 +79,7 @@ impl RaftLogStorage<Types> for Log {
         let leader = &vote.leader_id;
         let (term, node) = (Term(leader.term), NodeId(leader.voted_for));
         if !vote.committed {
-            self.observer.votes(term, node);
+            self.observer.note_vote(term, node);
         }
         self.report_role(term, Some(node), vote.committed);
         match self.bug {
@@ -91,7 +91,7 @@ impl RaftLogStorage<Types> for Log {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some((index, _)) = committed.as_ref().map(position) {
             let leads = self.shared.lock().leads;
-            self.observer.commits(index, self.term, leads);
+            self.observer.report_commit(index, self.term, leads);
         }
         self.inner.save_committed(committed).await
     }

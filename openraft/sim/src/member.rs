@@ -35,7 +35,7 @@ const LEADER_RESTORE_OUTSIDE: &str = "leader-restore-outside";
 const READS_AT_ONCE: &str = "reads-at-once";
 
 /// Whether a leader goes on leading after a restart.
-fn restores(start: &Start) -> bool {
+fn restores_leader(start: &Start) -> bool {
     start.has(LEADER_RESTORE) || is_judged_from_outside(start)
 }
 
@@ -53,7 +53,7 @@ pub struct OpenRaft {
     shared: Shared,
     observer: Arc<Observer>,
     /// Carries out the log's file operations.
-    disk: Stepper<Types>,
+    stepper: Stepper<Types>,
     snapshots: SnapshotStore<Types>,
     /// Taken by the first `handle`, so that the simulator reads `contents` before OpenRaft writes.
     stores: Option<(LogStore<Types>, Machine)>,
@@ -127,7 +127,7 @@ impl Member for OpenRaft {
         };
         let shared = Shared::default();
         // Request ids start at random, so that responses from before a restart match none.
-        shared.lock().number = env.random() >> 32;
+        shared.lock().last_rpc = env.random() >> 32;
         let replica = Replica {
             shared: shared.clone(),
             observer: observer.clone(),
@@ -135,7 +135,7 @@ impl Member for OpenRaft {
         };
         let log =
             LogStore::open_stepped(host(observer.clone()), Path::new("/log"), options.clone());
-        let (log, disk) = log.map_err(unwrap_engine_error)?;
+        let (log, stepper) = log.map_err(unwrap_engine_error)?;
         let unobserved = host(Arc::new(Unobserved(env)));
         let machine = StateMachine::open(unobserved, Path::new("/snapshots"), options, replica);
         let machine = machine.map_err(unwrap_engine_error)?;
@@ -143,7 +143,7 @@ impl Member for OpenRaft {
             tasks: Tasks::new(),
             shared,
             observer,
-            disk,
+            stepper,
             snapshots: machine.snapshots().clone(),
             stores: Some((log, machine)),
             raft: Rc::default(),
@@ -156,10 +156,10 @@ impl Member for OpenRaft {
         if is_judged_from_outside(&self.start) {
             return Ok(None);
         }
-        let contents = Contents::read(self.disk.store())?;
-        self.observer.learn(&contents.entries);
+        let contents = Contents::read(self.stepper.store())?;
+        self.observer.note_entries(&contents.entries);
         Ok(Some(Contents {
-            hard_state: self.observer.shown(contents.hard_state),
+            hard_state: self.observer.with_noted_vote(contents.hard_state),
             ..contents
         }))
     }
@@ -169,27 +169,26 @@ impl Member for OpenRaft {
             return Err(failure);
         }
         if let Some((log, machine)) = self.stores.take() {
-            self.begin(log, machine)?;
+            self.start_raft(log, machine)?;
         }
-        match self.raft()? {
-            // OpenRaft has not started yet, so the input is lost.
-            None => {}
-            Some(raft) => match input {
+        // Until OpenRaft has started, inputs are dropped.
+        if let Some(raft) = self.raft()? {
+            match input {
                 Input::Tick => {}
                 Input::Message { from, message } => self.receive(raft, from, message),
                 Input::Request(request) => self.serve(raft, request, out),
-            },
+            }
         }
         self.run_tasks(out);
         Ok(())
     }
 
     fn has_work(&self, _: usize) -> bool {
-        self.disk.has_work()
+        self.stepper.has_work()
     }
 
     fn step(&mut self, _: usize, out: &mut Out<Message>) -> Result<Step, Error> {
-        let step = self.disk.step().unwrap_or_else(|error| {
+        let step = self.stepper.step().unwrap_or_else(|error| {
             // Reported later, so that OpenRaft's reaction to the error is tested too.
             self.failure = Some(unwrap_engine_error(error));
             Step::Idle
@@ -242,10 +241,10 @@ impl Member for OpenRaft {
 
 impl OpenRaft {
     /// Starts OpenRaft on its stores.
-    fn begin(&mut self, log: LogStore<Types>, machine: Machine) -> Result<(), Error> {
+    fn start_raft(&mut self, log: LogStore<Types>, machine: Machine) -> Result<(), Error> {
         let Start { id, cluster, .. } = &self.start;
         let (id, tick_ms) = (*id, u64::from(cluster.tick_ms));
-        let restores = restores(&self.start);
+        let restores_leader = restores_leader(&self.start);
         let election_ms = u64::from(cluster.election_ticks) * tick_ms;
         let config = Config {
             heartbeat_interval: u64::from(cluster.heartbeat_ticks) * tick_ms,
@@ -258,7 +257,7 @@ impl OpenRaft {
             max_in_snapshot_log_to_keep: cluster.trailing_entries,
             ..Config::default()
         };
-        let config = if restores {
+        let config = if restores_leader {
             Arc::new(config.validate()?)
         } else {
             safe(config)?
@@ -271,21 +270,19 @@ impl OpenRaft {
             term: Term(0),
             bug: self.start.mutant.map(|mutant| mutant.name),
         };
-        log.begin(self.disk.store().hard_state(), restores);
+        log.report_initial_role(self.stepper.store().hard_state(), restores_leader);
         let shared = self.shared.clone();
         let link = Link {
             shared: shared.clone(),
             to: id,
         };
-        let members = self.start.members.iter();
-        let members: BTreeMap<u64, BasicNode> =
-            members.map(|id| (id.0, BasicNode::default())).collect();
+        let node = |id: &NodeId| (id.0, BasicNode::default());
+        let members: BTreeMap<_, _> = self.start.members.iter().map(node).collect();
         let started = self.raft.clone();
         self.tasks.spawn(async move {
             let raft = Raft::new(id.0, config, link, log, machine).await;
             let raft = raft.map_err(|fatal| fatal.to_string());
-            let known = started.get_or_init(|| raft).clone();
-            let Ok(raft) = known else {
+            let Ok(raft) = started.get_or_init(|| raft).clone() else {
                 return;
             };
             if id == NodeId(1) {
@@ -317,7 +314,7 @@ impl OpenRaft {
         if let Some(Ok(raft)) = self.raft.get() {
             let metrics = raft.metrics();
             self.observer
-                .members(&metrics.borrow_watched().membership_config);
+                .report_members(&metrics.borrow_watched().membership_config);
         }
     }
 
@@ -337,19 +334,19 @@ impl OpenRaft {
             let (index, _) = at.unwrap_or_default();
             return Err(Refused::ChangePending { index });
         }
-        let votes = |id: NodeId| members.voter_ids().any(|voter| voter == id.0);
+        let is_voter = |id: NodeId| members.voter_ids().any(|voter| voter == id.0);
         let is_member = |id: NodeId| members.get_node(&id.0).is_some();
         let asked = match change {
             Change::AddLearner(id) if is_member(id) => return Err(Refused::IsMember(id)),
             Change::AddLearner(id) => {
                 ChangeMembers::AddNodes([(id.0, BasicNode::default())].into())
             }
-            Change::Promote(id) if !is_member(id) || votes(id) => {
+            Change::Promote(id) if !is_member(id) || is_voter(id) => {
                 return Err(Refused::NotLearner(id));
             }
             Change::Promote(id) => ChangeMembers::AddVoterIds([id.0].into()),
             Change::Remove(id) if !is_member(id) => return Err(Refused::NotMember(id)),
-            Change::Remove(id) if !votes(id) => ChangeMembers::RemoveNodes([id.0].into()),
+            Change::Remove(id) if !is_voter(id) => ChangeMembers::RemoveNodes([id.0].into()),
             Change::Remove(id) if members.voter_ids().count() == 1 => {
                 return Err(Refused::LastVoter(id));
             }
@@ -373,7 +370,7 @@ impl OpenRaft {
         };
         match message {
             Message::Append(number, rpc) => self.tasks.spawn(async move {
-                let (term, end) = message::shown(&rpc);
+                let (term, end) = message::term_and_last_index(&rpc);
                 if let Ok(done) = raft.append_entries(rpc).await {
                     answer(number, Response::Append(done, term, end));
                 }
@@ -401,10 +398,10 @@ impl OpenRaft {
                 }
             }),
             Message::Answer(number, response) => {
-                let asked = self.shared.lock().asked.remove(&number);
-                if let Some(asked) = asked {
+                let waiter = self.shared.lock().waiters.remove(&number);
+                if let Some(waiter) = waiter {
                     // The task that asked may have given up.
-                    asked.send(response).ok();
+                    waiter.send(response).ok();
                 }
             }
         }
@@ -421,6 +418,7 @@ impl OpenRaft {
             RequestKind::Command => self.tasks.spawn(async move {
                 raft.client_write(Command::from(&request)).await.ok();
             }),
+            // A read is dropped until the state from before the restart is recovered.
             RequestKind::Query if !shared.lock().recovered && !self.start.has(READS_AT_ONCE) => {}
             RequestKind::Query => self.tasks.spawn(async move {
                 let confirmed = raft.ensure_linearizable(ReadPolicy::ReadIndex).await;

@@ -52,7 +52,7 @@ fn end(last: Option<&LogId>) -> Index {
 }
 
 /// The term of an append, and the index of its last entry (of `prev_log_id` if it has none).
-pub fn shown(rpc: &AppendEntriesRequest<Types>) -> (Term, Index) {
+pub fn term_and_last_index(rpc: &AppendEntriesRequest<Types>) -> (Term, Index) {
     let last = rpc.entries.last().map(|entry| entry.log_id);
     (term(&rpc.vote), end(last.or(rpc.prev_log_id).as_ref()))
 }
@@ -100,7 +100,7 @@ impl Wire for Message {
     fn claim(&self, from: NodeId, to: NodeId) -> Claim {
         match self {
             Message::Append(_, rpc) => {
-                let (term, end) = shown(rpc);
+                let (term, end) = term_and_last_index(rpc);
                 Claim::Leads(term, Some(end))
             }
             Message::Vote(_, rpc) => Claim::Votes(term(&rpc.vote), from),

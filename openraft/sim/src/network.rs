@@ -53,14 +53,14 @@ impl Link {
         let (sender, answer) = oneshot::channel();
         let number = {
             let mut shared = self.shared.lock();
-            shared.number += 1;
-            let number = shared.number;
-            shared.asked.insert(number, sender);
+            shared.last_rpc += 1;
+            let number = shared.last_rpc;
+            shared.waiters.insert(number, sender);
             shared.out.send(self.to, message(number));
             number
         };
         let answered = Runtime::timeout(option.hard_ttl(), answer).await;
-        self.shared.lock().asked.remove(&number);
+        self.shared.lock().waiters.remove(&number);
         match answered {
             Ok(Ok(answer)) => Ok(answer),
             _ => Err(unreachable("no answer")),

@@ -32,8 +32,9 @@ thread_local! {
     // does.
     /// The candidate that each node voted for in each term.
     static VOTES: RefCell<BTreeMap<(NodeId, Term), NodeId>> = const { RefCell::new(BTreeMap::new()) };
+    /// The highest commit index that any member has reported.
     static COMMITTED: Cell<Index> = const { Cell::new(Index(0)) };
-    /// The memberships, by the index from which each counts.
+    /// The memberships, by the index from which each applies.
     static MEMBERS: RefCell<BTreeMap<Index, Membership>> = const { RefCell::new(BTreeMap::new()) };
 }
 
@@ -61,8 +62,7 @@ impl Observer {
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that these entries are in the log.
-    pub fn learn(&self, entries: &[EntryId]) {
+    pub fn note_entries(&self, entries: &[EntryId]) {
         let entries = entries.iter().map(|entry| (entry.index, *entry));
         self.log().extend(entries);
     }
@@ -78,19 +78,22 @@ impl Observer {
     }
 
     /// Notes that this member votes for `node`.
-    pub fn votes(&self, term: Term, node: NodeId) {
+    pub fn note_vote(&self, term: Term, node: NodeId) {
         VOTES.with_borrow_mut(|votes| votes.insert((self.id, term), node));
     }
 
     /// Reports a commit up to `index`, except in the two cases described at the top of this file.
-    pub fn commits(&self, index: Index, term: Term, leads: bool) {
+    pub fn report_commit(&self, index: Index, term: Term, leads: bool) {
         let members = *self.members.lock().unwrap_or_else(PoisonError::into_inner);
-        if leads && members.is_some_and(|(_, votes)| !votes) {
+        if leads && members.is_some_and(|(_, is_voter)| !is_voter) {
             return;
         }
         let known = COMMITTED.get();
-        let older = (self.log().get(&index)).is_some_and(|entry| entry.term < term);
-        if index <= known && older {
+        let is_of_older_term = self
+            .log()
+            .get(&index)
+            .is_some_and(|entry| entry.term < term);
+        if index <= known && is_of_older_term {
             return;
         }
         COMMITTED.set(known.max(index));
@@ -98,13 +101,13 @@ impl Observer {
     }
 
     /// Reports that this node uses these members now.
-    pub fn members(&self, stored: &StoredMembershipOf<Types>) {
+    pub fn report_members(&self, stored: &StoredMembershipOf<Types>) {
         let mut shown = self.members.lock().unwrap_or_else(PoisonError::into_inner);
         let (Some(at), Some(voters)) = (*stored.log_id(), stored.get_joint_config().last()) else {
             return;
         };
-        let votes = stored.voter_ids().any(|id| id == self.id.0);
-        if shown.replace((at, votes)) == Some((at, votes)) {
+        let is_voter = stored.voter_ids().any(|id| id == self.id.0);
+        if shown.replace((at, is_voter)) == Some((at, is_voter)) {
             return;
         }
         let voters: Vec<NodeId> = voters.iter().copied().map(NodeId).collect();
@@ -121,7 +124,7 @@ impl Observer {
     }
 
     /// The hard state, with the vote as the checkers know it.
-    pub fn shown(&self, hard_state: HardState) -> HardState {
+    pub fn with_noted_vote(&self, hard_state: HardState) -> HardState {
         let term = hard_state.term;
         HardState {
             term,
@@ -144,14 +147,14 @@ impl Env for Observer {
     fn observe(&self, event: Event) {
         self.env.observe(match event {
             Event::Appended { entries } => {
-                self.learn(&entries);
+                self.note_entries(&entries);
                 Event::Appended { entries }
             }
             Event::HardStateSubmitted { hard_state } => Event::HardStateSubmitted {
-                hard_state: self.shown(hard_state),
+                hard_state: self.with_noted_vote(hard_state),
             },
             Event::HardStateDurable { hard_state } => Event::HardStateDurable {
-                hard_state: self.shown(hard_state),
+                hard_state: self.with_noted_vote(hard_state),
             },
             Event::SnapshotSaved { meta } => Event::SnapshotSaved {
                 meta: with_members(meta),
@@ -168,8 +171,8 @@ impl Env for Observer {
 /// In the log's store a snapshot only marks where the log begins. This adds the members to it.
 fn with_members(meta: SnapshotMeta) -> SnapshotMeta {
     let membership = MEMBERS.with_borrow(|members| {
-        let counts = members.range(..=meta.last_index).next_back();
-        counts.map(|(_, membership)| membership.clone())
+        let latest = members.range(..=meta.last_index).next_back();
+        latest.map(|(_, membership)| membership.clone())
     });
     SnapshotMeta {
         membership: membership.unwrap_or_default(),

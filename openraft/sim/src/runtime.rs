@@ -73,7 +73,7 @@ impl Tasks {
         let now = now();
         loop {
             self.pool.run_until_stalled();
-            let Some(waker) = self.running.timers.borrow_mut().due(now) else {
+            let Some(waker) = self.running.timers.borrow_mut().pop_due(now) else {
                 break;
             };
             waker.wake();
@@ -90,7 +90,7 @@ impl Running {
 }
 
 impl Timers {
-    fn due(&mut self, now: Instant) -> Option<Waker> {
+    fn pop_due(&mut self, now: Instant) -> Option<Waker> {
         let first = self.wakers.first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
     }
@@ -131,11 +131,8 @@ impl Drop for Sleep {
         };
         RUNNING.with_borrow(|running| {
             if let Some(running) = running {
-                running
-                    .timers
-                    .borrow_mut()
-                    .wakers
-                    .remove(&(self.until, number));
+                let mut timers = running.timers.borrow_mut();
+                timers.wakers.remove(&(self.until, number));
             }
         });
     }

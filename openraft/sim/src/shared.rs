@@ -18,9 +18,9 @@ pub struct State {
     /// The outputs, which the simulation takes at the end of its call.
     pub out: Out<Message>,
     /// The number of the last RPC that this member sent. The response carries the same number.
-    pub number: u64,
+    pub last_rpc: u64,
     /// The tasks that wait for a response, by the number of their RPC.
-    pub asked: BTreeMap<u64, oneshot::Sender<Response>>,
+    pub waiters: BTreeMap<u64, oneshot::Sender<Response>>,
     /// The replicated state machine.
     pub service: Service,
     pub applied: (Index, Term),

@@ -8,14 +8,14 @@ use afterimage_sim::Campaign;
 use afterimage_sim::member::Member;
 
 #[test]
-fn it_survives() {
+fn openraft_passes_a_campaign() {
     Campaign::new().seeds(60).run::<OpenRaft>().assert();
 }
 
 /// Each planted bug (mutant) must make some seed fail. One of them is OpenRaft's default setting,
 /// in which a restarted leader goes on leading in its old term.
 #[test]
-fn what_is_planted_is_found() {
+fn every_planted_bug_is_found() {
     for mutant in OpenRaft::MUTANTS {
         let name = mutant.name;
         let campaign = Campaign::new().seeds(400).mutant(name);
@@ -27,7 +27,7 @@ fn what_is_planted_is_found() {
 
 /// Replays the saved plans in `seeds/`. Each must give the verdict that its file expects.
 #[test]
-fn what_was_found_once_is_as_it_was_left() {
+fn seed_files_give_their_expected_verdicts() {
     let regress = Command::new(env!("CARGO_BIN_EXE_afterimage-openraft-sim"))
         .args(["regress", "seeds"])
         .output()

@@ -13,7 +13,7 @@ use afterimage_sim::disk::{FaultKind, SimFs};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
-use crate::failed_sync::fail;
+use crate::failed_sync::fail_next_sync;
 use crate::{Types, append, entries, host, log_id, open_log, options, run};
 
 /// On a log without threads, purges an entry that is still queued, so that the purge must write
@@ -32,7 +32,7 @@ async fn purge_queued_entry(fault: Option<FaultKind>) -> io::Result<()> {
     let queued = entries(1, 1..3, 9);
     log.append(queued, IOFlushed::signal(done)).await.unwrap();
     if let Some(fault) = fault {
-        fail(&disk, "log-*", fault);
+        fail_next_sync(&disk, "log-*", fault);
     }
     assert_eq!(log.purge(log_id(1, 1)).await.is_err(), fault.is_some());
     do_all_work();

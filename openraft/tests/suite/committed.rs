@@ -21,7 +21,7 @@ fn open(fs: &Arc<dyn Fs>) -> LogStore<Types> {
 }
 
 #[test]
-fn what_was_committed_is_known_after_a_restart_or_it_is_not() {
+fn the_committed_log_id_survives_a_kill_but_may_be_lost_in_a_power_cut() {
     run(async {
         let disk = SimFs::new(7);
         let mut log = open(&disk.boot());

@@ -9,7 +9,7 @@ use crate::{cases, run};
 
 /// The outcomes of the power cuts, over all cases.
 #[derive(Default)]
-struct Tally {
+struct Outcomes {
     cuts: u64,
     /// Cuts after which an unacknowledged change was found.
     survived: u64,
@@ -28,15 +28,14 @@ fn fates(n: u64) -> Fates {
 
 /// Runs `case` with a power cut at its `nth` operation, then reopens and checks the log. Returns
 /// `false` if the case has fewer operations.
-fn cut(case: &'static str, nth: u64, point: CrashPoint, tally: &mut Tally) -> bool {
+fn cut_and_check(case: &'static str, nth: u64, point: CrashPoint, outcomes: &mut Outcomes) -> bool {
     let rig = Rig::new();
     rig.disk.arm_crash(CrashTrigger {
         pattern: Pattern::any(),
         nth,
         point,
     });
-    let opened = rig.open();
-    let passed = match opened {
+    let passed = match rig.open() {
         Ok((log, machine)) => {
             // The cases assume a healthy store, so they may panic once the power is cut.
             let case = std::panic::AssertUnwindSafe(|| run(cases::run(case, log, machine)));
@@ -49,40 +48,36 @@ fn cut(case: &'static str, nth: u64, point: CrashPoint, tally: &mut Tally) -> bo
         return false;
     }
     rig.disk.power_cut(&fates(nth));
-    let (found, _) = run(rig.found());
+    let (found, _) = run(rig.reopen());
     let expected = rig.expected.lock().unwrap();
-    tally.cuts += 1;
+    outcomes.cuts += 1;
     if found == expected.acknowledged {
-        tally.lost += u64::from(!expected.attempted.is_empty());
+        outcomes.lost += u64::from(!expected.attempted.is_empty());
     } else {
         assert!(
             expected.attempted.contains(&found),
             "{case}, {point} operation {nth}: found {found:#?}, but {expected:#?}"
         );
-        tally.survived += 1;
+        outcomes.survived += 1;
     }
     true
 }
 
 #[test]
 fn a_power_cut_in_a_case_takes_nothing_that_was_acknowledged() {
-    let mut tally = Tally::default();
+    let mut outcomes = Outcomes::default();
     for (n, case) in cases::NAMES.iter().enumerate() {
-        let points = CrashPoint::ALL.len();
+        // Each operation gets only one kind of crash point. The kinds take turns.
+        let point = |nth: u64| CrashPoint::ALL[(n + nth as usize) % CrashPoint::ALL.len()];
         let mut nth = 1;
-        while cut(
-            case,
-            nth,
-            CrashPoint::ALL[(n + nth as usize) % points],
-            &mut tally,
-        ) {
+        while cut_and_check(case, nth, point(nth), &mut outcomes) {
             nth += 1;
         }
     }
     println!(
         "{} cuts; what was on its way survived {} and was lost {}",
-        tally.cuts, tally.survived, tally.lost
+        outcomes.cuts, outcomes.survived, outcomes.lost
     );
     // Guards against a vacuous test: both outcomes must be common.
-    assert!(tally.cuts > 1000 && tally.survived > 50 && tally.lost > 50);
+    assert!(outcomes.cuts > 1000 && outcomes.survived > 50 && outcomes.lost > 50);
 }

@@ -30,7 +30,7 @@ fn open(disk: &SimFs) -> Log {
 }
 
 /// Makes only the next sync of a file that matches this pattern fail.
-pub fn fail(disk: &SimFs, file: &str, fault: FaultKind) {
+pub fn fail_next_sync(disk: &SimFs, file: &str, fault: FaultKind) {
     disk.arm_fail(FailTrigger {
         pattern: format!("sync:{file}").parse().expect("a pattern"),
         nth: 1,
@@ -39,7 +39,7 @@ pub fn fail(disk: &SimFs, file: &str, fault: FaultKind) {
 }
 
 /// The indexes of the log's entries, and the term of its vote.
-async fn found(log: &mut Log) -> (Vec<u64>, Option<u64>) {
+async fn contents(log: &mut Log) -> (Vec<u64>, Option<u64>) {
     let mut reader = log.get_log_reader().await;
     let entries = reader.try_get_log_entries(0..).await.unwrap();
     let vote = reader.read_vote().await.unwrap();
@@ -60,7 +60,7 @@ fn a_failed_sync_of_the_log_fails_everything_after_it() {
                 append(&mut log, 0).await.unwrap();
                 append(&mut log, 1).await.unwrap();
                 // The segment file got its final name with the first append, so this matches it.
-                fail(&disk, "log-*", fault);
+                fail_next_sync(&disk, "log-*", fault);
                 append(&mut log, 2).await.unwrap_err();
                 assert_eq!(disk.disarm_fails(), 0, "the fault was met");
                 append(&mut log, 3).await.unwrap_err();
@@ -74,7 +74,7 @@ fn a_failed_sync_of_the_log_fails_everything_after_it() {
                     disk.evict();
                 }
                 let mut log = open(&disk);
-                let (indexes, term) = found(&mut log).await;
+                let (indexes, term) = contents(&mut log).await;
                 assert!(indexes == [0, 1] || indexes == [0, 1, 2], "{indexes:?}");
                 assert_eq!(term, Some(1));
                 // All that the reopened log shows must survive a power cut.
@@ -82,7 +82,7 @@ fn a_failed_sync_of_the_log_fails_everything_after_it() {
                 append(&mut log, next).await.unwrap();
                 drop(log);
                 disk.power_cut(&Fates::Lose);
-                let (after, _) = found(&mut open(&disk)).await;
+                let (after, _) = contents(&mut open(&disk)).await;
                 assert_eq!(after, (0..=next).collect::<Vec<_>>());
             });
         }
@@ -90,17 +90,17 @@ fn a_failed_sync_of_the_log_fails_everything_after_it() {
 }
 
 #[test]
-fn a_failed_sync_of_the_vote_promises_neither_vote() {
+fn a_failed_sync_of_the_vote_fails_later_writes_and_keeps_the_old_vote() {
     run(async {
         let disk = SimFs::new(7);
         let mut log = open(&disk);
         log.save_vote(&vote(1)).await.unwrap();
         append(&mut log, 0).await.unwrap();
-        fail(&disk, "hardstate", FaultKind::Eio);
+        fail_next_sync(&disk, "hardstate", FaultKind::Eio);
         log.save_vote(&vote(2)).await.unwrap_err();
         append(&mut log, 1).await.unwrap_err();
         drop(log);
         disk.power_cut(&Fates::Lose);
-        assert_eq!(found(&mut open(&disk)).await, (vec![0], Some(1)));
+        assert_eq!(contents(&mut open(&disk)).await, (vec![0], Some(1)));
     });
 }

@@ -35,17 +35,14 @@ fn a_log_on_a_full_disk_can_be_dropped() {
 /// Even empty entries take memory, so appends must wait at some point. They must do so by returning
 /// `Pending`, not by blocking the thread.
 #[test]
-fn an_append_that_has_to_wait_for_space_blocks_nobody() {
+fn an_append_that_has_to_wait_for_space_does_not_block_the_thread() {
     run(async {
         let mut log = open_full();
         for n in 0..1000 {
             let entries = entries(1, n * 1000..(n + 1) * 1000, 0);
-            let mut append = pin!(log.append(entries, IOFlushed::noop()));
-            if append
-                .as_mut()
-                .poll(&mut Context::from_waker(Waker::noop()))
-                .is_pending()
-            {
+            let append = pin!(log.append(entries, IOFlushed::noop()));
+            let mut context = Context::from_waker(Waker::noop());
+            if append.poll(&mut context).is_pending() {
                 return;
             }
         }

@@ -40,7 +40,7 @@ impl Rig {
     }
 
     /// Reopens both stores in a new process. Returns the log's contents and the current snapshot.
-    pub async fn found(&self) -> (Model, Option<SnapshotMetaOf<Types>>) {
+    pub async fn reopen(&self) -> (Model, Option<SnapshotMetaOf<Types>>) {
         let fs = self.disk.boot();
         let mut log = open_log(&fs, Path::new(DIR)).expect("the log opens again");
         let mut machine = open_machine(&fs, Path::new(DIR)).expect("the snapshots open again");
@@ -69,7 +69,7 @@ fn after_each_case(stop: impl Fn(&SimFs)) {
             let (log, machine) = rig.open().unwrap();
             cases::run(case, log, machine).await.expect(case);
             stop(&rig.disk);
-            let (found, _) = rig.found().await;
+            let (found, _) = rig.reopen().await;
             let expected = rig.expected.lock().unwrap();
             assert_eq!(found, expected.acknowledged, "{case}");
             assert!(expected.attempted.is_empty(), "{case}");

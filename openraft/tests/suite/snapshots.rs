@@ -1,6 +1,6 @@
 //! Tests OpenRaft's snapshots on the engine: a transfer in pieces, and a power cut at each file
 //! operation of a build. A `Rig` is one simulated disk with a log and a state machine on it.
-//! `Rig::found` reopens both, and returns the log and the snapshot's metadata.
+//! `Rig::reopen` reopens both, and returns the log and the snapshot's metadata.
 
 use std::collections::BTreeSet;
 
@@ -76,7 +76,7 @@ fn a_snapshot_is_sent_in_pieces_and_restored() {
         to.install_snapshot(&stale, older).await.unwrap_err();
         assert_eq!(to.machine(), from.machine());
         drop((to, from));
-        assert_eq!(follower.found().await.1, Some(meta));
+        assert_eq!(follower.reopen().await.1, Some(meta));
     });
 }
 
@@ -113,7 +113,7 @@ fn a_power_cut_leaves_the_snapshot_acknowledged_last_or_the_next() {
             break;
         }
         rig.disk.power_cut(&Fates::Random(nth));
-        let (_, found) = run(rig.found());
+        let (_, found) = run(rig.reopen());
         let last = |meta: &SnapshotMetaOf<Types>| meta.last_log_id.map(|id| id.index);
         let (acknowledged, found) = (built.last().and_then(last), found.as_ref().and_then(last));
         let next = Some(acknowledged.unwrap_or(0) + 100);

@@ -63,9 +63,9 @@ impl Model {
         if self.purged.is_some_and(|purged| purged.index >= id.index) {
             return;
         }
-        let agrees = (self.entries.get(&id.index)).is_some_and(|e| e.log_id() == id);
+        let is_in_log = self.entries.get(&id.index).map(|e| e.log_id()) == Some(id);
         let suffix = self.entries.split_off(&(id.index + 1));
-        self.entries = if agrees { suffix } else { BTreeMap::new() };
+        self.entries = if is_in_log { suffix } else { BTreeMap::new() };
         self.purged = Some(id);
     }
 }
@@ -95,8 +95,8 @@ impl Witness {
 
     fn attempt(&self, step: impl FnOnce(&mut Model)) {
         let mut expected = self.expected();
-        let mut model =
-            (expected.attempted.last()).map_or(expected.acknowledged.clone(), Model::clone);
+        let latest = expected.attempted.last().unwrap_or(&expected.acknowledged);
+        let mut model = latest.clone();
         step(&mut model);
         expected.attempted.push(model);
     }
