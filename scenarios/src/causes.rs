@@ -20,6 +20,7 @@ pub struct Cause {
     pub missing: Option<Missing>,
     /// Further missing syncs, if one sync is not enough or if another one would do as well.
     others: Vec<Missing>,
+    /// The length of `all_places`.
     pub places: usize,
     /// Each place, named by the operation before which the sync is missing.
     all_places: Vec<String>,
@@ -52,24 +53,22 @@ impl fmt::Display for Missing {
 impl Cause {
     pub fn all(recording: &Recording, found: &[Finding]) -> Vec<Self> {
         let outline = Outline::of(recording);
-        let causes = found.iter();
-        causes
-            .map(|found| cause(recording, &outline, found))
-            .collect()
+        let to_cause = |finding| cause(recording, &outline, finding);
+        found.iter().map(to_cause).collect()
     }
 
     /// Whether two shards (parts of one search, run separately) have found the same cause. For a
     /// missing sync, they must have at least one place in common.
     fn is_like(&self, other: &Cause) -> bool {
-        let syncs = |cause: &Cause| cause.missing.as_ref().map(|missing| missing.sync.clone());
-        let about = |cause: &Cause| (syncs(cause), cause.kind.clone(), cause.profile.clone());
-        about(self) == about(other)
-            && if self.missing.is_some() {
-                let mut places = self.all_places.iter();
-                places.any(|place| other.all_places.contains(place))
-            } else {
-                (kind_of(&self.says), &self.lost) == (kind_of(&other.says), &other.lost)
-            }
+        if self.kind != other.kind || self.profile != other.profile {
+            return false;
+        }
+        let is_shared = |place| other.all_places.contains(place);
+        match (&self.missing, &other.missing) {
+            (Some(a), Some(b)) => a.sync == b.sync && self.all_places.iter().any(is_shared),
+            (None, None) => kind_of(&self.says) == kind_of(&other.says) && self.lost == other.lost,
+            _ => false,
+        }
     }
 }
 
@@ -94,8 +93,8 @@ fn cause(recording: &Recording, outline: &Outline, found: &Finding) -> Cause {
     let mut missing = found.missing.iter().map(|missing| {
         let stack = recording.events[missing.after].stack;
         let frames = stack.and_then(|stack| recording.stacks.get(stack as usize));
-        let source = frames.and_then(|frames| user_frame(frames));
-        let source = source.filter(|frame| !frame.library);
+        let frame = frames.and_then(|frames| user_frame(frames));
+        let source = frame.filter(|frame| !frame.library);
         Missing {
             sync: match &*missing.path {
                 "" => ".".to_owned(),

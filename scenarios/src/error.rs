@@ -79,7 +79,7 @@ impl Error {
 }
 
 /// Prints an error message on standard error, as a single line.
-pub fn complain(message: &str) {
+pub fn print(message: &str) {
     out::note(&format!("{RED}afterimage{RED:#}: {}", one_line(message)));
 }
 

@@ -50,7 +50,6 @@ pub fn seconds(time: Duration) -> f64 {
     us_to_seconds(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// Converts microseconds to seconds.
 pub fn us_to_seconds(us: u64) -> f64 {
     us as f64 / 1e6
 }

@@ -60,7 +60,7 @@ pub fn main_of<M: Member>() -> ExitCode {
 pub fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
     // The OpenRaft scenario is a separate program, which gets the same arguments.
-    let done = match openraft::is_meant(&args) {
+    let done = match openraft::is_requested(&args) {
         Ok(true) => openraft::hand_over(&args[1..]),
         Ok(false) => match cli::parse(args) {
             Ok(command) => dispatch(command),
@@ -72,7 +72,7 @@ pub fn main() -> ExitCode {
         Ok(_) if interrupt::requested() => Status::Interrupted.into(),
         Ok(status) => status.into(),
         Err(error) => {
-            error::complain(&error.to_string());
+            error::print(&error.to_string());
             Status::Usage.into()
         }
     }

@@ -115,14 +115,14 @@ fn section<'a>(
     }
     writeln!(out, "{}", styled(Style::new().bold(), title))?;
     let width = rows.iter().map(|[name, ..]| name.len()).max().unwrap_or(0);
-    let next = " ".repeat(width + 4);
+    let indent = " ".repeat(width + 4);
     for [name, about, source] in rows {
         let first = format!("  {name:<width$}  ");
-        for line in wrapped(&first, &next, about) {
+        for line in wrapped(&first, &indent, about) {
             writeln!(out, "{}", line.trim_end())?;
         }
         if !source.is_empty() {
-            for line in wrapped(&next, &next, &format!("[{source}]")) {
+            for line in wrapped(&indent, &indent, &format!("[{source}]")) {
                 writeln!(out, "{line}")?;
             }
         }

@@ -1,6 +1,6 @@
 //! The scenario `openraft-3`: OpenRaft on this engine. It is a separate program with the same
 //! command line, so that OpenRaft is built only when needed. At startup, `lib.rs` asks
-//! [`is_meant`], and if so passes the whole command on with [`hand_over`].
+//! [`is_requested`], and if so passes the whole command on with [`hand_over`].
 
 use std::env::consts::EXE_SUFFIX;
 use std::ffi::OsString;
@@ -25,7 +25,7 @@ pub fn name() -> Option<&'static str> {
 }
 
 /// Whether `--scenario` names an OpenRaft scenario. Fails if it also names any other.
-pub fn is_meant(args: &[OsString]) -> Result<bool, Error> {
+pub fn is_requested(args: &[OsString]) -> Result<bool, Error> {
     let mut scenarios = Vec::new();
     // Arguments after `--` belong to the user's program under test.
     let own = args.iter().take_while(|arg| *arg != "--");
@@ -43,7 +43,7 @@ pub fn is_meant(args: &[OsString]) -> Result<bool, Error> {
         .partition(|name| name.starts_with("openraft-"));
     match (name().is_some() && !openraft.is_empty(), others.first()) {
         (true, Some(other)) => Err(Error::OpenRaft(format!("it does not go with {other}"))),
-        (meant, _) => Ok(meant),
+        (requested, _) => Ok(requested),
     }
 }
 

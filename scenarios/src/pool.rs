@@ -9,12 +9,12 @@ use std::thread;
 /// Calls `work(n)` for each `n` in `0..total` on `jobs` threads. Calls `take(n, result)` on the
 /// calling thread, in the order of `n` and without gaps.
 ///
-/// Once `more` returns false, nothing new is started. Work under way is finished, and its results
-/// are taken. If `take` breaks, all later results are dropped, and its value is returned.
+/// Once `keep_going` returns false, nothing new is started. Work under way is finished, and its
+/// results are taken. If `take` breaks, all later results are dropped, and its value is returned.
 pub fn in_order<T: Send, B>(
     jobs: usize,
     total: u64,
-    more: impl Fn() -> bool + Sync,
+    keep_going: impl Fn() -> bool + Sync,
     work: impl Fn(u64) -> T + Sync,
     mut take: impl FnMut(u64, T) -> ControlFlow<B>,
 ) -> Option<B> {
@@ -24,8 +24,8 @@ pub fn in_order<T: Send, B>(
     let claim = || {
         let mut next = next.lock().unwrap_or_else(PoisonError::into_inner);
         let number = *next;
-        let go = number < total && !stop.load(Ordering::Relaxed) && more();
-        go.then(|| {
+        let may_start = number < total && !stop.load(Ordering::Relaxed) && keep_going();
+        may_start.then(|| {
             *next += 1;
             number
         })
@@ -46,16 +46,16 @@ pub fn in_order<T: Send, B>(
             });
         }
         drop(sender);
-        let mut early = BTreeMap::new();
-        let mut due = 0;
+        let mut pending = BTreeMap::new();
+        let mut next_to_take = 0;
         for (number, result) in receiver {
-            early.insert(number, result);
-            while let Some(result) = early.remove(&due) {
-                if let ControlFlow::Break(value) = take(due, result) {
+            pending.insert(number, result);
+            while let Some(result) = pending.remove(&next_to_take) {
+                if let ControlFlow::Break(value) = take(next_to_take, result) {
                     stop.store(true, Ordering::Relaxed);
                     return Some(value);
                 }
-                due += 1;
+                next_to_take += 1;
             }
         }
         None

@@ -27,6 +27,12 @@ fn seed_file(shell: &Shell, name: &str, verdict: &str) {
     shell.put(&format!("seeds/{name}"), &file.to_string());
 }
 
+/// The arguments of the `cargo sim` command in this line.
+fn arguments_in(line: &str) -> &str {
+    let (_, arguments) = line.split_once("cargo sim ").expect("a command");
+    arguments
+}
+
 #[test]
 fn wrong_usage_is_one_line_and_status_2() {
     let shell = Shell::new();
@@ -119,16 +125,10 @@ fn a_failure_comes_last_with_a_command_for_any_machine() {
     let failure = failure.expect("it fails");
     // Only a short summary precedes the failure.
     assert!(failure <= 11, "{output}");
-    let anywhere = lines.last().and_then(|line| line.split_once("cargo sim "));
-    let (_, anywhere) = anywhere.expect("a command");
-    Shell::new().text(anywhere, 1);
+    Shell::new().text(arguments_in(lines[lines.len() - 1]), 1);
 
     // Replaying the seed file prints a command with the whole plan packed into one argument.
-    let replay = output.lines().rev().nth(1);
-    let (_, replay) = replay
-        .and_then(|line| line.split_once("cargo sim "))
-        .expect("a command");
-    let output = shell.text(replay, 1);
+    let output = shell.text(arguments_in(lines[lines.len() - 2]), 1);
     let (_, packed) = output
         .rsplit_once("  anywhere  cargo sim ")
         .expect("a command");
@@ -177,8 +177,7 @@ fn the_command_of_a_run_repeats_it() {
             let first = events.lines().next().expect("the run");
             let first: Value = serde_json::from_str(first).expect("JSON");
             let command = first["run"]["replay"].as_str().expect("a command");
-            let (_, command) = command.split_once("cargo sim ").expect("a command");
-            (replayed["digest"].clone(), command.to_owned())
+            (replayed["digest"].clone(), arguments_in(command).to_owned())
         };
         let (digest, command) = run(line);
         assert_eq!(run(&command).0, digest, "{line}: {command}");
@@ -201,7 +200,7 @@ fn the_command_of_a_run_repeats_it() {
     check(&format!("replay {}", packed.expect("a packed plan")), 0);
 }
 
-/// The summary's line `worth` says which known bugs such a campaign would have found.
+/// The summary's line `worth` says how many known bugs such a campaign would have found.
 #[test]
 fn the_worth_of_a_campaign_is_known_for_the_worst_disks_only() {
     let shell = Shell::new();
@@ -215,8 +214,8 @@ fn a_planted_bug_is_caught_and_its_file_replays() {
     let shell = Shell::new();
     // This bug is found without a lucky crash: the checkers see that the vote is not durable.
     let mutant = "vote-before-durable";
-    let hunt = |jobs| shell.json(&format!("mutants --only {mutant} --jobs {jobs}"), 0);
-    let (hunt, again) = (hunt(1), hunt(3));
+    let hunt_with = |jobs| shell.json(&format!("mutants --only {mutant} --jobs {jobs}"), 0);
+    let (hunt, again) = (hunt_with(1), hunt_with(3));
     let bug = &hunt["mutants"][0];
     has_fields(
         bug,

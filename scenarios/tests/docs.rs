@@ -9,17 +9,19 @@ use std::path::{Path, PathBuf};
 
 use crate::shell::{Shell, root};
 
-fn pages(dir: &Path, found: &mut Vec<PathBuf>) {
+fn pages(dir: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
     for entry in fs::read_dir(dir).expect("a directory") {
         let path = entry.expect("an entry").path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_ours = !["target", ".git", "node_modules"].contains(&&*name);
         if path.is_dir() && !path.is_symlink() && is_ours {
-            pages(&path, found);
+            found.extend(pages(&path));
         } else if name.ends_with(".md") {
             found.push(path);
         }
     }
+    found
 }
 
 /// The contents of a page's fenced code blocks that are marked `text`.
@@ -32,8 +34,7 @@ fn blocks(page: &Path) -> Vec<String> {
 
 /// The text without its fenced code blocks, in which `](` does not start a link.
 fn prose(text: &str) -> String {
-    let blocks = text.split("```").step_by(2);
-    blocks.collect()
+    text.split("```").step_by(2).collect()
 }
 
 /// The `#anchor` that GitHub gives a heading.
@@ -47,8 +48,7 @@ fn anchor(heading: &str) -> String {
 
 #[test]
 fn every_link_leads_somewhere() {
-    let mut all = Vec::new();
-    pages(&root(), &mut all);
+    let all = pages(&root());
     let (mut links, mut broken) = (0, Vec::new());
     for page in &all {
         let text = prose(&fs::read_to_string(page).expect("a text"));
@@ -91,8 +91,7 @@ fn every_link_leads_somewhere() {
 #[test]
 fn every_page_is_in_the_book() {
     let summary = fs::read_to_string(root().join("docs/SUMMARY.md")).expect("the book's contents");
-    let mut all = Vec::new();
-    pages(&root().join("docs"), &mut all);
+    let all = pages(&root().join("docs"));
     let names = all.iter().filter_map(|page| page.file_name()?.to_str());
     let missing: Vec<&str> = names
         .filter(|name| *name != "SUMMARY.md" && !summary.contains(&format!("({name})")))
@@ -104,22 +103,18 @@ fn every_page_is_in_the_book() {
 fn shows(shown: &str, printed: &str) -> bool {
     let mut pieces = shown.trim_end().split("...");
     let first = pieces.next().unwrap_or_default();
-    let rest = printed.strip_prefix(first);
-    pieces
-        .try_fold(rest, |rest, piece| {
-            Some(rest?.split_once(piece).map(|(_, rest)| rest))
-        })
-        .flatten()
-        .is_some()
+    let mut rest = printed.strip_prefix(first);
+    for piece in pieces {
+        rest = rest.and_then(|rest| Some(rest.split_once(piece)?.1));
+    }
+    rest.is_some()
 }
 
 #[test]
 fn commands_print_what_the_pages_show() {
-    let mut all = Vec::new();
-    pages(&root().join("docs"), &mut all);
-    let of_pages = all.iter().flat_map(|page| blocks(page));
+    let all = pages(&root().join("docs"));
     let mut commands = 0;
-    for block in of_pages {
+    for block in all.iter().flat_map(|page| blocks(page)) {
         let shell = Shell::with_repository();
         for part in block.split("$ ").skip(1) {
             let (command, shown) = part.split_once('\n').unwrap_or((part, ""));

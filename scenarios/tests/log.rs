@@ -16,7 +16,7 @@ use afterimage_engine::threads::SystemEnv;
 use afterimage_engine::{Entry, HardState, Host, Index, NodeId, Step, Term};
 use serde_json::Value;
 
-use crate::shell::{Shell, alone, check_error};
+use crate::shell::{Shell, check_error, spawn_lock};
 
 const ENTRIES: u64 = 40;
 
@@ -34,7 +34,7 @@ impl Shell {
             ..Options::default()
         };
         // A process that another test forked meanwhile would inherit the store's file lock.
-        let no_forks = alone();
+        let no_forks = spawn_lock();
         let (store, _) = Store::open(host, &shell.path("log"), options)
             .run()
             .expect("opens");
@@ -61,9 +61,9 @@ impl Shell {
 
     /// The contents of the files in `dir` by name, except the lock file.
     fn files(&self, dir: &str) -> BTreeMap<String, Vec<u8>> {
-        let names = fs::read_dir(self.path(dir)).expect("a directory");
-        let names = names.map(|entry| entry.expect("a name").path());
-        names
+        fs::read_dir(self.path(dir))
+            .expect("a directory")
+            .map(|entry| entry.expect("a name").path())
             .filter(|path| !path.ends_with("LOCK"))
             .map(|path| {
                 let name = path.file_name().expect("a name").to_string_lossy();
@@ -119,7 +119,7 @@ fn a_dump_has_everything_in_text_and_in_one_document() {
 }
 
 #[test]
-fn what_is_wrong_is_named_and_mended_after_a_backup() {
+fn damage_is_reported_and_repaired_after_a_backup() {
     let shell = Shell::with_log();
     let clean = shell.json("log verify log", 0);
     assert_eq!(clean["clean"], true);
@@ -136,11 +136,7 @@ fn what_is_wrong_is_named_and_mended_after_a_backup() {
     assert!(file.ends_with(&name), "{problem}");
     assert_eq!(problem["offset"], 512 + 144);
     assert_eq!(problem["effect"], "lurks"); // the store opens, and fails when it reads the record
-    assert!(
-        problem["remedy"]
-            .as_str()
-            .is_some_and(|r| r.contains("backup"))
-    );
+    assert!(problem["remedy"].as_str().unwrap().contains("backup"));
 
     let proposal = shell.json("log repair log", 1);
     let first_lost = proposal["loss"]["from"].as_u64().expect("a loss");
@@ -184,7 +180,7 @@ fn what_is_wrong_is_named_and_mended_after_a_backup() {
 }
 
 #[test]
-fn what_cannot_be_mended_is_left_alone() {
+fn an_impossible_repair_changes_nothing() {
     let shell = Shell::with_log();
     // Damage both slots (copies) of the term and vote.
     shell.flip_bit("hardstate", 3);
@@ -200,7 +196,7 @@ fn what_cannot_be_mended_is_left_alone() {
 }
 
 #[test]
-fn a_directory_that_is_held_or_is_none_is_status_2() {
+fn a_locked_empty_or_missing_directory_is_status_2() {
     let shell = Shell::with_log();
     let me = format!("process {}", std::process::id());
     let lock = OsFs

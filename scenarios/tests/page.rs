@@ -29,7 +29,7 @@ fn browser() -> Option<PathBuf> {
 const VISIT: &str = include_str!("page/visit.js");
 
 /// Catches what the console of the browser would show as an error.
-const WATCH: &str = "<script>window.pageErrors = [];\
+const CATCH_ERRORS: &str = "<script>window.pageErrors = [];\
     addEventListener('error', (e) => pageErrors.push(String(e.message)));\
     addEventListener('unhandledrejection', (e) => pageErrors.push(String(e.reason)));\
     console.error = (...all) => pageErrors.push(all.join(' '));</script>";
@@ -40,8 +40,9 @@ fn visited(shell: &Shell, script: &str) -> Option<Value> {
     let text = shell.read("page.html");
     assert!(text.len() < 1_000_000, "{} bytes", text.len());
     let visit = format!("<script>{{{VISIT}{script}}}</script></body>");
-    let watched =
-        (text.replacen("<head>", &format!("<head>{WATCH}"), 1)).replacen("</body>", &visit, 1);
+    let watched = text
+        .replacen("<head>", &format!("<head>{CATCH_ERRORS}"), 1)
+        .replacen("</body>", &visit, 1);
     shell.put("page.html", &watched);
     let (page, profile) = (shell.path("page.html"), shell.path("profile"));
 

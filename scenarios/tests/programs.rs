@@ -1,5 +1,6 @@
-//! Programs of others from outside: what the tutorial shows, exit statuses, one line for
-//! what is wrong, and the fields of the report.
+//! Runs `afterimage test`, `record`, `explore`, `replay` and `kill` on small shell scripts, mostly
+//! `SAVE` and `CHECK`. The number passed with a command is its expected exit status: 0 passed,
+//! 1 a bug was found, 2 an error, 3 inconclusive, 130 interrupted.
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
 use std::fs;
@@ -9,8 +10,8 @@ use std::process::{Command, Output, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Three versions of a file, each renamed into place. `$1` and `$2` come after the write and
-/// after the rename.
+/// Saves three versions of a file, each renamed into place. `./save sync sync` syncs the file and
+/// the directory. `:`, the shell's no-op, leaves a sync out, so `./save : :` has two bugs.
 const SAVE: &str = "#!/bin/sh
 for version in 1 2 3; do
     echo \"version $version\" > new
@@ -21,7 +22,7 @@ for version in 1 2 3; do
 done
 ";
 
-/// What was printed last is there, or something newer.
+/// The directory `$1` must hold at least the version that `SAVE` printed last (in the file `$2`).
 const CHECK: &str = "#!/bin/sh
 saved=$(tail -n 1 \"$2\")
 [ -n \"$saved\" ] || exit 0
@@ -51,7 +52,7 @@ impl Shell {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("it can be run");
     }
 
-    /// Words as a shell reads them, in this directory.
+    /// Runs `line` with `sh` in this directory. `afterimage` in it is the binary under test.
     fn run(&self, line: &str) -> Output {
         let tool = env!("CARGO_BIN_EXE_afterimage");
         let line = line.replacen("afterimage", &format!("'{tool}'"), 1);
@@ -65,20 +66,32 @@ impl Shell {
     }
 
     #[track_caller]
-    fn test(&self, options: &str, program: &str, status: i32) -> Value {
-        let output = self.run(&format!("afterimage test {options} --json - -- {program}"));
-        assert_eq!(output.status.code(), Some(status), "{output:?}");
+    fn run_expecting(&self, line: &str, status: i32) -> Output {
+        let output = self.run(line);
+        assert_eq!(output.status.code(), Some(status), "{line}: {output:?}");
+        output
+    }
+
+    #[track_caller]
+    fn json(&self, line: &str, status: i32) -> Value {
+        let output = self.run_expecting(line, status);
         serde_json::from_slice(&output.stdout).expect("standard output is JSON alone")
+    }
+
+    /// Runs `afterimage test`, and returns its report.
+    #[track_caller]
+    fn test(&self, options: &str, program: &str, status: i32) -> Value {
+        let line = format!("afterimage test {options} --json - -- {program}");
+        self.json(&line, status)
     }
 
     /// The last line on standard error must say what is wrong.
     #[track_caller]
     fn refuses(&self, arguments: &str, status: i32, expected: &str) {
-        let output = self.run(&format!("afterimage {arguments}"));
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(status), "{arguments}: {told}");
-        let last = told.lines().last().unwrap_or_default();
-        assert!(last.contains(expected), "{arguments}: {told}");
+        let output = self.run_expecting(&format!("afterimage {arguments}"), status);
+        let printed = String::from_utf8_lossy(&output.stderr);
+        let last = printed.lines().last().unwrap_or_default();
+        assert!(last.contains(expected), "{arguments}: {printed}");
     }
 }
 
@@ -90,9 +103,8 @@ fn the_missing_syncs_are_named_for_other_programs() {
     let syncs: Vec<(&str, &str)> = causes
         .iter()
         .map(|cause| {
-            let text = |value: &Value| value.as_str().map(str::to_owned);
             assert_eq!(cause["profile"], "ext4-ordered");
-            assert!(text(&cause["crash"]).is_some() && text(&cause["says"]).is_some());
+            assert!(cause["crash"].is_string() && cause["says"].is_string());
             (
                 cause["kind"].as_str().expect("a kind"),
                 cause["missing"]["sync"].as_str().expect("a path"),
@@ -115,7 +127,7 @@ fn with_both_syncs_nothing_is_found() {
     assert!(!shell.path().join("target").exists(), "nothing to keep");
 }
 
-/// Each shard says how many there were, and so does their sum.
+/// Failures that `--known` sets aside are reported by a shard, and again by `merge`.
 #[test]
 fn known_failures_are_counted() {
     let shell = Shell::new();
@@ -129,12 +141,15 @@ fn known_failures_are_counted() {
     assert!(report["set_aside"].as_u64() > Some(0), "{report}");
     fs::write(shell.path().join("0.json"), report.to_string()).expect("it is written");
     let merged = shell.run("afterimage merge 0.json");
-    let told = String::from_utf8_lossy(&merged.stdout);
-    assert!(told.starts_with("ONLY KNOWN FAILURES FOUND"), "{merged:?}");
+    let printed = String::from_utf8_lossy(&merged.stdout);
+    assert!(
+        printed.starts_with("ONLY KNOWN FAILURES FOUND"),
+        "{merged:?}"
+    );
 }
 
 #[test]
-fn what_the_check_does_not_read_takes_no_check_of_its_own() {
+fn states_that_differ_only_in_unread_files_share_one_check() {
     let shell = Shell::new();
     shell.script(
         "noisy",
@@ -157,7 +172,7 @@ $(dirname $0)/save sync sync
     );
 }
 
-/// As a database does that is closed when the next one is open already.
+/// A check server may delete files of the previous state, as a database does that is closed late.
 #[test]
 fn a_server_may_clean_up_one_state_when_it_has_the_next() {
     let shell = Shell::new();
@@ -220,11 +235,10 @@ fn the_shards_of_a_search_find_what_takes_two_crashes() {
         let explore = "afterimage explore save.rec --depth 2 --check ./check";
         shell.run(&format!("{explore} --shard {shard}/5 --json {shard}.json"));
     }
-    let merged = shell.run("afterimage merge 0.json 1.json 2.json 3.json 4.json");
-    assert_eq!(merged.status.code(), Some(1), "{merged:?}");
+    shell.run_expecting("afterimage merge 0.json 1.json 2.json 3.json 4.json", 1);
 }
 
-/// The first recovery that is recorded asks the tool to stop.
+/// The check sends SIGINT to `afterimage` the first time that it is recorded as a recovery.
 #[test]
 fn a_search_that_stops_among_the_second_crashes_is_not_complete() {
     let shell = Shell::new();
@@ -242,10 +256,12 @@ fn ctrl_c_does_not_kill_the_server_and_leaves_a_report() {
     let serve = "#!/bin/sh\nwhile read -r _; do\n\
                  [ $((asked += 1)) -ne 5 ] || kill -INT -$PPID\necho ok\ndone\n";
     shell.script("serve", serve);
-    let stopped = shell.run("setsid -w afterimage test --jobs 1 --server ./serve -- ./save : :");
-    assert_eq!(stopped.status.code(), Some(130), "{stopped:?}");
-    let told = String::from_utf8_lossy(&stopped.stdout);
-    assert!(told.contains("9 file operations"), "{stopped:?}");
+    let stopped = shell.run_expecting(
+        "setsid -w afterimage test --jobs 1 --server ./serve -- ./save : :",
+        130,
+    );
+    let printed = String::from_utf8_lossy(&stopped.stdout);
+    assert!(printed.contains("9 file operations"), "{stopped:?}");
 }
 
 /// The server's child holds a lock as long as it lives.
@@ -276,7 +292,7 @@ fn a_server_that_dies_says_why() {
 }
 
 #[test]
-fn a_recording_that_refers_to_what_it_does_not_have_is_refused() {
+fn a_recording_with_a_dangling_reference_is_refused() {
     let shell = Shell::new();
     shell.run("afterimage record --setup 'echo 1 > old' -o save.rec -- ./save : :");
     for damage in [
@@ -293,7 +309,7 @@ fn a_recording_that_refers_to_what_it_does_not_have_is_refused() {
     }
 }
 
-/// A shell would correct the variable, and so hide that it is wrong.
+/// Uses awk, because a shell would correct a wrong `PWD`.
 #[test]
 fn a_program_finds_its_directory_in_pwd() {
     let program = r#"awk 'BEGIN { print 1 > (ENVIRON["PWD"] "/a") }'"#;
@@ -301,16 +317,14 @@ fn a_program_finds_its_directory_in_pwd() {
 }
 
 #[test]
-fn a_program_that_is_to_be_killed_gets_the_path_where_it_asks_for_it() {
+fn kill_replaces_braces_with_the_directory() {
     let shell = Shell::new();
-    let killed = shell.run("afterimage kill --at 2 -- touch {}/a {}/b");
-    assert_eq!(killed.status.code(), Some(0), "{killed:?}");
+    shell.run_expecting("afterimage kill --at 2 -- touch {}/a {}/b", 0);
     assert!(shell.path().join("a").exists() && !shell.path().join("b").exists());
 }
 
-/// What the tutorial prints is what the tool prints.
 #[test]
-fn the_tutorial_is_true() {
+fn commands_print_what_the_tutorial_shows() {
     let text = include_str!("../../docs/tutorial.md");
     let shell = Shell::new();
     let blocks = text.split("```").skip(1).step_by(2);
@@ -326,10 +340,10 @@ fn the_tutorial_is_true() {
             shell.script(name, block);
         } else if let Some((command, expected)) = block.split_once('\n') {
             let output = shell.run(command.trim_start_matches("$ "));
-            let told = String::from_utf8_lossy(&output.stdout);
+            let printed = String::from_utf8_lossy(&output.stdout);
             assert!(
-                told.starts_with(expected),
-                "{command}\n{expected}\n--- but ---\n{told}{}",
+                printed.starts_with(expected),
+                "{command}\n{expected}\n--- but ---\n{printed}{}",
                 String::from_utf8_lossy(&output.stderr)
             );
             commands += 1;
@@ -341,21 +355,12 @@ fn the_tutorial_is_true() {
 #[test]
 fn the_files_of_a_crash_are_laid_out() {
     let shell = Shell::new();
-    let recorded = shell.run("afterimage record -o save.rec -- ./save : :");
-    assert_eq!(recorded.status.code(), Some(0), "{recorded:?}");
-    let explored = shell.run("afterimage explore save.rec --check ./check --json -");
-    assert_eq!(explored.status.code(), Some(1), "{explored:?}");
-    let report: Value = serde_json::from_slice(&explored.stdout).expect("JSON");
+    shell.run_expecting("afterimage record -o save.rec -- ./save : :", 0);
+    let report = shell.json("afterimage explore save.rec --check ./check --json -", 1);
     let crash = report["causes"][0]["crash"].as_str().expect("a crash");
     let line = format!("afterimage replay save.rec --crash {crash} --into left");
-    let replayed = shell.run(&line);
-    assert_eq!(replayed.status.code(), Some(0), "{replayed:?}");
-    let judged = shell.run("./check left left.acks");
-    assert_eq!(
-        judged.status.code(),
-        Some(1),
-        "it fails there, too: {judged:?}"
-    );
+    shell.run_expecting(&line, 0);
+    shell.run_expecting("./check left left.acks", 1);
 }
 
 #[test]
@@ -363,11 +368,7 @@ fn the_shards_of_a_search_add_up() {
     let shell = Shell::new();
     shell.run("afterimage record -o save.rec -- ./save : :");
     let explore = "afterimage explore save.rec --check ./check";
-    let report = |line: &str, status| {
-        let output = shell.run(&format!("{line} --json -"));
-        assert_eq!(output.status.code(), Some(status), "{line}: {output:?}");
-        serde_json::from_slice::<Value>(&output.stdout).expect("JSON")
-    };
+    let report = |line: &str, status| shell.json(&format!("{line} --json -"), status);
     let whole = report(explore, 1);
     for shard in 0..2 {
         // One of them may find nothing.
@@ -395,36 +396,33 @@ fn the_shards_of_a_search_add_up() {
         "{explore} --level 1 --shard 0/2 --json level.json"
     ));
     for other in ["other.json", "level.json"] {
-        // Also if that shard is there already.
-        let refused = shell.run(&format!("afterimage merge 0.json 1.json {other}"));
-        assert_eq!(refused.status.code(), Some(2), "{refused:?}");
+        // Refused even though shard 0 is already merged.
+        shell.run_expecting(&format!("afterimage merge 0.json 1.json {other}"), 2);
     }
 }
 
 #[test]
 fn a_program_is_killed_at_an_operation() {
     let shell = Shell::new();
-    let killed = shell.run("afterimage kill --at 3 -- ./save : :");
-    assert_eq!(killed.status.code(), Some(0), "{killed:?}");
-    let told = String::from_utf8_lossy(&killed.stderr);
+    let killed = shell.run_expecting("afterimage kill --at 3 -- ./save : :", 0);
+    let printed = String::from_utf8_lossy(&killed.stderr);
     assert!(
-        told.contains("operation 3: rename new -> settings"),
-        "{told}"
+        printed.contains("operation 3: rename new -> settings"),
+        "{printed}"
     );
     assert!(shell.path().join("new").exists());
     assert!(!shell.path().join("settings").exists());
-    let done = shell.run("afterimage kill --at 1000 -- ./save : :");
-    assert_eq!(done.status.code(), Some(3), "{done:?}");
+    let done = shell.run_expecting("afterimage kill --at 1000 -- ./save : :", 3);
     assert_eq!(done.stdout, b"1\n2\n3\n");
 }
 
 #[test]
-fn what_can_not_be_tested_is_said_in_one_line() {
+fn each_error_is_explained_in_one_line() {
     let shell = Shell::new();
-    // Of all its calls, one fails.
+    // Checks that fail only on their second or fifth call.
     for call in ["2", "5"] {
         let text = format!("echo >> $0.calls\n[ $(wc -l < $0.calls) -ne {call} ]\n");
-        shell.script(&format!("fickle{call}"), &format!("#!/bin/sh\n{text}"));
+        shell.script(&format!("flaky{call}"), &format!("#!/bin/sh\n{text}"));
     }
     shell.script(
         "talk",
@@ -444,7 +442,7 @@ fn what_can_not_be_tested_is_said_in_one_line() {
         "fails on the files as the program left them",
     );
     for call in ["2", "5"] {
-        let line = format!("test --jobs 1 --check ./fickle{call} -- ./save : :");
+        let line = format!("test --jobs 1 --check ./flaky{call} -- ./save : :");
         check(&line, 3, "differ from run to run");
     }
     let line = "test --server ./talk -- ./save : :";

@@ -122,7 +122,7 @@ fn a_failure_is_kept_once_as_a_regression_seed() {
 }
 
 #[test]
-fn what_does_not_fail_is_wrong_usage_in_one_line() {
+fn shrink_refuses_a_passing_seed_and_wrong_arguments() {
     let shell = Shell::new();
     shell.refuses("shrink 7", "raft-3 0x7 passes: nothing to shrink");
     shell.refuses("shrink no/such.toml", "no/such.toml");

@@ -100,7 +100,7 @@ fn litmus_file(shell: &Shell, fs: &str, content: &str) {
 }
 
 #[test]
-fn litmus_says_what_cannot_be_left() {
+fn litmus_reports_observed_outcomes_that_a_profile_cannot_reach() {
     let shell = Shell::new();
     litmus_file(&shell, "btrfs", "B8192");
     let report = shell.json("litmus tests.json", 0);
@@ -122,8 +122,8 @@ fn litmus_says_what_cannot_be_left() {
     assert_eq!(report["tests"][0]["missing"], missing);
     assert_eq!(report["tests"][1]["missing"], json!([]));
     shell.json("litmus tests.json --profile xfs", 0);
-    let told = shell.text("litmus tests.json --profile btrfs", 1);
-    assert!(told.contains("start: {f=B512 A7680}"), "{told}");
+    let output = shell.text("litmus tests.json --profile btrfs", 1);
+    assert!(output.contains("start: {f=B512 A7680}"), "{output}");
 }
 
 #[test]

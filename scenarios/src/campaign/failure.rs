@@ -88,7 +88,7 @@ impl Failure {
             };
             let smallest = smallest(&goal, report, campaign.jobs, budget, |steps| {
                 let left = plural(steps as u64, "step");
-                progress.say(|| format!(", shrinking a failure: {left} left"));
+                progress.set_note(|| format!(", shrinking a failure: {left} left"));
             });
             report = smallest.report;
             shrunk = Some(ShrunkFrom {
@@ -112,7 +112,7 @@ impl Failure {
             story: Vec::new(),
         };
         if can_be_repeated && first {
-            progress.say(|| ", explaining a failure".to_owned());
+            progress.set_note(|| ", explaining a failure".to_owned());
             let replay = cli::replay_command(&path, mutant.map(|mutant| mutant.name));
             let explained = Explained::run(&report.resolved, mutant, replay);
             let page = path.with_extension("html");

@@ -44,11 +44,8 @@ impl Notice {
     fn of(shown: &str) -> Self {
         let text = strip_str(shown).to_string();
         // The title is the first line up to the colon, where the checker's message begins.
-        let title = text
-            .split([':', '\n'])
-            .next()
-            .unwrap_or_default()
-            .to_owned();
+        let end = text.find([':', '\n']).unwrap_or(text.len());
+        let title = text[..end].to_owned();
         Notice { title, text }
     }
 }

@@ -83,8 +83,8 @@ mod tests {
     /// Checks which labels count as missed if `seeds` runs reached all required ones but `without`.
     #[track_caller]
     fn check(seeds: u64, without: Option<&'static str>, campaign: &Campaign, expected: &[&str]) {
-        let required = SCENARIOS.iter().find(|s| s.name == "raft-3");
-        let required = required.map(|s| s.required.clone()).unwrap_or_default();
+        let scenario = SCENARIOS.iter().find(|s| s.name == "raft-3").unwrap();
+        let required = scenario.required.clone();
         assert!(required.len() > 10);
         let reached = required.into_iter().filter(|label| Some(*label) != without);
         let reached = Reached::from([("raft-3".into(), reached.map(Name::from).collect())]);

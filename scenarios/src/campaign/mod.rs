@@ -50,7 +50,7 @@ pub struct Campaign {
 /// The run of one seed.
 #[derive(Debug)]
 pub struct SeedRun {
-    /// Its number in the whole campaign, with the runs of other shards.
+    /// Its number in the whole campaign, counting the runs of other shards.
     pub number: u64,
     pub scenario: &'static str,
     pub seed: u64,
@@ -108,9 +108,8 @@ impl Campaign {
         stopped.unwrap_or(Ok(()))
     }
 
-    /// Does this shard's run with this number, counted from 0.
-    fn run_one(&self, number: u64) -> Result<SeedRun, Error> {
-        let number = self.shard.number + number * self.shard.of;
+    fn run_one(&self, number_in_shard: u64) -> Result<SeedRun, Error> {
+        let number = self.shard.number + number_in_shard * self.shard.of;
         let (&scenario, seed) = scenario_and_seed(&self.scenarios, self.first_seed, number);
         let clock = Stopwatch::start();
         let plan = draw(scenario, seed, self.profile, self.unbounded)?;

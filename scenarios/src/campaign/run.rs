@@ -57,31 +57,31 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
     let mut junit = junit.map(Junit::new);
     let mut totals = Totals::default();
     // The scenario, verdict and text of each run that did not pass.
-    let mut bad = Vec::new();
-    let mut digests = Vec::new();
+    let mut not_passed = Vec::new();
+    let mut run_digests = Vec::new();
     let mut digest = CampaignDigest::default();
     // The labels of the rare situations that each scenario has reached.
     let mut reached = Reached::new();
     let clock = Stopwatch::start();
     let mut progress = Progress::new("seeds", campaign.total());
     campaign.run(|run| {
-        let shown = count_and_keep(&campaign, args, &run, &mut totals, &mut progress)?;
+        let text = record_run(&campaign, args, &run, &mut totals, &mut progress)?;
         let labels = run.report.sometimes.iter().filter(|(_, count)| **count > 0);
         let of_scenario = reached.entry(run.scenario.into()).or_default();
         of_scenario.extend(labels.map(|(&label, _)| label.into()));
         digest.add(run.scenario, run.seed, run.report.digest);
         if args.shard.is_some() {
-            digests.push((run.number, hex(run.report.digest)));
+            run_digests.push((run.number, hex(run.report.digest)));
         }
         if let Some(junit) = &mut junit {
-            junit.add(&run, &shown);
+            junit.add(&run, &text);
         }
-        if let Some(first) = shown.lines().next() {
+        if let Some(first) = text.lines().next() {
             if args.keep_going {
                 // The full text comes at the end, where users look for it.
-                progress.aside(|| writeln!(out, "{first}"))?;
+                progress.suspend(|| writeln!(out, "{first}"))?;
             }
-            bad.push((run.scenario, run.verdict(), shown));
+            not_passed.push((run.scenario, run.verdict(), text));
         }
         progress.advance(|| failures_so_far(&totals));
         let failed = matches!(run.verdict(), Verdict::Fail(_));
@@ -108,13 +108,13 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
         interrupted: interrupt::requested(),
         shard: args.shard.map(|shard| ShardRuns {
             shard,
-            runs: digests,
+            runs: run_digests,
             reached: campaign.must_reach_labels().then_some(reached),
         }),
     };
     summary::print(&mut out, &campaign, &report, args.stats)?;
-    print_failures(&mut out, &bad, args.keep_going)?;
-    github::notify(&mut out, bad.iter().map(|(.., shown)| shown.as_str()))?;
+    print_failures(&mut out, &not_passed, args.keep_going)?;
+    github::notify(&mut out, not_passed.iter().map(|(.., text)| text.as_str()))?;
     json::write(json, &report)?;
     if let Some(junit) = junit {
         junit.write(wall)?;
@@ -126,17 +126,17 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
 /// already printed in one line.
 fn print_failures(
     out: &mut Out,
-    bad: &[(&str, Verdict, String)],
+    not_passed: &[(&str, Verdict, String)],
     listed: bool,
 ) -> Result<(), Error> {
     let mut kinds = Vec::new();
-    for (scenario, verdict, shown) in bad {
+    for (scenario, verdict, text) in not_passed {
         if kinds.len() < SHOWN_MAX && !kinds.contains(&(scenario, verdict)) {
             kinds.push((scenario, verdict));
-            writeln!(out, "\n{shown}")?;
+            writeln!(out, "\n{text}")?;
         }
     }
-    match bad.len() - kinds.len() {
+    match not_passed.len() - kinds.len() {
         0 => (),
         more if listed => writeln!(out, "\nand {more} more, each listed above in one line")?,
         more => writeln!(out, "\nand {more} more like these")?,
@@ -148,11 +148,12 @@ fn print_failures(
 /// The command that repeats a run on any machine, from its seed alone.
 fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> String {
     let twice = run.verdict() == Verdict::Nondeterministic;
-    let (command, scenario, seed) = (cli::name(), run.scenario, run.seed);
-    let mut command = if !(campaign.unbounded || twice) {
-        format!("{command} replay {seed:#x} --scenario {scenario}")
+    let (program, scenario, seed) = (cli::base_name(), run.scenario, run.seed);
+    // `replay` has neither `--unbounded` nor `--twice`.
+    let mut command = if campaign.unbounded || twice {
+        format!("{program} run --scenario {scenario} --first-seed {seed:#x} --seeds 1")
     } else {
-        format!("{command} run --scenario {scenario} --first-seed {seed:#x} --seeds 1")
+        format!("{program} replay {seed:#x} --scenario {scenario}")
     };
     if twice {
         command += " --twice";
@@ -168,7 +169,7 @@ fn command_for_seed(campaign: &Campaign, run: &SeedRun) -> String {
 
 /// Counts a run, and keeps the plan of a failing one. Returns the text to print, which is empty for
 /// a pass.
-fn count_and_keep(
+fn record_run(
     campaign: &Campaign,
     args: &RunArgs,
     run: &SeedRun,
@@ -179,16 +180,16 @@ fn count_and_keep(
     let (scenario, seed, verdict) = (run.scenario, run.seed, run.verdict());
     let mutant = campaign.mutant.map(|mutant| mutant.name);
     let command = command_for_seed(campaign, run);
-    let mut shown = match verdict {
+    let mut text = match verdict {
         Verdict::Pass => return Ok(String::new()),
         Verdict::Fail(invariant) => {
             let same_kind =
                 |other: &Failure| other.scenario == scenario && other.invariant == invariant.name();
             let first = !totals.failures.iter().any(same_kind);
             let failure = Failure::keep(campaign, args, run, invariant, first, progress)?;
-            let shown = format!("{}\n  anywhere  {command}", failure.text(mutant));
+            let text = format!("{}\n  anywhere  {command}", failure.text(mutant));
             totals.failures.push(failure);
-            shown
+            text
         }
         Verdict::Vacuous => format!(
             "{} {scenario} {seed:#x}: no planned fault had an effect\n  replay    {command}",
@@ -200,12 +201,12 @@ fn count_and_keep(
         ),
     };
     if let Some(difference) = &run.difference {
-        shown += &format!(
+        text += &format!(
             "\nthe second run differs: {}, then {}\n{}",
             difference.first, difference.second, difference.event
         );
     }
-    Ok(shown)
+    Ok(text)
 }
 
 fn failures_so_far(totals: &Totals) -> String {

@@ -61,15 +61,10 @@ pub fn print(
     if totals.simulated_us() > 0 {
         row("time", &ratio(totals.simulated_us(), wall))?;
     }
-    row(
-        "disk",
-        &[
-            plural(totals.activity.fs_ops, "file operation"),
-            plural(totals.activity.crashes, "power cut"),
-            plural(totals.activity.kills, "kill"),
-        ]
-        .join(", "),
-    )?;
+    let fs_ops = plural(totals.activity.fs_ops, "file operation");
+    let power_cuts = plural(totals.activity.crashes, "power cut");
+    let kills = plural(totals.activity.kills, "kill");
+    row("disk", &format!("{fs_ops}, {power_cuts}, {kills}"))?;
     if totals.activity.messages > 0 {
         let elections = plural(totals.activity.elections, "election");
         let messages = plural(totals.activity.messages, "message");
@@ -78,7 +73,7 @@ pub fn print(
     if totals.activity.client_ops > 0 {
         row("clients", &plural(totals.activity.client_ops, "operation"))?;
     }
-    if let Some(worth) = worth(campaign, totals) {
+    if let Some(worth) = detection_power(campaign, totals) {
         row("worth", &worth)?;
     }
     if stats {
@@ -93,7 +88,7 @@ pub fn print(
 
 /// The row that says how much a pass proves: how many of the known, plantable bugs a campaign of
 /// this size finds. `None` unless all runs passed on posix-worst, where that was measured.
-fn worth(campaign: &Campaign, totals: &Totals) -> Option<String> {
+fn detection_power(campaign: &Campaign, totals: &Totals) -> Option<String> {
     if campaign.mutant.is_some() || campaign.profile != Profile::POSIX_WORST {
         return None;
     }
@@ -101,14 +96,18 @@ fn worth(campaign: &Campaign, totals: &Totals) -> Option<String> {
         return None;
     }
     let seeds = totals.seeds / campaign.scenarios.len() as u64;
-    let mut known = catalogue().filter(|bug| bug.seeds > 0).peekable();
-    known.peek()?;
+    // `bug.seeds` is how many seeds it took to find the bug, or 0 if that is unknown.
+    if catalogue().all(|bug| bug.seeds == 0) {
+        return None;
+    }
     let all = catalogue().count();
-    let found =
-        known.filter(|bug| bug.seeds <= seeds && campaign.scenarios.contains(&bug.scenario));
+    let found = catalogue()
+        .filter(|bug| {
+            (1..=seeds).contains(&bug.seeds) && campaign.scenarios.contains(&bug.scenario)
+        })
+        .count();
     Some(format!(
-        "so many seeds find {} of {all} known bugs that can be planted",
-        found.count()
+        "so many seeds find {found} of {all} known bugs that can be planted"
     ))
 }
 
@@ -208,11 +207,7 @@ mod tests {
         let items: Vec<String> = (0..40).map(|i| format!("label-{i} {}", i * 999)).collect();
         let text = wrap(&items);
         let mut lines = text.lines();
-        assert!(
-            lines
-                .next()
-                .is_some_and(|line| line.len() + INDENT <= WIDTH)
-        );
+        assert!(lines.next().unwrap().len() + INDENT <= WIDTH);
         assert!(lines.clone().count() > 5);
         for line in lines {
             assert!(line.len() <= WIDTH, "{line}");

@@ -101,9 +101,10 @@ pub fn compare(
     // Tracing is expensive, so both runs are repeated with a trace only now that they differ.
     let traced = run_fresh(plan, options(mutant, Some(Detail::Everything)));
     let (_, trace) = run_again(&["--trace"])?;
-    let event = first_difference(traced.trace.as_deref().unwrap_or(""), &trace).unwrap_or_else(
-        || "the traces of two more runs are equal: the difference comes and goes, or is in an event that a trace leaves out".to_owned(),
-    );
+    let equal = "the traces of two more runs are equal: the difference comes and goes, or is in \
+                 an event that a trace leaves out";
+    let event = first_difference(traced.trace.as_deref().unwrap_or(""), &trace)
+        .unwrap_or_else(|| equal.to_owned());
     Ok(Some(Difference {
         first,
         second,

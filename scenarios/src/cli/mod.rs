@@ -9,7 +9,9 @@ mod simulation;
 mod tools;
 
 pub use programs::*;
-pub use shell::{command_line, name, option, program_name, quoted, replay_command, shell_word};
+pub use shell::{
+    base_name, command_line, option, program_name, replay_command, shell_path, shell_word,
+};
 pub use simulation::*;
 pub use tools::*;
 
@@ -100,7 +102,7 @@ pub fn jobs(asked: Option<usize>) -> usize {
     asked.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, NonZeroUsize::get))
 }
 
-/// Of these options, each with whether the user gave it, the first that was given.
+/// The name of the first option that the user gave. Each pair is (name, was given).
 pub fn first_given<'a>(options: &[(&'a str, bool)]) -> Option<&'a str> {
     options
         .iter()
@@ -121,7 +123,7 @@ impl Stop {
                 _ => Status::Ok.into(),
             },
             _ => {
-                error::complain(&one_line(&self.0.render().to_string()));
+                error::print(&one_line(&self.0.render().to_string()));
                 Status::Usage.into()
             }
         }
@@ -151,7 +153,7 @@ fn is_a_catalogue(line: &str) -> bool {
 }
 
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, Stop> {
-    let command = Cli::command().bin_name(name());
+    let command = Cli::command().bin_name(base_name());
     let matches = command.try_get_matches_from(args).map_err(Stop)?;
     let cli = Cli::from_arg_matches(&matches).map_err(Stop)?;
     Ok(cli.command.unwrap_or(Command::Run(cli.run)))

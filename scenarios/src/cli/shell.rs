@@ -15,23 +15,22 @@ pub fn program_name() -> String {
     }
 }
 
-/// `called` without its directory: for the help, and for commands to run on another machine.
-pub fn name() -> String {
-    let called = program_name();
-    match Path::new(&called).file_name() {
+/// [`program_name`] without its directory: for the help, and for commands to run elsewhere.
+pub fn base_name() -> String {
+    let path = program_name();
+    match Path::new(&path).file_name() {
         Some(name) => name.to_string_lossy().into_owned(),
-        None => called,
+        None => path,
     }
 }
 
 /// The command line of this process, quoted for a shell.
 pub fn command_line() -> String {
-    let words = std::env::args_os().skip(1);
-    let words = words.map(|word| shell_word(&word.to_string_lossy()));
-    std::iter::once(program_name())
-        .chain(words)
-        .collect::<Vec<_>>()
-        .join(" ")
+    let mut words = vec![program_name()];
+    for arg in std::env::args_os().skip(1) {
+        words.push(shell_word(&arg.to_string_lossy()));
+    }
+    words.join(" ")
 }
 
 /// How cargo starts this program. A build with the built-in scenario `raft-3` is taken to be this
@@ -46,12 +45,9 @@ fn alias() -> &'static str {
 
 /// The command that replays a seed file.
 pub fn replay_command(file: &Path, mutant: Option<&str>) -> String {
-    let file = quoted(&file.to_string_lossy());
-    format!(
-        "{} replay {file}{}",
-        program_name(),
-        option("mutant", mutant)
-    )
+    let file = shell_path(&file.to_string_lossy());
+    let mutant = option("mutant", mutant);
+    format!("{} replay {file}{mutant}", program_name())
 }
 
 /// ` --name value`, or nothing without a value.
@@ -60,7 +56,7 @@ pub fn option(name: &str, value: Option<impl Display>) -> String {
 }
 
 /// Quotes a path as one shell argument.
-pub fn quoted(path: &str) -> String {
+pub fn shell_path(path: &str) -> String {
     // A path that looks like an option needs a directory in front.
     if path.starts_with('-') {
         shell_word(&format!("./{path}"))

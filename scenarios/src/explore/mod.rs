@@ -67,13 +67,14 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
     files::prepare_dir(&args.out)?;
     let mutant = args.planted.mutant;
     let profile = search.profile.unwrap_or_default();
+    let level = search.level.unwrap_or(Level::Torn);
     let chosen: Vec<&Scenario> = SCENARIOS
         .iter()
         .filter(|s| args.scenarios.is_empty() || args.scenarios.iter().any(|n| n == s.name))
         .collect();
     let width = chosen.iter().map(|s| s.name.len()).max().unwrap_or(0);
 
-    let mut report: Vec<WorkloadReport> = Vec::new();
+    let mut reports: Vec<WorkloadReport> = Vec::new();
     let mut progress = Progress::new("recoveries", None);
     let clock = Stopwatch::start();
     for scenario in chosen {
@@ -81,22 +82,19 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
             break;
         }
         let bounds = Bounds {
-            level: search
-                .level
-                .unwrap_or(Level::Torn)
-                .min(scenario.level_max()),
+            level: level.min(scenario.level_max()),
             depth: search.depth.unwrap_or(2),
             jobs: cli::jobs(search.jobs),
             shard: search.shard.unwrap_or(Shard::ALL),
             ..Bounds::default()
         };
         let started = Stopwatch::start();
-        let before: u64 = report.iter().map(|entry| entry.recoveries).sum();
+        let earlier_recoveries: u64 = reports.iter().map(|workload| workload.recoveries).sum();
         let mut plan = scenario.plan();
         plan.disk.profile = profile;
         let explored = explore::explore(&plan, mutant, bounds, &mut |counts| {
             let name = scenario.name;
-            progress.reach(before + counts.recoveries, || {
+            progress.set_done(earlier_recoveries + counts.recoveries, || {
                 format!(", {name}: {} states", grouped(counts.states))
             });
             // Whether the search should continue.
@@ -107,7 +105,7 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
         for (number, found) in explored.violations.iter().enumerate() {
             violations.push(save_violation(args, scenario, number, found)?);
         }
-        let mut entry = WorkloadReport {
+        let mut workload = WorkloadReport {
             scenario: scenario.name.to_owned(),
             profile: profile.name.to_owned(),
             mutant: mutant.map(|mutant| mutant.name.to_owned()),
@@ -123,7 +121,7 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
             wall_s: json::seconds(wall),
             shard: search.shard,
         };
-        progress.aside(|| entry.print(&mut out, width))?;
+        progress.suspend(|| workload.print(&mut out, width))?;
         // Look for the missing sync. That needs a failure with only one power cut, for which
         // `plan_before_crash` is the plan without that cut.
         let mut violations = explored.violations.iter();
@@ -135,17 +133,17 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
                 recording: &recording,
                 findings,
             };
-            progress.aside(|| writeln!(out, "\n{report}"))?;
-            entry.causes = Cause::all(&recording, findings);
+            progress.suspend(|| writeln!(out, "\n{report}"))?;
+            workload.causes = Cause::all(&recording, findings);
         }
-        report.push(entry);
+        reports.push(workload);
     }
     drop(progress);
 
-    print_total(&mut out, &report, clock.elapsed())?;
+    print_total(&mut out, &reports, clock.elapsed())?;
     out.flush()?;
-    json::write(json, &report)?;
-    Ok(status(&report))
+    json::write(json, &reports)?;
+    Ok(status(&reports))
 }
 
 /// Writes a seed file for `replay`: the plan that shows the violation, and the expected verdict.

@@ -74,21 +74,20 @@ impl WorkloadReport {
         let mut kinds: Vec<(&Violation, u64)> = Vec::new();
         for violation in &self.violations {
             match kinds.iter_mut().find(|(kind, _)| kind.is_like(violation)) {
-                Some((_, times)) => *times += 1,
-                None => kinds.push((violation, 1)),
+                Some((_, more)) => *more += 1,
+                None => kinds.push((violation, 0)),
             }
         }
-        for (violation, times) in kinds {
+        for (violation, more) in kinds {
             violation.print(out, self.mutant.as_deref())?;
-            if let more @ 1.. = times - 1 {
+            if more > 0 {
                 writeln!(out, "      and {} like it", plural(more, "more violation"))?;
             }
         }
         Ok(())
     }
 
-    /// Whether both reports have the same parameters, so that they can be merged.
-    pub fn is_like(&self, other: &WorkloadReport) -> bool {
+    pub fn has_same_parameters(&self, other: &WorkloadReport) -> bool {
         (&self.scenario, &self.profile, &self.mutant)
             == (&other.scenario, &other.profile, &other.mutant)
             && (self.level, self.depth) == (other.level, other.depth)
@@ -127,8 +126,7 @@ impl Violation {
 
     /// Whether the same rule is broken in the same way.
     fn is_like(&self, other: &Violation) -> bool {
-        let kind = |one: &Violation| (one.invariant.clone(), kind_of(&one.detail));
-        kind(self) == kind(other)
+        self.invariant == other.invariant && kind_of(&self.detail) == kind_of(&other.detail)
     }
 }
 

@@ -53,12 +53,12 @@ impl Text<'_> {
             Item::Slot {
                 number,
                 slot,
-                counts,
+                counts: is_current,
             } => {
                 if *number == 0 {
                     writeln!(self.out, "hardstate")?;
                 }
-                let says = match slot.good() {
+                let details = match slot.good() {
                     Some(slot) => {
                         let vote = slot.hard_state.vote;
                         format!(
@@ -70,8 +70,8 @@ impl Text<'_> {
                     }
                     None => state(slot),
                 };
-                let mark = if *counts { "  counts" } else { "" };
-                writeln!(self.out, "  {:>10}  {says}{mark}", number * 512)?;
+                let mark = if *is_current { "  counts" } else { "" };
+                writeln!(self.out, "  {:>10}  {details}{mark}", number * 512)?;
             }
             Item::Snapshot {
                 len,
@@ -108,7 +108,7 @@ impl Text<'_> {
     }
 
     fn write_segment(&mut self, len: u64, segment: &SegmentFile) -> Result<(), Error> {
-        let says = match segment.header.good() {
+        let details = match segment.header.good() {
             Some(header) => {
                 let floor = if header.floor < header.base.prev() {
                     format!(", durable up to {}", header.floor)
@@ -133,7 +133,11 @@ impl Text<'_> {
         };
         let below = self.hidden_from.map(|index| format!(" below {index}"));
         let below = below.unwrap_or_default();
-        writeln!(self.out, "{}  {len} B, {word}{below}, {says}", segment.name)?;
+        writeln!(
+            self.out,
+            "{}  {len} B, {word}{below}, {details}",
+            segment.name
+        )?;
         if segment.header.good().is_some() {
             writeln!(
                 self.out,
@@ -173,7 +177,7 @@ impl Text<'_> {
                 len,
                 header,
             } => {
-                let like = header.map_or(String::new(), |header| {
+                let resemblance = header.map_or(String::new(), |header| {
                     format!(
                         ", begins like record {} of term {}",
                         header.index, header.term
@@ -181,7 +185,7 @@ impl Text<'_> {
                 });
                 writeln!(
                     self.out,
-                    "  {offset:>10}  {len} B that are not a record{like}"
+                    "  {offset:>10}  {len} B that are not a record{resemblance}"
                 )?;
             }
             Piece::Zeros { offset, len } => {
@@ -198,11 +202,7 @@ fn members(membership: Option<&Membership>) -> String {
     };
     let list = |ids: &[NodeId]| match ids {
         [] => "-".to_owned(),
-        ids => ids
-            .iter()
-            .map(ToString::to_string)
-            .collect::<Vec<_>>()
-            .join(" "),
+        ids => Vec::from_iter(ids.iter().map(NodeId::to_string)).join(" "),
     };
     format!(
         "voters {}, learners {}",

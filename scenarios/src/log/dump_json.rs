@@ -49,7 +49,7 @@ impl Document {
                 number,
                 slot,
                 counts,
-            } => self.object(slot_fields(*number, slot, *counts)),
+            } => self.push_object(slot_fields(*number, slot, *counts)),
             Item::Snapshot {
                 len,
                 header,
@@ -64,7 +64,7 @@ impl Document {
                 offset,
                 len,
                 is_good,
-            } => self.object(
+            } => self.push_object(
                 Fields::default()
                     .with("number", number)
                     .with("offset", offset)
@@ -73,17 +73,17 @@ impl Document {
             ),
             Item::Segment { len, segment } => {
                 self.advance(Section::Segments)?;
-                self.open(segment_fields(*len, segment), "records")?;
+                self.open_object(segment_fields(*len, segment), "records")?;
                 self.section = Section::Records;
                 Ok(())
             }
-            Item::Piece(piece) => self.object(piece_fields(piece)),
+            Item::Piece(piece) => self.push_object(piece_fields(piece)),
             Item::Unreadable(error) => {
-                self.object(Fields::default().with("unreadable", error.to_string()))
+                self.push_object(Fields::default().with("unreadable", error.to_string()))
             }
             Item::Other { name } => {
                 self.advance(Section::Others)?;
-                self.element(json!(name))
+                self.push_element(json!(name))
             }
         }
     }
@@ -91,13 +91,13 @@ impl Document {
     fn snapshot(&mut self, snapshot: Fields) -> Result<(), Error> {
         self.stream.put("],\n\"snapshot\":")?;
         self.is_empty = true;
-        self.open(snapshot, "chunks")?;
+        self.open_object(snapshot, "chunks")?;
         self.section = Section::Chunks;
         Ok(())
     }
 
     /// Writes an object whose last field is a list that stays open.
-    fn open(&mut self, fields: Fields, list: &str) -> Result<(), Error> {
+    fn open_object(&mut self, fields: Fields, list: &str) -> Result<(), Error> {
         let fields = fields.text();
         let comma = if self.is_empty { "" } else { "," };
         let line = if self.section >= Section::Segments {
@@ -111,12 +111,12 @@ impl Document {
         Ok(())
     }
 
-    fn object(&mut self, fields: Fields) -> Result<(), Error> {
-        self.element(format_args!("{{{}}}", fields.text()))
+    fn push_object(&mut self, fields: Fields) -> Result<(), Error> {
+        self.push_element(format_args!("{{{}}}", fields.text()))
     }
 
     /// Adds this JSON to the list that is open.
-    fn element(&mut self, element: impl Display) -> Result<(), Error> {
+    fn push_element(&mut self, element: impl Display) -> Result<(), Error> {
         let comma = if self.is_empty { "" } else { "," };
         self.is_empty = false;
         self.stream.put(format!("{comma}\n{element}"))
@@ -124,7 +124,7 @@ impl Document {
 
     /// Closes and opens lists until `to` is the open one. Each segment has its own list of records.
     fn advance(&mut self, to: Section) -> Result<(), Error> {
-        while self.section < to || (self.section, to) == (Section::Records, Section::Segments) {
+        while self.section != to {
             let (punctuation, next, is_empty) = match self.section {
                 Section::Slots => (
                     "],\n\"snapshot\":null,\n\"segments\":[",
@@ -134,14 +134,11 @@ impl Document {
                 Section::Chunks => ("]},\n\"segments\":[", Section::Segments, true),
                 Section::Records => ("]}", Section::Segments, false),
                 Section::Segments => ("],\n\"others\":[", Section::Others, true),
-                Section::Others => unreachable!("the last one"),
+                Section::Others => break, // no section follows it
             };
             self.stream.put(punctuation)?;
             self.section = next;
             self.is_empty = is_empty;
-            if self.section == to {
-                break;
-            }
         }
         Ok(())
     }

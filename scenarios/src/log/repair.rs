@@ -63,7 +63,9 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
         loss: repair.loss.map(Into::into),
         unmended: repair.unmended.iter().map(ProblemItem::new).collect(),
         backup: backup.map(|path| path.to_string_lossy().into_owned()),
-        after: (after.as_ref()).map(|after| VerifyReport::new(inspector.dir(), after)),
+        after: after
+            .as_ref()
+            .map(|after| VerifyReport::new(inspector.dir(), after)),
     };
     json::write(json, &report)?;
     Ok(verify::status(after.as_ref().unwrap_or(&verified)))
@@ -118,12 +120,12 @@ fn in_words(action: &Action) -> String {
             last,
             ..
         } => {
-            let after = match last {
+            let position = match last {
                 Some((name, end)) => format!("behind {name} @{end}"),
                 None => "anew".to_owned(),
             };
             format!(
-                "begin a segment of generation {generation} at {before}, {after}: it hides all \
+                "begin a segment of generation {generation} at {before}, {position}: it hides all \
                  records from there on"
             )
         }

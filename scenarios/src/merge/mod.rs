@@ -22,18 +22,18 @@ use crate::error::Error;
 use crate::explore::report::WorkloadReport;
 use crate::json;
 use crate::out::Out;
-use crate::program::json::Test;
+use crate::program::json::TestReport;
 use crate::status::Status;
 
 pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
     let reports = args.files.iter().map(|path| read(path));
     let reports: Vec<Value> = reports.collect::<Result<_, _>>()?;
-    let first = reports.first().expect("the parser asks for a file");
+    let first = reports.first().expect("clap requires at least one file");
     // The JSON's shape shows its source: a search of the engine or of a program, or a campaign.
     if first.is_array() {
         merge_as::<Vec<WorkloadReport>>(args, reports)
     } else if first.get("checks").is_some() {
-        merge_as::<Test>(args, reports)
+        merge_as::<TestReport>(args, reports)
     } else {
         merge_as::<CampaignReport>(args, reports)
     }
@@ -61,8 +61,8 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
     let mut shards = Shards::default();
     let mut merged: Option<R> = None;
     for (path, report) in args.files.iter().zip(reports) {
-        let report: R = serde_json::from_value(report).map_err(|_| no_shard(path))?;
-        let shard = report.shard().ok_or_else(|| no_shard(path))?;
+        let report: R = serde_json::from_value(report).map_err(|_| not_a_shard(path))?;
+        let shard = report.shard().ok_or_else(|| not_a_shard(path))?;
         let is_new = shards.add(path, shard)?;
         let Some(merged) = &mut merged else {
             merged = Some(report);
@@ -78,7 +78,7 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
             return Err(Error::in_file(path, what));
         }
     }
-    let mut merged = merged.expect("the parser asks for a file");
+    let mut merged = merged.expect("clap requires at least one file");
     let status = merged.conclude(&shards, &mut out)?;
     out.flush()?;
     json::write(json, &merged)?;
@@ -91,10 +91,10 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
 #[allow(clippy::disallowed_methods)] // The command line's own files are real.
 fn read(path: &Path) -> Result<Value, Error> {
     let text = fs::read_to_string(path).map_err(Error::io("read", path))?;
-    serde_json::from_str(&text).map_err(|_| no_shard(path))
+    serde_json::from_str(&text).map_err(|_| not_a_shard(path))
 }
 
-fn no_shard(path: &Path) -> Error {
+fn not_a_shard(path: &Path) -> Error {
     let what = "not the report of a shard, as `--shard K/N --json FILE` writes it";
     Error::in_file(path, what)
 }

@@ -1,6 +1,6 @@
-//! `afterimage merge` for crash searches: of the engine's workloads (`WorkloadReport`), or of a recorded
-//! program (`Test`). A *shard* is one machine's part of a search. `mod.rs` rejects reports that
-//! have a `difference`, sums the rest with `add`, and prints the total with `conclude`.
+//! `afterimage merge` for crash searches: of the engine's workloads, or of a recorded program. A
+//! *shard* is one machine's part of a search. `mod.rs` rejects reports that have a `difference`,
+//! sums the rest with `add`, and prints the total with `conclude`.
 
 use std::io::Write;
 use std::time::Duration;
@@ -14,20 +14,19 @@ use crate::causes::Cause;
 use crate::error::Error;
 use crate::explore::report::{WorkloadReport, print_total, status};
 use crate::out::Out;
-use crate::program::json::Test;
+use crate::program::json::TestReport;
 use crate::status::Status;
 
 impl Report for Vec<WorkloadReport> {
     fn shard(&self) -> Option<Shard> {
-        let shards = self.iter().map(|entry| entry.shard);
-        // `None` unless all workloads name the same shard.
-        shards.reduce(|one, other| one.filter(|_| one == other))?
+        let first = self.first()?.shard;
+        first.filter(|_| self.iter().all(|entry| entry.shard == first))
     }
 
     fn difference(&self, other: &Self) -> Option<&'static str> {
         let conflicts = |entry: &WorkloadReport| {
             let mut known = self.iter().filter(|known| known.scenario == entry.scenario);
-            known.any(|known| !known.is_like(entry))
+            known.any(|known| !known.has_same_parameters(entry))
         };
         other.iter().any(conflicts).then_some(ANOTHER_SEARCH)
     }
@@ -63,7 +62,7 @@ impl Report for Vec<WorkloadReport> {
     }
 }
 
-impl Report for Test {
+impl Report for TestReport {
     fn shard(&self) -> Option<Shard> {
         self.shard
     }
@@ -75,12 +74,11 @@ impl Report for Test {
                  `explore FILE --shard K/N`",
             );
         }
-        let about = |one: &Test| (one.profile.clone(), one.search.clone());
-        (about(self) != about(other)).then_some(ANOTHER_SEARCH)
+        (self.profile != other.profile || self.search != other.search).then_some(ANOTHER_SEARCH)
     }
 
     fn add(&mut self, other: Self) {
-        Test::add(self, other);
+        TestReport::add(self, other);
     }
 
     fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error> {
@@ -92,13 +90,11 @@ impl Report for Test {
         print_causes(out, second, &self.second_crash)?;
         print_causes(out, posix, &self.posix_only)?;
         let is_sound = self.causes.is_empty() && self.second_crash.is_empty();
-        match (is_sound, self.complete) {
-            (true, true) => {
-                let headline = sound_headline(&self.profile, self.restarts, self.set_aside);
-                writeln!(out, "{headline}")?;
-            }
-            (_, true) => (),
-            (_, false) => writeln!(out, "NOT ALL WAS SEARCHED.")?,
+        if !self.complete {
+            writeln!(out, "NOT ALL WAS SEARCHED.")?;
+        } else if is_sound {
+            let headline = sound_headline(&self.profile, self.restarts, self.set_aside);
+            writeln!(out, "{headline}")?;
         }
         writeln!(
             out,

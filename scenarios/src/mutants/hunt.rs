@@ -53,10 +53,10 @@ pub fn by_exploring(
                 violations: 1,
                 ..Bounds::default()
             };
-            let goes_on = &mut |_: &_| !interrupt::requested();
+            let keep_going = &mut |_: &_| !interrupt::requested();
             let mut plan = scenario.plan();
             plan.disk.profile = args.profile.unwrap_or_default();
-            let explored = explore(&plan, Some(mutant), bounds, goes_on);
+            let explored = explore(&plan, Some(mutant), bounds, keep_going);
             hunt.tried += explored.counts.states;
             if let Some(found) = explored.violations.first() {
                 hunt.invariant = Some(found.violation.invariant);

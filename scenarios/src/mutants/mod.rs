@@ -28,8 +28,8 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
     let asked = |name: &str| args.only.is_empty() || args.only.iter().any(|only| only == name);
     let chosen: Vec<_> = catalogue().filter(|mutant| asked(mutant.name)).collect();
     let impossible_bugs: Vec<_> = impossible().iter().filter(|bug| asked(bug.name)).collect();
-    let names = chosen.iter().map(|mutant| mutant.name);
-    let names = names.chain(impossible_bugs.iter().map(|bug| bug.name));
+    let planted_names = chosen.iter().map(|mutant| mutant.name);
+    let names = planted_names.chain(impossible_bugs.iter().map(|bug| bug.name));
     let name_width = names.map(str::len).max().unwrap_or(0);
 
     let mut report = JsonReport::default();
@@ -38,7 +38,7 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
         let clock = Stopwatch::start();
         let explored = hunt::by_exploring(args, mutant)?;
         let run = hunt::by_running(args, mutant)?;
-        let bug = Mutant::hunted(mutant, explored, &run, clock.elapsed());
+        let bug = MutantReport::new(mutant, explored, &run, clock.elapsed());
         // If the search for a bug was interrupted, the bug was neither caught nor missed.
         if !bug.caught && interrupt::requested() {
             break;
@@ -46,7 +46,7 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
         if !bug.caught {
             report.survived.push(mutant.name);
         }
-        progress.aside(|| bug.print(&mut out, name_width))?;
+        progress.suspend(|| bug.print(&mut out, name_width))?;
         report.mutants.push(bug);
         progress.advance(|| format!(", {} survived", report.survived.len()));
     }
@@ -59,12 +59,12 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
             "{:<name_width$}  impossible: {}  {}",
             bug.name, bug.why, bug.source,
         )?;
-        report.mutants.push(Mutant {
+        report.mutants.push(MutantReport {
             name: bug.name,
             rows: bug.rows,
             source: bug.source,
             impossible: Some(bug.why),
-            ..Mutant::default()
+            ..MutantReport::default()
         });
     }
     let survived = report.survived.len() as u64;
@@ -84,13 +84,13 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
 /// What `--json` writes.
 #[derive(Default, Serialize)]
 struct JsonReport {
-    mutants: Vec<Mutant>,
+    mutants: Vec<MutantReport>,
     survived: Vec<&'static str>,
 }
 
 /// A known bug, and the results of the searches for it.
 #[derive(Default, Serialize)]
-struct Mutant {
+struct MutantReport {
     name: &'static str,
     /// Its numbers in the list of `docs/mutants.md`.
     rows: &'static [u8],
@@ -114,11 +114,11 @@ struct Mutant {
     impossible: Option<&'static str>,
 }
 
-impl Mutant {
-    fn hunted(mutant: &MutantInfo, explored: Option<Hunt>, run: &Hunt, wall: Duration) -> Self {
+impl MutantReport {
+    fn new(mutant: &MutantInfo, explored: Option<Hunt>, run: &Hunt, wall: Duration) -> Self {
         let by_explore = explored.as_ref().and_then(|explored| explored.invariant);
         let invariant = by_explore.or(run.invariant);
-        Mutant {
+        MutantReport {
             name: mutant.name,
             rows: mutant.rows,
             source: mutant.source,

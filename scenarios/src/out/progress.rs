@@ -50,16 +50,15 @@ impl Progress {
 
     /// One more item is done. `note` is called only if it is shown.
     pub fn advance(&mut self, note: impl FnOnce() -> String) {
-        self.reach(self.done + 1, note);
+        self.set_done(self.done + 1, note);
     }
 
-    /// Updates the note without changing the count.
-    pub fn say(&mut self, note: impl FnOnce() -> String) {
-        self.reach(self.done, note);
+    pub fn set_note(&mut self, note: impl FnOnce() -> String) {
+        self.set_done(self.done, note);
     }
 
     /// Sets the count of finished items. `note` is appended verbatim: include a separator.
-    pub fn reach(&mut self, done: u64, note: impl FnOnce() -> String) {
+    pub fn set_done(&mut self, done: u64, note: impl FnOnce() -> String) {
         self.done = done;
         let now = self.clock.elapsed();
         match &mut self.show {
@@ -78,7 +77,7 @@ impl Progress {
     }
 
     /// Calls `print` while the bar is hidden, so that the two do not mix.
-    pub fn aside<T>(&self, print: impl FnOnce() -> T) -> T {
+    pub fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
         match &self.show {
             Show::Bar(bar) => bar.suspend(print),
             Show::Lines { .. } => print(),

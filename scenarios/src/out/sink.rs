@@ -107,10 +107,8 @@ pub fn sinks<const N: usize>(
     let mut out = Out::stdout();
     for (number, (other, path)) in options.into_iter().enumerate() {
         let Some(path) = path else { continue };
-        if let Some((one, _)) = options[..number]
-            .iter()
-            .find(|(_, used)| *used == Some(path))
-        {
+        let earlier = &options[..number];
+        if let Some((one, _)) = earlier.iter().find(|(_, used)| *used == Some(path)) {
             let path = path.to_owned();
             return Err(Error::SamePlace { one, other, path });
         }

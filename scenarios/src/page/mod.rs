@@ -33,7 +33,7 @@ struct Page<'a> {
 
 impl Page<'_> {
     /// Renders the page with this data, by filling the placeholders of `shell.html`.
-    fn with(&self, data: &Value) -> Result<String, Error> {
+    fn render(&self, data: &Value) -> Result<String, Error> {
         let parts = [
             ("<!--BODY-->", self.body),
             ("/*FONTS*/", FONTS),

@@ -68,7 +68,7 @@ pub fn of_program(report: &ProgramReport<'_>, commands: &Commands) -> Result<Str
         style: include_str!("program.css"),
         script: include_str!("program.js"),
     };
-    page.with(&document)
+    page.render(&document)
 }
 
 /// One section of the page: a recording and its findings. `about` introduces a recovery's section.

@@ -22,5 +22,5 @@ pub fn of_run(run: &Explained, document: &Value) -> Result<String, Error> {
         style: include_str!("run.css"),
         script: include_str!("run.js"),
     };
-    page.with(document)
+    page.render(document)
 }

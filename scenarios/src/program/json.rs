@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::causes::{self, Cause};
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Test {
+pub struct TestReport {
     /// A hash of what was recorded. Only shards of the same recording can be added up.
     pub recording: String,
     /// The check and the limits of the search. Shards must agree on this too.
@@ -39,12 +39,13 @@ pub struct Test {
     pub shard: Option<Shard>,
 }
 
-impl Test {
+impl TestReport {
     pub fn of(report: &ProgramReport<'_>, search: String, shard: Option<Shard>) -> Self {
-        let (found, posix) = report.findings();
+        let (on_profile, posix_only) = report.findings();
         let events = report.recording.events.iter();
+        let failed_recovery = report.found.second.failed.as_ref();
         let progress = &report.found.explained.progress;
-        Test {
+        TestReport {
             recording: crate::json::hex(report.recording.fingerprint()),
             search,
             operations: events.filter(|event| !event.op.is_print()).count() as u64,
@@ -53,17 +54,12 @@ impl Test {
             checks: progress.checks,
             complete: report.found.is_complete(),
             profile: report.profile.name.to_owned(),
-            causes: Cause::all(report.recording, &found),
-            posix_only: Cause::all(report.recording, &posix),
+            causes: Cause::all(report.recording, &on_profile),
+            posix_only: Cause::all(report.recording, &posix_only),
             recoveries: report.found.second.recoveries,
-            second_crash: report
-                .found
-                .second
-                .failed
-                .as_ref()
-                .map_or(Vec::new(), |recovery| {
-                    Cause::all(&recovery.recording, &recovery.explained.findings)
-                }),
+            second_crash: failed_recovery.map_or(Vec::new(), |recovery| {
+                Cause::all(&recovery.recording, &recovery.explained.findings)
+            }),
             set_aside: report.found.set_aside,
             restarts: report.restarts,
             notes: report.recording.notes.keys().cloned().collect(),
@@ -73,7 +69,7 @@ impl Test {
     }
 
     /// Adds what another shard found.
-    pub fn add(&mut self, other: Test) {
+    pub fn add(&mut self, other: TestReport) {
         self.crash_points += other.crash_points;
         self.states += other.states;
         self.checks += other.checks;

@@ -17,8 +17,8 @@ use afterimage_disk::shard::Shard;
 use afterimage_recorder::kill::{Killed, kill_at};
 use afterimage_recorder::recording::{End, ReadError, Recording};
 use afterimage_recorder::{
-    Check, Explore, Program, ProgramReport, TestError, Trouble, explore as search, lay_out,
-    name_of, size, succeeded,
+    Check, Explore, Found, Program, ProgramReport, TestError, Trouble, lay_out, name_of, size,
+    succeeded,
 };
 use afterimage_sim::explore::Level;
 
@@ -85,7 +85,9 @@ pub fn kill(args: &KillArgs) -> Result<Status, Error> {
     let dir = std::env::current_dir()?;
     let killed = kill_at(&args.program, &dir, args.at, &mut |bytes| {
         let written = out.write_all(bytes).and_then(|()| out.flush());
-        printed = std::mem::replace(&mut printed, Ok(())).and(written);
+        if printed.is_ok() {
+            printed = written;
+        }
     });
     printed?;
     match killed.map_err(|error| Error::Other(error.to_string()))? {
@@ -95,7 +97,7 @@ pub fn kill(args: &KillArgs) -> Result<Status, Error> {
         }
         Killed::Ended { operations, .. } => {
             let made = plural(operations.into(), "file operation");
-            crate::error::complain(&format!("it made {made} and was not killed"));
+            crate::error::print(&format!("it made {made} and was not killed"));
             Ok(Status::Unproven)
         }
     }
@@ -150,43 +152,23 @@ fn load(file: &Path) -> Result<Recording, Error> {
     })
 }
 
-/// Searches the crashes of a recording, and reports what was found. `file` returns the path of the
-/// recording, and saves the recording there if necessary.
+/// Searches the crashes of a recording, and reports what was found. `ensure_saved` saves the
+/// recording if it has no file yet, and returns its path.
 fn search_and_report(
     recording: &Recording,
     checks: &CrashCheckArgs,
     args: &SearchArgs,
     mut outputs: Outputs,
-    file: &dyn Fn() -> Result<PathBuf, Error>,
+    ensure_saved: &dyn Fn() -> Result<PathBuf, Error>,
 ) -> Result<Status, Error> {
-    let explore = search_plan(recording, checks, args);
+    let explore = search_settings(recording, checks, args);
     if explore.depth > 2 {
         crate::out::note("the power of a program is cut at most twice in a row, as with --depth 2");
     }
-    let progress = Mutex::new(Progress::new("checks", None));
-    let watch = |done: &afterimage_disk::explain::Progress| {
-        let mut progress = progress.lock().unwrap_or_else(|e| e.into_inner());
-        progress.reach(done.checks, || {
-            let events = recording.events.len();
-            let found = match done.findings {
-                0 => String::new(),
-                found => format!(", {found} found"),
-            };
-            format!(
-                ", pass {}, operation {} of {}{found}",
-                done.pass,
-                grouped(done.events as u64),
-                grouped(events as u64)
-            )
-        });
-        !interrupt::requested()
-    };
-    let found = search(recording, &explore, &watch);
-    drop(progress);
-    let found = match found {
+    let found = match search_with_progress(recording, &explore) {
         Ok(found) => found,
         Err(trouble @ Trouble::Flaky(_)) => {
-            crate::error::complain(&trouble.to_string());
+            crate::error::print(&trouble.to_string());
             return Ok(Status::Unproven);
         }
         Err(trouble) => return Err(Error::Other(trouble.to_string())),
@@ -195,28 +177,28 @@ fn search_and_report(
     write!(outputs.out, "{report}")?;
     let (on_profile, posix_only) = report.findings();
     // Missing syncs are reported first.
-    let first = |found: &[Finding]| {
-        let first = found
+    let first_crash = |findings: &[Finding]| {
+        let first = findings
             .iter()
-            .min_by_key(|found| found.kind != Kind::MissingSync);
-        first.map(|first| first.crash.clone())
+            .min_by_key(|f| f.kind != Kind::MissingSync)?;
+        Some(first.crash.clone())
     };
     let mut commands = Commands::default();
-    if let Some(crash) = first(&on_profile).or_else(|| first(&posix_only)) {
-        let replay = replay_command(&file()?);
+    if let Some(crash) = first_crash(&on_profile).or_else(|| first_crash(&posix_only)) {
+        let replay = replay_command(&ensure_saved()?);
         let what = "The files after the first crash";
-        replay_line(&mut outputs.out, what, &replay, &crash)?;
+        print_replay(&mut outputs.out, what, &replay, &crash)?;
         commands.replay = Some(replay);
     }
     if let Some(recovery) = &found.second.failed
         && let Some(first) = recovery.explained.findings.first()
     {
         let shard = args.shard.map_or(String::new(), Shard::in_file_name);
-        let file = file()?.with_extension(format!("recovery{shard}.rec"));
+        let file = ensure_saved()?.with_extension(format!("recovery{shard}.rec"));
         save(&recovery.recording, &file)?;
         let replay = replay_command(&file);
         let what = "After the second one";
-        replay_line(&mut outputs.out, what, &replay, &first.crash)?;
+        print_replay(&mut outputs.out, what, &replay, &first.crash)?;
         commands.replay_recovery = Some(replay);
     }
     if let (Some(page), Some(path)) = (outputs.page, &args.html) {
@@ -227,27 +209,40 @@ fn search_and_report(
     outputs.out.flush()?;
     crate::json::write(
         outputs.json,
-        &json::Test::of(&report, describe_settings(&explore), args.shard),
+        &json::TestReport::of(&report, describe_settings(&explore), args.shard),
     )?;
-    Ok(if report.is_sound() {
-        Status::Ok
-    } else {
-        Status::Broken
+    Ok(Status::broken_if(!report.is_sound()))
+}
+
+fn search_with_progress(recording: &Recording, explore: &Explore) -> Result<Found, Trouble> {
+    let progress = Mutex::new(Progress::new("checks", None));
+    let total = grouped(recording.events.len() as u64);
+    afterimage_recorder::explore(recording, explore, &|done| {
+        let mut progress = progress.lock().unwrap_or_else(|e| e.into_inner());
+        progress.set_done(done.checks, || {
+            let (pass, current) = (done.pass, grouped(done.events as u64));
+            let found = match done.findings {
+                0 => String::new(),
+                found => format!(", {found} found"),
+            };
+            format!(", pass {pass}, operation {current} of {total}{found}")
+        });
+        !interrupt::requested()
     })
 }
 
-/// The start of the `replay` command for a recording. `replay_line` adds `--crash` and `--into`.
+/// The start of the `replay` command for a recording. `print_replay` adds `--crash` and `--into`.
 fn replay_command(file: &Path) -> String {
-    let file = cli::quoted(&file.to_string_lossy());
+    let file = cli::shell_path(&file.to_string_lossy());
     format!("{} replay {file}", cli::program_name())
 }
 
-fn replay_line(out: &mut Out, what: &str, replay: &str, crash: &Crash) -> Result<(), Error> {
+fn print_replay(out: &mut Out, what: &str, replay: &str, crash: &Crash) -> Result<(), Error> {
     writeln!(out, "{what}:\n  {replay} --crash {crash} --into DIR")?;
     Ok(())
 }
 
-fn search_plan(recording: &Recording, checks: &CrashCheckArgs, args: &SearchArgs) -> Explore {
+fn search_settings(recording: &Recording, checks: &CrashCheckArgs, args: &SearchArgs) -> Explore {
     let check = match (&checks.check, &checks.server) {
         (Some(check), _) => Check::Command(check.clone()),
         (None, Some(server)) => Check::Server(server.clone()),
@@ -273,20 +268,20 @@ fn search_plan(recording: &Recording, checks: &CrashCheckArgs, args: &SearchArgs
     }
 }
 
-/// What decides which crashes fail, besides the recording and the profile.
+/// The settings on which shards must agree, besides the recording and the profile.
 fn describe_settings(explore: &Explore) -> String {
     let check = match &explore.check {
         Check::Command(check) => format!("check {check}"),
         Check::Server(server) => format!("server {server}"),
         Check::Restart(_) | Check::Function(_) => "restart".to_owned(),
     };
+    let (level, depth) = (explore.options.level.number(), explore.depth);
     let integrity = if explore.integrity { ", integrity" } else { "" };
-    let known: String = (explore.known.iter().map(|text| format!(", known {text:?}"))).collect();
-    let (level, depth) = (explore.options.level, explore.depth);
-    format!(
-        "{check}, level {}, depth {depth}{integrity}{known}",
-        level.number()
-    )
+    let mut text = format!("{check}, level {level}, depth {depth}{integrity}");
+    for known in &explore.known {
+        text += &format!(", known {known:?}");
+    }
+    text
 }
 
 /// Records one run. `Ok(Err(status))`: it was interrupted or changed no file, so exit with that.
@@ -305,7 +300,7 @@ fn record_program(
     match succeeded(&recording) {
         Ok(()) => Ok(Ok(recording)),
         Err(nothing @ TestError::Nothing(_)) => {
-            crate::error::complain(&nothing.to_string());
+            crate::error::print(&nothing.to_string());
             Ok(Err(Status::Unproven))
         }
         Err(error) => Err(Error::Other(error.to_string())),

@@ -23,9 +23,9 @@ pub struct Explained {
 impl Explained {
     /// `report` must include the trace.
     pub fn new(report: RunReport, mutant: Option<&'static MutantInfo>, replay: String) -> Self {
-        let events = report.walkthrough.as_ref();
+        let walkthrough = report.walkthrough.as_ref();
         Explained {
-            story: events.and_then(|events| events.story(&report)),
+            story: walkthrough.and_then(|walkthrough| walkthrough.story(&report)),
             report,
             mutant,
             replay,
@@ -41,29 +41,32 @@ impl Explained {
     /// What broke, and why.
     pub fn finding(&self) -> Option<String> {
         let story = self.story.as_ref()?;
-        Some(plain(&format!("{} {}", story.finding, story.reason)))
+        Some(without_backticks(&format!(
+            "{} {}",
+            story.finding, story.reason
+        )))
     }
 
     /// The story and the suggested fix, as lines for a terminal. Events are numbered as on the HTML
     /// page. `!` marks the cause, `x` the event at which the violation was detected.
     pub fn story(&self) -> Vec<String> {
-        let (Some(story), Some(events)) = (&self.story, &self.report.walkthrough) else {
+        let (Some(story), Some(walkthrough)) = (&self.story, &self.report.walkthrough) else {
             return Vec::new();
         };
         let mut lines = Vec::new();
         for (number, note) in (1..).zip(&story.notes) {
-            let time_us = events.events[note.at].record.time_us;
+            let time_us = walkthrough.events[note.at].record.time_us;
             let mark = match note.tone {
                 Tone::Mistake => '!',
                 Tone::Symptom => 'x',
                 _ => ' ',
             };
             let mut first = format!("{mark}{number:>2}  ");
-            if events.timed {
+            if walkthrough.timed {
                 first += &format!("{:>6}.{:03} ms  ", time_us / 1000, time_us % 1000);
             }
-            let next = " ".repeat(first.len());
-            lines.extend(wrapped(&first, &next, &plain(&note.text)));
+            let indent = " ".repeat(first.len());
+            lines.extend(wrapped(&first, &indent, &without_backticks(&note.text)));
         }
         let has = |tone| story.notes.iter().any(|note| note.tone == tone);
         let marks = match (has(Tone::Mistake), has(Tone::Symptom)) {
@@ -72,11 +75,8 @@ impl Explained {
             (false, _) => "x is where it showed.",
         };
         lines.push(String::new());
-        lines.extend(wrapped(
-            "",
-            "",
-            format!("{marks} {}", story.notation()).trim_end(),
-        ));
+        let legend = format!("{marks} {}", story.notation());
+        lines.extend(wrapped("", "", legend.trim_end()));
         if !story.fix.is_empty() {
             lines.push(String::new());
             lines.extend(wrapped("Fix: ", "     ", story.fix));
@@ -99,13 +99,13 @@ impl Explained {
     /// The document that `docs/events.md` describes.
     pub fn document(&self) -> Value {
         let nothing = Default::default();
-        let events = self.report.walkthrough.as_ref().unwrap_or(&nothing);
+        let walkthrough = self.report.walkthrough.as_ref().unwrap_or(&nothing);
         let passing_run = match self.story {
             Some(_) => PassingRun::nearest(&self.report, self.mutant),
             None => None,
         };
         let planted = self.mutant.map(|mutant| mutant.name);
-        events.data(
+        walkthrough.data(
             &self.report,
             self.story.as_ref(),
             passing_run.as_ref(),
@@ -116,7 +116,7 @@ impl Explained {
 }
 
 /// Removes the backticks around code, which a terminal does not interpret.
-fn plain(text: &str) -> String {
+fn without_backticks(text: &str) -> String {
     text.replace('`', "").trim_end().to_owned()
 }
 

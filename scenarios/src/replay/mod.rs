@@ -29,7 +29,7 @@ use crate::out::{Out, Sink, packed, sinks};
 use crate::page;
 use crate::program;
 use crate::seed::load::load_plan;
-use crate::seed::{self, PLAN, Seed, SeedOrFile};
+use crate::seed::{self, PACKED_PREFIX, Seed, SeedOrFile};
 use crate::status::Status;
 
 pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
@@ -87,8 +87,11 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let expected = loaded.expect.iter().find(applies).map(|e| e.verdict);
     print(&mut out, report, expected, &seconds(wall))?;
     let fails = |expected: &&Expectation| matches!(expected.verdict, Verdict::Fail(_));
-    let planted = (loaded.expect.iter().find(fails)).and_then(|e| e.mutant.as_ref());
-    if let (None, Some(mutant), Verdict::Pass) = (mutant, planted, report.verdict) {
+    let expected_failure = loaded.expect.iter().find(fails);
+    if mutant.is_none()
+        && report.verdict == Verdict::Pass
+        && let Some(mutant) = expected_failure.and_then(|e| e.mutant.as_ref())
+    {
         writeln!(
             out,
             "  planted   nothing; the file shows a bug with --mutant {mutant}"
@@ -150,8 +153,8 @@ struct JsonReport<'a> {
 fn same_command(args: &ReplayArgs, plan: &Plan) -> String {
     let what = match &args.seed_or_file {
         SeedOrFile::Seed(_) => format!("{:#x} --scenario {}", plan.seed, plan.scenario),
-        SeedOrFile::File(path) => cli::quoted(&path.to_string_lossy()),
-        SeedOrFile::Packed(word) => cli::shell_word(&format!("{PLAN}{word}")),
+        SeedOrFile::File(path) => cli::shell_path(&path.to_string_lossy()),
+        SeedOrFile::Packed(word) => cli::shell_word(&format!("{PACKED_PREFIX}{word}")),
     };
     let mutant = cli::option("mutant", args.planted.mutant.map(|mutant| mutant.name));
     let profile = cli::option("profile", args.profile);
@@ -185,7 +188,10 @@ fn write_events(
 fn packed_command(failed: &RunReport, mutant: Option<&MutantInfo>) -> Result<String, Error> {
     let word = packed::word(&seed::file::of_failure(failed, mutant).to_string())?;
     let mutant = cli::option("mutant", mutant.map(|mutant| mutant.name));
-    Ok(format!("{} replay {PLAN}{word}{mutant}", cli::name()))
+    Ok(format!(
+        "{} replay {PACKED_PREFIX}{word}{mutant}",
+        cli::base_name()
+    ))
 }
 
 fn print(

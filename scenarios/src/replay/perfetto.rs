@@ -21,10 +21,10 @@ const MESSAGES: u64 = 4;
 pub fn trace(document: &Value) -> Value {
     let (run, events) = (&document["run"], document["events"].as_array());
     let events = events.map_or(&[][..], Vec::as_slice);
-    let end = events.last().map_or(0, time);
+    let run_end = events.last().map_or(0, time);
     let mut trace = vec![label("process_name", RUN, 0, "the run")];
     for node in run["nodes"].as_array().into_iter().flatten() {
-        let node = node.as_u64().unwrap_or_default();
+        let node = number(node);
         trace.push(label("process_name", node, 0, &format!("n{node}")));
         for (track, what) in [
             (ROLE, "role"),
@@ -36,36 +36,28 @@ pub fn trace(document: &Value) -> Value {
         }
     }
     for client in run["clients"].as_array().into_iter().flatten() {
-        let client = client.as_u64().unwrap_or_default();
-        trace.push(label(
-            "process_name",
-            CLIENTS + client,
-            0,
-            &format!("c{client}"),
-        ));
+        let client = number(client);
+        let name = format!("c{client}");
+        trace.push(label("process_name", CLIENTS + client, 0, &name));
     }
     // Each fault has a track of its own, because overlapping ones can't share a track.
     for (track, span) in (1..).zip(run["spans"].as_array().into_iter().flatten()) {
-        let (from, to) = (span["from"].as_u64(), span["to"].as_u64());
-        let (from, to) = (from.unwrap_or_default(), to.unwrap_or_default());
-        let words = format!(
-            "{} n{}",
-            span["kind"].as_str().unwrap_or_default(),
-            span["n"]
-        );
+        let (from, to) = (number(&span["from"]), number(&span["to"]));
+        let words = format!("{} n{}", string(&span["kind"]), span["n"]);
         trace.push(label("thread_name", RUN, track, &words));
         trace.push(slice(&words, (RUN, track), from, to));
     }
-    trace.extend(roles(events, end));
+    trace.extend(roles(events, run_end));
     for (at, event) in events.iter().enumerate() {
-        trace.extend(convert(events, at, event, end));
+        trace.extend(convert(events, at, event, run_end));
     }
     json!({"displayTimeUnit": "ms", "traceEvents": trace})
 }
 
 /// Shows the role of each node as a row of slices.
-fn roles(events: &[Value], end: u64) -> Vec<Value> {
-    let mut since: BTreeMap<u64, (u64, String)> = BTreeMap::new();
+fn roles(events: &[Value], run_end: u64) -> Vec<Value> {
+    // For each node: when it took its role, and the role.
+    let mut current_roles: BTreeMap<u64, (u64, String)> = BTreeMap::new();
     let mut slices = Vec::new();
     for event in events {
         let Some(node) = event["n"].as_u64() else {
@@ -74,33 +66,29 @@ fn roles(events: &[Value], end: u64) -> Vec<Value> {
         let role = match kind(event) {
             "boot" => "opens".to_owned(),
             "up" => "follower".to_owned(),
-            "role" => format!(
-                "{} {}",
-                event["role"].as_str().unwrap_or_default(),
-                event["term"]
-            ),
+            "role" => format!("{} {}", string(&event["role"]), event["term"]),
             "killed" | "died" | "crash" => "down".to_owned(),
             _ => continue,
         };
-        if let Some((from, former)) = since.insert(node, (time(event), role)) {
+        if let Some((from, former)) = current_roles.insert(node, (time(event), role)) {
             slices.push(slice(&former, (node, ROLE), from, time(event)));
         }
     }
-    let last = since.into_iter();
-    slices.extend(last.map(|(node, (from, role))| slice(&role, (node, ROLE), from, end)));
+    let last = current_roles.into_iter();
+    slices.extend(last.map(|(node, (from, role))| slice(&role, (node, ROLE), from, run_end)));
     slices
 }
 
 /// The trace events for `event`, which is `events[at]`. Its fields `ans` (the reply), `end` and
-/// `msg` (the send) are indexes into `events`. The parameter `end` is the run's end time.
-fn convert(events: &[Value], at: usize, event: &Value, end: u64) -> Vec<Value> {
+/// `msg` (the send) are indexes into `events`.
+fn convert(events: &[Value], at: usize, event: &Value, run_end: u64) -> Vec<Value> {
     let (from, node) = (time(event), event["n"].as_u64());
-    let text = event["x"].as_str().unwrap_or_default();
+    let text = string(&event["x"]);
     match (kind(event), node) {
         ("invoke", _) => {
-            let client = CLIENTS + event["c"].as_u64().unwrap_or_default();
-            let answer = (event["ans"].as_u64()).and_then(|at| events.get(at as usize));
-            vec![slice(text, (client, 1), from, answer.map_or(end, time))]
+            let client = CLIENTS + number(&event["c"]);
+            let answer = event["ans"].as_u64().and_then(|at| events.get(at as usize));
+            vec![slice(text, (client, 1), from, answer.map_or(run_end, time))]
         }
         ("reply", _) => Vec::new(),
         ("send", Some(node)) => {
@@ -113,9 +101,9 @@ fn convert(events: &[Value], at: usize, event: &Value, end: u64) -> Vec<Value> {
         }
         ("receive", Some(node)) => {
             let mut received = vec![slice(text, (node, MESSAGES), from, from + 1)];
-            received.extend(
-                (event["msg"].as_u64()).map(|sent| flow("f", sent, (node, MESSAGES), from)),
-            );
+            if let Some(sent) = event["msg"].as_u64() {
+                received.push(flow("f", sent, (node, MESSAGES), from));
+            }
             received
         }
         ("io" | "crash", Some(node)) => vec![instant(text, (node, DISK), from)],
@@ -124,12 +112,20 @@ fn convert(events: &[Value], at: usize, event: &Value, end: u64) -> Vec<Value> {
     }
 }
 
+fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or_default()
+}
+
+fn string(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
 fn kind(event: &Value) -> &str {
-    event["k"].as_str().unwrap_or_default()
+    string(&event["k"])
 }
 
 fn time(event: &Value) -> u64 {
-    event["t"].as_u64().unwrap_or_default()
+    number(&event["t"])
 }
 
 fn label(what: &str, process: u64, track: u64, name: &str) -> Value {
@@ -145,10 +141,10 @@ fn instant(text: &str, (process, track): (u64, u64), time_us: u64) -> Value {
     json!({"ph": "i", "s": "t", "name": text, "pid": process, "tid": track, "ts": time_us})
 }
 
-/// One end of an arrow between two slices: `end` is "s" for its start, "f" for its finish.
-fn flow(end: &str, number: u64, (process, track): (u64, u64), time_us: u64) -> Value {
+/// One end of an arrow between two slices: `phase` is "s" for its start, "f" for its finish.
+fn flow(phase: &str, id: u64, (process, track): (u64, u64), time_us: u64) -> Value {
     json!({
-        "ph": end, "bp": "e", "cat": "message", "name": "message", "id": number,
+        "ph": phase, "bp": "e", "cat": "message", "name": "message", "id": id,
         "pid": process, "tid": track, "ts": time_us,
     })
 }

@@ -30,12 +30,10 @@ pub fn read(path: &Path) -> Result<SeedFile, Error> {
 
 /// Reads all seed files of a directory, in the order of their names.
 pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, SeedFile)>, Error> {
-    let list = || -> std::io::Result<Vec<PathBuf>> {
-        std::fs::read_dir(dir)?
-            .map(|entry| Ok(entry?.path()))
-            .collect()
-    };
-    let mut paths = list().map_err(Error::io("read", dir))?;
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(dir).map_err(Error::io("read", dir))? {
+        paths.push(entry.map_err(Error::io("read", dir))?.path());
+    }
     paths.retain(|path| path.extension().is_some_and(|end| end == "toml"));
     // A directory lists its files in no fixed order.
     paths.sort();

@@ -18,7 +18,7 @@ use crate::cli::{self, KeepArgs};
 use crate::error::Error;
 use crate::files;
 use crate::out::Out;
-use crate::shrink::search::{Goal, with_progress};
+use crate::shrink::search::{Goal, smallest_with_progress};
 use crate::status::Status;
 
 /// With the argument `-`, finds the failure in a campaign's output on standard input.
@@ -56,24 +56,23 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     };
     // If the plan passes without the planted bug (`mutant`), the shrunk plan must do so too.
     let passes = |plan: &Plan| run_fresh(plan, options(None, None)).verdict == Verdict::Pass;
-    let others = if mutant.is_some() && passes(&failed.resolved) {
-        vec![(None, Verdict::Pass)]
-    } else {
-        Vec::new()
-    };
-    let goal = Goal {
+    let passes_without_mutant = mutant.is_some() && passes(&failed.resolved);
+    let mut goal = Goal {
         mutant,
         invariant,
-        others,
+        others: Vec::new(),
     };
-    let smallest = with_progress(&goal, failed, cli::jobs(args.jobs), args.budget);
+    if passes_without_mutant {
+        goal.others.push((None, Verdict::Pass));
+    }
+    let smallest = smallest_with_progress(&goal, failed, cli::jobs(args.jobs), args.budget);
 
     let detail = smallest.report.detail();
     let plan = &smallest.report.resolved;
     let mut file = file::of_failure(&smallest.report, mutant);
     // Expect a planted bug to keep failing. For a real bug, expect a pass: it is to be fixed.
     file.expect.retain(|expected| expected.mutant.is_some());
-    if mutant.is_none() || !goal.others.is_empty() {
+    if mutant.is_none() || passes_without_mutant {
         file.expect.push(Expectation {
             mutant: None,
             verdict: Verdict::Pass,
@@ -108,26 +107,17 @@ fn find_duplicate(dir: &Path, file: &SeedFile) -> Result<Option<PathBuf>, Error>
     if !dir.exists() {
         return Ok(None);
     }
-    let known = match file::read_all(dir) {
+    let existing = match file::read_all(dir) {
         Err(Error::NoSeedFiles(_)) => return Ok(None),
-        known => known?,
+        result => result?,
     };
-    let is_same = |known: &SeedFile| {
-        let seed = file.plan.seed;
-        let plan = Plan {
-            seed,
-            ..known.plan.clone()
-        };
-        plan == file.plan
-            && file
-                .expect
-                .iter()
-                .all(|expected| known.expect.contains(expected))
-    };
-    let mut known = known.into_iter();
-    Ok(known
-        .find(|(_, known)| is_same(known))
-        .map(|(path, _)| path))
+    for (path, mut other) in existing {
+        other.plan.seed = file.plan.seed;
+        if other.plan == file.plan && file.expect.iter().all(|e| other.expect.contains(e)) {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
 }
 
 fn unused_path(dir: &Path, name: &str, scenario: &str) -> PathBuf {
@@ -141,7 +131,6 @@ fn unused_path(dir: &Path, name: &str, scenario: &str) -> PathBuf {
 
 /// Parses the first `replay` command in a campaign's output that names a seed or an existing file.
 fn from_log(log: &str, args: &KeepArgs) -> Option<KeepArgs> {
-    /// A line of arguments.
     #[derive(Parser)]
     struct Line {
         #[command(flatten)]

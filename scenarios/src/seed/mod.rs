@@ -40,10 +40,10 @@ impl FromStr for Seed {
         }
         // `from_str_radix` would accept a sign, but a signed number is not a seed.
         let digits = |text: &str, radix| {
-            text.chars()
-                .all(|c| c.is_digit(radix))
-                .then(|| u64::from_str_radix(text, radix).ok())
-                .flatten()
+            let only_digits = text.chars().all(|c| c.is_digit(radix));
+            u64::from_str_radix(text, radix)
+                .ok()
+                .filter(|_| only_digits)
         };
         let number = match text.strip_prefix("0x") {
             Some(hex) => digits(hex, 16),
@@ -69,21 +69,21 @@ impl Serialize for Seed {
 }
 
 /// The prefix of an argument that contains a whole seed file: see [`SeedOrFile::Packed`].
-pub const PLAN: &str = "plan:";
+pub const PACKED_PREFIX: &str = "plan:";
 
 /// What `replay` is to run again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SeedOrFile {
     Seed(Seed),
     File(PathBuf),
-    /// A seed file packed into base64, as `replay` prints it. The prefix [`PLAN`] is removed.
+    /// A seed file packed into base64, as `replay` prints it. [`PACKED_PREFIX`] is removed.
     Packed(String),
 }
 
 impl FromStr for SeedOrFile {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        if let Some(packed) = text.strip_prefix(PLAN) {
+        if let Some(packed) = text.strip_prefix(PACKED_PREFIX) {
             Ok(SeedOrFile::Packed(packed.to_owned()))
         } else if text.contains(['/', '.']) {
             Ok(SeedOrFile::File(text.into()))

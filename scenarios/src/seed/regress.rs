@@ -29,8 +29,7 @@ struct Case<'a> {
     file: &'a SeedFile,
     mutant: Option<&'static MutantInfo>,
     expected: Verdict,
-    /// This is the file's last expectation.
-    last: bool,
+    is_last_of_file: bool,
 }
 
 pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
@@ -56,14 +55,14 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
                 missed.push(case.missed(got));
             }
             progress.advance(|| format!(", {} missed", report.failures.len() + missed.len()));
-            if !case.last {
+            if !case.is_last_of_file {
                 return ControlFlow::Continue(());
             }
             report.files += 1;
             report.passed += u64::from(missed.is_empty());
             let text = result_of_file(case, &missed);
             report.failures.append(&mut missed);
-            match progress.aside(|| writeln!(out, "{text}")) {
+            match progress.suspend(|| writeln!(out, "{text}")) {
                 Ok(()) => ControlFlow::Continue(()),
                 Err(error) => ControlFlow::Break(error),
             }
@@ -146,7 +145,7 @@ fn cases(files: &[(PathBuf, SeedFile)]) -> Result<Vec<Case<'_>>, Error> {
                 file,
                 mutant: expectation.mutant.as_deref().map(find_mutant).transpose()?,
                 expected: expectation.verdict,
-                last: i + 1 == file.expect.len(),
+                is_last_of_file: i + 1 == file.expect.len(),
             });
         }
     }

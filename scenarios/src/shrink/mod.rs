@@ -18,7 +18,7 @@ use afterimage_sim::shrink::{End, Shrunk};
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
-use self::search::{Goal, Mutant, with_progress};
+use self::search::{Goal, Mutant, smallest_with_progress};
 use crate::campaign::options;
 use crate::cli::{self, ShrinkArgs};
 use crate::clock::Stopwatch;
@@ -44,7 +44,7 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
 
     let clock = Stopwatch::start();
     let before = failed.resolved.clone();
-    let shrunk = with_progress(&goal, failed, cli::jobs(args.jobs), args.budget);
+    let shrunk = smallest_with_progress(&goal, failed, cli::jobs(args.jobs), args.budget);
     let wall = clock.elapsed();
 
     let file = seed_file(&loaded, &goal, &shrunk.report);
@@ -104,27 +104,28 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), 
         let fails = |(_, verdict): &&(Mutant, Verdict)| matches!(verdict, Verdict::Fail(_));
         suspects.extend(expected.iter().filter(fails).map(|(mutant, _)| *mutant));
     }
-    let mut passed = Verdict::Pass;
+    let mut last_verdict = Verdict::Pass;
     for mutant in suspects {
-        let failed = run_fresh(&loaded.plan, options(mutant, None));
-        if let Verdict::Fail(invariant) = failed.verdict {
+        let report = run_fresh(&loaded.plan, options(mutant, None));
+        if let Verdict::Fail(invariant) = report.verdict {
+            // Shrinking must also preserve the file's other expectations, if they hold now.
             let name = mutant.map(|mutant| mutant.name);
             expected.retain(|(other, _)| other.map(|other| other.name) != name);
-            expected.retain(|other| is_met(&failed.resolved, *other));
+            expected.retain(|other| is_met(&report.resolved, *other));
             let goal = Goal {
                 mutant,
                 invariant,
                 others: expected,
             };
-            return Ok((goal, failed));
+            return Ok((goal, report));
         }
-        passed = failed.verdict;
+        last_verdict = report.verdict;
     }
     let (scenario, seed) = (&loaded.plan.scenario, loaded.plan.seed);
     let with = asked.map_or(String::new(), |mutant| {
         format!(" with {} planted", mutant.name)
     });
-    let how = match passed {
+    let how = match last_verdict {
         Verdict::Pass => "passes".to_owned(),
         other => format!("is {other}"),
     };

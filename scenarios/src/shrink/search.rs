@@ -41,16 +41,16 @@ impl Goal {
 }
 
 /// Shrinks the plan of a failed run, trying at most `budget` candidates. The result does not depend
-/// on `jobs`. `tried` is called after each candidate, with the lowest step count so far.
+/// on `jobs`. `on_progress` is called after each candidate, with the lowest step count so far.
 pub fn smallest(
     goal: &Goal,
     failed: RunReport,
     jobs: usize,
     budget: u64,
-    mut tried: impl FnMut(usize),
+    mut on_progress: impl FnMut(usize),
 ) -> Shrunk {
-    let mut left = failed.resolved.steps.len();
-    let expectation = breaks_expectation(&failed);
+    let mut fewest_steps = failed.resolved.steps.len();
+    let broke_expectation = breaks_expectation(&failed);
     shrink(failed, budget, &mut |candidates| {
         let mut passed = 0;
         let found = pool::in_order(
@@ -59,15 +59,15 @@ pub fn smallest(
             || !interrupt::requested(),
             |number| {
                 let report = goal.run_candidate(&candidates[number as usize]);
-                report.filter(|report| breaks_expectation(report) == expectation)
+                report.filter(|report| breaks_expectation(report) == broke_expectation)
             },
             |_, failed| {
                 if let Some(report) = failed {
-                    left = left.min(report.resolved.steps.len());
-                    tried(left);
+                    fewest_steps = fewest_steps.min(report.resolved.steps.len());
+                    on_progress(fewest_steps);
                     return ControlFlow::Break(report);
                 }
-                tried(left);
+                on_progress(fewest_steps);
                 passed += 1;
                 ControlFlow::Continue(())
             },
@@ -84,7 +84,7 @@ pub fn smallest(
 }
 
 /// The same as [`smallest`], with a progress bar of its own.
-pub fn with_progress(goal: &Goal, failed: RunReport, jobs: usize, budget: u64) -> Shrunk {
+pub fn smallest_with_progress(goal: &Goal, failed: RunReport, jobs: usize, budget: u64) -> Shrunk {
     let mut progress = Progress::new("candidates", None);
     smallest(goal, failed, jobs, budget, |steps| {
         progress.advance(|| format!(", {} left", plural(steps as u64, "step")));
@@ -94,7 +94,7 @@ pub fn with_progress(goal: &Goal, failed: RunReport, jobs: usize, budget: u64) -
 /// Whether a store did not do what a plan's step asked. That is reported as `no-panic`, like a real
 /// panic, so the verdict alone would let shrinking drift from one failure to the other.
 fn breaks_expectation(report: &RunReport) -> bool {
-    (report.violation.as_ref()).is_some_and(|violation| violation.breaks_expectation)
+    matches!(&report.violation, Some(violation) if violation.breaks_expectation)
 }
 
 #[cfg(test)]

@@ -53,9 +53,9 @@ impl Shell {
     }
 
     pub fn run(&self, line: &str) -> Output {
-        let alone = alone();
+        let guard = spawn_lock();
         let child = self.command(line).spawn().expect("it starts");
-        drop(alone);
+        drop(guard);
         child.wait_with_output().expect("it ends")
     }
 
@@ -116,7 +116,7 @@ pub fn root() -> PathBuf {
 
 /// A lock to hold while a test has a store open, and while it spawns a process. Between fork and
 /// exec, a child shares the open files of all test threads, and would keep their stores locked.
-pub fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    ALONE.lock().unwrap_or_else(PoisonError::into_inner)
+pub fn spawn_lock() -> MutexGuard<'static, ()> {
+    static LOCK: Mutex<()> = Mutex::new(());
+    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
