@@ -10,7 +10,7 @@ use afterimage_engine::store::{Options, Store};
 use afterimage_engine::threads::{Meter, Threads};
 use afterimage_testing::{batch, host, meta, source, wait_until};
 
-use crate::limits::{CHILD, is_child};
+use crate::limits::{is_child, run_test};
 
 const MIB: u64 = 1 << 20;
 
@@ -27,8 +27,7 @@ fn rerun_in_namespaces(test: &str) -> bool {
     }
     let mut child = unshare();
     child.arg(std::env::current_exe().unwrap());
-    child.args(["--exact", test, "--test-threads", "1"]);
-    assert!(child.env(CHILD, test).status().unwrap().success());
+    assert!(run_test(&mut child, test).success());
     true
 }
 

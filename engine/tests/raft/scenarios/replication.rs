@@ -127,7 +127,7 @@ fn a_purged_prev_is_no_conflict() {
     // The commit index restarts at the snapshot. Then a stale Append arrives, for purged entries.
     let view = lab.member(3).view.clone();
     let (first, last) = (view.first_index(), view.last_index());
-    assert!(first > Index(4) && lab.core(3).commit_index() < last.next());
+    assert!(first > Index(4) && lab.core(3).commit_index() == view.snapshot_index());
     let old = lab.member(1).view.entries(Index(4), usize::MAX).unwrap();
     lab.step(message(1, 3, 1, append((3, 1), 10, old)));
     assert_eq!(lab.sent_by(3), [accepted(last.0)]);
