@@ -252,3 +252,10 @@ fn a_program_that_is_not_there_is_an_error() {
         "./nothing can't be started: No such file or directory (os error 2)"
     );
 }
+
+/// A directory with files in it can't be deleted or replaced, but a link to it can.
+#[test]
+fn a_link_to_a_full_directory_is_replaced_and_deleted() {
+    let script = "mkdir d d/e; ln -s d a; ln -s d b; mv -T a b; rm b";
+    assert_eq!(run(&["sh", "-c", script], 0).killed, ended(6));
+}

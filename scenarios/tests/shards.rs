@@ -38,10 +38,10 @@ fn the_shards_of_a_campaign_add_up_to_it() {
     assert_eq!(seeds(&merged), seeds(&whole));
     let output = shell.text("merge 0.json 2.json", 1);
     assert!(output.contains("absent    1/3"), "{output}");
-    shell.run(&format!(
-        "{line} --first-seed 5 --shard 1/3 --json other.json"
-    ));
-    shell.refuses("merge 0.json other.json", "the same run");
+    for option in ["--first-seed 5", "--unbounded"] {
+        shell.run(&format!("{line} {option} --shard 1/3 --json other.json"));
+        shell.refuses("merge 0.json other.json", "the same run");
+    }
     shell.run(&format!(
         "{} --shard 0/3 --json longer.json",
         line.replace("10", "12")

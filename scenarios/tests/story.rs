@@ -122,6 +122,15 @@ fn the_power_cut_on_a_copy_is_not_taken_for_one_of_the_plan() {
     assert!(cut.text.contains("on a copy"), "{}", cut.text);
 }
 
+#[test]
+fn a_sync_that_silently_loses_a_write_is_not_said_to_fail() {
+    let plan = "plan 1\nscenario store\ns1 append 1/1:8\ns2 fail op=sync:log-* fault=lost
+                s3 append 1/2:8\ns4 install last=5 term=1\ns5 restart\ns6 check";
+    let notes = story_in(&run_traced(&plan.parse().unwrap(), "starts-at-one")).notes;
+    let fault = notes.iter().find(|note| note.tone == Tone::Fault).unwrap();
+    assert!(fault.text.contains("reports success"), "{}", fault.text);
+}
+
 fn story_of(bug: &str, scenario: &str, seed: u64) -> Story {
     let plan = generate(scenario, seed).expect("a known scenario");
     story_in(&run_traced(&plan, bug))

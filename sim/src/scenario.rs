@@ -95,21 +95,15 @@ fn required(name: &str) -> Vec<&'static str> {
 
 /// All scenarios of this program. The first is used to replay a seed if none is named.
 pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
+    if let Some(protocol) = protocol::custom() {
+        return of_protocol(protocol.name);
+    }
     let scenario = |name: &'static str, about: &str, default| Scenario {
         name,
         about: about.to_owned(),
         default,
         required: required(name),
     };
-    // A program that tests its own protocol gets one scenario per cluster size instead.
-    if let Some(protocol) = protocol::custom() {
-        let with_members = |members: u32| {
-            let name = interned(&format!("{}-{members}", protocol.name));
-            let default = members == 3 || members == 5;
-            scenario(name, &format!("{members} members"), default)
-        };
-        return [3, 5, 1, 2, 4].map(with_members).into();
-    }
     let (by_default, on_request) = (true, false);
     let mut scenarios = vec![
         scenario(
@@ -144,10 +138,30 @@ pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
     scenarios
 });
 
+/// A program that tests its own protocol has one scenario for each size of the cluster.
+fn of_protocol(protocol: &str) -> Vec<Scenario> {
+    let with_members = |members: u32| Scenario {
+        name: interned(&format!("{protocol}-{members}")),
+        about: format!("{members} members"),
+        default: members == 3 || members == 5,
+        required: required(&format!("{protocol}-{members}")),
+    };
+    [3, 5, 1, 2, 4].map(with_members).into()
+}
+
 /// Whether this program can run plans of the scenario, which may belong to another protocol.
 pub fn is_known(scenario: &str) -> bool {
     match protocol::custom() {
         Some(protocol) => protocol.members(scenario).is_some(),
         None => SCENARIOS.iter().any(|known| known.name == scenario),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn another_raft_need_not_reach_the_spots_of_the_engine() {
+        let scenarios = super::of_protocol("raft");
+        assert!(scenarios.iter().all(|one| one.required.is_empty()));
     }
 }

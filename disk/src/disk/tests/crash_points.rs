@@ -224,3 +224,12 @@ fn operations_are_recorded_with_their_numbers() {
     );
     assert_eq!(rig.disk.op_count(), 10);
 }
+
+#[test]
+fn a_direct_write_to_a_file_that_a_power_cut_has_lost_fails() {
+    let rig = Rig::after("create f; write f A512");
+    let file = rig.open("f");
+    rig.disk.direct_io(true);
+    rig.disk.power_cut(&Fates::Lose);
+    assert!(matches!(file.write_through(b"B", 0), Some(Err(_))));
+}

@@ -131,6 +131,8 @@ fn a_directory_sync_may_turn_it_read_only_too() {
     let mut rig = Rig::after("create f; sync f");
     rig.fail("sync_dir", "sync_dir", FaultKind::Erofs);
     assert!(rig.disk.fork().is_read_only());
+    assert!(rig.can_leave("") && !rig.can_leave("f="));
+    assert_eq!(rig.disk.outcomes(&[], 9).unwrap().len(), 1);
     assert_eq!(rig.left_by(&Fates::KeepAll), "");
 }
 
