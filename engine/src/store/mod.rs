@@ -128,6 +128,7 @@ impl Store {
                 Err(e) => return Err(e),
             };
         }
+        let wants_entries = self.shared.host.env.wants_entries();
         let mut state = self.shared.state();
         state.check_not_poisoned()?;
         let mut truncate_from = None;
@@ -142,7 +143,7 @@ impl Store {
                 truncate_from = Some(first.index);
             }
         }
-        let ids: Vec<_> = if self.shared.host.env.wants_entries() {
+        let ids: Vec<_> = if wants_entries {
             batch.entries.iter().map(Entry::id).collect()
         } else {
             Vec::new()

@@ -48,10 +48,12 @@ impl<'a> NewSegment<'a> {
         buf: &'a mut Vec<u8>,
     ) -> Result<Self> {
         let prepared = shared.state().prepared.take();
+        // In a statement of its own, so that the lock is released before `env` is called.
+        let generation = shared.state().next_generation();
         let header = SegmentHeader {
             log_id: shared.log_id,
             base,
-            generation: shared.state().next_generation(),
+            generation,
             nonce: if rule!(EverySegmentHasItsOwnNonce) {
                 shared.host.env.random()
             } else {
