@@ -282,7 +282,7 @@ fn exists(path: &Path) -> bool {
 }
 
 fn has_files(path: &Path) -> bool {
-    fs::read_dir(path).is_ok_and(|mut files| files.next().is_some())
+    !path.is_symlink() && fs::read_dir(path).is_ok_and(|mut files| files.next().is_some())
 }
 
 /// Replaces older calls by newer ones that do the same and more.
