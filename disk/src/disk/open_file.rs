@@ -119,7 +119,9 @@ impl File for OpenFile {
         // `O_DIRECT`.
         let direct = {
             let disk = self.disk.state();
-            disk.direct_io && offset + buf.len() as u64 <= disk.len(self.inode)
+            let fits = || offset + buf.len() as u64 <= disk.len(self.inode);
+            // The file of a dead handle may be gone. The write below returns the error.
+            disk.direct_io && (!disk.is_live(self.epoch) || fits())
         };
         direct.then(|| {
             self.write_all_at(buf, offset)?;

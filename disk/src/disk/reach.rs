@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::SimFs;
+use super::fates::Fates;
 use super::hash::{entry_hash, file_share};
 use super::image::block_of;
 use super::keep::OpId;
@@ -22,7 +23,7 @@ impl SimFs {
     /// `ignored` may exist or not. Directories do not count. Random bytes in new sectors are not
     /// considered.
     pub fn can_leave(&self, files: &BTreeMap<String, Vec<u8>>, ignored: &[&str]) -> bool {
-        let state = self.disk.state();
+        let state = self.state_to_cut();
         let cut = PowerCut::of(&state, ignored);
         cut.metadata_outcomes()
             .any(|metadata| cut.can_leave(&metadata, files))
@@ -32,7 +33,7 @@ impl SimFs {
     /// in `ignored`. `None` if there are more than `limit`. Where a file may show bytes of
     /// deleted files, only those of the latest deletions are tried.
     pub fn outcomes(&self, ignored: &[&str], limit: usize) -> Option<BTreeSet<u64>> {
-        let state = self.disk.state();
+        let state = self.state_to_cut();
         let cut = PowerCut::of(&state, ignored);
         let mut hashes = BTreeSet::new();
         for metadata in cut.metadata_outcomes() {
@@ -42,6 +43,15 @@ impl SimFs {
             }
         }
         Some(hashes)
+    }
+
+    /// A copy of the state. On a read-only disk nothing pending can persist, so that is dropped.
+    fn state_to_cut(&self) -> State {
+        let mut state = self.disk.state().fork();
+        if state.read_only {
+            state.power_cut(&Fates::Lose, /* with_report */ false);
+        }
+        state
     }
 }
 
