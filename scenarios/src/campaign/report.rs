@@ -23,6 +23,8 @@ pub struct CampaignReport {
     pub first_seed: Number,
     pub profile: Name,
     pub mutant: Option<Name>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unbounded: bool,
     pub jobs: usize,
     pub interrupted: bool,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -104,6 +104,7 @@ pub fn run(args: &RunArgs) -> Result<Status, Error> {
         first_seed: Number(campaign.first_seed),
         profile: campaign.profile.name.into(),
         mutant: campaign.mutant.map(|mutant| mutant.name.into()),
+        unbounded: campaign.unbounded,
         jobs: campaign.jobs,
         interrupted: interrupt::requested(),
         shard: args.shard.map(|shard| ShardRuns {

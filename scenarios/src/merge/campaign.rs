@@ -29,7 +29,8 @@ impl Report for CampaignReport {
         let is_same = self.scenarios == other.scenarios
             && self.first_seed == other.first_seed
             && self.profile == other.profile
-            && self.mutant == other.mutant;
+            && self.mutant == other.mutant
+            && self.unbounded == other.unbounded;
         (!is_same).then_some(ANOTHER_SEARCH)
     }
 
