@@ -144,7 +144,7 @@ fn of_protocol(protocol: &str) -> Vec<Scenario> {
         name: interned(&format!("{protocol}-{members}")),
         about: format!("{members} members"),
         default: members == 3 || members == 5,
-        required: required(&format!("{protocol}-{members}")),
+        required: Vec::new(),
     };
     [3, 5, 1, 2, 4].map(with_members).into()
 }
