@@ -131,20 +131,27 @@ fn power_cut_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<No
     Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
 }
 
-/// The first file operation after the step that fails by an injected fault.
+/// The first file operation after the step that an injected fault hits.
 pub(super) fn io_error_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<Note> {
     let is_error =
         |outcome| matches!(outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short);
     let mut later = run.operations(node, step_at..run.failed_at + 1);
     let (at, op) = later.find(|(_, op)| is_error(op.outcome))?;
-    let mut text = format!("A {} of `{}` fails", op.kind, short(&op.path));
+    let is_silent = matches!(op.outcome, OpOutcome::Injected(fault) if fault.is_latent());
+    let result = if is_silent {
+        "reports success, but loses a sector"
+    } else {
+        "fails"
+    };
+    let mut text = format!("A {} of `{}` {result}", op.kind, short(&op.path));
     if run.plan.scenario != STORE {
         text += &format!(" on n{node}");
     }
-    let dies = run
-        .events_of(node, at..run.failed_at + 1)
-        .take(EVENTS_UNTIL_DEATH)
-        .any(|(_, event)| matches!(event, TraceEvent::Died { .. }));
+    let dies = !is_silent
+        && run
+            .events_of(node, at..run.failed_at + 1)
+            .take(EVENTS_UNTIL_DEATH)
+            .any(|(_, event)| matches!(event, TraceEvent::Died { .. }));
     text += if dies { ". It stops, as it must." } else { "." };
     Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
 }
