@@ -109,6 +109,7 @@ impl Ours {
     /// deleted and closed, which frees their space.
     pub fn purge(&self, last: u64) -> Result<()> {
         self.save(Index(last), Box::new(std::io::empty()))?;
+        // One stays: the segment that has `last` may also have later entries.
         while self.segments_starting_up_to(last)? > 1 || holds_deleted_segment()? {
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -195,6 +196,7 @@ impl Log for Ours {
     fn replace_last(&self, count: usize, entry: &Payload) -> Result<()> {
         {
             let mut next = lock(&self.next);
+            // An append at an index that the log already has truncates the log from there.
             *next = *next - count as u64;
         }
         self.append_durable(0, std::slice::from_ref(entry))

@@ -164,6 +164,7 @@ impl HardStateFile {
         let mut bad = None;
         for (sector, offset) in sectors.iter_mut().zip([0, SECTOR as u64]) {
             if !rule!(SlotsAreChecked) {
+                // Only as a planted bug: a fresh CRC makes a damaged slot look valid.
                 seal(sector);
             }
             match Slot::decode(sector).map_err(|found| file.too_new(found))? {

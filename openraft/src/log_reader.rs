@@ -75,6 +75,7 @@ fn read_with_retries(
             // Entries were replaced during the read. Mixing old and new ones would return a log
             // that never existed.
             Err(Error::Replaced { .. }) => {}
+            // A concurrent purge has passed `from`. Retry from the new first entry.
             Err(Error::Purged { .. }) if first_index(store) > from => {}
             read => return read,
         }
@@ -88,6 +89,7 @@ fn read_once(
     max_bytes: usize,
 ) -> Result<Vec<Entry>, Error> {
     let mut reader = match store.reader(from) {
+        // `from` is past the end of the log.
         Err(Error::Unavailable { .. }) => return Ok(Vec::new()),
         reader => reader?,
     };

@@ -113,7 +113,8 @@ impl<C: Config> LogStore<C> {
             if is_durable && store.term(last_index).is_ok_and(|term| term == last_term) {
                 return driver.save(meta).map(drop);
             }
-            // The log may have to be discarded.
+            // `save` needs that entry durable in the log. An install first waits for all submitted
+            // writes, and discards the log if the entry is then missing or has another term.
             driver.install(store.install(meta)).map(drop)
         });
         begun.await?.map_err(to_io)
@@ -205,6 +206,7 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         if let Some((index, term)) = committed.as_ref().map(position) {
             // Skip the hint if the entry is not cached: it is not worth a disk read.
+            // A limit of 0 bytes still returns one entry.
             let cached = self.store().cached_entries(index, index.next(), 0);
             if cached.and_then(|entries| Some(entries.first()?.term)) == Some(term) {
                 self.driver.hint_commit(index);

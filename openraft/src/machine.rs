@@ -159,6 +159,7 @@ where
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         self.snapshots.install(meta, snapshot).await?;
+        // The install has consumed the data, so it is read back from the disk.
         if let Some((stored, data)) = self.snapshots.current().await? {
             return self.restore(stored, &data).await;
         }

@@ -140,18 +140,21 @@ impl Shared {
     fn install(&self, meta: SnapshotMeta, head: Vec<u8>, data: SnapshotData) -> io::Result<()> {
         let wanted = (meta.last_index, meta.last_term);
         match data.0 {
+            // `Initial` has no data: nothing was applied yet, or a `push` has failed.
             Data::Initial if wanted.0 > Index(0) => {
                 return Err(invalid_input("a snapshot without its data".into()));
             }
             Data::Initial => {}
             // This is how OpenRaft restores a state machine from its own snapshot.
             Data::Stored(..) if self.end() == wanted => {}
+            // Another stored snapshot is copied. `start` is the offset after its head.
             Data::Stored(reader, start) => {
                 self.write(self.store.install(meta), |install| {
                     push(install, head)?;
                     copy(&reader, start, install)
                 })?;
             }
+            // `receive` has already written the head, and its caller the data.
             Data::Arriving(install) => {
                 let install = install.into_inner().unwrap_or_else(PoisonError::into_inner);
                 if *install.meta() != meta {
@@ -160,6 +163,7 @@ impl Shared {
                 self.write(install, |_| Ok(()))?;
             }
         }
+        // The engine skips an install without an error if its snapshot is at least as new.
         if self.end() == wanted {
             Ok(())
         } else {

@@ -146,6 +146,7 @@ impl Cluster {
         let (mut our_answer, mut their_answer) = (None, None);
         self.apply_and_compare(to, &format!("{message:?}"), |member| {
             let commit = before.commit;
+            // raft-rs ignores an append that begins below its commit index, so this trims it.
             let translated = translate(&message, commit, member.ours.term_at(commit));
             let theirs = member.theirs.step(translated);
             let ours = member.ours.step(message.clone());
@@ -230,13 +231,16 @@ fn answers_agree(
     }
     match (&message.body, answers) {
         (_, (ours, theirs)) if ours == theirs => true,
+        // The engine never grants a pre-vote for its current term. raft-rs may.
         (Body::PreVote { .. }, (ours, _)) if message.term.0 == before.term => {
             ours != Some(Answer::PreVote { granted: true })
         }
+        // The engine reports the highest index known to match, raft-rs the end of the append.
         (
             Body::Append { .. },
             (Some(Answer::Accepted { upto: ours }), Some(Answer::Accepted { upto: theirs })),
         ) => theirs <= ours && ours as usize <= after.log.len(),
+        // The engine's hint of where to retry stops at its commit index. raft-rs may go lower.
         (
             Body::Append { .. },
             (

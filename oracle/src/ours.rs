@@ -68,6 +68,7 @@ impl Ours {
         loop {
             let ready = self.raft.ready(&self.disk).expect("a log in memory");
             assert!(ready.snapshot_reads.is_empty(), "nothing is purged here");
+            // `seq` numbers a batch to persist. Reporting it as durable may cause more output.
             let idle = ready.seq.is_none() && ready.messages.is_empty();
             sent.extend(ready.messages);
             if let Some(hard_state) = ready.hard_state {
@@ -110,7 +111,7 @@ impl Ours {
     }
 }
 
-/// The "random" number for the election timeout. It is fixed for each member.
+/// The "random" number. It makes the election timeout `ELECTION_TICKS + id`, as in `theirs.rs`.
 fn entropy(config: &Config) -> u64 {
     config.id.0
 }

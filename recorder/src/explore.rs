@@ -110,6 +110,7 @@ pub fn explore(
         began.elapsed().saturating_sub(grace) < *lock(&limit)
     };
     let mut checker = Checker::new(explore, recording, &go_on).map_err(no_scratch)?;
+    // First try the check without a crash, on the disk as the program found it and as it left it.
     let before = prepare(recording, profile).map_err(Trouble::Play)?;
     let after = finished(recording, profile).map_err(Trouble::Play)?;
     checker.begin(&before, &after)?;
@@ -129,6 +130,7 @@ pub fn explore(
         checker.resume();
     }
     let mut second = crash_recoveries(recording, explore, &checker, &explained)?;
+    // If the limit was reached, some sound states may have had no second crash.
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     checker.take_trouble()?;
     Ok(Found {

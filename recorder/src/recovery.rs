@@ -96,6 +96,7 @@ pub(crate) fn crash_recoveries(
         explaining: false,
         ..first.progress
     };
+    // `crash.at` counts the events before the crash, and `promised` the lines printed by then.
     for (crash, promised) in crashes {
         if !checker.go_on(&progress) {
             second.is_complete = false;
@@ -112,7 +113,8 @@ pub(crate) fn crash_recoveries(
             level: Level::Prefixes,
             then_posix: false,
             sound_max: 0,
-            // A power cut right after the kill would be the same as the first crash.
+            // No crash comes before this many events. The first search has covered those up to the
+            // kill.
             safe_events: if is_kill { crash.at + 1 } else { 0 },
             // The work is already sharded by first crash, so do not shard it again.
             shard: Shard::ALL,
@@ -124,6 +126,7 @@ pub(crate) fn crash_recoveries(
             before: progress,
         };
         let explained = explain(&recovery, options, &second_check).map_err(Trouble::Play)?;
+        // `explain` sees only verdicts. If a check could not be run, the checker has the error.
         checker.take_trouble()?;
         if let Some(message) = explained.flaky {
             return Err(Trouble::Flaky(message));
@@ -162,6 +165,7 @@ impl RecoveryRecorder<'_, '_> {
         is_kill: bool,
     ) -> Result<Option<Recording>, Trouble> {
         let state = CrashState::of(self.program, crash).map_err(Trouble::Play)?;
+        // After a kill, both sets of events share one recording, so their file IDs must agree.
         let names = is_kill.then(|| FileNames::at(self.program, crash.at));
         let (before, data) = files(&state.disk, &self.rights.modes, names.as_ref());
         let dir = self.mount.put(&before, data.clone())?;

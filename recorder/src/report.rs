@@ -123,6 +123,9 @@ impl ProgramReport<'_> {
         Ok(())
     }
 
+    /// The search makes a pass over the events for each `Strategy`: `Whole` loses nothing, `Likely`
+    /// tries the likeliest losses, and `Level` all of the chosen level. `Pairs` (two losses at
+    /// once) and the POSIX pass are optional: a search can be `complete` without them.
     fn write_coverage(&self, f: &mut String) -> fmt::Result {
         let complete = self.found.explained.complete;
         if !complete {
@@ -155,6 +158,7 @@ impl ProgramReport<'_> {
         if complete && self.reached(self.profile, Strategy::Pairs) < self.recording.events.len() {
             writeln!(f, "There was no time to try all losses two at a time.")?;
         }
+        // Failures before the first printed line are ignored if the initial files fail alike.
         if self.found.as_before > 0 {
             writeln!(
                 f,
@@ -233,6 +237,7 @@ impl ProgramReport<'_> {
             _ => None,
         });
         let level = level.unwrap_or(0);
+        // All events were reached, but the number of states for each crash point is limited, too.
         if level >= events {
             return writeln!(
                 f,

@@ -106,6 +106,7 @@ impl Sampler {
             let thread = self.thread(tid)?;
             if let Some(at) = thread.blocked_at()? {
                 let process = &*thread.process;
+                // A stack with the same registers and return addresses needs no second unwinding.
                 let known = lock(&process.known_stacks).find(process, at);
                 if let Some(number) = known {
                     return Ok(number);

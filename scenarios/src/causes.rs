@@ -66,6 +66,7 @@ impl Cause {
         let is_shared = |place| other.all_places.contains(place);
         match (&self.missing, &other.missing) {
             (Some(a), Some(b)) => a.sync == b.sync && self.all_places.iter().any(is_shared),
+            // `kind_of` is the beginning of a message, without its digits.
             (None, None) => kind_of(&self.says) == kind_of(&other.says) && self.lost == other.lost,
             _ => false,
         }

@@ -238,7 +238,8 @@ fn the_shards_of_a_search_find_what_takes_two_crashes() {
     shell.run_expecting("afterimage merge 0.json 1.json 2.json 3.json 4.json", 1);
 }
 
-/// The check sends SIGINT to `afterimage` the first time that it is recorded as a recovery.
+/// The check sends SIGINT to `afterimage` the first time that it is recorded as a recovery. Its
+/// directory is then under the recorder's mount point, `files/`.
 #[test]
 fn a_search_that_stops_among_the_second_crashes_is_not_complete() {
     let shell = Shell::new();

@@ -62,6 +62,7 @@ impl State {
             return Err(attempt.inject(FaultKind::Enospc));
         }
         let op = attempt.op;
+        // Collects the removed data, which a power cut may expose in newly allocated blocks.
         let mut freed = std::mem::take(&mut self.freed);
         let dropped = |sector, data| freed.push(sector, data);
         let file = self.touch(inode);
@@ -144,6 +145,8 @@ impl Inode {
         let was_reserved = self.reserved.overlaps(&sectors_of(&freed));
         self.reserved.remove(sectors_of(&freed));
         self.erase(op, range, dropped);
+        // `erase` adds a pending version for each sector that had data. Freed blocks are recorded
+        // as part of a pending length, so one is needed although the length stays.
         if was_reserved || self.pending.len() > versions_before {
             self.record_len(op, self.cache_len, self.cache_len, freed);
         }

@@ -38,6 +38,7 @@ impl State {
         }
         let pending = FilePending::of(inode, file, self);
         // Writing the data adds log entries if it allocates blocks or sets a length not yet logged.
+        // `stages` are the pending lengths, including those from the middle of a write.
         let adds_length = pending.stages.iter().any(|stage| !stage.is_logged);
         let mut blocks = pending.facts.iter().map(|facts| facts.block);
         if adds_length || blocks.any(|block| block == BlockChange::Added) {
@@ -74,6 +75,7 @@ impl State {
             (MetadataLog::Whole, Commit::All) => self.write_log(|_| true),
             (MetadataLog::Whole, Commit::Until(last)) => self.write_log(|op| op <= last),
             (MetadataLog::None | MetadataLog::File, _) => {
+                // No shared log: persist the file's names, and the creation of its directories.
                 let above = self.names.cache.with_ancestors(self.file(inode).name.dir);
                 self.persist_names(None, |NameOp { change, .. }| {
                     change.binds_file(inode) || change.creates(&above)

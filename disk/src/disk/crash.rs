@@ -33,6 +33,7 @@ impl State {
         let mut outcome = pending.undecided_outcome();
         pending.resolve_names(&self.profile, &mut chooser, &mut outcome);
         let names = self.names.outcome(&outcome.names);
+        // The hash is an XOR. `apply` updates the files' shares, in `forget` and `store_after_cut`.
         self.durable_hash ^= names.delta.non_files;
         let new_paths = names.delta.paths(|inode| self.file(inode).paths);
         for (file, outcome) in pending.files.iter().zip(&mut outcome.files) {
@@ -74,6 +75,7 @@ impl State {
         // A newly allocated block may show the data of a freed one (see `garbage`). Blocks freed by
         // this cut are collected in a copy, so that one file's content can't depend on another's.
         let mut freed = self.freed.clone();
+        // `pending.files` is a subset of `inodes`, in the same order.
         let mut outcomes = pending.files.iter().zip(&outcome.files).peekable();
         for id in inodes {
             let of_file = outcomes.next_if(|(file, _)| file.inode == id);
@@ -200,7 +202,9 @@ impl FileCut<'_> {
         report.add_sectors(self.name, fates);
     }
 
-    /// If the power cut lost the operation that freed blocks, the file still has them.
+    /// Decides which blocks stay *reserved* (by `fallocate`). Each pending length lists the blocks
+    /// that its operation freed. They have left `reserved`, but are still in `reserved_on_disk`. If
+    /// the cut loses that operation, the file gets them back.
     fn apply_frees(&self, file: &mut Inode) {
         let last = self.chosen_length().map(|(unit, _)| unit.op);
         let persists = |length: &Length| Some(length.unit().for_plans(self.state.boot).op) <= last;
@@ -258,6 +262,7 @@ impl FileCut<'_> {
         let chosen = self.chosen_length();
         let mut before = file.disk_len;
         for length in file.lengths.iter() {
+            // Units are ordered by time. `for_plans` renumbers this one to compare with `chosen`.
             let complete = length.unit().for_plans(self.state.boot);
             let (kept, note) = match chosen {
                 // The file got a length from the middle of this write.

@@ -150,6 +150,7 @@ impl CrashPredictor {
         let profile = &self.profile;
         self.pending
             .resolve_names(profile, chooser, &mut self.outcome);
+        // The hash of everything except `self.files`. The call also computes `names.paths`.
         let mut disk_hash = self.names.resolve(&self.outcome.names);
         for (file_index, file) in self.files.iter().enumerate() {
             if let File::Pending { index, .. } = file {
@@ -246,6 +247,7 @@ impl FileHashes {
         let by_length = lens.map(|len| {
             let (last, within) = ((len / SECTOR as u64) as u32, len % SECTOR as u64);
             let last_chain = chain_index(last).ok().filter(|_| within > 0);
+            // The part of `unchanged` that comes from bytes past `len`. The XOR below removes it.
             let past_end = file.hash_past(len, |sector| chain_index(sector).is_err());
             LengthHashes {
                 len,

@@ -164,6 +164,7 @@ impl State {
         };
         // A fresh allocation: `is_unreadable` compares pointers to detect a later overwrite.
         let data = Some(SectorData::unshared(bytes));
+        // `boot` counts the processes that were started since the last power cut.
         let may_be_cached = self.boot > 0;
         let file = self.touch(inode);
         file.decay_to(sector, data.clone());

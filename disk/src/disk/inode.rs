@@ -88,7 +88,7 @@ pub(super) struct Inode {
     pub blocks_freed: bool,
     pub disk: Image,
     pub disk_len: u64,
-    /// The disk may have sectors past `disk_len`.
+    /// The disk may have sectors past `disk_len`, which `disk_hash` must then leave out.
     pub has_sectors_past_end: bool,
     pub cache: Image,
     pub cache_len: u64,

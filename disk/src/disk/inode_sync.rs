@@ -31,7 +31,7 @@ impl Inode {
     }
 
     /// To be called when these lengths are durable: the blocks that they freed are no longer
-    /// reserved on the disk.
+    /// reserved (preallocated) on the disk. `reserved`, the cache's view, dropped them at once.
     pub fn free_reserved(&mut self, durable: &[Length]) {
         if self.reserved_on_disk.is_empty() {
             return;
@@ -45,7 +45,8 @@ impl Inode {
     }
 
     /// Writes the latest version of the sectors for which `chosen` returns true. If `with_len` is
-    /// true, it writes the length, too.
+    /// true, it writes the length, too. Data and length may then disagree, so it sets
+    /// `has_sectors_past_end`, which makes the file's hash ignore bytes past `disk_len`.
     pub fn sync_some(&mut self, mut chosen: impl FnMut(&Version) -> bool, with_len: bool) {
         self.has_sectors_past_end = true;
         let mut written = Vec::new();
@@ -96,6 +97,7 @@ impl Inode {
         let is_complete = len == lengths[index].len;
         let mut later = lengths.split_off(index + usize::from(is_complete));
         if !is_complete {
+            // The rest of the write's growth stays pending, and now starts at `len`.
             later[0].grew_from = len;
         }
         self.free_reserved(&lengths);
@@ -106,6 +108,7 @@ impl Inode {
     /// Persists the changes by which the operations up to `op` freed blocks. The latest such change
     /// of a sector becomes durable, and replaces all its earlier versions.
     fn persist_frees(&mut self, op: OpId, frees: &Frees) {
+        // `without_write`: the version comes from removing or moving bytes, as in a truncation.
         let is_freed = |version: &Version| {
             let block = block_of(version.sector);
             let mut freed = frees.iter().take_while(|(by, _)| *by <= op);

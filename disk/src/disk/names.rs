@@ -132,6 +132,7 @@ impl NameOp {
             },
             builds_on: self.builds_on.clone(),
         };
+        // `apply` and `persist` skip this binding, so the old name stays on the disk.
         let unchanged = Binding::new(first.name.clone(), None, None);
         Some((
             half(OpKind::Rename, unchanged, Some(to.clone())),
@@ -156,7 +157,7 @@ pub(super) struct Namespace {
 /// The names that are left after a power cut.
 pub(super) struct NamesLeft {
     pub tree: Tree,
-    /// The difference from the durable names.
+    /// The paths gained and lost compared with the durable names, to update the disk's hash.
     pub delta: Delta,
 }
 

@@ -89,6 +89,7 @@ impl State {
             return len;
         }
         attempt.injected = Some(FaultKind::Short);
+        // From 1 to `len - 1`. Only operations on at least 2 bytes get this fault (`can_be_short`).
         1 + (self.draw(Draw::ShortLen, attempt, 0) % (len as u64 - 1)) as usize
     }
 
@@ -150,6 +151,7 @@ impl State {
         mode: SyncMode,
         seen: &mut u64,
     ) -> io::Result<()> {
+        // The process never sees the `Ok` of a torn sync: `operate` replaces it by an error.
         if attempt.torn && self.profile.log != MetadataLog::None {
             // The power cut itself decides what the sync has written: see `write`.
             return Ok(());
@@ -162,6 +164,7 @@ impl State {
             self.update_hash(inode);
             return Ok(());
         }
+        // How much of the log this sync commits depends on what is pending, so ask before syncing.
         let commit = self.commit_of_sync(inode, mode);
         let file = self.touch(inode);
         if let Some(fault @ (FaultKind::Eio | FaultKind::Enospc)) = attempt.fault {

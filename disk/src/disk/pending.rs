@@ -82,7 +82,8 @@ pub(super) struct FilePending {
 pub(super) struct Stage {
     part: Part,
     pub len: u64,
-    /// Whether it is an entry of the filesystem's log.
+    /// Whether the operation itself puts it into the log, so that it persists whenever the log is
+    /// durable up to that operation. Other lengths enter the log only when their data is written.
     pub is_logged: bool,
 }
 
@@ -193,6 +194,8 @@ impl FilePending {
         let mut sectors = Vec::with_capacity(pending.len());
         for (index, version) in versions().enumerate() {
             let mut effect = Effect::new(version.unit().for_plans(state.boot));
+            // `fresh`: the sector was a hole. `without_write`: bytes were removed or moved, as by a
+            // truncation. `reserved`: the block was preallocated, so it can't show garbage.
             effect.allocates = match log {
                 MetadataLog::None => version.fresh,
                 _ if version.without_write || version.reserved => false,
@@ -290,6 +293,7 @@ impl Version {
             // btrfs writes the block that the file ends in to a new place.
             (true, MetadataLog::File) => BlockChange::Freed,
             (true, _) if is_freed => BlockChange::Freed,
+            // Mapped: the block has durable data, and no earlier pending operation freed it.
             _ if !file.was_mapped(block, self.op, frees) => BlockChange::Added,
             _ => BlockChange::InPlace,
         };
@@ -320,12 +324,14 @@ impl Length {
                 is_logged,
             });
         };
+        // True for `set_len`, for example. A write extends the file from `grew_from` to `len`.
         let was_set_at_once = self.grew_from == self.len;
         match profile.growth {
             // Only blocks were freed, and each persists by itself.
             Growth::Free if !self.changes => (),
             Growth::Free | Growth::Journal => {
                 let is_logged = profile.growth == Growth::Journal;
+                // The file may end at each block boundary that the write crossed.
                 for (index, len) in (0..).zip(self.partial()) {
                     add(Part::PartialSize(index), len, is_logged);
                 }
@@ -333,7 +339,9 @@ impl Length {
             }
             _ if was_set_at_once => add(Part::Size, self.len, /* is_logged */ true),
             Growth::InBlock | Growth::WithData => {
-                // The block that the file ended in is written separately from the new ones.
+                // The block that the file ended in is written separately from the new ones. ext4
+                // (`InBlock`) logs growth within that block at once, before the data is written.
+                // xfs and btrfs (`WithData`) log a length only after its data.
                 let old_block = (self.grew_from / BLOCK) as u32;
                 let block_end = (u64::from(old_block) + 1) * BLOCK;
                 let starts_in_block = !self.grew_from.is_multiple_of(BLOCK)

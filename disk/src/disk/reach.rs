@@ -119,7 +119,9 @@ impl<'a> PowerCut<'a> {
         })
     }
 
-    /// Every place at which the durable log may end.
+    /// Every place at which the durable log may end, if all files share one. Its entries are the
+    /// name operations, the lengths with `is_logged`, the freeing of blocks, and on ext4 with
+    /// `data=journal` all writes. A *chain* is the pending versions of one sector.
     fn frontiers(&self) -> Vec<Frontier> {
         let log_has_data = self.profile.tear == Tear::Journal;
         let mut logged_ops: BTreeSet<OpId> =
@@ -227,6 +229,7 @@ impl<'a> PowerCut<'a> {
         let Some(pending) = files.find(|file| file.inode == inode) else {
             return vec![with_length(None, file.disk_len)];
         };
+        // The index of the latest length in the durable log. The file can't have an older one.
         let last_logged = pending.last_logged_length(&self.profile, metadata.frontier);
         let mut sized = Vec::new();
         // `None` is the durable length.

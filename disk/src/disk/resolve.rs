@@ -57,6 +57,7 @@ impl Pending {
     ) {
         let kept = &mut outcome.names;
         kept.clear();
+        // A kept operation may build on a lost one. `repair` says whether to keep or to lose both.
         let repair = chooser.names(&self.names, kept);
         match repair {
             Repair::KeepEarlier => keep_earlier(&self.builds_on, kept),
@@ -130,6 +131,7 @@ impl Pending {
                 *frontier = Frontier::default();
                 file.choose_with_log(profile, frontier, chooser, outcome);
             }
+            // With one log for all files, `resolve_log` has already made the choice.
             file.apply_rules(profile, *frontier, outcome);
         }
     }
@@ -151,7 +153,8 @@ impl FilePending {
     }
 
     /// Chooses the length and the sectors, leaving out operations that `frontier` has already lost.
-    /// Extends `frontier` to cover the chosen ones.
+    /// Extends `frontier` to cover the chosen ones. A frontier `keeps` all up to `last_kept`, and
+    /// `loses` all from `first_lost` on. For the operations in between, both return false.
     fn choose_with_log(
         &self,
         profile: &Profile,
@@ -269,7 +272,7 @@ impl FilePending {
             frontier,
             length_op,
         };
-        // The rules work on levels: converts the picks to levels, and the adjusted levels back.
+        // The rules work on *levels*: 0 is the durable content, n is version n - 1 of the chain.
         let FileOutcome { picks, levels, .. } = outcome;
         levels.clear();
         levels.extend(picks.iter().map(|pick| match pick {
@@ -282,7 +285,8 @@ impl FilePending {
             let is_within = start_of(chain.sector) < len;
             *pick = match (*pick, level.checked_sub(1)) {
                 _ if !is_within => None,
-                // Garbage stays unless the rules ask for data that is newer.
+                // Garbage: this version's new block persisted without its data. That stays, unless
+                // the rules ask for this version or a later one.
                 (Some(Pick::Garbage(index)), _) if *level <= index => Some(Pick::Garbage(index)),
                 (_, Some(index)) => Some(Pick::Version(index)),
                 (_, None) => Some(Pick::Durable),

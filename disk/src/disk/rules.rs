@@ -83,8 +83,8 @@ impl Inode {
 }
 
 impl FilePending {
-    /// Turns the levels, one for each of `chains`, into possible ones: raises those that are too
-    /// low, and lowers those that the log does not permit.
+    /// Turns the levels, one for each of `chains` (sorted by sector), into possible ones: raises
+    /// those that are too low, and lowers those that the log does not permit.
     pub fn adjust_levels(&self, profile: &Profile, decided: Decided, levels: &mut [usize]) {
         let frontier = decided.frontier;
         if profile.tear == Tear::Journal {
@@ -101,10 +101,12 @@ impl FilePending {
             *level = (*level).clamp(lowest, highest);
         }
         match profile.tear {
+            // ext4 and xfs overwrite blocks in place.
             Tear::Block => {
                 self.mark_runs_written(frontier, levels);
                 self.fill_blocks_from_start(levels);
             }
+            // btrfs writes to a new place, and makes a whole write visible at once.
             Tear::Write => self.complete_writes(levels),
             Tear::Sector | Tear::Journal => (),
         }
@@ -127,6 +129,7 @@ impl FilePending {
             }
             // xfs and btrfs log a longer length only when the write that caused it has completed.
             // So with the length, its bytes past the old end and its new blocks are durable, too.
+            // `WithData` and `Hidden` both select these two filesystems.
             let length_includes_op = decided.length_op >= Some(op);
             let came_with_length = facts.past_old_end && profile.growth == Growth::WithData;
             let came_with_blocks = facts.block == BlockChange::Added

@@ -199,6 +199,7 @@ impl<'a> Builder<'a> {
         let slot = self.slots.slots.len() as u32;
         self.known.insert((dir, entry), slot);
         self.slots.dirs[movable_dir.unwrap_or(FIXED_DIRS) as usize].push(slot);
+        // A placeholder claims the index first: `self.target` may add the slots of a subdirectory.
         let target = Target::Nothing;
         self.slots.slots.push(Slot { name, target });
         if let Some(node) = disk.get(dir, entry) {

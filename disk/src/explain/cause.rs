@@ -86,6 +86,8 @@ impl<'a> Search<'a> {
     ) -> io::Result<Cause> {
         self.progress.explaining = true;
         let smallest = self.smallest(&found, timelines, &syncs_for(known))?;
+        // `at` counts the events before the crash. The crash is now as early as possible, so the
+        // last of them is the fatal one.
         let fatal = smallest.crash.at.checked_sub(1);
         let lost = smallest.crash.lost.iter().copied();
         let lost_before: Vec<Effect> = lost.filter(|lost| Some(lost.event) != fatal).collect();
@@ -105,6 +107,7 @@ impl<'a> Search<'a> {
             known,
             strategy,
         };
+        // For stores to a memory map. If a sync helps, this changes `cause.reason`.
         self.look_for_sync_between_pages(&mut cause, trial)?;
         if let (Reason::NoSyncHelps, Some(fatal)) = (cause.reason, fatal) {
             self.look_for_sync(&mut cause, fatal, &lost_before, trial)?;

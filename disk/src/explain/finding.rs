@@ -118,7 +118,9 @@ impl Finding {
         }
     }
 
-    /// `all_syncs`: the missing syncs of all findings.
+    /// `all_syncs`: the missing syncs of all findings, each with the event that it precedes. In
+    /// `cause.syncs`, the event is instead the one that the sync makes durable. A *need* asks for a
+    /// sync between the events `after` and `before`; the search added it before `added_before`.
     pub(super) fn of(
         search: &Search<'_>,
         timelines: &Timelines<'_>,
@@ -135,7 +137,7 @@ impl Finding {
         let mut missing = Vec::new();
         if let Some(fatal) = cause.fatal {
             for (scope, event) in &cause.syncs {
-                // The sync may be too late even before the fatal event.
+                // `refine.rs` may have moved the need's deadline to an event before the fatal one.
                 let mut needs = cause.needs.iter().filter(|need| need.before < fatal);
                 let need = needs.find(|need| (need.after..need.before).contains(event));
                 let deadline = need.map_or(fatal, |need| need.before);
@@ -255,6 +257,7 @@ fn late_own_sync(
     let mut late = None;
     let lost = &cause.smallest.crash.lost;
     let range = fatal + 1..fatal + LATE_SYNC_WINDOW;
+    // Replays with no sync added, on a disk where a sync persists only its own file or directory.
     timelines.unordered.walk(&Syncs::new(), range, |moment| {
         if moment.pending().iter().any(|effect| lost.contains(effect)) {
             return ControlFlow::Continue(());

@@ -40,6 +40,7 @@ impl Search<'_> {
             if is_half_done && changed_in_place.contains(&path_of(&cause)) {
                 cause.reason = Reason::InPlace;
             }
+            // `refine.rs` clears the needs of a cause if the syncs of the other causes are enough.
             let is_superfluous = cause.is_missing_sync() && cause.needs.is_empty();
             if is_superfluous {
                 continue;
@@ -91,6 +92,8 @@ impl Search<'_> {
             std::mem::swap(&mut known.kill_window_end, &mut cause.kill_window_end);
         }
         known.needs.extend(cause.needs);
+        // Keeps one message of each kind (its beginning, without digits). Adds none if the checker
+        // gives different kinds for the same state.
         let messages = std::iter::once(&known.smallest.message).chain(&known.also);
         let mut kinds = messages.map(|message| kind_of(message));
         if !self.messages_vary && !kinds.any(|kind| kind == kind_of(&cause.smallest.message)) {
@@ -99,7 +102,8 @@ impl Search<'_> {
     }
 
     /// A key that two causes share if the program does the same in both places, whatever its files
-    /// are called.
+    /// are called. `role` masks the varying words of a path: `wal-1` becomes `wal-*`. `frame_of`
+    /// gives the place in the program's source, if a stack was recorded.
     fn merge_key(&self, cause: &Cause) -> String {
         let describe = |event: usize| {
             let kind = self.recording.events[event].op.kind();

@@ -44,6 +44,8 @@ impl<'a> Search<'a> {
         trial: Trial<'_, 'a>,
     ) -> io::Result<()> {
         let candidates = self.candidates(fatal, lost_before, trial)?;
+        // Crash point n comes after n events. Try those from the first lost event up to the crash
+        // as it was found, before shrinking. The options allow no crash before `safe_events`.
         let from = (lost_before[0].event + 1).max(self.options.safe_events);
         let to = cause.found.crash.at.max(fatal + 1) + 1;
         let message = &cause.smallest.message;
@@ -84,6 +86,7 @@ impl<'a> Search<'a> {
     ) -> io::Result<Vec<Candidate>> {
         let mut candidates: Vec<Candidate> = Vec::new();
         for effect in lost.iter().rev() {
+            // A move between directories has two scopes: the new directory and the old one.
             for (scope_index, scope) in self.scopes(*effect).into_iter().enumerate() {
                 if candidates.iter().any(|other| other.scope == scope) {
                     continue;
@@ -164,6 +167,7 @@ impl<'a> Search<'a> {
             if needs_no_loss || is_same_loss || set_aside.len() >= OTHERS_MAX {
                 break Helps::No;
             }
+            // Another loss causes this failure. Go on from here: the search skips excused states.
             from = failure.crash.at;
             self.excused.states.insert(state);
             set_aside.insert(state);

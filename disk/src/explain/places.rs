@@ -24,6 +24,7 @@ pub(super) struct Need {
 }
 
 /// Syncs that meet all needs: one sync may do for several of them.
+/// Each is a scope (what to sync) with the index of the event before which the sync is added.
 pub(super) fn syncs_for<'a>(needs: impl IntoIterator<Item = &'a Need>) -> Syncs {
     let mut needs: Vec<&Need> = needs.into_iter().collect();
     needs.sort_by_key(|need| need.before);
@@ -72,7 +73,7 @@ impl Search<'_> {
         let mut waiting: BTreeMap<Scope, (usize, usize)> = BTreeMap::new();
         let mut needs = Vec::new();
         for event in 0..self.recording.events.len() {
-            // The search has found no failure before `fatal`, so similar events there need no sync.
+            // Up to `fatal`, losing `lost` does no harm: similar events in between need no sync.
             let is_harmless = lost.event < event && event < fatal;
             if shape(event) == fatal_shape && !is_harmless {
                 let due = std::mem::take(&mut waiting).into_iter();

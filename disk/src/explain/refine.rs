@@ -4,7 +4,8 @@
 //! A *cause* is one explained failure. Its *needs* are the places in the recording where its sync
 //! is missing: after the event `need.after`, and before the *deadline* `need.before`. Events have
 //! the same *shape* if the program does the same thing in them. The *chosen* disk has the
-//! profile that the user asked for.
+//! profile that the user asked for. A crash at *moment* `at` comes right after event `at - 1`. A
+//! cause's *fatal* event is the one that made the loss harmful in the explained failure.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -71,6 +72,7 @@ impl Run<'_> {
             let mut next = 0;
             while let Some(mut need) = self.causes[index].needs.get(next).cloned() {
                 let is_explained = self.causes[index].fatal == Some(need.before);
+                // Search without this need. It is put back below unless it is harmless.
                 self.causes[index].needs.remove(next);
                 let other_syncs = syncs_for(&self.needs());
                 let moments = (need.after + 1).max(first)..need.before + HARM_EVENTS_MAX;
@@ -139,6 +141,7 @@ impl Run<'_> {
         let end = (last.before + HARM_EVENTS_MAX).min(event_count) + 1;
         let mut added =
             self.syncs_of_others(index, |cause| is_portable || self.is_on_chosen(cause));
+        // `syncs_for` would add these at `added_before`, which may be well before the deadline.
         added.extend(tried.iter().map(|need| (need.before, need.scope.clone())));
         added.extend(syncs_for(untried));
         for strategy in [Strategy::Likely, Strategy::Pairs] {
@@ -173,6 +176,7 @@ impl Search<'_> {
         let fatal = failure.crash.at.checked_sub(1)?;
         let mut lost = BTreeSet::new();
         for effect in failure.crash.lost {
+            // A sync before `fatal` can't save what `fatal` itself did.
             if effect.event != fatal {
                 lost.extend(self.scopes(effect));
             }

@@ -6,7 +6,8 @@
 //!
 //! The *chosen* disk has the filesystem profile that the user asked for. The *unordered* disk
 //! may lose anything that POSIX permits. A *moment* is a crash point between two
-//! events, and a *promise* is something that the program printed.
+//! events, and a *promise* is something that the program printed. Moment `n` comes after `n`
+//! events, and the search begins at moment `safe_events`. `refine.rs` has more methods of `Run`.
 
 use std::io;
 use std::ops::Range;
@@ -65,6 +66,7 @@ pub fn explain(
     }
     if is_level_finished && options.then_posix && options.profile != Profile::POSIX_WORST {
         // Search the unordered disk too, for syncs that only other filesystems would need.
+        // Passes always run on `timelines.chosen`, so it is swapped for this one pass.
         let chosen = std::mem::replace(&mut run.timelines.chosen, run.timelines.unordered.clone());
         run.pass(Strategy::Likely, event_count)?;
         run.retry_on(&chosen)?;
@@ -134,6 +136,9 @@ impl Run<'_> {
         loop {
             let events = (first + span).min(event_count);
             let mut all_complete = true;
+            // `Whole` loses nothing, like a kill. `Likely` tries a few common losses, and
+            // `Promised` tries them only right after promises. `level` tries all states of the
+            // user's level.
             for strategy in [Strategy::Whole, Strategy::Promised, Strategy::Likely, level] {
                 match self.pass(strategy, events)? {
                     PassResult::Finished { complete } => all_complete &= complete,
@@ -249,6 +254,7 @@ impl Run<'_> {
         let (search, timelines) = (&mut self.search, &self.timelines);
         let mut cause = search.explain(failure, timelines, needs, strategy)?;
         if cause.reason == Reason::NothingLost {
+            // A mere kill fails here. The search will skip the moments for which that lasts.
             let window =
                 search.kill_window(&timelines.chosen, &syncs_for(needs), &cause.smallest)?;
             cause.kill_window_end = window.moments.end;
@@ -282,6 +288,7 @@ impl Run<'_> {
             let moment = chosen.moment(&syncs, smallest.crash.at)?;
             let alike = self.search.fails_like(&moment, &smallest.crash, &smallest);
             if alike.is_some() {
+                // `found` now has the chosen profile, so the cause counts for that disk.
                 cause.found = smallest;
             }
         }
@@ -300,8 +307,8 @@ impl Run<'_> {
         Ok(true)
     }
 
-    /// Makes the search ignore this failure from now on. No sync prevents it, so it would be
-    /// reported again at later crash points.
+    /// Makes the search skip this state and, after a few such calls, all similar failures. No sync
+    /// prevents them, so they would be reported again at later crash points.
     fn excuse(&mut self, found: &Failure) {
         let path = self.search.path_of(&found.crash);
         self.search.excused.add(found.state, &found.message, path);

@@ -67,6 +67,7 @@ pub(super) struct Failure {
 struct Candidate {
     key: StateKey,
     crash: Crash,
+    /// The disk before the power cut. `keep` is `crash` in the form that the disk takes.
     disk: SimFs,
     keep: Keep,
 }
@@ -230,6 +231,8 @@ impl<'a> Search<'a> {
         since_last: SinceLast,
         queue: &mut Queue,
     ) -> bool {
+        // The predictor hashes the image of a choice without building it. `units[i]` and
+        // `effects[i]` are the same unsynced change, as the disk and as the recording name it.
         let mut predictor = moment.disk.predictor();
         let units = predictor.units().to_vec();
         let effects = moment.effects(&units);
@@ -261,7 +264,8 @@ impl<'a> Search<'a> {
             }
             let mut crash = Crash::kill(timeline.profile, moment.at);
             for (effect, is_kept) in pending.effects.iter().zip(&kept) {
-                // Data goes wrong if it is lost, and garbage if it is kept.
+                // A `Crash` starts with nothing lost, and lists what goes wrong: lost changes, and
+                // kept *garbage* (a new sector that shows the old bytes of its block).
                 if *is_kept == effect.part.is_garbage() {
                     crash.add(*effect);
                 }
@@ -379,7 +383,7 @@ impl<'a> Search<'a> {
         event.map_or("".into(), |event| self.outline.steps[event].path.clone())
     }
 
-    /// Whether two messages of the checker are of the same kind.
+    /// Whether two messages are of the same kind: they begin alike, apart from their digits.
     pub fn are_alike(&self, one: &str, other: &str) -> bool {
         self.messages_vary || kind_of(one) == kind_of(other)
     }

@@ -46,6 +46,7 @@ impl<'a> Search<'a> {
 
     /// Removes from the loss the effects that are not needed for the check to fail.
     pub fn shrink(&mut self, moment: &ReplayedDisk, failure: &mut Failure) {
+        // Try without *garbage*: new sectors that show old bytes. `go_on` is false if time is up.
         if !failure.crash.garbage.is_empty() && self.checker.go_on(&self.progress) {
             let mut without = failure.crash.clone();
             without.garbage.clear();
@@ -113,7 +114,10 @@ impl<'a> Search<'a> {
         let mut low = (last.event + 1).max(self.options.safe_events);
         let mut high = failure.crash.at;
         while low < high {
+            // A moment is reached only by a replay from the start. So each round replays once, and
+            // bisects over copies of the disk. This assumes that a harmful loss stays harmful.
             let step = (high - low).div_ceil(COPIES_MAX);
+            // `next_moment` skips the moments within a write-back of mapped pages.
             let mut probes: Vec<usize> = (low..high)
                 .step_by(step)
                 .filter_map(|at| self.next_moment(at..high))

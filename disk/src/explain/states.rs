@@ -3,6 +3,7 @@
 //! A *unit* is the smallest thing that a power cut keeps or loses: a name, a length, or one sector.
 //! It is *pending* until it is synced. A *choice* has one `bool` for each pending unit, `true` if
 //! it persists. There are too many choices to try all, so each kind of [`Strategy`] selects some.
+//! A *garbage* unit does harm if it is kept: a new sector then shows the old bytes of its block.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +33,7 @@ pub(super) struct Pending {
     pub effects: Vec<Effect>,
     /// The file whose content the unit belongs to.
     pub files: Vec<Option<FileId>>,
-    /// Whether a later unit replaces this one. If so, `Strategy::Level` never keeps it.
+    /// Whether it is of a mapped page that was written back again. `Strategy::Level` loses those.
     pub superseded: Vec<bool>,
 }
 
@@ -41,6 +42,7 @@ pub(super) struct Pending {
 pub(super) struct SinceLast {
     /// The program printed a line, which is a promise: a state that passed before may fail now.
     pub has_promise: bool,
+    /// The events from this index on are new.
     pub first_event: usize,
 }
 
@@ -77,6 +79,7 @@ impl Choices {
             for (index, is_kept) in current.iter().zip(choice) {
                 kept[*index] = is_kept;
             }
+            // A choice that keeps nothing new leaves a state of an earlier crash point.
             let keeps_new =
                 |i: usize| kept[i] && pending.effects[i].event >= since_last.first_event;
             if since_last.has_promise || (0..count).any(keeps_new) {

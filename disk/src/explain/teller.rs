@@ -115,6 +115,7 @@ impl<'a> Teller<'a> {
         let fatal = self.refer_to_fatal(found);
         let dies =
             format!("Nothing is lost. It is enough that the process dies right after {fatal}");
+        // The event after which a kill is harmless again, or the number of events if there is none.
         let end = found.harmless_after;
         match end.filter(|end| found.fatal.is_none_or(|event| event + 1 < *end)) {
             Some(end) if end < self.recording.events.len() => {
@@ -125,7 +126,7 @@ impl<'a> Teller<'a> {
         }
     }
 
-    /// Says which code must change, and how.
+    /// For a finding without a missing sync: says which code must change, and how.
     pub fn advice(&self, found: &Finding) -> &'static str {
         match (found.kind, self.fatal_op(found)) {
             _ if found.unexplained => {

@@ -110,6 +110,7 @@ impl<'a> Timeline<'a> {
                 let what = format!("event {played}, {}: {error}", event.op.kind());
                 io::Error::new(error.kind(), what)
             })?;
+            // The disk numbers the added syncs too, and `effects` indexes `origins` by that number.
             let ops = moment.disk.take_ops();
             let mutating = ops.iter().filter(|op| op.kind.mutates());
             moment.origins.extend(mutating.map(|op| Origin {
@@ -232,6 +233,7 @@ impl<'a> WriteBack<'a> {
                 return false;
             };
             syncs.iter().any(|scope| match scope {
+                // `last` has the pages that must be written after this sync.
                 Scope::Pages { last, .. } => last.contains(&page),
                 _ => false,
             })

@@ -207,6 +207,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
                 self.found.extend(result.found);
             }
             for task in result.new_tasks {
+                // `add_tasks` checked this too, but could not see the other tasks of its batch.
                 if self.is_known(task.key, task.crashes_left) {
                     continue;
                 }
@@ -266,6 +267,9 @@ impl<S: SystemUnderTest> Search<'_, S> {
         crashes_left: u32,
         result: &mut TaskResult<S::Promised, S::Violation>,
     ) {
+        // A *unit* is one unsynced change, and a *choice* is the units that a power cut keeps. The
+        // predictor hashes the resulting image without building it. `point.key` hashes the
+        // promises.
         let mut predictor = point.disk.predictor();
         result.counts.crash_points += 1;
         let mut added = BTreeSet::new();

@@ -13,6 +13,9 @@
 //!   groups. It also adds the lengths that a file had in the middle of a long write.
 //! - Level 4 adds every subset of the units, if there are at most [`EXHAUSTIVE_MAX`]; otherwise
 //!   every subset of the groups, if there are at most that many.
+//!
+//! In the code, the levels are `Prefixes`, `TwoFlips`, `Torn` and `All`. A choice need not be
+//! possible on the filesystem: the disk keeps further units until its profile permits the result.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -107,6 +107,7 @@ impl PlayedTest {
         let reachable = moments.values().try_fold(0, |sum: usize, moments| {
             let mut all = BTreeSet::new();
             for moment in moments {
+                // One hash for each possible content, ignoring the helper file `OTHER`.
                 all.extend(moment.outcomes(&[OTHER], REACHABLE_MAX)?);
             }
             Some(sum + all.len()).filter(|sum| *sum <= REACHABLE_MAX)

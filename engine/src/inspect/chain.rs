@@ -3,7 +3,9 @@
 //! The rules are those of an open, in [`crate::recovery`].
 //!
 //! A *floor* is an index up to which a header or record states that the log was durable. *Torn*
-//! segments follow a break in the unsynced tail, so an open drops them.
+//! segments follow a break in the unsynced tail, so an open drops them. A segment's *base* is its
+//! first index. The `prev` of its header names the preceding record: the generation of that
+//! record's segment (0 if there is none), and the offset at which it ends there.
 
 use super::look::{Found, SegmentFile};
 use super::problem::{Effect, Problem, ProblemKind};
@@ -37,6 +39,7 @@ impl Inspector {
                 joint,
             });
         }
+        // The log is `live[first..torn]`. `missing` has the gaps in data that was durable.
         let unbroken = decide::find_unbroken(&live, examined.snapshot_end);
         for missing in unbroken.missing {
             let problem = self.describe_missing(missing, &positions, examined);
@@ -53,6 +56,7 @@ impl Inspector {
             .map(|n| Part {
                 segment: positions[n],
                 base: live[n].base,
+                // `check_part` fills in `end` and `read`.
                 end: live[n].base,
                 is_linked: n > unbroken.first && live[n].joint == Joint::Whole,
                 read: None,
@@ -127,6 +131,7 @@ impl Inspector {
                 let name = examined.segments[examined.parts[at].segment].name.clone();
                 let index = examined.parts[at].end;
                 let (what, effect) = if is_proven {
+                    // The last part is never proven, so there is a next base.
                     let covered = bases[at + 1] <= snapshot_end.next();
                     (ProblemKind::Record { index, covered }, Effect::FailsOnRead)
                 } else {
@@ -196,6 +201,8 @@ impl Inspector {
             bytes: end.offset - FIRST_RECORD_AT,
             is_clean: false,
         });
+        // `decide` compares index, offset, CRC and term with `header.prev`. An open does that only
+        // for the segments that it reads. For the others it is enough that no index is missing.
         let is_continued = match (next, next_header) {
             (Some(_), Some(header)) if !is_proven => decide::is_continued(end, header),
             (Some(next), _) => end.index >= next.base,
@@ -204,6 +211,7 @@ impl Inspector {
         if is_continued {
             return Ok(None);
         }
+        // Clean means that only zeros follow. Valid records there may prove the bad one durable.
         let after_end = run_now(scan::scan_past_end(&file, end, len))?;
         found.is_clean = next.is_none() && after_end.is_clean;
         let ends_well = found.is_clean && examined.torn.is_empty();

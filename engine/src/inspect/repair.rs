@@ -140,6 +140,8 @@ impl Inspector {
         if examined.parts.is_empty() && examined.torn.is_empty() {
             return Ok(());
         }
+        // `kept` is the last run that begins at or before the first index after the snapshot. So
+        // the snapshot covers all parts before it. `None`: no run begins that early.
         let kept = run_to_keep(&runs(&examined.parts), examined.snapshot_end);
         let covered = kept.map_or(0, |run| run.first);
         let mut joints = examined.parts.windows(2).take(covered);
@@ -155,6 +157,7 @@ impl Inspector {
                 }
             }
         }
+        // Only zeros follow the records of a clean part. `torn` has the segments after a torn tail.
         let ends_well = |part: &Part| part.read.is_some_and(|read| read.is_clean);
         let is_last = |run: Run| run.last + 1 == examined.parts.len();
         let is_whole = kept.is_some_and(is_last) && examined.parts.last().is_some_and(ends_well);
@@ -173,6 +176,7 @@ impl Inspector {
     fn end_before(&self, examined: &Examined, kept: Option<Run>) -> Result<Action> {
         let snapshot_end = examined.snapshot_end;
         let generation = next_generation(examined)?;
+        // `run.to` is the index after the run's last record.
         let end = kept.filter(|run| run.to > snapshot_end).and_then(|run| {
             let at = examined.parts[run.last].segment;
             Some((run.to, &examined.segments[at], examined.good_header(at)?))
@@ -231,7 +235,7 @@ impl Inspector {
             generation: header.generation,
             end: end.offset,
             crc: end.prev_crc,
-            // The records that are cut off here may have been acknowledged.
+            // The flag makes the next open report that acknowledged records may have been cut off.
             doubtful: true,
         })
     }
@@ -261,6 +265,7 @@ impl Inspector {
                 let Piece::Record { header, .. } = piece else {
                     continue;
                 };
+                // The next segment hides the records from its base on: they are not in the log.
                 if segment.next_base().is_some_and(|base| header.index >= base) {
                     break;
                 }

@@ -120,6 +120,8 @@ impl Inspector {
             torn: Vec::new(),
             floor: Index(0),
         };
+        // The order matters: `check_chain` lists the `parts`, `check_records` finds where they end,
+        // and `check_hint` needs that end.
         self.check_headers(&mut examined);
         self.check_chain(&mut examined)?;
         self.check_records(&mut examined)?;
@@ -288,6 +290,7 @@ impl Inspector {
                     let truth = header.file_name();
                     (0, ProblemKind::Misnamed { truth })
                 }
+                // Each segment has its own generation. `repair.rs` knows this case by its offset.
                 Found::Good(header) if generations.contains(&header.generation) => (
                     GENERATION_AT,
                     ProblemKind::Corrupt(Corruption::SegmentHeader),

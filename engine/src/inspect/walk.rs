@@ -104,6 +104,7 @@ impl<'a> Walk<'a> {
             .and_then(|bytes| RecordHeader::decode_seeded(bytes, &seed));
         let (mut at, mut noise_end) = (offset, offset);
         while at < self.len {
+            // This is the whole rest of the window, not just one byte.
             let rest = self.bytes(at, 1)?;
             if rest.is_empty() {
                 break; // the file became shorter meanwhile
@@ -112,6 +113,7 @@ impl<'a> Walk<'a> {
                 at += rest.len() as u64;
                 continue;
             };
+            // Records begin only at multiples of `ALIGN`: round down to one.
             at += zeros as u64 / ALIGN * ALIGN;
             if at > offset && self.parse(at, None)?.is_some() {
                 noise_end = at;
@@ -154,7 +156,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The bytes from `at` on: at least `n`, if the file has them.
+    /// All buffered bytes from `at` on: often far more than `n`, and fewer only at the file's end.
     fn bytes(&mut self, at: u64, n: usize) -> Result<&[u8]> {
         let window_end = self.window_offset + self.window.len() as u64;
         let is_in_window = (self.window_offset..window_end).contains(&at);

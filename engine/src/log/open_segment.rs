@@ -92,6 +92,8 @@ impl Segment {
             let scan = if from >= end.index {
                 Scan::at_mark(end, self.header.nonce)
             } else {
+                // Not every place is kept. `around` gives the nearest record at or before `from`
+                // that has one, and the byte range from there to the next place.
                 match places.around(from) {
                     (first, _) if first == self.header.base => Scan::new(&self.header),
                     (first, bytes) => Scan::at_place(first, bytes.start, self.header.nonce),

@@ -48,7 +48,6 @@ impl Receiving {
         matches!(self, Receiving::Nothing | Receiving::Pieces { .. })
     }
 
-    /// One tick has passed.
     pub fn tick(&mut self) {
         if let Receiving::Pieces { idle_ticks, .. } = self {
             *idle_ticks = idle_ticks.saturating_add(1);
@@ -60,6 +59,7 @@ impl<S: StateMachine> Node<S> {
     /// Takes a piece that the core has accepted.
     pub(super) fn take_piece(&mut self, piece: SnapshotPiece) {
         match &self.receiving {
+            // The core hands out no further piece until this node has answered the previous one.
             Receiving::Finishing { .. } => panic!("no piece comes after the last one"),
             // A newer snapshot, while this one is being read: the leader will try again.
             Receiving::Restoring(_) => {

@@ -50,6 +50,7 @@ pub struct Raft {
     pub(super) verified_index: Index,
     /// The highest index that was acknowledged to this term's leader.
     pub(super) acked_index: Index,
+    /// The leader's snapshot, while it arrives.
     pub(super) receiving: Option<Receiving>,
     pub(super) timer: Timer,
     /// The content of the next `Ready`.
@@ -169,6 +170,8 @@ impl Raft {
             return Ok(());
         }
         if term > self.term() {
+            // In production, `ignores_newer_term` and `counts_old_answer` are always false. A
+            // pre-vote, or its grant, passes without changing this node's term.
             if self.ignores_newer_term(&body) || !self.enter_newer_term(from, term, &body) {
                 return Ok(());
             }
@@ -238,7 +241,7 @@ impl Raft {
         Ok(())
     }
 
-    /// What the host must do now.
+    /// What the host must do now. It must add the entries to `log` before it calls the core again.
     pub fn ready(&mut self, log: &dyn LogView) -> Result<Ready> {
         // This is done only now, so that recent proposals and reads share messages.
         self.send_as_leader(log)?;

@@ -64,6 +64,7 @@ impl Raft {
         self.enter_term(self.term().next());
         self.vote_for(self.config.id);
         self.leader = None;
+        // No votes yet: `count_own_vote` adds this node's vote once it is durable.
         self.state = State::Candidate(BTreeMap::new());
         self.reset_timer();
         self.report_role(why);
@@ -174,6 +175,7 @@ impl Raft {
             | Body::Heartbeat { .. }
             | Body::Snapshot { .. }
             | Body::TimeoutNow => {
+                // Only the reply's term matters. Round 0 confirms no read: their rounds begin at 1.
                 self.send(from, Body::HeartbeatReply { round: 0 });
             }
             _ => {}
@@ -209,6 +211,7 @@ impl Raft {
         granted: bool,
         log: &dyn LogView,
     ) -> Result<()> {
+        // A grant carries the term that was proposed, a refusal the voter's own term.
         let proposed_term = self.term().next();
         if let State::PreCandidate(votes) = &mut self.state
             && (!granted || term == proposed_term)

@@ -201,6 +201,7 @@ impl Raft {
                     && (rule!(FollowersCommitWhatWasCompared) || !progress.is_probe());
                 match next_append(progress, with_entries, bytes_max, self.commit_index, &view)? {
                     Some(append) => send(append),
+                    // Send a snapshot instead. No append is due then, so the loop ends.
                     None => progress.start_transfer(),
                 }
             }
@@ -258,6 +259,8 @@ impl Raft {
             return Ok(());
         };
         if progress.rejection_is_current(prev_index) {
+            // The follower's log can match at most up to `hint_index`, where it has `hint_term`. So
+            // the leader's entries of higher terms can't match either, and are skipped.
             let hint_index = hint_index.min(view.last_index());
             let guess = view.last_not_above(hint_index, progress.match_index(), hint_term)?;
             progress.rejected(prev_index, guess);
@@ -283,6 +286,7 @@ impl Raft {
             return;
         }
         let current = leader.reads.round();
+        // The leader has no `Progress`, and counts as having answered the current round.
         let answered = |id| leader.progress.get(&id).map_or(current, |p| p.round);
         let round = if rule!(ReadsAskAQuorum) {
             quorum::reached_by_majority(self.members.current(), answered)

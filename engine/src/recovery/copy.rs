@@ -159,6 +159,8 @@ async fn copy(
     link: Link,
 ) -> Result<Vec<String>> {
     let mut frames = Vec::new();
+    // The header and all copied records state that the log is durable only up to `from.prev()`. The
+    // file gets its final name after its sync, so a crash never leaves a partial copy in the log.
     let mut new = NewSegment::begin(shared, from, link, from.prev(), &mut frames).await?;
     let mut next = from;
     while next <= to {

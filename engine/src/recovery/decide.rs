@@ -103,6 +103,7 @@ pub(crate) fn find_unbroken(live: &[Live], snapshot_end: Index) -> Unbroken {
         if live[at].joint == Joint::Whole {
             continue;
         }
+        // The gap is between the segments `at - 1` and `at`, and ends at this index.
         let prev_index = live[at].base.prev();
         if prev_index <= snapshot_end && rule!(SnapshotsBridgeGaps) {
             first = at;
@@ -118,6 +119,7 @@ pub(crate) fn find_unbroken(live: &[Live], snapshot_end: Index) -> Unbroken {
             }
         }
     }
+    // There may be one more gap: between the snapshot and the oldest remaining segment.
     if let Some(oldest) = live[first..torn].first()
         && oldest.base.prev() > snapshot_end
         && rule!(OtherGapsAreCorruption)

@@ -187,6 +187,7 @@ async fn scan_and_decide(
     let linked = check_links(files, live, snapshot_end, notes).await?;
     let mut log = find_end(linked, snapshot_end, notes).await?;
     note_earlier_cut(&log, notes);
+    // The hint is a saved commit index. If it is past `end`, entries were lost: the open fails.
     let end = log.end.index.prev().max(snapshot_end);
     let hint_file = scan::read_hint(files.dir(), &names, log_id, end, notes).await?;
     if let Some(snapshot) = &snapshot {
@@ -292,6 +293,7 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
     let records = loop {
         let next = live.get(at + 1).map(|next| next.header);
         let records = scan::read_records(&live[at], next.as_ref()).await?;
+        // Each record, too, states how far the log was durable when it was written.
         proven = proven.max(records.floor);
         match next {
             Some(next) if decide::is_continued(records.end, &next) => at += 1,
@@ -301,6 +303,8 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
     // The log ends in this segment: those after it are torn off.
     torn.splice(..0, live.drain(at + 1..));
     let (last, end) = (&live[at], records.end);
+    // Records past the end are dropped, but a valid one may state that the first missing record was
+    // durable. Then this is corruption, not a torn write.
     let after_end = scan::scan_past_end(last, end, records.len).await?;
     let known_durable = after_end.floor.max(floor).max(floor_in(&torn).await?);
     let is_clean = after_end.is_clean && torn.is_empty();
@@ -331,6 +335,8 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
 /// Reports again if an earlier recovery cut the tail, and nothing was appended since. That recovery
 /// may have crashed before it reported the cut.
 fn note_earlier_cut(log: &Log, notes: &mut Notes) {
+    // That recovery set `doubtful` in the segment that it began. The records that it copied there
+    // prove nothing from the base on, whereas any later append does.
     let follows_cut = |s: &&SharedSegment| s.header.prev.doubtful && log.proven < s.header.base;
     if let Some(segment) = log.live.iter().find(follows_cut) {
         let name = segment.header.file_name();

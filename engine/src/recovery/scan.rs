@@ -204,7 +204,8 @@ pub(crate) async fn read_records(
     next: Option<&SegmentHeader>,
 ) -> Result<Records> {
     let len = segment.file.len().await?;
-    // After that position there may be a partly written group, left by a full disk.
+    // `next.prev.end` is the offset at which the log leaves this file. After it there may be
+    // truncated records, or a partial write that a full disk left.
     let read_to = next.map_or(len, |next| next.prev.end.min(len));
     let mut scan = Scan::new(&segment.header);
     let mut floor = Index(0);

@@ -71,14 +71,15 @@ impl Cache {
 
     /// Drops the oldest entries while the cache is over its limit, but only those up to
     /// `settled`: later ones can't be read from the log's files yet.
+    /// Frees them at once. Called when an unsynced batch is submitted.
     pub fn trim(&mut self, settled: Index) {
         let (count, bytes) = self.surplus(settled);
         self.bytes -= bytes;
         self.entries.drain(..count);
     }
 
-    /// Like [`Cache::trim`], but keeps the dropped entries for [`Cache::take_evicted`] to free,
-    /// unless too many are waiting there.
+    /// Like [`Cache::trim`], for the writer after a sync, while callers wait for it. The cleaner
+    /// frees the entries later ([`Cache::take_evicted`]). If too many wait, these are freed now.
     pub fn evict(&mut self, settled: Index) {
         let (count, bytes) = self.surplus(settled);
         self.bytes -= bytes;

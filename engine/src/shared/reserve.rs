@@ -122,6 +122,7 @@ pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result
     {
         let state = shared.state();
         let follows_snapshot = base.prev() <= state.snapshot_index();
+        // The exception to rule 1. Without an active segment, this append begins a new one.
         if state.active.is_none() && follows_snapshot {
             sometimes!(BegunAfterSnapshot, !state.reserve.is_whole());
             return Ok(());
@@ -156,6 +157,7 @@ async fn refill(shared: &Shared) -> Result<()> {
         Err(e) => {
             // No acknowledged entry depends on the reserve. The next open tries again.
             shared.state().reserve.size = 0;
+            // Reports the error as an event, and returns `Ok` unless the store is poisoned.
             shared.or_stall(Err(e)).map(drop)
         }
     }

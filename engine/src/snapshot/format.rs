@@ -21,6 +21,7 @@ pub struct Header {
     /// Log segments with a lower generation (their serial number) are no longer part of the log.
     pub min_generation: u64,
     pub data_len: u64,
+    /// The CRC over the chunks' CRCs, not over the data itself. Only `inspect` checks it.
     pub data_crc: u32,
     pub membership_len: u32,
     pub membership_crc: u32,

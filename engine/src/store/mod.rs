@@ -153,7 +153,7 @@ impl Store {
         }
         if !needs_sync {
             // The writer does not trim the cache for unsynced batches, because that would slow it
-            // down.
+            // down. Entries up to `settled` can be read from the files, so they may be dropped.
             let settled = state.settled_index;
             state.cache.trim(settled);
         }

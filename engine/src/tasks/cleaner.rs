@@ -103,6 +103,7 @@ impl Cleaner {
 /// How many of the oldest segments are no longer needed: the snapshot covers them, and they hold
 /// neither the trail nor entries that a reader has yet to read.
 fn purgeable(shared: &Shared, state: &State) -> usize {
+    // Exclusive: only entries below `end` may be purged.
     let mut end = state.snapshot_index();
     let options = &shared.options;
     if options.reserve_bytes > 0 && options.trailing_entries == 0 && end > Index(0) {
@@ -168,6 +169,7 @@ async fn clean(shared: &Shared) -> Result<()> {
     let (names, segments, first) = {
         let mut state = shared.state();
         purge(shared, &mut state);
+        // `names` are all files to unlink. `segments` are the handles of former log segments.
         let names = std::mem::take(&mut state.garbage.names);
         let segments = std::mem::take(&mut state.garbage.segments);
         (names, segments, state.first_index())
@@ -205,6 +207,8 @@ async fn clean(shared: &Shared) -> Result<()> {
 /// Opens the files that are needed after their names are removed, and keeps them open: those that
 /// a reader uses, and those whose space is freed in pieces (as many as may be open).
 fn keep_open(shared: &Shared, segments: &[SharedSegment]) -> Result<()> {
+    // The pool (`shared.files`) closes files that are not held, and can reopen them only by name.
+    // `free` shrinks a large file in pieces, because freeing it at once would delay every sync.
     let freed_in_pieces = if shared.options.segment_bytes > FREE_AT_ONCE {
         shared.files.max()
     } else {

@@ -195,6 +195,7 @@ async fn make_current(
         yield_now().await;
     }
     lock(inbox).waits_for_writer = false;
+    // A lock, held until the return: no save can replace the snapshot after the check below.
     let _publishing = Publishing::begin(shared).await;
     if !is_newer(shared, last_index) {
         return Ok(Installed {
@@ -280,6 +281,7 @@ fn discard_log(state: &mut State, last_index: Index, last_term: Term) {
     let names = live.iter().map(|s| s.header.file_name());
     state.garbage.names.extend(names);
     state.garbage.segments.extend(live);
+    // Open readers notice the change by this count. Their *pins* would hold back later purges.
     state.replacements += 1;
     state.pins.release_below(last_index.next());
     state.active = None;

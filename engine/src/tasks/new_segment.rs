@@ -32,6 +32,7 @@ pub(crate) struct NewSegment<'a> {
     file: Handle,
     /// `Data` for a file that the preallocator prepared, `All` for a newly created one.
     mode: SyncMode,
+    /// Encodes and buffers the records. The header is the first thing in its buffer.
     frames: Frames<'a>,
     places: Places,
 }
@@ -103,6 +104,7 @@ impl<'a> NewSegment<'a> {
         })
     }
 
+    /// Leaves the temporary file for the cleaner to remove.
     fn give_up(&self) {
         sometimes!(SegmentGivenUp);
         self.shared.state().garbage.names.push(self.tmp.clone());
@@ -174,6 +176,7 @@ pub(crate) fn publish_segment(shared: &Shared, segment: SharedSegment, end: Mark
     state.live.push(segment.clone());
     state.written_index = end.index.prev();
     let previous = state.active.replace(Active { segment, end });
+    // `release` lets the file pool close the file. An unsynced one stays open until its sync.
     let synced = previous.filter(|previous| !state.unsynced.has(&previous.segment));
     drop(state);
     if let Some(previous) = synced {

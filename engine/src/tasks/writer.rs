@@ -185,7 +185,8 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
     if let Some(hard_state) = group.hard_state {
         write_hard_state(shared, hard_state).await?;
     }
-    // The first index at which the log changes.
+    // The first index at which the log changes. `cut` is set if the group replaces entries that are
+    // already in the segments; `truncated` also if it replaces only its own.
     let Some(base) = group.cut.or(group.entries.first().map(|e| e.index)) else {
         if group.needs_sync {
             sync_unsynced(shared).await?;
@@ -193,6 +194,7 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
         return Ok(());
     };
     let active = shared.state().active.clone();
+    // Fails with a shortage if the space that is held back for a snapshot can't be allocated.
     reserve::refill_before_append(shared, base).await?;
     match active {
         Some(active) if group.cut.is_none() && active.end.offset < shared.options.segment_bytes => {
@@ -244,12 +246,15 @@ async fn begin_segment(shared: &Shared, base: Index, group: &mut Group) -> Resul
     let last_base = shared.state().live.last().map(|last| last.header.base);
     let hides_last = last_base.is_some_and(|last_base| last_base >= base);
     group.needs_sync |= hides_last;
+    // An open rewrites unsynced records, and a nearly full disk may have no space for that.
     group.needs_sync |= reserve::update_is_nearly_full(shared);
     let needs_sync = group.needs_sync;
     // After a sync, the new header can state that everything before `base` is durable.
     if needs_sync && (group.cut.is_none() || rule!(TruncationsSyncWhatCameBefore)) {
         sync_unsynced(shared).await?;
     }
+    // Headers and records store a *floor*: the index up to which the log is known to be durable.
+    // Recovery treats damage up to there as corruption, so it must never be too high.
     let floor = if needs_sync || !rule!(FloorsAreDurable) {
         base.prev()
     } else {
@@ -315,6 +320,7 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
             let bytes = frames.end.offset - start.offset;
             shared.state().unsynced.add(&segment, bytes);
         } else if !all_synced {
+            // Lists this segment too, so that the sync covers it.
             shared.state().unsynced.add(&segment, 0);
             sync_unsynced(shared).await?;
         } else if !rolls_next || rule!(LastAppendOfASegmentIsSynced) {

@@ -22,6 +22,7 @@ pub(super) fn background_thread(shared: &Shared, store: &Store) -> Result<()> {
     let (mut cleaner, mut hint_writer) = (store.cleaner(), store.hint_writer());
     let [mut preparing, mut cleaning, mut hinting] = [Backoff::NONE; 3];
     while wait_for_work(shared, [&preparing, &cleaning, &hinting]) {
+        // Frees evicted cache entries and unlinked files, even if there is nothing to delete.
         cleaner.free_unused();
         // One step of each task in turn, because freeing a large file takes long, and the next
         // segment may be needed soon.
@@ -44,6 +45,7 @@ fn prepare_first(shared: &Shared, preallocator: &mut Preallocator) -> Result<()>
     preallocator.begin();
     let is_wanted = || {
         let state = shared.lock();
+        // The two tickets differ if the latest batch asks for no sync.
         !state.must_end() && state.submitted == state.sync_asked
     };
     while preallocator.has_work() && is_wanted() {

@@ -246,13 +246,16 @@ impl Threads {
             if let Some(failure) = &state.failure {
                 return Err(failure.clone());
             }
+            // No batch from this ticket on asks for a sync, so submit an empty one that does.
             if state.sync_asked < ticket {
                 state.ask_for_sync(&self.store)?;
             }
+            // The thread that takes the writer writes. On a full disk only the log thread retries.
             if !state.is_stalled
                 && let Some(writer) = state.idle_writer.take()
             {
                 drop(state);
+                // Puts the writer back and updates `persisted`, or sets `failure`.
                 write_group(&self.shared, &self.store, writer, Some(ticket));
                 state = self.shared.lock();
             } else {

@@ -85,7 +85,9 @@ fn release_writer(shared: &Shared, store: &Store, writer: Writer, last: Step, ow
         if state.waiting_for_room > 0 {
             shared.has_room.notify_all();
         }
+        // Whether this thread will come back for the writer, so that no other must be woken.
         let writes_next_group = own.is_none_or(|own| state.persisted < own);
+        // Only the log thread retries on a full disk: callers do not take a stalled writer.
         if is_stalled {
             shared.log_has_work.notify_one();
         } else if !writes_next_group {
@@ -108,6 +110,7 @@ fn release_writer(shared: &Shared, store: &Store, writer: Writer, last: Step, ow
 /// Runs the writer until a group is written, and synced if a caller asked for that, or until it
 /// can't continue. Returns its last step: `Stalled` if the disk is full.
 fn run_writer(store: &Store, writer: &mut Writer) -> Result<Step> {
+    // `written` advances only when a whole group is complete, including its sync if it has one.
     let before = store.written();
     loop {
         let step = writer.step()?;
@@ -126,6 +129,7 @@ impl State {
     ) -> Vec<Arc<Condvar>> {
         assert!(persisted >= self.persisted, "tickets never go back");
         self.persisted = persisted;
+        // Batches that were submitted directly to the store are not counted in `submitted` yet.
         self.submitted = self.submitted.max(written);
         while let Some((_, bytes)) = self
             .in_flight

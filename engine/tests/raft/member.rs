@@ -19,9 +19,11 @@ use crate::oracle::{Oracle, apply};
 const PIECE_BYTES: usize = 16;
 
 struct Batch {
+    /// The core's number for this batch, which `Raft::persisted` gets once it is durable.
     seq: u64,
     hard_state: Option<HardState>,
     entries: Vec<Entry>,
+    /// Messages that may be sent only once the batch is durable.
     after_persist: Vec<Message>,
 }
 
@@ -289,6 +291,7 @@ impl Member {
 
     fn read_snapshot(&self, read: SnapshotRead) -> Message {
         let (meta, data) = self.view.snapshot.as_ref().expect("the log was purged");
+        // Start from offset 0 if the core names a replaced snapshot, or none yet (index 0).
         let current = meta.last_index == read.last_index;
         let from = if current { read.offset as usize } else { 0 };
         let upto = data.len().min(from + PIECE_BYTES);
@@ -343,6 +346,7 @@ impl Member {
         }
         let state = snapshot_state(&data).expect("the last piece came");
         oracle.check_state(self.id, meta.last_index, state);
+        // The log stays if it has the snapshot's last entry, unless a test has broken that rule.
         let keeps_log = self.view.term(meta.last_index).ok() == Some(meta.last_term)
             && Rule::InstallsKeepALongerLog.is_kept();
         for image in [&mut self.view, &mut self.disk] {

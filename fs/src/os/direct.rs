@@ -107,6 +107,7 @@ impl Writer {
         if start + padded as u64 > self.len {
             return None;
         }
+        // The extra block leaves room to align the buffer's address.
         if self.buf.len() < padded + BLOCK {
             self.buf = vec![0; padded + BLOCK];
             self.aligned_at = self.buf.as_ptr().align_offset(BLOCK);
@@ -182,6 +183,7 @@ impl File for DirectFile {
         let taken = std::mem::replace(&mut *self.direct(), Direct::Unavailable);
         let mut writer = match taken {
             Direct::Ready(writer) => writer,
+            // If the open fails, the state stays `Unavailable`: it is not retried until `set_len`.
             Direct::Untried => Box::new(Writer::open(cached).ok()?),
             Direct::Unavailable => return None,
         };

@@ -49,6 +49,7 @@ type Raft = openraft::Raft<Types, Machine>;
 
 pub struct OpenRaft {
     start: Start,
+    /// The executor of this member's async tasks.
     tasks: Tasks,
     shared: Shared,
     observer: Arc<Observer>,
@@ -66,6 +67,7 @@ pub struct OpenRaft {
 impl Member for OpenRaft {
     const NAME: &'static str = "openraft";
     type Message = Message;
+    /// The one background task that the simulator steps is `stepper`. It is unrelated to `tasks`.
     const TASKS: usize = 1;
     const MUTANTS: &'static [MutantInfo] = &[
         MutantInfo::of_member(
@@ -106,6 +108,8 @@ impl Member for OpenRaft {
     ];
 
     async fn open(start: Start) -> Result<Self, Error> {
+        // The checkers get their events through `env`. `Observer` translates votes, commits and
+        // memberships for them. `Unobserved` drops all events; the snapshot store always uses it.
         let env: Arc<dyn Env> = if is_judged_from_outside(&start) {
             Arc::new(Unobserved(start.host.env.clone()))
         } else {
@@ -174,6 +178,7 @@ impl Member for OpenRaft {
         // Until OpenRaft has started, inputs are dropped.
         if let Some(raft) = self.raft()? {
             match input {
+                // The simulator advances the clock. `run_tasks` fires the timers that are due.
                 Input::Tick => {}
                 Input::Message { from, message } => self.receive(raft, from, message),
                 Input::Request(request) => self.serve(raft, request, out),
@@ -216,6 +221,8 @@ impl Member for OpenRaft {
         self.shared.lock().service.digest()
     }
 
+    /// `None`: OpenRaft has not started yet. `Some(Err(_))`: refused. `Some(Ok(position))`: begun.
+    /// A transfer writes no entry, so its position is `None`.
     fn operate(&mut self, ask: Operate, out: &mut Out<Message>) -> Result<Option<Answer>, Error> {
         let Some(raft) = self.raft()? else {
             return Ok(None);
@@ -240,7 +247,6 @@ impl Member for OpenRaft {
 }
 
 impl OpenRaft {
-    /// Starts OpenRaft on its stores.
     fn start_raft(&mut self, log: LogStore<Types>, machine: Machine) -> Result<(), Error> {
         let Start { id, cluster, .. } = &self.start;
         let (id, tick_ms) = (*id, u64::from(cluster.tick_ms));
@@ -260,6 +266,7 @@ impl OpenRaft {
         let config = if restores_leader {
             Arc::new(config.validate()?)
         } else {
+            // Also turns off `enable_leader_restore`, which is unsafe after a power cut.
             safe(config)?
         };
         let mut log = Log {
@@ -272,6 +279,7 @@ impl OpenRaft {
         };
         log.report_initial_role(self.stepper.store().hard_state(), restores_leader);
         let shared = self.shared.clone();
+        // This link is only the factory of the links to other members. Its `to` is not used.
         let link = Link {
             shared: shared.clone(),
             to: id,

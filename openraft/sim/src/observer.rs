@@ -82,9 +82,10 @@ impl Observer {
         VOTES.with_borrow_mut(|votes| votes.insert((self.id, term), node));
     }
 
-    /// Reports a commit up to `index`, except in the two cases described at the top of this file.
+    /// Reports a commit up to `index`. `term` is this member's current term, not the entry's.
     pub fn report_commit(&self, index: Index, term: Term, leads: bool) {
         let members = *self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        // A leader that was removed.
         if leads && members.is_some_and(|(_, is_voter)| !is_voter) {
             return;
         }
@@ -93,6 +94,7 @@ impl Observer {
             .log()
             .get(&index)
             .is_some_and(|entry| entry.term < term);
+        // An entry of an earlier term, whose commit was already reported.
         if index <= known && is_of_older_term {
             return;
         }
@@ -103,6 +105,7 @@ impl Observer {
     /// Reports that this node uses these members now.
     pub fn report_members(&self, stored: &StoredMembershipOf<Types>) {
         let mut shown = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        // During a change, the joint config has two sets of voters. The last is the new one.
         let (Some(at), Some(voters)) = (*stored.log_id(), stored.get_joint_config().last()) else {
             return;
         };

@@ -182,6 +182,8 @@ impl<'a> Checker<'a> {
         // when it gets the next state, and then delete some of them by name.
         let state = self.states.fetch_add(1, Ordering::Relaxed);
         let dir = self.root.path().join(format!("state-{state}"));
+        // Moves in a file that the previous check left unchanged, instead of writing it again. Such
+        // files are matched by content alone, so one could have the wrong owner.
         let mut reuse = |entry: &Entry, to: &Path| {
             self.rights.owners.is_empty() && slot.unchanged.move_to(entry, to)
         };
@@ -197,12 +199,14 @@ impl<'a> Checker<'a> {
             .as_mut()
             .is_some_and(|watch| watch.begin(&dir, &entries));
         let verdict = slot.runner.run(&dir, &slot.acks, printed)?;
+        // A server may keep files open, so each file that it opened counts as changed.
         let has_ended = !matches!(self.explore.check, Check::Server(_));
         if is_watched
             && let Some(watch) = &mut slot.watch
             && let Some(touched) = watch.touched(has_ended)
         {
             slot.unchanged.keep(&dir, &entries, &touched.changed);
+            // The verdict also holds for states that differ only in the bytes of unopened files.
             lock(&self.verdicts).add(&entries, promised, touched.opened, verdict.clone());
         }
         // If something still writes there, a part may remain. It is removed with `root`.
@@ -237,6 +241,7 @@ impl<'a> Checker<'a> {
             self.set_aside.fetch_add(1, Ordering::Relaxed);
             return true;
         }
+        // A failure's kind is the beginning of its message, without digits.
         let initial_kind = self.initial_failure.as_deref().map(kind_of);
         if promised == 0 && initial_kind.is_some_and(|kind| kind == kind_of(message)) {
             self.as_before.fetch_add(1, Ordering::Relaxed);

@@ -67,7 +67,9 @@ impl<'a> CheckRunner<'a> {
                         self.server = Some(server);
                         verdict
                     }
+                    // The server died or timed out. The next state starts a new one.
                     Answer::Broken(how) => Err(how),
+                    // It printed an extra line, which would be mistaken for the next answer.
                     Answer::Surplus(line) => return Err(Trouble::Surplus(line)),
                 }
             }

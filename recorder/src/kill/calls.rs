@@ -1,8 +1,10 @@
 //! Predicts what a system call will do to the files below the watched directory. `tracer.rs` calls
 //! `action` before the call runs, so that it can kill the program right before an operation.
+//! Calls must be counted and refused as in a recording, whose operation numbers the user passes.
 //!
 //! The `u64` arguments are raw registers: a `file` or `dir` is a descriptor, a `name` the address
 //! of a path. `self.file` and `self.name` (`caller.rs`) only look them up in the traced process.
+//! Outside the directory, `self.file` is `None`, and a name has `is_watched == false`.
 
 use std::fs;
 use std::io;
@@ -32,7 +34,7 @@ pub(super) struct Operation {
     pub steps: Vec<String>,
     /// The call takes effect only if its result is above 0.
     writes: bool,
-    /// The call may have to wait for another thread of the program.
+    /// The call may wait for another thread, so the tracer must let other operations run meanwhile.
     pub may_wait: bool,
 }
 
@@ -184,6 +186,7 @@ impl Caller<'_> {
     }
 
     fn rename(from: &Name, to: &Name, flags: u64) -> Option<Action> {
+        // During a recording, the directory is a separate filesystem.
         if from.is_watched != to.is_watched {
             return Some(Action::Refuse(Errno::XDEV));
         }

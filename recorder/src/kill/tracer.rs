@@ -119,6 +119,7 @@ impl Tracer<'_> {
                 Stop::Other => Ok(ptrace::resume(thread, 0)?),
             };
         }
+        // The program's first stop, at its `exec`. From here on, its children are traced, too.
         if is_new && thread == self.program {
             ptrace::follow_children(thread)?;
         }
@@ -189,6 +190,7 @@ impl Tracer<'_> {
             Some(CurrentCall::Operation(operation)) if operation.took_effect(result) => {
                 // One call may count as several operations, such as a write and its sync. If a
                 // later one is the chosen one, killing now leaves the same files.
+                // If `kill_at` is 0, the index wraps around and matches no step.
                 let next = self.kill_at.wrapping_sub(self.done + 1) as usize;
                 if let Some(step) = operation.steps.get(next) {
                     self.outcome = Some(Killed::Before(step.clone()));

@@ -25,7 +25,8 @@ use super::inode::Inode;
 use super::shared::Shared;
 use crate::sys;
 
-/// After this time without a job, the keeper looks for requests that are stuck.
+/// After this time without a job, the keeper looks for stuck requests. If the answering thread is
+/// in the same `blocking_call` twice in a row, a standby thread takes over.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// How other threads reach the keeper.
@@ -118,8 +119,8 @@ impl Mounted {
         })
     }
 
-    /// Queues `then` for the thread that answers requests, and wakes that thread with an empty
-    /// request. The keeper can't answer: its descriptor table lacks the FUSE connection.
+    /// Defers `then`, and sends `BARRIER`, which makes the answering thread run all deferred work.
+    /// The keeper can't answer by itself: its descriptor table lacks the FUSE connection.
     fn answer(&self, shared: &Shared, then: Answer) {
         shared.order.defer(then);
         sys::send_ioctl(&self.root, BARRIER);

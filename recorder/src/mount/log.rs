@@ -98,6 +98,7 @@ impl Log {
     /// Records a write. Returns the position of the data in `self.bytes`.
     pub fn write(&mut self, file: FileId, offset: u64, bytes: &[u8], info: WriteInfo) -> usize {
         let at = self.bytes.push(bytes);
+        // `at` also counts the initial files' bytes. An event's range counts only written ones.
         let data = self.bytes.written_range(at..at + bytes.len());
         let joined = if info.continues {
             self.join(file, offset, &data)
@@ -155,6 +156,8 @@ impl Log {
         if !self.printed.line.is_empty() {
             self.end_line();
         }
+        // A printed line promises that earlier work is durable, so buffered output hides losses.
+        // `is_numbered` excludes prints, changes of mode, and stores to memory maps.
         let last_operation = self.events.iter().rposition(|event| event.op.is_numbered());
         let first_print = self.events.iter().position(|event| event.op.is_print());
         let has_printed_late =

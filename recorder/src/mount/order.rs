@@ -27,7 +27,8 @@ pub type Action = Box<dyn FnOnce() + Send>;
 pub struct Order {
     /// The device from which the kernel's requests are read.
     device: OnceLock<OwnedFd>,
-    /// Receives the descriptors of mapped files from `keeper.rs`.
+    /// Receives the descriptors of mapped files from `keeper.rs`. It needs a socket for that,
+    /// because its thread has a private descriptor table.
     arriving: OnceLock<UnixDatagram>,
     state: Mutex<State>,
     /// Whether requests may have to wait for stores to memory maps.
@@ -104,7 +105,8 @@ impl Order {
         }
     }
 
-    /// Runs all deferred requests, because a later request has arrived.
+    /// Runs all deferred requests, even if the queue is not empty. Called for the keeper's
+    /// `BARRIER` request, which arrives after the write-backs that were queued before it.
     pub fn run_all_deferred(&self) {
         while self.run_next_deferred() {}
     }

@@ -1,8 +1,10 @@
 //! The FUSE request handlers (`fuser::Filesystem`), called when a program uses the mount.
 //!
-//! A request that records an event normally goes through [`Shared::change`], which keeps events in
-//! order. Every other path must end with [`Shared::done`]. `trees.at(ino)` resolves an inode to its
-//! recorded directory (`tree`) and its number there (`node`).
+//! A request that records an event goes through [`Shared::change`]. That may defer its closure
+//! until earlier stores to memory maps are recorded, so the closure owns its data and the reply.
+//! Each handler must end with [`Shared::done`], which runs the deferred closures that are ready,
+//! and waits for this thread's turn to serve. `change`, `change_with` and `Shared::allocate` call
+//! it themselves. `trees.at(ino)` gives an inode's recorded directory and its number there.
 
 use std::ffi::OsStr;
 use std::io;
@@ -394,6 +396,7 @@ impl Filesystem for Requests {
             Err(error) => reply.error(error),
         };
         // The kernel writes back a page of a memory map. The thread that stored to it is not known.
+        // This bypasses `change`, because deferred requests wait for exactly these writes.
         if write_flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
             let mut trees = self.shared.trees();
             trees.caller = Caller::default();
@@ -412,11 +415,14 @@ impl Filesystem for Requests {
                 });
         }
         let is_direct = flags.0 & libc::O_DIRECT != 0;
+        // The kernel may split one system call into several requests. `continues` is true for all
+        // but the first, so that the log can join them. They share the call stack of the first.
         let (stack, continues) = self.shared.write_call(request, ino, offset, len.into());
         let info = WriteInfo {
             by: if is_direct { By::Direct } else { By::Call },
             continues,
         };
+        // The program's name if it lacks our `LD_PRELOAD` library: some of its syncs go unseen.
         let without_library = self.shared.without_library(request);
         let caller = self.shared.caller(request, stack);
         self.shared
@@ -570,7 +576,7 @@ impl Filesystem for Requests {
         self.shared.done(request);
     }
 
-    /// The preloaded library and the recorder itself send the `codes` that are handled here.
+    /// All `codes` but `BARRIER` come from our preloaded library, for calls that FUSE does not see.
     fn ioctl(
         &self,
         request: &Request,
@@ -589,24 +595,30 @@ impl Filesystem for Requests {
             Err(error) => reply.error(error),
         };
         match (code, &*words) {
+            // Asks whether stdout is recorded. If so, the library makes it line-buffered.
             (codes::IS_OUTPUT, []) if matches!(Inode::of(ino), Inode::Output(_)) => answer(Ok(())),
+            // A shared, writable `mmap` follows. It may proceed once its stores are tracked.
             (codes::MAPPED, []) => self.shared.map(ino, move || answer(Ok(()))),
+            // Our own helper thread waits until all earlier requests are carried out.
             (codes::BARRIER, []) => {
                 self.shared.order.run_all_deferred();
                 answer(Ok(()));
             }
+            // The program has called `sync` or `syncfs`.
             (codes::SYNC_ALL, []) => {
                 return self.shared.change(request, move |trees| {
                     trees.sync_all(ino);
                     answer(Ok(()));
                 });
             }
+            // The program has called `sync_file_range`.
             (codes::SYNC_RANGE, &[offset, len]) => {
                 return self.shared.change(request, move |trees| {
                     let node = trees.at(ino);
                     answer(node.and_then(|(tree, node)| tree.sync_range(node, offset, len)));
                 });
             }
+            // An `fallocate` in a mode that FUSE does not pass on.
             (codes::ALLOCATE, &[mode, offset, len]) => {
                 return self
                     .shared

@@ -75,6 +75,7 @@ impl Shared {
         data: &[u8],
         action: impl FnOnce(&mut Trees, &[u8]) + Send + 'static,
     ) {
+        // This starts the write-back of mapped files, whose requests must be recorded first.
         if self.order.must_wait() {
             let (shared, data) = (self.clone(), data.to_vec());
             self.order.defer(Box::new(move || {
@@ -111,7 +112,8 @@ impl Shared {
         self.turns.may_block(|| read_stack(request.pid()))
     }
 
-    /// To be called after each request. Returns when it is this thread's turn to take the next.
+    /// To be called after each request, without the lock on `trees`: deferred requests run here if
+    /// the kernel's queue is empty. Returns when it is this thread's turn to take the next request.
     pub fn done(&self, request: &Request) {
         // PID 0 marks a request from the kernel itself.
         if request.pid() != 0 && !self.keeper.is(request.pid()) {
@@ -172,6 +174,7 @@ impl Shared {
         let may_map = flags.acc_mode() == OpenAccMode::O_RDWR
             && !self.processes.has_library(request.pid(), &self.turns);
         if flags.acc_mode() != OpenAccMode::O_RDONLY {
+            // This may be a shell's redirection, just before an `exec` changes the program.
             self.processes.mark_stale(request.pid());
         }
         may_map
@@ -231,13 +234,14 @@ impl Shared {
         self.processes.without_library(request.pid(), &self.turns)
     }
 
+    /// Ends the tracking of a file's maps at its last close. The keeper's handle is not counted.
     pub fn release(&self, ino: INodeNo, handle: FileHandle) {
         if handle != KEEPER
             && self.trees().closed(Inode::of(ino))
             && let Some(file) = self.order.remove_mapped(ino.0)
         {
-            // This thread must not close the file: see `remove_mapped`. If no other thread can be
-            // started, the file is closed here after all.
+            // Closing the file may make a FUSE request, which this thread has to answer. If no
+            // other thread can be started, the file is closed here after all.
             let _ = std::thread::Builder::new().spawn(move || drop(file));
         }
     }

@@ -1,6 +1,6 @@
-//! One directory of the FUSE mount: its files in memory, and the `log` of operations on them. The
+//! A recorded directory with everything below it, in memory, and the `log` of operations on it. The
 //! methods carry out FUSE requests. The kernel has already checked the permissions and resolved the
-//! path, so they take inode numbers (`ino`).
+//! path, so they take node numbers (`ino`), which are local to this tree.
 
 mod data;
 mod existing;
@@ -181,7 +181,7 @@ impl Tree {
         }
     }
 
-    /// The first path of the node; `None` if it has none.
+    /// The path of the node's first hard link, empty for the root. `None` if it has no name.
     pub fn path(&self, ino: u64) -> Option<String> {
         let mut parts = Vec::new();
         let mut at = ino;
@@ -210,8 +210,8 @@ impl Tree {
         Ok(format!("{dir}{separator}{name}"))
     }
 
-    /// Records the owner. To be called when a node gets an owner or a path. The path may have had a
-    /// file of another owner before.
+    /// To be called when a node gets an owner or a path. `log.owners` has the last owner of each
+    /// path. The default owner is left out, unless it must replace an earlier entry.
     fn record_owner(&mut self, ino: u64, path: &str) -> Result<()> {
         let owner = self.node(ino)?.owner;
         if owner != self.owner || self.log.owners.contains_key(path) {

@@ -86,7 +86,8 @@ pub(super) struct Rule {
     pub is_outermost: bool,
 }
 
-/// How to compute the CFA. `Depth` is the function's stack use, as read from its code.
+/// How to compute the CFA. `Depth` is the function's stack use, as read from its code. It is the
+/// fallback if the frame pointer is unknown: the kernel does not report that register.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Cfa {
     /// The stack pointer plus this number.
@@ -185,6 +186,7 @@ impl Module {
     }
 
     /// The rule for the instruction at `address`. `code(address, len)` reads the loaded module.
+    /// Both addresses are those in the binary, before relocation.
     pub fn rule(&self, address: u64, code: impl FnOnce(u64, usize) -> Vec<u8>) -> Option<Rule> {
         if let Some(rule) = lock(&self.rules).get(&address) {
             return *rule;

@@ -35,7 +35,7 @@ pub(super) enum Site {
 /// The calls that led to where a thread is blocked, innermost first.
 pub(super) struct Stack {
     pub sites: Vec<Site>,
-    /// The return addresses that were found on the stack.
+    /// The return addresses on the stack, by which `known.rs` recognizes it without unwinding.
     pub returns: Vec<Return>,
 }
 
@@ -75,7 +75,7 @@ struct Frame {
     /// The address at which the function continues.
     pc: u64,
     sp: u64,
-    /// The frame pointer, once a function has been found that saved it.
+    /// Unknown until a function is found that saved it: the kernel reports only `pc` and `sp`.
     bp: Option<u64>,
 }
 
@@ -102,6 +102,7 @@ impl Walk<'_> {
         let maps = self.maps_containing(call)?;
         match &maps.at(call)?.holds {
             Holds::Code(module, bias) => {
+                // An address in the process is the address in the module's file plus `bias`.
                 let address = call.wrapping_sub(*bias);
                 sites.push(Site::Module {
                     number: module.number,
@@ -131,7 +132,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Finds the caller as the module's tables say.
+    /// Finds the caller as the module's tables say. `start` is the function's loaded address.
+    /// `rule.bp` is the offset from the CFA at which the function saved its caller's `bp`.
     fn by_rule(&mut self, frame: Frame, rule: Rule, start: u64) -> Option<Frame> {
         if rule.is_outermost {
             return None;
@@ -161,6 +163,7 @@ impl Walk<'_> {
     }
 
     /// Scans for the CFA of the function at `start`, beginning at its computed frame size `depth`.
+    /// Unless `depth.is_exact`, that is a lower bound: the frame is aligned or of variable size.
     fn find_cfa(&mut self, sp: u64, depth: Depth, start: u64) -> Option<u64> {
         // Below the CFA there is the return address.
         let first = sp.checked_add(depth.bytes.checked_sub(8)?)?;

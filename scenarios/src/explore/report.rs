@@ -23,7 +23,9 @@ pub struct WorkloadReport {
     pub scenario: String,
     pub profile: String,
     pub mutant: Option<String>,
+    /// How thoroughly the states of each power cut were tried, from 1 to 4.
     pub level: u32,
+    /// The number of crashes in a row.
     pub depth: u32,
     /// Includes crash points during the recovery from an earlier crash, as does `states`.
     pub crash_points: u64,

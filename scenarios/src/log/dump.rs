@@ -107,6 +107,9 @@ impl Text<'_> {
         Ok(())
     }
 
+    /// `base` is the segment's first index, `generation` its serial number, and `prev` the record
+    /// before it. `floor` is the highest index known to be durable when the header was written. It
+    /// is shown only if it is not the usual `base - 1`.
     fn write_segment(&mut self, len: u64, segment: &SegmentFile) -> Result<(), Error> {
         let details = match segment.header.good() {
             Some(header) => {
@@ -157,6 +160,7 @@ impl Text<'_> {
                 ..
             } => {
                 let is_hidden = self.hidden_from.is_some_and(|from| header.index.0 >= from);
+                // `follows`: its offset, index, term and checksum link fit the previous record.
                 let note = match (follows, self.segment_is_live && !is_hidden) {
                     (false, _) => "  out of place",
                     (true, false) => "  hidden",

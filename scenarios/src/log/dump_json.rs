@@ -88,6 +88,8 @@ impl Document {
         }
     }
 
+    /// Closes the list of slots, which must be the open one. The snapshot is a field's value, so
+    /// `is_empty` is set to keep `open_object` from writing a comma.
     fn snapshot(&mut self, snapshot: Fields) -> Result<(), Error> {
         self.stream.put("],\n\"snapshot\":")?;
         self.is_empty = true;
@@ -122,7 +124,8 @@ impl Document {
         self.stream.put(format!("{comma}\n{element}"))
     }
 
-    /// Closes and opens lists until `to` is the open one. Each segment has its own list of records.
+    /// Closes and opens lists until `to` is the open one: `Segments` or `Others`. `Records` is
+    /// nested in a segment, so closing it leads back to `Segments`.
     fn advance(&mut self, to: Section) -> Result<(), Error> {
         while self.section != to {
             let (punctuation, next, is_empty) = match self.section {

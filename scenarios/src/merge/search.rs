@@ -93,6 +93,8 @@ impl Report for TestReport {
         if !self.complete {
             writeln!(out, "NOT ALL WAS SEARCHED.")?;
         } else if is_sound {
+            // `restarts`: the only check was that the program starts again. `set_aside`: the number
+            // of failed checks that `--known` excused.
             let headline = sound_headline(&self.profile, self.restarts, self.set_aside);
             writeln!(out, "{headline}")?;
         }

@@ -86,11 +86,12 @@ fn causes(
 pub fn by_running(args: &MutantsArgs, mutant: &'static MutantInfo) -> Result<Hunt, Error> {
     let campaign = Campaign {
         scenarios: match mutant.scenario {
+            // A mutant of a user's protocol names no scenario.
             "" => vec![SCENARIOS[0].name],
             scenario => vec![scenario],
         },
         first_seed: FIRST_SEED,
-        // A rare bug may take somewhat longer than it did when the catalogue was written.
+        // `mutant.seeds` is how many it took when the bug was catalogued. It may take more now.
         seeds: Some(args.seeds.unwrap_or(SEEDS.max(2 * mutant.seeds))),
         time: None,
         jobs: cli::jobs(args.jobs),

@@ -175,6 +175,8 @@ fn search_and_report(
     };
     let report = ProgramReport::new(recording, &explore, &found);
     write!(outputs.out, "{report}")?;
+    // Failures on the chosen filesystem, and those that only POSIX permits. The latter are
+    // reported, but do not change the exit status.
     let (on_profile, posix_only) = report.findings();
     // Missing syncs are reported first.
     let first_crash = |findings: &[Finding]| {
@@ -190,6 +192,8 @@ fn search_and_report(
         print_replay(&mut outputs.out, what, &replay, &crash)?;
         commands.replay = Some(replay);
     }
+    // With `--depth 2`, the check's own recovery is recorded and crashed too. Such a crash refers
+    // to that second recording, so it needs a file of its own.
     if let Some(recovery) = &found.second.failed
         && let Some(first) = recovery.explained.findings.first()
     {

@@ -169,6 +169,7 @@ fn seed_file(loaded: &LoadedPlan, goal: &Goal, smallest: &RunReport) -> SeedFile
     if !loaded.about.is_empty() {
         file.about.clone_from(&loaded.about);
     }
+    // `of_failure` made one expectation: this failure. It replaces the old one for that mutant.
     let found = file.expect.remove(0);
     file.expect.clone_from(&loaded.expect);
     match file.expect.iter_mut().find(|e| e.mutant == found.mutant) {

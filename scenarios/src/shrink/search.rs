@@ -51,6 +51,8 @@ pub fn smallest(
 ) -> Shrunk {
     let mut fewest_steps = failed.resolved.steps.len();
     let broke_expectation = breaks_expectation(&failed);
+    // `shrink` asks for the first candidate of each batch that still fails. Results are taken in
+    // order, so `passed`, the number of rejected candidates, is also the index of that one.
     shrink(failed, budget, &mut |candidates| {
         let mut passed = 0;
         let found = pool::in_order(

@@ -16,7 +16,8 @@ impl Checker for AckedDurable {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         match what {
-            // Damaged disks are left to the rule `corruption-reported`.
+            // `Up` has the contents after an open, `Read` those of a running store. Damaged disks
+            // are left to the rule `corruption-reported`.
             TraceEvent::Up(contents) | TraceEvent::Read(contents)
                 if node.disk_damage == DiskDamage::None =>
             {
@@ -39,10 +40,11 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
 }
 
 /// Checks that the snapshot is there, and every acknowledged entry after it, up to the index
-/// `upto`.
+/// `upto`. `corruption_reported.rs` lowers `upto` if damage excuses the loss of the log's end.
 pub(super) fn check_log(store: &StoreModel, contents: &Contents, upto: Index) -> CheckResult {
     check_snapshot(store, contents)?;
-    // Installing a leader's snapshot may discard the whole log, leaving no entry to check.
+    // An install of a leader's snapshot discarded the whole log, and was interrupted before it
+    // reported that. The model still has the old entries, but they need not exist.
     if store.discarded_by(contents) {
         return Ok(());
     }

@@ -10,7 +10,9 @@ use crate::trace::{Record, TraceEvent};
 
 /// Applies only to runs whose faults ended (were *healed*), and to the nodes that are members at
 /// the end. A member with a damaged disk is exempt. If a run heals only some members, its *core*,
-/// then only those must converge.
+/// then only those must converge. *Healthy* is not healed: it means that a node's disk was never
+/// damaged. Without a quorum of such nodes (`has_healthy_quorum(None)`, where `None` leaves no node
+/// out), a committed entry may be gone, so the cluster need not converge.
 #[derive(Default, Clone)]
 pub struct Converges {
     have_faults_ended: bool,
@@ -34,6 +36,7 @@ impl Checker for Converges {
         match &record.event {
             TraceEvent::Healed { core } => {
                 self.have_faults_ended = true;
+                // This checks the simulation's choice of the core, not the protocol.
                 if let Some(core) = core
                     && !model.is_quorum(|id| core.contains(&id) && model.is_healthy(id))
                     && model.has_healthy_quorum(None)

@@ -98,6 +98,7 @@ impl Checker for CorruptionReported {
             }
             _ => {}
         }
+        // An open is judged by the proof from before it. Only then is the proof cut to the new log.
         let checked = tracked.judge(what, node);
         if let TraceEvent::Up(contents) = what {
             tracked.proof.batches.clear();
@@ -119,6 +120,8 @@ impl Tracked {
                 self.reported = Reported::default();
                 self.check_contents(node, contents)
             }
+            // `excused`: an injected I/O fault is to blame. `corrupt`: the error names the file and
+            // the offset. Either one makes the error acceptable.
             TraceEvent::OpenFailed {
                 error,
                 excused: false,
@@ -147,7 +150,8 @@ impl Tracked {
             Some(why) => return broken(format!("an error that names no corruption: {why}")),
             None => {}
         }
-        // The entries up to `upto` must be there.
+        // The acknowledged entries up to `upto` must be there. With `found`, the log may end early,
+        // but must be right up to its end. `why` only prefixes the message of a violation.
         let found = contents.last_index;
         let (upto, why) = if lost_a_write {
             (found, "the disk lost a write")

@@ -17,14 +17,17 @@ use crate::trace::TraceEvent;
 use crate::trace::names::node_names;
 
 /// This checks each decision, not its consequences: two disjoint quorums hardly ever get to
-/// contradict each other in a random run.
+/// contradict each other in a random run. `model` and `node` are the state *before* the event.
+/// `node.membership` is the one that the node uses, with the index of its entry (0: the initial
+/// one). `model.members` is the newest committed one.
 #[derive(Default, Clone)]
 pub struct MembershipSafety {
     /// Durable votes: for each term, the candidate that each node votes for.
     votes: BTreeMap<Term, BTreeMap<NodeId, NodeId>>,
-    /// Entries that change the membership, with the new membership.
+    /// Entries that change the membership, ordered by index. An `EntryId` has no data, so the new
+    /// membership is taken from the leader's `MembershipChanged` event.
     changes: BTreeMap<EntryId, Membership>,
-    /// A leader's change whose entry is not in its store yet.
+    /// A leader's change whose entry is not in its store yet. The append moves it to `changes`.
     proposed: BTreeMap<NodeId, (Index, Membership)>,
     /// The committed memberships, by the index from which each counts.
     history: BTreeMap<Index, Membership>,
@@ -165,6 +168,7 @@ impl MembershipSafety {
 /// A leader that is removed leads until its removal is committed, and commits nothing after that.
 fn check_not_removed(id: NodeId, node: &NodeModel) -> CheckResult {
     match &node.membership {
+        // `node.commit` excludes this commit, so the commit of the removal itself passes.
         Some((index, membership)) if *index <= node.commit && !membership.voters.contains(&id) => {
             broken(format!("still leads, though removed with index {index}"))
         }
@@ -230,6 +234,7 @@ fn check_commit(model: &ClusterModel, node: &NodeModel, index: Index) -> CheckRe
 /// case is that each majority first takes the members that the other set does not have.
 fn quorums_overlap(one: &[NodeId], other: &[NodeId]) -> bool {
     let common = one.iter().filter(|id| other.contains(id)).count();
+    // The fewest common members that a majority of `set` must include.
     let shared = |set: &[NodeId]| {
         let majority = set.len() / 2 + 1;
         majority.saturating_sub(set.len() - common)

@@ -47,7 +47,8 @@ pub struct NodeModel {
     pub disk_damage: DiskDamage,
     /// The membership that this node uses, and the log index at which it took effect, if known.
     pub membership: Option<(Index, Membership)>,
-    /// Its membership before the restart. Cleared when it reports one again, or has lost the entry.
+    /// Its membership before the restart. `is_quorum` counts it, because the node may find it in
+    /// its log again. Cleared when the node reports a membership, or has lost the entry.
     former: Option<(Index, Membership)>,
 }
 
@@ -186,6 +187,7 @@ impl ClusterModel {
             TraceEvent::Engine(_) if node.state == NodeState::Opening => {}
             TraceEvent::Engine(Event::Committed { index, term }) => {
                 node.commit = node.commit.max(*index);
+                // A newer membership becomes the cluster's once its entry is committed.
                 if let Some((changed_at, _)) = node.membership
                     && let Some((committed_at, _)) = self.members
                     && committed_at < changed_at
@@ -193,6 +195,8 @@ impl ClusterModel {
                 {
                     self.members.clone_from(&node.membership);
                 }
+                // The first node to commit an index defines its entry. `state_machine_safety.rs`
+                // compares later commits with it, and reports a commit of a missing entry.
                 while self.committed.last() < *index {
                     let next = self.committed.last().next();
                     let Some(entry) = node.store.entry(next) else {
@@ -218,6 +222,7 @@ impl NodeModel {
         self.state = NodeState::Opening;
         self.leader_term = None;
         self.commit = Index(0);
+        // Index 0 marks the initial membership, which must not replace `former`.
         let reported = self.membership.take().filter(|(at, _)| *at > Index(0));
         self.former = reported.or(self.former.take());
         // Until the node reports the membership in its log, assume the initial one. A node that

@@ -49,7 +49,9 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
 }
 
 fn check_nothing_discarded(store: &StoreModel, contents: &Contents) -> CheckResult {
-    // The lowest index that no snapshot install has discarded.
+    // An *install* stores a leader's snapshot, and discards the log unless that has the snapshot's
+    // last entry. `discarded_by`: such an install took effect, but was interrupted before it
+    // reported that, so the model's own bound is out of date.
     let discarded_below = if store.discarded_by(contents) {
         contents.snapshot_index().next()
     } else {
@@ -71,6 +73,7 @@ fn check_nothing_discarded(store: &StoreModel, contents: &Contents) -> CheckResu
 }
 
 fn check_is_a_possible_log(store: &StoreModel, contents: &Contents) -> CheckResult {
+    // The current log, then the log before each truncation that is not durable, newest first.
     let logs = store.possible_logs();
     let mut unexpected: Vec<&EntryId> = Vec::new();
     for log in &logs {
@@ -107,7 +110,7 @@ fn wrong_entry(entry: &EntryId, what: &str) -> CheckResult {
     Err(ViolationDetail::of(name, format!("{name} {what}")))
 }
 
-/// The first recovered entry that is not in this log.
+/// The first recovered entry that is not in this log. Missing entries are left to `acked-durable`.
 fn first_unexpected<'c>(log: &Span<EntryId>, contents: &'c Contents) -> Option<&'c EntryId> {
     // The model no longer knows the entries below its first index, which two snapshots have
     // covered.

@@ -30,7 +30,8 @@ struct Boot {
     opens_must_agree: bool,
     /// What an open of this disk image returned.
     first_open: Option<Contents>,
-    /// What was promised when the boot began.
+    /// What was promised when the boot began. It is copied because `Up` resets the node's model to
+    /// the recovered contents, and `Reopened` may come after that.
     promised: StoreModel,
 }
 
@@ -50,11 +51,13 @@ impl Checker for RecoveryIdempotent {
                 boot.opens_must_agree = !boot.is_changed;
                 boot.promised = node.store.clone();
             }
+            // A cut that only interrupts an open keeps `first_open`: the next open must match it.
             TraceEvent::PowerCut(_) if boot.is_changed => {
                 boot.first_open = None;
                 boot.is_changed = false;
             }
-            // A damaged copy may refuse to open. Without a cache it may show more of the damage.
+            // Not judged: a damaged copy may refuse to open. It has also lost its cache in a power
+            // cut, so it may show damage that the cache still hides from the node.
             TraceEvent::Reopened { contents }
                 if bad_disk && (!boot.opens_must_agree || contents.is_err()) => {}
             TraceEvent::Reopened { contents } => boot.reopened(contents)?,

@@ -39,6 +39,7 @@ impl StateMachineSafety {
         let node = model.node(id);
         match event {
             Event::Committed { index, .. } => check_commit(model, node, *index),
+            // An append at an index that the log already has truncates the log there.
             Event::Appended { entries } => match entries.first() {
                 Some(first) => check_truncation(node, first.index),
                 None => Ok(()),
@@ -105,6 +106,8 @@ impl StateMachineSafety {
     }
 }
 
+/// Compares the newly committed entries with those that were first committed at their indexes
+/// (`model.committed`). Both that and `node.commit` are from before this event.
 fn check_commit(model: &ClusterModel, node: &NodeModel, index: Index) -> CheckResult {
     let mut position = node.commit.max(node.store.snapshot_index()).next();
     while position <= index {

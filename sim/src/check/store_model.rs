@@ -16,7 +16,8 @@ use crate::trace::Contents;
 /// that is not durable yet, and nothing else.
 #[derive(Debug, Clone, Default, Hash)]
 pub struct StoreModel {
-    /// The newest log, durable or not.
+    /// The newest log, durable or not. A `Span` is a deque addressed by log index. Old entries are
+    /// dropped from its front (`set_snapshot`), so it may begin later than the store's log.
     log: Span<EntryId>,
     /// Suffixes whose truncation is not durable, oldest first.
     replaced: Vec<Replaced>,
@@ -32,8 +33,9 @@ pub struct StoreModel {
     snapshots_given: BTreeSet<(Index, Term, u32)>,
     /// Entries below this index were discarded by an install, and must not reappear.
     discarded_below: Index,
-    /// The index of the last `TruncateRequested`, until the next append. An install emits that
-    /// event before it discards the log. So after a crash, the log may restart at this index.
+    /// The index of the last `TruncateRequested`, until the next append, install or open. Before an
+    /// install discards the log, it emits that event with the index after its snapshot. So after a
+    /// crash, the log may restart here. A plain truncation sets this too: see `discarded_by`.
     discarding: Option<Index>,
 }
 
@@ -140,7 +142,8 @@ impl StoreModel {
     }
 
     /// Whether recovery found a snapshot whose install discarded the log, but was interrupted
-    /// before it reported that.
+    /// before it reported that. Such a snapshot is newer than the acknowledged one, ends just
+    /// before the announced truncation, and does not match the log.
     pub fn discarded_by(&self, contents: &Contents) -> bool {
         contents.snapshot.is_some_and(|(last_index, last_term, _)| {
             last_index > self.snapshot_index()
@@ -190,6 +193,7 @@ impl StoreModel {
             // Entries below `first` may come back with segments whose removal was not durable, so
             // the model keeps them to compare with.
             self.log.cut_from(first);
+            // A `Span` can't have a gap: start anew if the kept entries end too early.
             if self.log.last().next() != first {
                 self.log = Span::starting_at(first);
             }

@@ -54,7 +54,7 @@ pub fn explained(
 /// What the store had promised after each event of the recording.
 struct Promises<'a> {
     store: &'a StoreUnderTest,
-    /// Each item includes the promises before it.
+    /// Successive copies of the checkers. Each knows all that the store had acknowledged by then.
     promised: Vec<Promised>,
     /// `promised_after[n]` is the index in `promised` that applies after the first `n` events.
     promised_after: Vec<usize>,
@@ -86,8 +86,11 @@ impl<'a> Promises<'a> {
                 process: None,
                 continues: false,
             }));
-            // The promises of this checkpoint count only after the last of their lines.
+            // The promises of this checkpoint count only after the last of their lines. Until then
+            // the previous ones apply. If no event was added, `resize` drops the last item, and the
+            // `push` below replaces it.
             promised_after.resize(events.len(), promised.len().saturating_sub(1));
+            // The empty list: no earlier recovery has appended an entry.
             let now = Promised::new(checkpoint.checkers, Arc::default());
             let last_fingerprint = promised.last().map(|last| last.fingerprint);
             if last_fingerprint != Some(now.fingerprint) {
@@ -111,6 +114,8 @@ impl<'a> Promises<'a> {
 impl CrashChecker for Promises<'_> {
     fn check(&self, disk: &SimFs, promise_index: usize) -> Result<(), String> {
         let promised = &self.promised[promise_index];
+        // `disk` has already crashed. `end` only tells the checkers of a power cut, and its `Keep`
+        // is not used. No crash points are collected, because the recovery is not crashed again.
         let (end, with_points) = (End::Cut(Keep::default()), false);
         let run = recovery_run::recover(self.store, disk, promised, &end, with_points);
         match run.violation {
@@ -122,6 +127,7 @@ impl CrashChecker for Promises<'_> {
         }
     }
 
+    /// The search passes the result to `check`, as its `promise_index`.
     fn promise(&self, events: usize, _: usize) -> usize {
         let last = self.promised_after.len() - 1;
         self.promised_after[events.min(last)]

@@ -79,6 +79,8 @@ impl SystemUnderTest for StoreUnderTest {
     type Promised = Promised;
     type Violation = FoundViolation;
 
+    /// Opens the store after a crash, appends an entry, and checks the contents. `with_points`:
+    /// also collect the crash points of this run, so that the search can crash it too.
     fn recover(
         &self,
         disk: &SimFs,
@@ -146,17 +148,22 @@ fn crash_points(checkpoints: Vec<single::Checkpoint>) -> Vec<Point<Promised>> {
             last_step = checkpoint.step;
         }
         nth += 1;
+        // `capture` is the operation that comes next. Only the last checkpoint has none: its crash
+        // is numbered as a step after the last, so that a replay runs all steps before it.
         let place = match &checkpoint.capture {
             Some(capture) => Place::of(checkpoint.step, nth, capture),
             None => Place::end(checkpoint.step + 1),
         };
+        // The checkers have seen every acknowledgement so far, so their state is the promises. The
+        // empty list says that no recovery has appended an entry yet.
         let promised = Promised::new(checkpoint.checkers, Arc::default());
         points.push(promised.into_point(place, checkpoint.disk));
     }
     points
 }
 
-/// Replays the crashes as a plan. `appended` is explained at [`replay::plan_of`].
+/// Replays the crashes as a plan. `appended` has, for each crash, the entry that the recovery after
+/// it appended or was about to append; `None` if it did not get that far.
 fn counterexample(
     workload: &Plan,
     options: &RunOptions,

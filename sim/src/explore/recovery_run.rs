@@ -132,6 +132,7 @@ impl Run<'_> {
             End::Kill => TraceEvent::Killed,
         })?;
         self.record(TraceEvent::Boot { incarnation: 1 })?;
+        // If on, the disk copies itself before each mutating operation, for `take_points`.
         self.disk.capture(self.with_points);
         let fs = wrap(self.disk.boot(), under_test.mutant);
         let (store, contents) = self.open(fs, under_test.options.clone(), end)?;
@@ -166,10 +167,13 @@ impl Run<'_> {
         };
         let contents = Contents::read(&store).map_err(|e| failed("reading back", &e))?;
         self.env.take_events();
+        // A crash during the open comes before `Up`, so its points need the checkers from before.
         let before_open = self.with_points.then(|| self.checkers.clone());
         self.record(TraceEvent::Up(contents.clone()))?;
         if let Some(mut checkers) = before_open {
             // If the power is cut during this open, the next one must recover the same contents.
+            // `Reopened` tells the checkers so. After a kill, that cut may still lose unsynced
+            // data.
             if matches!(end, End::Cut(_)) {
                 let contents = Ok(contents.clone());
                 checkers.record(&record_of(TraceEvent::Reopened { contents }));
@@ -201,6 +205,7 @@ impl Run<'_> {
         let mut writer = store.writer();
         for _ in 0..STEPS_MAX {
             let step = writer.step().map_err(|e| failed("appending to it", &e))?;
+            // A step ends with its file operation, so its events count for that crash point.
             let events = self.env.take_events();
             let has_events = !events.is_empty();
             for event in events {

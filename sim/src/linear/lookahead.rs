@@ -4,7 +4,15 @@
 //! Terms from `problem.rs` and `config.rs`: in each *round* one operation returns; until then it is
 //! *open*. An *unknown* operation never returns. A *state* is a numbered value, and `OTHER` any
 //! value that no later operation distinguishes. A `Config` says which open operations (by *slot*)
-//! are *placed* in the order, and which of those are *fixed* because others saw their effect.
+//! are *placed* in the order, and which of those are *fixed* because others saw their effect. A
+//! placed read is done. A placed write that is not fixed can still move, and take effect later.
+//!
+//! Unknown operations with the same action form a *group*. Its `since` has one item for each, and
+//! `spent` counts those that took effect. `live[round]`: the groups that have begun and matter.
+//!
+//! There are two modes. Without appends (`Needs::Values`), each state has a `Need`: the rounds of
+//! the operations that must see it (`seen`), produce it (`made`) or must not see it (`avoided`).
+//! With appends (`Needs::Prefixes`), a value only grows until a *put* (`Action::Write`) resets it.
 
 use super::config::Config;
 use super::problem::{Action, Need, Needs, Prefixes, Problem, Required};
@@ -14,6 +22,7 @@ impl Problem {
     /// Whether it could make a difference to another operation if this action took effect now.
     pub fn may_matter(&self, action: &Action, config: &Config, round: usize) -> bool {
         if let Needs::Prefixes(_) = self.needs {
+            // `as_of` gives `OTHER` once no remaining read begins with this value.
             return match action {
                 Action::Write(to) => self.space.as_of(*to, round) != OTHER,
                 _ => true,
@@ -45,6 +54,7 @@ impl Problem {
         let Some(need) = self.need(value) else {
             return false;
         };
+        // Before `source_until`, an unknown compare-and-set can turn `value` into a wanted state.
         if need.source_until > round || self.last_failed_cas >= Some(round) {
             return false;
         }
@@ -100,8 +110,11 @@ impl Problem {
         if self.can_put(prefixes, config, round) {
             return false;
         }
+        // Values are numbered depth-first in a trie. A state's range starts at its own number and
+        // covers all values that begin with it. `OTHER` has no range.
         let extensions = prefixes.ranges.get(config.state as usize);
         let continues_value = |start: u32| extensions.is_some_and(|range| range.contains(&start));
+        // The lowest and highest number that later reads see: if both are in range, all are.
         let later = prefixes.later[round];
         if later.is_some_and(|(first, last)| !continues_value(first) || !continues_value(last)) {
             return true;
@@ -115,7 +128,7 @@ impl Problem {
         mismatched_reads > 0
     }
 
-    /// Whether a put is left.
+    /// Whether a put is left: an open one, one that begins later, or an unknown one that matters.
     fn can_put(&self, prefixes: &Prefixes, config: &Config, round: usize) -> bool {
         let open = self.count_open(round, |action, slot| {
             action.is_write() && !config.fixed.has(slot)

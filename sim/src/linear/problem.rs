@@ -152,6 +152,7 @@ impl Problem {
         let timed = operations_to_place(part);
         let mut returns: Vec<usize> = timed.iter().filter_map(|t| t.returned).collect();
         returns.sort_unstable();
+        // The round of the first return at or after this line.
         let round = |line: usize| returns.partition_point(|r| *r < line);
 
         let mut space = new_space(part.history.model, &timed, &round);
@@ -328,6 +329,7 @@ fn needs_by_state(
             needs[from].source_until = needs[from].source_until.max(wanted);
         }
     }
+    // Keep each state from merging into `OTHER` while it is wanted.
     for (state, need) in (0..).zip(&needs) {
         if need.wanted_until > 0 {
             space.keep(state, need.wanted_until - 1);

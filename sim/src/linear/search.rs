@@ -14,6 +14,10 @@
 //! For example, `write 1` and `write 2` are open when a read returns 1. The read can't be placed on
 //! the initial value, so `write 1` goes before it. `write 2` is left for the round of its own return.
 //!
+//! A `Config` marks open operations by their *slot*: `placed` if they have a place, and also
+//! `fixed` if they can't move any more. Unknown operations with the same action form a *group*;
+//! `spent` counts how many of each took effect. Operation number `round` is the returning one.
+//!
 //! Visited configurations are not expanded again. Four more rules prune the search; their
 //! conditions are computed in `lookahead.rs`.
 //!
@@ -123,6 +127,7 @@ impl<'a> Search<'a> {
             self.end_round(*round, config.clone());
             return;
         }
+        // Placed but not fixed: it can stay where it made no difference, or take effect now.
         let unnoticed = node.is_new_round && placed;
         if !unnoticed || self.problem.may_matter(&returning.action, config, *round) {
             self.try_others(&node);
@@ -261,6 +266,7 @@ impl<'a> Search<'a> {
             Candidate::Unknown(group) => *next.spent.entry(group).or_default() += 1,
             Candidate::Spare => next.spare += 1,
         }
+        // Open writes and appends can go unnoticed directly before a write: placed, not fixed.
         if self.action(candidate).is_write() {
             for operation in problem.open_in(round) {
                 if operation.action.always_applies() {
@@ -354,6 +360,7 @@ impl<'a> Search<'a> {
 
     fn begin_round(&mut self, round: usize, mut config: Config) {
         if round < self.problem.rounds() {
+            // The state becomes `OTHER` if no remaining operation can distinguish it.
             config.state = self.problem.space.as_of(config.state, round);
             self.merge_spare_writes(&mut config, round);
             self.place_satisfied(&mut config, round);

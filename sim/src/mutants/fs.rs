@@ -82,6 +82,8 @@ impl Buggy {
                 let Some(new) = Segment::parse(to) else {
                     return Ok(());
                 };
+                // A new segment replaces older ones that begin after it. The bug removes them
+                // before the new one has its name.
                 let hides = |old: &Segment| old.base > new.base && old.generation < new.generation;
                 for old in self.segments_beside(to)?.iter().filter(|old| hides(old)) {
                     accept_missing(self.fs.unlink(&old.path))?;
@@ -178,6 +180,7 @@ impl Fs for Buggy {
         Ok(self.wrap_file(self.fs.create_new(path)?, path))
     }
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        // With this bug, `create_new` has already given the file its final name.
         if matches!(self.bug, FsBug::NoTemporary(name) if is_temporary_for(name, from)) {
             return Ok(());
         }
@@ -210,6 +213,7 @@ impl Fs for Buggy {
     fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
         // Recovery lists the directory, so bugs of recovery are planted here.
         match self.bug {
+            // The marker's unlink in `sync_dir` is not synced, so this may delete a complete file.
             FsBug::Marker(name) if self.fs.open(&dir.join(MARKER)).is_ok() => {
                 accept_missing(self.fs.unlink(&dir.join(name)))?;
                 self.fs.unlink(&dir.join(MARKER))?;

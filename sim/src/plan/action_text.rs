@@ -164,7 +164,7 @@ impl Line for Action {
                 v.word("side", side);
                 v.flag("one_way", one_way);
                 v.number("for", for_ms, 0..=HOUR_MS);
-                // Written only if it is not 0.
+                // Written only if it is not 0: `has_key` can be true only while parsing.
                 if *flap_ms > 0 || v.has_key("flap") {
                     v.number("flap", flap_ms, 0..=HOUR_MS);
                 }

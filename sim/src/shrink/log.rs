@@ -1,6 +1,7 @@
 //! Proposes plans for one store with a smaller log, for the shrinker in `mod.rs` to try: fewer
 //! appends and entries, lower indexes and terms, less data. If an entry is removed, the indexes in
-//! later steps are lowered, so that these steps stay valid.
+//! later steps are lowered, so that these steps stay valid. A candidate need not be smaller or
+//! valid: the shrinker drops those that are not, and a run skips steps that do not apply.
 
 use std::collections::BTreeSet;
 
@@ -36,6 +37,7 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
         let Some(first @ 2..) = lowest else {
             continue;
         };
+        // Move this step's lowest index to 1, to half, or down by one. Later steps move with it.
         for by in [first - 1, first / 2, 1] {
             let mut lower = plan.clone();
             lower_indexes(&mut lower.steps[position..], first - by, by);

@@ -3,7 +3,8 @@
 //!
 //! A `Way` is one strategy, such as deleting steps, and proposes *candidate* plans. A candidate
 //! that still fails, and is smaller by `Size`, replaces the plan. The strategies take turns until
-//! none of them finds a smaller plan.
+//! none of them finds a smaller plan. `Size` compares the number of steps first, then of nodes,
+//! then of changed settings, and last a sum of the plan's numbers.
 //!
 //! The caller decides how a plan is run, and what counts as the same failure: see [`shrink`].
 //! Nothing here draws random numbers or reads the time, so the result depends only on the plan and

@@ -83,7 +83,7 @@ impl Single {
     }
 
     /// Called when the disk becomes full. Only a store that holds back its whole reserve at this
-    /// time must be able to go on.
+    /// time must be able to go on. An open, new space or an armed failure clears `reserved` again.
     pub(super) fn note_reserve(&mut self) {
         let status = self.up.as_ref().map(|up| up.store.status());
         let held = status.map_or(0, |status| status.reserved_bytes);
@@ -180,12 +180,16 @@ impl Single {
         let Some(up) = &self.up else { return };
         // A segment with a bad header is left for repair, and one that is being read must stay.
         let disk_damage = self.recorder.model().node(NODE).disk_damage;
+        // Garbage may stay if a task gave up after an I/O error. A segment with a bad header is
+        // left for repair, and one that is being read must stay.
         if self.gave_up || disk_damage != DiskDamage::None || up.reader.is_some() {
             return;
         }
         let snapshot_index = up.store.snapshot().map_or(0, |s| s.last_index.0);
         let trailing = self.plan.cluster.trailing_entries;
         let purged_upto = Index(snapshot_index.saturating_sub(trailing));
+        // `until`: where the next segment takes over. `Hidden`: replaced by a newer segment.
+        // `Dead`: discarded by an installed snapshot.
         let is_garbage = |state| match state {
             SegmentState::Live { until } => until.is_some_and(|next| next <= purged_upto),
             SegmentState::Hidden | SegmentState::Dead => true,
@@ -234,6 +238,7 @@ impl Single {
             }),
             _ => false,
         };
+        // Lack of space must not poison the store (make it fail until reopened), in any task.
         let is_poisoned = self.up.as_ref().is_some_and(|up| up.store.is_poisoned());
         let fits_reserve = self.up.as_ref().is_some_and(|up| up.save_fits_reserve);
         let must_wait = matches!(task, Task::Writer | Task::Preallocator)

@@ -54,10 +54,13 @@ impl Single {
         self.found_disk_full = false;
         self.had_io_error = false;
         self.gave_up = false;
+        // `Some` if the store held its whole reserve when the disk filled up: then it must open.
         let reserved = self.reserved.take();
         let incarnation = self.incarnation;
         let mutant = self.options.mutant;
         let options = store_options(&self.plan);
+        // `settled`: the disk has no unsynced writes. Only then does the probe cut the power in
+        // mid-recovery; otherwise the cut could lose some, and the results would rightly differ.
         let probe = RecoveryProbe {
             disk: self.disk.fork(),
             mutant,
@@ -85,6 +88,7 @@ impl Single {
                 return;
             }
         };
+        // The hint is the committed index that the store saved. It may lag, but never be ahead.
         if hint > self.committed {
             let told = self.committed;
             self.expectation_failed(format!("the commit hint is {hint}, it was told {told}"));

@@ -118,6 +118,7 @@ struct Single {
 /// A tape is a filesystem that writes down its operations and passes them on to the disk.
 enum TapeState {
     Off,
+    /// A recording is wanted (`checkpoint.rs`). The first `boot` creates the tape.
     BeginsWithOpen,
     On(Tape),
 }
@@ -179,6 +180,7 @@ impl Single {
         for event in self.env.take_events() {
             self.record(TraceEvent::Engine(event));
         }
+        // Crash points copy the checkers, which must have seen the acknowledgements above.
         self.take_checkpoints();
         for op in self.disk.take_ops() {
             self.ops += 1;

@@ -25,6 +25,7 @@ impl Single {
     pub(super) fn operate(&mut self, step_index: usize, op: StoreOp) -> StepResult {
         match op {
             StoreOp::Append { entries, unsynced } => self.append(&entries, unsynced)?,
+            // An empty batch syncs all earlier ones. `submit` returns its number, the *ticket*.
             StoreOp::Sync => self.submit(|store| {
                 Ok(Expected {
                     persisted: store.submit(Batch::default())?,
@@ -90,6 +91,7 @@ impl Single {
             }
             StoreOp::Fail(trigger) => {
                 self.disk.arm_fail(trigger);
+                // Turns off the checks that the reserve lets the store go on with a full disk.
                 self.reserved = None;
             }
             StoreOp::Full { bytes } => {
@@ -246,7 +248,8 @@ impl Single {
         };
         up.applied = up.applied.max(upto);
         up.save_upto = Some(upto);
-        // The store promises space for a snapshot of up to half the reserve.
+        // The store promises space for a snapshot of up to half the reserve. `reserved` is the
+        // whole reserve, if the store held it when the disk became full. It must still hold it.
         let held = up.store.status().reserved_bytes;
         up.save_fits_reserve = reserved == Some(held) && bytes <= held / 2;
         let (data, trace_event) = snapshot(upto, last_term, bytes);
@@ -306,6 +309,7 @@ impl Single {
         });
         let (first, last) = (store.first_index(), store.last_index());
         if self.record_contents(contents, TraceEvent::Read) && self.recorder.violation().is_none() {
+            // The checkers ran when the contents were recorded. These lines are only for the trace.
             let durable = self.recorder.model().node(NODE).store.durable_index();
             self.trace_result("ok", &format!("acked-durable       acked up to {durable}"));
             self.trace_result("ok", "no-resurrection");

@@ -52,7 +52,7 @@ impl Single {
             }
             match self.step(task) {
                 Some(Step::Ran) => ran = true,
-                // The end of a task may give others work.
+                // `up.step` removes a finished task from `background`. Others may have work now.
                 Some(Step::Idle) if !self.is_in_background(task) => ran = true,
                 // Without space, each new attempt would only fail and leave garbage.
                 Some(Step::Stalled) => self.stop_background(task),
@@ -83,15 +83,17 @@ impl Single {
             return None;
         }
         let error = match result {
+            // The entries under a reader were replaced or purged. Only the reader stops.
             Err(error) if self.ends_reader(&error) => return Some(Step::Idle),
             Ok(step) => {
                 self.expect_done(task, step);
-                // A stalled cleaner has left a file that it could not remove.
+                // A stalled cleaner has left a file. `gave_up` turns off the check for such files.
                 self.gave_up |= (task, step) == (Task::Cleaner, Step::Stalled);
                 return Some(step);
             }
             Err(error) => error,
         };
+        // Fails the run if the disk is full and the task should have waited for space.
         self.expect_to_wait(task, &error);
         let is_poisoned = self.up.as_ref().is_some_and(|up| up.store.is_poisoned());
         if is_poisoned || Blame::of(&error) != Blame::Fault {

@@ -43,6 +43,7 @@ pub const LABELS: [&str; 21] = [
 pub struct Sometimes {
     counts: BTreeMap<&'static str, u64>,
     nodes: BTreeMap<NodeId, Node>,
+    /// Detects the labels about membership changes and leadership transfers.
     changes: Changes,
 }
 
@@ -203,6 +204,8 @@ impl Node {
     }
 
     fn op(&mut self, op: &OpRecord) -> Option<&'static str> {
+        // `failed` means that the operation was not carried out. `EioDone` reports an error after
+        // carrying it out. `Lost` and `Misdirected` are faulty syncs that report success.
         let failed = match op.outcome {
             OpOutcome::Injected(FaultKind::Enospc)
             | OpOutcome::Refused(std::io::ErrorKind::StorageFull) => return Some("disk-full"),

@@ -213,6 +213,7 @@ fn event_json(line: &TraceLine, links: &Links) -> Value {
         }
         _ => json!({}),
     };
+    // `k` is the event's kind: the verb of its trace line, unless `of_its_kind` has its own `k`.
     let of_every_kind = json!({
         "k": line.text.split(' ').next(),
         "t": record.time_us,

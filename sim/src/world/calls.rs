@@ -82,6 +82,8 @@ impl<M: Member> World<M> {
             self.died(node, &error);
             return;
         }
+        // `TASKS` is the number of background tasks. A member that has some never waits for its
+        // disk here. One without gets no further event until `busy_until_us`.
         if M::TASKS > 0 {
             self.send_outputs(node, outcome.outputs);
         } else {
@@ -101,6 +103,7 @@ impl<M: Member> World<M> {
                 continue;
             }
             machine.task_queued[task] = true;
+            // A step runs in zero simulated time. Its disk time is charged before the next one.
             let delay_us = match ran {
                 Some(ran) if ran == task && outcome.is_stalled => STALLED_US,
                 Some(ran) if ran == task => took_us,
@@ -150,6 +153,7 @@ impl<M: Member> World<M> {
         }
         let opening = !machine.is_up();
         for event in events.drain(..) {
+            // Arms or disarms a planned power cut that aims at a phase, such as a segment roll.
             self.watch_phase(node, &event);
             self.record(Some(node), TraceEvent::Engine(event));
         }

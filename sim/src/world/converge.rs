@@ -3,6 +3,9 @@
 //!
 //! A plan may ask to heal only a *core*: a minimal quorum of voters, and the links among them. The
 //! other members keep their faults, and the core must converge without them.
+//!
+//! `recorder.model()` is what the checkers know from the trace. Its `members` is the newest
+//! committed membership. A member is *healthy* if its disk was never damaged or lost.
 
 use std::collections::BTreeSet;
 
@@ -37,6 +40,7 @@ impl<M: Member> World<M> {
         let core = (self.plan.cluster.heal == Heal::Core).then(|| self.choose_core());
         self.core.clone_from(&core);
         let in_core = |id: &NodeId| core.as_ref().is_none_or(|core| core.contains(id));
+        // The closure selects the cut links that stay cut.
         self.net.heal(|(from, to)| !in_core(from) || !in_core(to));
         // This comes after `net.heal`, which makes flapping cuts outside the core permanent.
         if let Some(core) = &core {
@@ -119,6 +123,7 @@ impl<M: Member> World<M> {
         let mut candidates = core.clone();
         candidates.sort_by_key(|id| hash(&[self.plan.seed, id.0]));
         for id in candidates {
+            // During a membership change, this needs a majority of both old and new voters.
             if model.is_quorum(|other| other != id && core.contains(&other)) {
                 core.retain(|other| *other != id);
             }

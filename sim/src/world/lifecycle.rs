@@ -36,6 +36,8 @@ impl<M: Member> World<M> {
         if !machine.is_down() || machine.duty != Duty::Active {
             return;
         }
+        // A diagnostic rerun: does the failure go away if data that a failed sync left only in the
+        // cache is dropped before the open?
         if honest_cache {
             machine.disk.evict();
         }
@@ -48,6 +50,8 @@ impl<M: Member> World<M> {
         let draw = hash(&[seed, node.0, incarnation, now_us]);
         let is_probed =
             incarnation > 1 && draw.is_multiple_of(PROBE_EVERY) && !machine.disk.is_read_only();
+        // `settled`: the disk has no unsynced writes. Only then may the probe cut the power in the
+        // middle of its recovery and still expect the same result.
         let settled = std::mem::take(&mut machine.settled);
         let probe = is_probed.then(|| RecoveryProbe {
             disk: machine.disk.fork(),
@@ -102,6 +106,7 @@ impl<M: Member> World<M> {
     /// Continues the open until it next yields, usually after one file operation.
     pub(super) fn boot_step(&mut self, node: NodeId) {
         let mut outcome = self.call(node, Command::BootStep);
+        // `after_call` fails the run for a panic, and completes a power cut that has fired.
         if outcome.panic.is_some() || self.machine(node).disk.crash_fired() {
             self.after_call(node, outcome, None);
             return;
@@ -142,6 +147,7 @@ impl<M: Member> World<M> {
         }
         machine.shows_log = inspected.contents.is_some();
         let contents = inspected.contents.unwrap_or_default();
+        // `Some` if reading back found corrupt files. No restart is queued then.
         let died = TraceEvent::died_of(&contents);
         self.record(Some(node), TraceEvent::Up(contents));
         if let Some(died) = died {

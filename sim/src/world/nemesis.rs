@@ -6,6 +6,7 @@
 //!
 //! Each step returns a *note* for the trace: what it did, or why it was skipped. The more complex
 //! steps are implemented in `partitions.rs`, `power_cuts.rs` and `operator.rs`.
+//! The note of a skipped step must begin with `skip`: failure explanations test for that.
 
 use afterimage_engine::NodeId;
 
@@ -105,6 +106,7 @@ impl<M: Member> World<M> {
             Action::Evict { .. } => {
                 let machine = self.machine(node);
                 let cache_differed = machine.disk.evict();
+                // An open in progress may have read the evicted data, so its failure is excused.
                 machine.cache_misled_open |= cache_differed;
                 format!("n{node}: cache evicted")
             }
@@ -187,6 +189,7 @@ impl<M: Member> World<M> {
     /// Chooses the file operation that the step aims at, if the plan left it open.
     fn choose_operation(&mut self, step_index: usize) {
         let draw = self.plan.draw_for(step_index);
+        // `op_stats` counts the operations of all machines, so their times are added up too.
         let observed_seconds = self.now_us * self.machines.len() as u64 / 1_000_000;
         let (during_recovery, pattern, nth) = match &mut self.plan.steps[step_index].action {
             Action::Crash {

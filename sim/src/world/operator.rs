@@ -4,6 +4,10 @@
 //! The operator knows nothing of terms and logs. It asks a member that says it leads, which may be
 //! a leader that was deposed long ago. So a leader's consent proves nothing. The operator asks
 //! again until a leader answers that the change has already been made.
+//!
+//! To keep a quorum it consults `recorder.model()`, the checkers' view of all nodes. There,
+//! `members` is the newest committed membership, and *healthy* means that a disk never went bad.
+//! `walkthrough/story/faults.rs` parses the notes, so it depends on their wording.
 
 use afterimage_engine::NodeId;
 use afterimage_engine::raft::{Change, Refused};
@@ -140,6 +144,7 @@ impl<M: Member> World<M> {
         let mut outcome = self.call(leader, Command::Operate(operate));
         let answer = outcome.answer.take();
         self.after_call(leader, outcome, None);
+        // An accepted change returns the position of its entry. An accepted transfer has none.
         match (answer, pending.ask) {
             (Some(Ok(Some((index, term)))), _) => {
                 Attempt::Agreed(format!("n{leader} proposes it as {term}/{index}"))

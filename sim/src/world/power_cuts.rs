@@ -2,6 +2,7 @@
 //!
 //! Most do not cut it at once. They are *armed*: the disk counts file operations, and *fires* the
 //! cut at the chosen one. A step with `during` first *waits* for that moment, and is armed then.
+//! When the member's call returns, `after_call` sees that the cut fired, and calls `cut_power`.
 
 use afterimage_engine::{Event, NodeId};
 
@@ -29,6 +30,7 @@ impl<M: Member> World<M> {
         let machine = self.machine(node);
         match during {
             Some(CountFrom::Recovery) => {
+                // Each later boot arms one of these.
                 machine.recovery_crashes.push_back(step_index);
                 format!("n{node}: power cut in a recovery")
             }
@@ -73,7 +75,7 @@ impl<M: Member> World<M> {
     }
 
     /// A power cut that waits for a phase is armed when the phase begins, and disarmed if the phase
-    /// ends before the cut.
+    /// ends before the cut. It stays in `waiting_crash`, so the next such phase arms it again.
     pub(super) fn watch_phase(&mut self, node: NodeId, event: &Event) {
         match event {
             Event::Begin(phase) => self.arm_waiting_crash(node, CountFrom::Phase(*phase)),

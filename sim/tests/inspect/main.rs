@@ -151,7 +151,8 @@ fn repair(disk: &SimFs, backup: &str) -> Result<Repair> {
 }
 
 /// Repairs a copy of the disk. Checks the backup, and that the store opens with only the announced
-/// loss. If no repair is possible, nothing may change.
+/// loss. A repair is *possible* if the store would open after it, even with problems left in
+/// `unmended`. If it is not possible, nothing may change.
 fn check_repair(disk: &SimFs, verified: &Verified, what: &str) -> Repair {
     let (before, contents) = open(disk);
     let repaired = disk.fork();

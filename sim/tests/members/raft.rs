@@ -135,6 +135,7 @@ impl<const SHOWS_LOG: bool> Member for Raft<SHOWS_LOG> {
             }
             Input::Request(request) => out.refuse(&request, self.leader),
         }
+        // The messages in `out` leave only after this call returns, and so after this sync.
         self.save(!self.start.has(LAZY) || tick)?;
         while self.applied < self.commit {
             let entry = &self.log[self.applied as usize];
@@ -248,6 +249,9 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
             Body::Appended { upto } => {
                 if is_current_term && self.role == Role::Leader {
                     let known = self.known.entry(from).or_default();
+                    // A rejection's hint can't cause a wrong commit. `known` starts below this
+                    // term's first entry, and a hint is below an earlier value of `known`. So it
+                    // covers an entry of this term only if the follower has acknowledged that.
                     *known = upto.unwrap_or_else(|index| index);
                     if upto.is_ok() {
                         self.advance_commit();

@@ -36,9 +36,12 @@ pub struct Rig {
     env: Arc<CountingEnv>,
     options: Options,
     running: Option<Running>,
+    /// `versions[0]` is the durable log and vote, `newest()` includes all submitted batches, and
+    /// `covered()` is the durable snapshot's last index. A crash may keep `save` and `install`.
     expect: Expect,
     /// Entries up to this index count as committed, so no operation may replace them.
     applied: u64,
+    /// The term of new entries. It is independent of the hard state's term.
     term: u64,
     /// The seed that decides which unsynced writes survive the next power cut.
     fates: u64,
@@ -343,6 +346,7 @@ impl Rig {
         }
     }
 
+    /// `taken`: the store adopted the snapshot. It must do so exactly if it is newer than its own.
     fn saved(&mut self, taken: bool) -> Checked {
         let Some(save) = self.expect.save.take() else {
             return Err("a save ended that never began".into());
@@ -449,9 +453,11 @@ impl Rig {
                 Err(e) => return Err(format!("it does not read back: {e}")),
             };
             self.note("found", &found);
+            // With unsynced writes, a cut could lose some, and the results would rightly differ.
             if is_all_synced {
                 self.check_interrupted_open(&before, &found)?;
             }
+            // Checks that a crash may leave this state, and resets the model to it.
             self.expect.recovered(&found)?;
             self.applied = self.expect.covered();
             self.term += 1;

@@ -182,6 +182,7 @@ impl Explore {
         let simplest = found.min_by_key(|crashes| complexity(crashes));
         let recording = subject.record_workload();
         let failure = simplest.map(|crashes| Failure {
+            // The recording has only the workload, so it can't explain a crash in a check.
             explanation: match crashes.len() {
                 1 => subject.explain(&recording),
                 _ => String::new(),

@@ -45,6 +45,8 @@ impl<'a> Subject<'a> {
     /// acknowledgements that the workload had given by then.
     pub fn run_workload(&mut self) -> Result<Vec<Point<usize>>, Failure> {
         let disk = self.new_disk();
+        // The disk now *captures* a copy of itself before each mutating operation. Each copy has
+        // the current *mark*, which `Recorders` sets to the number of acknowledgements.
         disk.capture(true);
         let (acked, result) = self.store.work(disk.boot(), Recorders::only_mark(&disk));
         self.acked = acked;
@@ -207,6 +209,8 @@ impl<'a> Subject<'a> {
             ..Recorders::only_mark(&disk)
         };
         let mut crashes = crashes.iter();
+        // `story::boot` makes all file operations fail from the place of the crash on, and
+        // `story.crash` then carries the crash out. So only the result of the last process counts.
         let mut crash = crashes.next();
         let fs = story::boot(&disk, crash);
         let (acked, mut result) = self.store.work(fs, recorders);
@@ -257,6 +261,7 @@ impl SystemUnderTest for Subject<'_> {
         disk.capture(with_points);
         let result = self.check(disk, *promised);
         RecoveryRun {
+            // A check acknowledges nothing, so all its crash points have the same promises.
             points: captured_points(disk, |_| *promised),
             violation: result.err(),
         }

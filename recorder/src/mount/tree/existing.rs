@@ -104,6 +104,7 @@ impl Tree {
             }
         }
         let mode = self.node(ROOT)?.mode;
+        // The list has no entry for the root, so a changed mode of it becomes the first event.
         if mode != DIR_MODE {
             self.log.push(Op::Mode {
                 path: String::new(),
@@ -114,7 +115,7 @@ impl Tree {
     }
 
     /// Moves a file's bytes to the new log, and describes the node. `is_first`: the file was not
-    /// listed under another name yet.
+    /// listed under another name yet. Further hard links have the same id, and no extents.
     fn move_to_log(&mut self, ino: u64, old: &Bytes, is_first: bool) -> Result<Listed> {
         let node = self.nodes.get_mut(&ino).ok_or(fuser::Errno::ENOENT)?;
         Ok(match &mut node.kind {
@@ -171,6 +172,7 @@ fn move_content(content: &mut Content, old: &Bytes, new: &mut Bytes) -> Vec<(u64
         let len = range.len();
         let at = new.push(old.get(range));
         moved.write(offset, len as u64, at);
+        // `Content` uses positions in `Bytes`. A recording counts from the first pushed byte.
         let range = new.written_range(at..at + len);
         match extents.last_mut() {
             Some((start, last)) if *start + last.len() as u64 == offset => last.end = range.end,

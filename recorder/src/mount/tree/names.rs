@@ -76,6 +76,8 @@ impl Tree {
         };
         let ino = self.add(Node::new(kind, mode, owner));
         self.link_node(ino, parent, &name)?;
+        // `log.owners` lists paths whose owner is not the default, `self.owner`. Entries outlive
+        // their files, so one may need replacing. While it is empty, a rename has none to update.
         if owner != self.owner || !self.log.owners.is_empty() {
             let path = self.path_in(parent, &name)?;
             self.record_owner(ino, &path)?;
@@ -109,6 +111,7 @@ impl Tree {
             path: path.clone(),
         });
         let mode = self.node(ino)?.mode;
+        // `Op::Mode` needs a path, so a `chmod` while the file had no name is recorded only now.
         if mode != recorded_mode {
             self.log.push(Op::Mode { path, mode });
             self.file_mut(ino)?.recorded_mode = mode;

@@ -42,6 +42,7 @@ impl FaultGenerator {
         let target = self.any_machine();
         let down_ms = self.rng.between(20, 300);
         self.crash(at_ms, target, WORK, None, down_ms);
+        // These can share `at_ms`: cuts in a recovery queue up, and each boot takes the oldest.
         for _ in 0..self.rng.between(1, 2) {
             let down_ms = self.rng.between(20, 300);
             self.crash(at_ms, target, OPENING, Some(CountFrom::Recovery), down_ms);

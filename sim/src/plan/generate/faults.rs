@@ -26,6 +26,7 @@ pub(super) fn draw(
     focus: Focus,
 ) -> Vec<Step> {
     let mut planned = Vec::new();
+    // The highest id in use. It is passed from kind to kind, so that each adds different spares.
     let mut last_spare = u64::from(cluster.nodes);
     for &kind in kinds {
         let mut generator = FaultGenerator {

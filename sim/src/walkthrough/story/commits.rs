@@ -13,6 +13,7 @@ use crate::trace::TraceEvent;
 use crate::trace::names::EntryName;
 
 /// A leader committed an entry of an older term, or one that was not durable on a majority.
+/// That commit is the event `run.failed_at`. With `None`, the caller tries other explanations.
 pub(super) fn explain_early_commit(
     run: &History,
     node: NodeId,
@@ -104,6 +105,7 @@ pub(super) fn commit_notes(run: &History, entry: EntryName, before: EventIndex) 
         return Vec::new();
     };
     let mut notes = election_notes(run, leader, appended_at);
+    // The `version` of a put is the log index of its entry.
     let mut answered = run.answered_requests(before).into_iter();
     if let Some(put) = answered.find(|request| request.is_put && request.version == entry.index) {
         let (client, key, version) = (put.client, put.key, put.version);

@@ -106,6 +106,7 @@ impl Election {
             if voters_last <= winners_last {
                 return None;
             }
+            // The vote request: a message is handled at the simulated instant of its arrival.
             let request = run
                 .received(voter, 0..voted_at)
                 .last_that(|message| message.from == winner)

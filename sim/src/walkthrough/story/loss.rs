@@ -46,6 +46,7 @@ fn explain_lost_hard_state(run: &History, node: NodeId, found: &Contents) -> Opt
     if found.term > durable.term || (found.term == durable.term && is_vote_kept) {
         return None;
     }
+    // `run` omits the request, so look for the write after the previous report or recovery.
     let previous_at = run.events_of(node, 0..reported_at).last_that(|event| {
         matches!(
             event,
@@ -150,6 +151,8 @@ impl Promise {
         }
         let text = format!("{}.", self.in_words(run));
         let report = Note::new(self.reported_at, Tone::Promise, text).related_to([written_at]);
+        // The bytes were synced. Blame an unsynced name, or else the last file operation that broke
+        // a crash-safety rule. Without either, only describe the recovery.
         let cause = unsynced_name(run, node, file, self.reported_at).unwrap_or_else(|| {
             last_misuse(run, node, Some(file))
                 .unwrap_or_else(|| Cause::unknown(recovery_notes(run, node)))

@@ -2,6 +2,8 @@
 //! `rules.rs`. The explanation of a data loss blames the last one if it has no more direct cause.
 //!
 //! The engine writes a new file under a temporary name, then gives it its *final* name.
+//! A log segment has a *base* (its first index) and a *generation* (higher is newer). It *hides*
+//! the entries of older segments from its base on: that is how the engine truncates its log.
 
 use std::collections::BTreeMap;
 
@@ -173,6 +175,7 @@ impl Files {
                 Rule::NothingAfterTear,
                 format!("appends to `{name}` behind the torn record"),
             )),
+            // A preallocated segment gets its header, over zeros.
             OpKind::Write if op.offset == 0 && !file.had_final_name => None,
             OpKind::Write if op.offset < file.synced => Some((
                 Rule::AppendOnly,

@@ -116,6 +116,7 @@ impl StoreGenerator {
         let fault = trigger.fault;
         self.push(StoreOp::Fail(trigger));
         self.push(op.clone());
+        // The step's entries are in doubt, so the next ones must not reuse their term.
         self.new_term();
         // These apply only if the store survived the failure.
         if self.rng.chance(ratio(1, 3)) {

@@ -222,6 +222,7 @@ impl StoreGenerator {
     }
 
     /// Draws the next step of the workload. The caller pushes it, and applies its effect.
+    /// This may itself push a `Sync` that the step needs, so arm a fault only after the call.
     pub(super) fn draw_work(&mut self) -> (StoreOp, Effect) {
         assert!(self.applied <= self.last, "an applied entry is missing");
         // The width of a range is its weight. If no arm applies, the step is an append.
