@@ -23,7 +23,10 @@ impl SimFs {
     /// `ignored` may exist or not. Directories do not count. Random bytes in new sectors are not
     /// considered.
     pub fn can_leave(&self, files: &BTreeMap<String, Vec<u8>>, ignored: &[&str]) -> bool {
-        let state = self.state_to_cut();
+        if let Some(only) = self.cut_if_read_only() {
+            return only.can_leave(files, ignored);
+        }
+        let state = self.disk.state();
         let cut = PowerCut::of(&state, ignored);
         cut.metadata_outcomes()
             .any(|metadata| cut.can_leave(&metadata, files))
@@ -33,7 +36,10 @@ impl SimFs {
     /// in `ignored`. `None` if there are more than `limit`. Where a file may show bytes of
     /// deleted files, only those of the latest deletions are tried.
     pub fn outcomes(&self, ignored: &[&str], limit: usize) -> Option<BTreeSet<u64>> {
-        let state = self.state_to_cut();
+        if let Some(only) = self.cut_if_read_only() {
+            return only.outcomes(ignored, limit);
+        }
+        let state = self.disk.state();
         let cut = PowerCut::of(&state, ignored);
         let mut hashes = BTreeSet::new();
         for metadata in cut.metadata_outcomes() {
@@ -45,13 +51,11 @@ impl SimFs {
         Some(hashes)
     }
 
-    /// A copy of the state. On a read-only disk nothing pending can persist, so that is dropped.
-    fn state_to_cut(&self) -> State {
-        let mut state = self.disk.state().fork();
-        if state.read_only {
-            state.power_cut(&Fates::Lose, /* with_report */ false);
-        }
-        state
+    /// A read-only disk has only one outcome, because nothing that is pending can persist.
+    fn cut_if_read_only(&self) -> Option<SimFs> {
+        let copy = self.is_read_only().then(|| self.fork())?;
+        copy.power_cut_unreported(&Fates::Lose);
+        Some(copy)
     }
 }
 
