@@ -19,6 +19,7 @@ pub struct SnapshotData(pub(crate) Data);
 
 pub(crate) enum Data {
     /// No data: the snapshot of a state machine that has applied nothing, or a failed `push`.
+    /// An install refuses it for any snapshot that covers an entry.
     Initial,
     /// A file that stays readable, even if a newer snapshot replaces it. The state machine's data
     /// begins at this offset.

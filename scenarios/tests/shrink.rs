@@ -13,7 +13,7 @@ use crate::shell::{Shell, root, same_fields};
 const MUTANT: &str = "ack-before-sync";
 
 /// A seed of the scenario `store` that shows the bug.
-fn failing_seed(shell: &Shell) -> Value {
+fn first_failure(shell: &Shell) -> Value {
     let line = format!("run --scenario store --mutant {MUTANT} --no-shrink");
     let mut run = shell.json(&line, 1);
     let failure = run["failures"][0].take();
@@ -24,7 +24,7 @@ fn failing_seed(shell: &Shell) -> Value {
 #[test]
 fn the_smallest_plan_of_a_seed_replays_and_is_the_same_for_any_number_of_jobs() {
     let shell = Shell::new();
-    let failure = failing_seed(&shell);
+    let failure = first_failure(&shell);
     let seed = &failure["seed"];
     let shrink = format!("shrink {seed} --scenario store --mutant {MUTANT}");
     let one = shell.json(&format!("{shrink} -o one.toml --jobs 1"), 0);
@@ -105,7 +105,7 @@ fn a_campaign_shrinks_what_it_finds() {
 #[test]
 fn a_failure_is_kept_once_as_a_regression_seed() {
     let shell = Shell::new();
-    let seed = &failing_seed(&shell)["seed"];
+    let seed = &first_failure(&shell)["seed"];
     let keep = format!("keep {seed} --scenario store --mutant {MUTANT}");
     let first = shell.text(&keep, 0);
     assert!(

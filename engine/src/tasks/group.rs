@@ -1,5 +1,5 @@
-//! Combines the batches in a store's queue into a group, which `writer.rs` writes with one sync.
-//! Nothing here touches the disk. `sometimes!` counts rare cases for tests.
+//! Combines the batches in a store's queue into a group, which `writer.rs` writes with at most one
+//! round of syncs. Nothing here touches the disk. `sometimes!` counts rare cases for tests.
 
 use crate::entry::{Entry, HardState};
 use crate::ids::Index;
@@ -9,8 +9,8 @@ use crate::sometimes::sometimes;
 
 /// The most data in one group, in bytes. A group has at least one batch, even a larger one.
 const GROUP_BYTES: u64 = 4 << 20;
-/// The higher limit that applies while the active segment has room. So much data is queued only if
-/// callers do not wait for each batch. It is no higher because recovery rewrites the last group.
+/// The limit while the active segment has room. Larger groups need fewer syncs, but slow the next
+/// open down: no later record proves that the last group was synced, so the open writes it again.
 const GROUP_BYTES_ROOMY: u64 = 8 << 20;
 
 /// Batches that are written to the disk together.
@@ -20,9 +20,10 @@ pub(super) struct Group {
     pub ticket: Ticket,
     pub hard_state: Option<HardState>,
     /// The lowest index from which on a batch of this group replaces the log. The replaced entries
-    /// may be in this group too, and never have been written.
+    /// may be in this group too, and never have been written. The writer reports it as an event.
     pub truncated: Option<Index>,
     /// Like `truncated`, but only if entries that are already in the segments are replaced.
+    /// The writer then begins a new segment there.
     pub cut: Option<Index>,
     pub entries: Vec<Entry>,
     /// Whether to sync: for example, a caller asked for it, or the unsynced limit is reached.
@@ -30,7 +31,7 @@ pub(super) struct Group {
     /// Everything up to here was durable when the group was taken. A truncation that is queued
     /// meanwhile lowers the store's durable index, but not this one.
     pub floor: Index,
-    /// Encoded records that are being written into a file.
+    /// The writer's buffer for the encoded records.
     pub frames: Vec<u8>,
 }
 
@@ -64,13 +65,14 @@ impl Group {
             return None;
         }
         if !group.needs_sync {
+            // Sync anyway if too many bytes, entries or segments would be left unsynced.
             let last = group.entries.last().map_or(Index(0), |e| e.index);
             let bytes = bytes_on_disk(&group.entries);
             let has_room = state.unsynced.has_room(bytes, options, group.floor, last);
             group.needs_sync = disk_limit.is_some() || !has_room;
             sometimes!(SyncedForRoom, group.needs_sync);
         }
-        state.is_writing = true;
+        state.is_writing = true; // until the writer has completed the group
         Some(group)
     }
 
