@@ -49,10 +49,12 @@ impl LargeLog {
             Ok(())
         };
         append(1)?;
+        // Fill the segment that the open created. The one after it is preallocated.
         let before = count_segments(dir.path())?;
         while count_segments(dir.path())? == before {
             append(TAIL_ENTRIES / 16)?;
         }
+        // Fill that one to a half, and end with single entries.
         for batch in [vec![TAIL_ENTRIES / 16; 15], vec![1; 100]].concat() {
             append(batch)?;
         }
@@ -62,7 +64,7 @@ impl LargeLog {
             .map(|entry| Ok(entry?.path()))
             .collect::<std::io::Result<Vec<_>>>()?;
         files.sort();
-        let records = (settings.mib << 10) + number;
+        let records = settings.mib * 1024 + number; // an entry has 1 KiB
         Ok(LargeLog {
             dir,
             files,
@@ -83,7 +85,7 @@ impl LargeLog {
 }
 
 /// Hard-links the file. A `.tmp` file is really copied, so that the open pays for freeing it.
-fn copy_file(file: &Path, into: &Path) -> Result<()> {
+fn link_or_copy(file: &Path, into: &Path) -> Result<()> {
     let to = into.join(file.file_name().ok_or("a file without a name")?);
     if file.extension().is_some_and(|end| end == "tmp") {
         std::fs::copy(file, &to)?;
@@ -111,7 +113,7 @@ pub fn run(settings: &Settings) -> Result<()> {
         // Work on a copy, because an open adds a new segment.
         let copy = tempfile::tempdir_in(&settings.dir)?;
         for file in &large.files {
-            copy_file(file, copy.path())?;
+            link_or_copy(file, copy.path())?;
         }
         if contestant == 0 {
             large.evict_caches()?;

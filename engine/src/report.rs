@@ -30,8 +30,8 @@ pub struct Report {
     /// This is reported until a newer state is written.
     pub bad_hard_state_slot: bool,
     /// Unneeded files: unfinished ones, and segments superseded by a snapshot or a newer segment.
-    /// The open has removed the unfinished ones, and two of the segments if there were more than
-    /// three. The cleaner task removes the rest.
+    /// The open has removed the unfinished ones, and perhaps a few of the segments. The cleaner
+    /// task removes the rest.
     pub garbage: Vec<String>,
     /// Decisions, in the order in which they were made, one line each, for people.
     pub decisions: Vec<String>,

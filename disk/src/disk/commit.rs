@@ -3,6 +3,7 @@
 //! The *log* here is the filesystem's journal. If all files share one, as on ext4, committing it
 //! also persists earlier names and lengths of other files. With `Tear::Journal` (`data=journal`),
 //! it holds their data, too. A change is *pending* until it is durable.
+//! It is *logged* if it has an entry in the log, which becomes durable when the log is written.
 
 use afterimage_fs::SyncMode;
 
@@ -64,6 +65,7 @@ impl State {
     /// Applies the side effects of a sync, after the file itself was synced. `commit` comes from
     /// [`State::commit_of_sync`].
     pub fn commit(&mut self, commit: Commit, inode: u64) {
+        // On such a filesystem, a sync has no side effects at all.
         if !self.profile.sync_persists_name {
             return;
         }

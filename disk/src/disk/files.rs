@@ -1,5 +1,9 @@
 //! The files of a disk: which names and handles refer to each, when it is deleted, and whether a
 //! power cut could change it.
+//!
+//! Three things keep a file alive: its names in the cache (`links`), name operations that a power
+//! cut could undo (`pending_names`), and handles (`open`). A file that may have lost the last of
+//! them is queued in `maybe_unused` for `delete_unused`. One with only handles left is `nameless`.
 
 use std::sync::Arc;
 
@@ -58,6 +62,7 @@ impl State {
         self.touched.iter().map(|inode| (*inode, self.file(*inode)))
     }
 
+    /// Those with unsynced changes. The other touched files had a failed sync or hidden damage.
     pub fn pending_files(&self) -> impl Iterator<Item = (u64, &Inode)> {
         self.touched().filter(|(_, file)| file.has_pending())
     }

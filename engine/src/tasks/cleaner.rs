@@ -10,6 +10,9 @@
 //!   entries that open readers need, and with the *trail*: the last
 //!   [`trailing_entries`](crate::store::Options::trailing_entries) before the snapshot's end.
 //!
+//! A segment goes in three stages: it is *purged* from the list in memory, its name is unlinked,
+//! and its space is *freed*.
+//!
 //! Whichever of the unlinks survive a crash, the next open finds the same log.
 
 use std::sync::Arc;
@@ -111,7 +114,7 @@ fn purgeable(shared: &Shared, state: &State) -> usize {
         end = end.next();
     }
     if !rule!(OnlyWhatIsCoveredIsCleaned) && end > Index(0) {
-        end = end + 8; // may include the segment that holds the next entry
+        end = end + 8; // a planted bug: a few entries too far
     }
     // The first remaining segment must keep hiding the old records that the removed ones hid. So
     // its name must be durable, which is certain once one of its records is durable.

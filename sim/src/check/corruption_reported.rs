@@ -19,7 +19,7 @@ use crate::trace::{Contents, TraceEvent};
 ///   a torn one.
 ///
 /// What the store shows must be right in any case. If a disk acknowledged a write and lost it
-/// ([`DiskDamage::Unseen`]), no checksum of one node can tell that the data was ever there. The end
+/// ([`DiskDamage::Silent`]), no checksum of one node can tell that the data was ever there. The end
 /// of the log may then be missing without a report.
 #[derive(Default, Clone)]
 pub struct CorruptionReported {
@@ -139,7 +139,7 @@ impl Tracked {
     fn check_contents(&self, node: &NodeModel, contents: &Contents) -> CheckResult {
         let store = &node.store;
         no_resurrection::check(store, contents)?;
-        let lost_a_write = node.disk_damage == DiskDamage::Unseen;
+        let lost_a_write = node.disk_damage == DiskDamage::Silent;
         if !self.reported.bad_slot && !lost_a_write {
             acked_durable::check_hard_state(store, contents)
                 .map_err(|detail| detail.prefixed("no bad slot was reported"))?;

@@ -49,7 +49,7 @@ pub struct NodeModel {
     pub membership: Option<(Index, Membership)>,
     /// Its membership before the restart. `is_quorum` counts it, because the node may find it in
     /// its log again. Cleared when the node reports a membership, or has lost the entry.
-    former: Option<(Index, Membership)>,
+    membership_before_boot: Option<(Index, Membership)>,
 }
 
 /// How badly a node's disk is damaged, from the least to the worst.
@@ -58,9 +58,9 @@ pub enum DiskDamage {
     #[default]
     None,
     /// Checksums reveal the damage.
-    Seen,
+    Detectable,
     /// A sync reported success and lost data. No checksum shows it.
-    Unseen,
+    Silent,
     /// The disk is gone, and its member with it.
     Lost,
 }
@@ -74,10 +74,10 @@ impl DiskDamage {
         match what {
             TraceEvent::Fault { kind: DISK_LOST } => DiskDamage::Lost,
             TraceEvent::Fault { kind } if DamageKind::ALL.iter().any(|k| k.observed() == *kind) => {
-                DiskDamage::Seen
+                DiskDamage::Detectable
             }
             TraceEvent::Disk(op) => match op.outcome {
-                OpOutcome::Injected(fault) if fault.is_latent() => DiskDamage::Unseen,
+                OpOutcome::Injected(fault) if fault.is_latent() => DiskDamage::Silent,
                 _ => DiskDamage::None,
             },
             _ => DiskDamage::None,
@@ -116,7 +116,7 @@ impl ClusterModel {
     }
 
     /// Whether `other` is a voter or learner in the membership that `node` uses.
-    pub fn believes(&self, node: NodeId, other: NodeId) -> bool {
+    pub fn lists_as_member(&self, node: NodeId, other: NodeId) -> bool {
         let membership = self.node(node).membership.as_ref();
         membership.is_some_and(|(_, membership)| takes_part(membership, other))
     }
@@ -141,7 +141,7 @@ impl ClusterModel {
         };
         let healthy = self.nodes.iter().filter(|(id, _)| self.is_healthy(**id));
         let newer = healthy
-            .flat_map(|(_, node)| node.membership.iter().chain(&node.former))
+            .flat_map(|(_, node)| node.membership.iter().chain(&node.membership_before_boot))
             .filter(|(at, _)| at > committed_at);
         let mut memberships = newer.map(|(_, membership)| membership).chain([committed]);
         memberships.all(|membership| is_majority(membership, &belongs))
@@ -164,7 +164,7 @@ impl ClusterModel {
                 }
                 // Forget a membership whose log entry was lost in the crash.
                 let last = node.store.last_index();
-                node.former.take_if(|(at, _)| *at > last);
+                node.membership_before_boot.take_if(|(at, _)| *at > last);
                 node.state = NodeState::Up;
                 node.commit = node.store.snapshot_index();
             }
@@ -179,11 +179,12 @@ impl ClusterModel {
             } => node.store.give_snapshot(*last_index, *last_term, *crc),
             TraceEvent::Engine(Event::MembershipChanged { index, membership }) => {
                 node.membership = Some((*index, membership.clone()));
-                node.former = None;
+                node.membership_before_boot = None;
             }
             TraceEvent::Engine(Event::RoleChanged { .. }) => {
                 node.leader_term = record.event.leads();
             }
+            // The two events above count during recovery, too. Those below don't.
             TraceEvent::Engine(_) if node.state == NodeState::Opening => {}
             TraceEvent::Engine(Event::Committed { index, term }) => {
                 node.commit = node.commit.max(*index);
@@ -222,9 +223,9 @@ impl NodeModel {
         self.state = NodeState::Opening;
         self.leader_term = None;
         self.commit = Index(0);
-        // Index 0 marks the initial membership, which must not replace `former`.
+        // Index 0 marks the initial membership, which must not replace a reported one.
         let reported = self.membership.take().filter(|(at, _)| *at > Index(0));
-        self.former = reported.or(self.former.take());
+        self.membership_before_boot = reported.or(self.membership_before_boot.take());
         // Until the node reports the membership in its log, assume the initial one. A node that
         // joined later does not know that one.
         self.membership = match founders {

@@ -182,7 +182,7 @@ impl<M: Member> World<M> {
         let model = self.recorder.model();
         let mut others = self.machines.iter().filter(|m| m.id != node);
         // A booting node's membership is not known yet.
-        if others.any(|m| m.state == ProcessState::Booting || model.believes(m.id, node)) {
+        if others.any(|m| m.state == ProcessState::Booting || model.lists_as_member(m.id, node)) {
             return Attempt::Failed;
         }
         if !self.machine(node).is_down() {

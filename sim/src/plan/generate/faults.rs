@@ -15,6 +15,8 @@ use crate::rng::{Ratio, SimRng};
 /// and save snapshots: the next wave then has data to lose.
 const WAVE_MS: u64 = 4000;
 const CALM_MS: u64 = 1200;
+/// No series begins earlier.
+const FIRST_FAULT_MS: u64 = 300;
 
 /// The fault steps of `seed`, sorted by time. `gap` scales the usual time between two faults of a
 /// kind. `focus` says which members most faults hit.
@@ -26,7 +28,8 @@ pub(super) fn draw(
     focus: Focus,
 ) -> Vec<Step> {
     let mut planned = Vec::new();
-    // The highest id in use. It is passed from kind to kind, so that each adds different spares.
+    // A spare is a machine that joins the cluster later. The highest id in use is passed from kind
+    // to kind, so that each adds different spares.
     let mut last_spare = u64::from(cluster.nodes);
     for &kind in kinds {
         let mut generator = FaultGenerator {
@@ -64,7 +67,7 @@ impl FaultGenerator {
             self.choose_victims(cluster.heal == Heal::Nobody);
         }
         // This time does not include the pauses between waves.
-        let mut active_ms = self.rng.between(300, gap_ms);
+        let mut active_ms = self.rng.between(FIRST_FAULT_MS, gap_ms);
         loop {
             let at_ms = active_ms + active_ms / WAVE_MS * CALM_MS;
             if at_ms >= cluster.duration_ms {
@@ -75,6 +78,7 @@ impl FaultGenerator {
         }
     }
 
+    /// Most of these methods are in `crashes.rs`, `disks.rs`, `members.rs` and `partitions.rs`.
     fn plan_fault(&mut self, kind: Kind, at_ms: u64) {
         match kind {
             Kind::Partition => self.partition(at_ms),
