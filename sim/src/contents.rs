@@ -103,6 +103,7 @@ fn read_log(store: &Store, contents: &mut Contents) -> Result<(), Error> {
     let mut next: Index = contents.first_index;
     while next <= contents.last_index {
         let entries = store.entries(next, READ_BYTES)?;
+        assert!(!entries.is_empty(), "the store returns no entry {next}");
         next = next + entries.len() as u64;
         contents.entries.extend(entries.iter().map(Entry::id));
     }

@@ -45,7 +45,7 @@ fn check_is_retried(op: Op, name: &'static str) {
     fails.set(true);
     // Give each background task work, until one of them meets the failure.
     let mut last = 20;
-    while meter.stats(threads.store()).put_off == 0 {
+    wait_until("some work is put off", || {
         last += 1;
         append(&threads, last..=last, 1000);
         threads.hint_commit(Index(last));
@@ -53,7 +53,8 @@ fn check_is_retried(op: Op, name: &'static str) {
             let saved = threads.save_snapshot(meta(1, last - 20), source(vec![1]));
             assert!(saved.unwrap());
         }
-    }
+        meter.stats(threads.store()).put_off > 0
+    });
     append(&threads, last + 1..=last + 100, 1000);
     let covered = threads.store().snapshot().map_or(0, |s| s.last_index.0);
     wait_until("the background work has caught up", || {
