@@ -13,12 +13,13 @@ use afterimage_engine::format::{
     decode_membership, parse_record,
 };
 use afterimage_engine::fs::Fs;
-use afterimage_engine::host::CountingEnv;
 use afterimage_engine::inspect::Inspector;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Options, Store};
-use afterimage_engine::{Error, Host, Index, Membership, NodeId, SnapshotMeta, Term};
-use afterimage_testing::{CountingAllocator, Memory, StoreExt, entry, heap_of, seal, vote};
+use afterimage_engine::{Error, Index, Membership, NodeId, SnapshotMeta, Term};
+use afterimage_testing::{
+    CountingAllocator, Memory, StoreExt, entry, heap_of, open_seeded, seal, vote,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -30,16 +31,12 @@ const DIR: &str = "/log";
 const BUFFER_BYTES: usize = 160 << 10;
 
 fn open(disk: &Memory) -> Result<Store, Error> {
-    let host = Host {
-        fs: Arc::new(disk.clone()),
-        env: Arc::new(CountingEnv::after(1 << 40)),
-    };
     let options = Options {
         segment_bytes: 1500,
         chunk_bytes: 512,
         ..Options::default()
     };
-    Ok(Store::open(host, Path::new(DIR), options).run()?.0)
+    Ok(open_seeded(Arc::new(disk.clone()), 1 << 40, DIR, options)?.0)
 }
 
 /// A directory with votes, several segments, a truncation and a snapshot.

@@ -5,11 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_engine::format::{SECTOR, Slot};
-use afterimage_engine::host::CountingEnv;
 use afterimage_engine::inspect::Inspector;
-use afterimage_engine::store::{Options, Store};
-use afterimage_engine::{Error, Host};
-use afterimage_testing::{StoreExt, seal, vote};
+use afterimage_engine::store::Options;
+use afterimage_engine::Error;
+use afterimage_testing::{StoreExt, open_seeded, seal, vote};
 
 pub use afterimage_testing::Memory;
 
@@ -53,11 +52,7 @@ pub fn exercise(disk: &Memory) {
             assert!(repair.actions.is_empty() && repair.unmended.is_empty());
         }
     }
-    let host = Host {
-        fs: Arc::new(disk.clone()),
-        env: Arc::new(CountingEnv::after(1 << 40)),
-    };
-    let opened = Store::open(host, Path::new(DIR), Options::default()).run();
+    let opened = open_seeded(Arc::new(disk.clone()), 1 << 40, DIR, Options::default());
     let Ok((store, _)) = opened else { return };
     let _ = store.read_log(1000);
     let _ = store.read_snapshot();

@@ -8,17 +8,15 @@
 #![allow(clippy::disallowed_methods)] // A benchmark reads the clock.
 
 use std::hint::black_box;
-use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use afterimage_engine::host::CountingEnv;
-use afterimage_engine::store::{Batch, Options, Store};
-use afterimage_engine::{Entry, Event, Host, Index, Membership, NodeId, SnapshotMeta, Step, Term};
+use afterimage_engine::store::{Options, Store};
+use afterimage_engine::{Entry, Event, Index, NodeId, Term};
 use afterimage_sim::check::Checkers;
 use afterimage_sim::disk::{Capture, CrashReport, Fates, Keep, SimFs};
 use afterimage_sim::trace::{Contents, Record, TraceEvent};
+use afterimage_testing::{StoreExt, meta, open_seeded};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -34,20 +32,13 @@ const IMAGES_PER_POINT: u64 = 30;
 static OPENS: AtomicU64 = AtomicU64::new(1);
 
 fn open(disk: &SimFs) -> Store {
-    let host = Host {
-        fs: disk.boot(),
-        env: Arc::new(CountingEnv::after(
-            1000 * OPENS.fetch_add(1, Ordering::Relaxed),
-        )),
-    };
+    let seed = 1000 * OPENS.fetch_add(1, Ordering::Relaxed);
     let options = Options {
         segment_bytes: 2048,
         ..Options::default()
     };
-    let (store, _) = Store::open(host, Path::new(DIR), options)
-        .run()
-        .expect("no fault is injected");
-    store
+    let opened = open_seeded(disk.boot(), seed, DIR, options);
+    opened.expect("no fault is injected").0
 }
 
 /// The disk at a crash point, and the unsynced changes that survive the crash.
@@ -73,24 +64,11 @@ fn workload() -> Vec<Capture> {
     let disk = SimFs::new(1);
     disk.capture(true);
     let store = open(&disk);
-    let mut writer = store.writer();
     for index in 1..=ENTRIES {
-        let batch = Batch::from(vec![entry(index)]);
-        store.submit(batch).expect("it is open");
-        while writer.step().expect("no fault is injected") == Step::Ran {}
+        store.write(vec![entry(index)]);
     }
-    let meta = SnapshotMeta {
-        last_index: Index(8),
-        last_term: Term(1),
-        membership: Membership::of([NODE]),
-    };
-    let state = Box::new(std::io::Cursor::new(vec![9; 3 * 4096]));
-    store
-        .save_snapshot(meta, state)
-        .run()
-        .expect("no fault is injected");
-    let mut cleaner = store.cleaner();
-    while cleaner.step().expect("no fault is injected") == Step::Ran {}
+    store.save(meta(1, 8), vec![9; 3 * 4096]);
+    store.clean();
     disk.take_captures()
 }
 

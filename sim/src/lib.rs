@@ -5,6 +5,7 @@ mod blame;
 mod campaign;
 pub mod check;
 mod contents;
+pub mod driver;
 mod engine;
 mod env;
 pub mod explore;

@@ -1,22 +1,15 @@
 //! Tests that open readers of the log and of snapshots return consistent data while the store
 //! appends, truncates, purges and installs. Random operations are compared with a plain list.
 
-use std::path::Path;
-use std::sync::Arc;
-
-use afterimage_engine::host::CountingEnv;
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, LogReader, Options, SnapshotReader, Store, Tasks};
-use afterimage_engine::{Entry, EntryId, Error, Host, Index, Step, Term};
+use afterimage_engine::store::{Batch, LogReader, Options, SnapshotReader, Store};
+use afterimage_engine::{Entry, EntryId, Error, Index, Step, Term};
 use afterimage_sim::disk::{Fates, SimFs};
+use afterimage_sim::driver::{Driver, Task};
 use afterimage_sim::rng::SimRng;
-use afterimage_testing::{StoreExt, batch, entry, finish, meta};
+use afterimage_testing::{StoreExt, batch, entry, finish, meta, open_seeded};
 
 fn open(disk: &SimFs, trailing_entries: u64) -> Store {
-    let host = Host {
-        fs: disk.boot(),
-        env: Arc::new(CountingEnv::after(disk.op_count())),
-    };
     let options = Options {
         segment_bytes: 1024,
         cache_bytes: 300,
@@ -24,8 +17,7 @@ fn open(disk: &SimFs, trailing_entries: u64) -> Store {
         trailing_entries,
         ..Options::default()
     };
-    Store::open(host, Path::new("/raft"), options)
-        .run()
+    open_seeded(disk.boot(), disk.op_count(), "/raft", options)
         .unwrap()
         .0
 }
@@ -60,8 +52,7 @@ struct Tally {
 /// A store on which random operations are done, and what it must hold.
 struct Workload<'a> {
     rng: SimRng,
-    store: Store,
-    tasks: Tasks,
+    driver: Driver,
     /// The log from index 1 on. Entries that the store has purged are never compared.
     log: Vec<EntryId>,
     term: u64,
@@ -87,7 +78,7 @@ impl Workload<'_> {
         }
         // Interleave the cleaner, which purges the log, one file operation at a time.
         if self.rng.below(2) == 0 {
-            self.tasks.cleaner.step().unwrap();
+            self.driver.step(Task::Cleaner).unwrap();
         }
     }
 
@@ -97,14 +88,14 @@ impl Workload<'_> {
             .collect();
         self.log.truncate(from as usize - 1);
         self.log.extend(entries.iter().map(Entry::id));
-        self.store.submit(Batch::from(entries)).unwrap();
+        self.driver.store.submit(Batch::from(entries)).unwrap();
         // One time in three, stop the writer early, so that the next operation overlaps the write.
         let steps = match self.rng.below(3) {
             0 => self.rng.below(4),
             _ => u64::MAX,
         };
         for _ in 0..steps {
-            if self.tasks.writer.step().unwrap() == Step::Idle {
+            if self.driver.step(Task::Writer).unwrap() == Step::Idle {
                 break;
             }
         }
@@ -123,14 +114,14 @@ impl Workload<'_> {
             if self.rng.below(2) == 0 {
                 self.submit(from, 2);
             } else {
-                self.store.truncate_suffix(Index(from)).unwrap();
+                self.driver.store.truncate_suffix(Index(from)).unwrap();
                 self.log.truncate(from as usize - 1);
             }
         }
     }
 
     fn drain(&mut self) {
-        while self.tasks.writer.step().unwrap() != Step::Idle {}
+        assert_eq!(self.driver.run(Task::Writer).unwrap(), Step::Idle);
     }
 
     fn save(&mut self) {
@@ -139,7 +130,9 @@ impl Workload<'_> {
         if last > self.covered {
             let upto = self.rng.between(self.covered + 1, last);
             let term = self.log[upto as usize - 1].term.0;
-            self.store.save(meta(term, upto), snapshot_data(term, upto));
+            self.driver
+                .store
+                .save(meta(term, upto), snapshot_data(term, upto));
             self.took_snapshot(term, upto);
         }
     }
@@ -150,7 +143,7 @@ impl Workload<'_> {
         self.term += 1;
         let last = self.log.len() as u64 + self.rng.between(1, 5);
         let data = snapshot_data(self.term, last);
-        finish(&mut self.store.receive(meta(self.term, last), data));
+        finish(&mut self.driver.store.receive(meta(self.term, last), data));
         let placeholder = EntryId {
             index: Index(0),
             term: Term(self.term),
@@ -165,23 +158,23 @@ impl Workload<'_> {
 
     fn took_snapshot(&mut self, term: u64, last: u64) {
         self.covered = last;
-        if let Some(reader) = self.store.open_snapshot().unwrap() {
+        if let Some(reader) = self.driver.store.open_snapshot().unwrap() {
             self.snapshots.push((reader, snapshot_data(term, last)));
         }
     }
 
     fn open_reader(&mut self) {
-        let first = self.store.first_index().0;
+        let first = self.driver.store.first_index().0;
         if first > 1 {
-            let early = self.store.reader(Index(first - 1));
+            let early = self.driver.store.reader(Index(first - 1));
             assert!(matches!(early, Err(Error::Purged { .. })), "{early:?}");
         }
         let end = self.log.len() as u64 + 1;
-        let late = self.store.reader(Index(end + 1));
+        let late = self.driver.store.reader(Index(end + 1));
         assert!(matches!(late, Err(Error::Unavailable { .. })), "{late:?}");
         let from = self.rng.between(first, end);
         self.readings.push(Reading {
-            reader: self.store.reader(Index(from)).unwrap(),
+            reader: self.driver.store.reader(Index(from)).unwrap(),
             from,
             read: Vec::new(),
             discarded: false,
@@ -234,20 +227,18 @@ impl Workload<'_> {
     /// Closes a random reader, and counts whether that lets the cleaner purge more.
     fn close_reader(&mut self) {
         self.clean();
-        let first = self.store.first_index();
+        let first = self.driver.store.first_index();
         if self.readings.is_empty() {
             return;
         }
         let at = self.rng.below(self.readings.len() as u64) as usize;
         self.readings.remove(at);
         self.clean();
-        self.tally.released += u64::from(self.store.first_index() > first);
+        self.tally.released += u64::from(self.driver.store.first_index() > first);
     }
 
     fn clean(&mut self) {
-        while self.tasks.cleaner.has_work() {
-            self.tasks.cleaner.step().unwrap();
-        }
+        assert_eq!(self.driver.run(Task::Cleaner).unwrap(), Step::Idle);
     }
 
     fn read_snapshots(&mut self) {
@@ -274,8 +265,7 @@ fn a_reader_reads_one_history_to_its_end_whatever_is_purged() {
         let store = open(&disk, 0);
         let mut workload = Workload {
             rng: SimRng::new(seed, "readers"),
-            tasks: store.tasks(),
-            store,
+            driver: Driver::new(store),
             log: Vec::new(),
             term: 1,
             covered: 0,

@@ -14,6 +14,6 @@ pub use data::{LAST_PIECE, MORE_PIECES, batch, entry, meta, seal, source, vote};
 pub use heap::{CountingAllocator, HeapUse, heap_of};
 pub use hook::{Call, Op, Switch, failing, hooked, hooked_writing_through};
 pub use memory::Memory;
-pub use real::{files_in, host, open_on, segments};
+pub use real::{files_in, host, open_on, open_seeded, segments};
 pub use store::{StoreExt, finish};
 pub use wait::wait_until;

@@ -1,9 +1,10 @@
-//! Test helpers that open stores as production does, and list their files on the real disk.
+//! Test helpers that open stores, and list their files on the real disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use afterimage_engine::fs::{Fs, OsFs};
+use afterimage_engine::host::CountingEnv;
 use afterimage_engine::store::{Options, Report, Store};
 use afterimage_engine::threads::SystemEnv;
 use afterimage_engine::{Host, Result};
@@ -19,6 +20,17 @@ pub fn host(fs: impl Fs + 'static) -> Host {
 /// Opens a store on `fs`, and runs its recovery to the end.
 pub fn open_on(fs: impl Fs + 'static, dir: &Path, options: Options) -> Result<(Store, Report)> {
     Store::open(host(fs), dir, options).run()
+}
+
+/// Like [`open_on`], with random numbers that depend only on `seed`, and a clock that stands still.
+pub fn open_seeded(
+    fs: Arc<dyn Fs>,
+    seed: u64,
+    dir: &str,
+    options: Options,
+) -> Result<(Store, Report)> {
+    let env = Arc::new(CountingEnv::after(seed));
+    Store::open(Host { fs, env }, Path::new(dir), options).run()
 }
 
 /// The paths of all files in a real directory, sorted.

@@ -14,6 +14,7 @@ use super::StoreUnderTest;
 use crate::blame::{self, Blame};
 use crate::check::Checkers;
 use crate::disk::{CrashReport, SimFs};
+use crate::driver::{Driver, Task};
 use crate::engine::DIR;
 use crate::env::SimEnv;
 use crate::explore::{End, Place, Point, RecoveryRun};
@@ -202,9 +203,11 @@ impl Run<'_> {
         let ticket = store
             .submit(batch)
             .map_err(|e| failed("appending to it", &e))?;
-        let mut writer = store.writer();
+        let mut driver = Driver::new(store.clone());
         for _ in 0..STEPS_MAX {
-            let step = writer.step().map_err(|e| failed("appending to it", &e))?;
+            let step = driver
+                .step(Task::Writer)
+                .map_err(|e| failed("appending to it", &e))?;
             // A step ends with its file operation, so its events count for that crash point.
             let events = self.env.take_events();
             let has_events = !events.is_empty();

@@ -13,10 +13,10 @@ use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Store, Ticket};
 use afterimage_engine::{Error, HardState, Index, Op, Step};
 
-use super::open_store::Task;
 use super::{DIR, NODE, Single};
 use crate::check::{DiskDamage, StoreModel};
 use crate::disk::{FaultKind, OpOutcome, OpRecord};
+use crate::driver::Task;
 
 /// What must hold once the writer has carried out a batch or a truncation.
 #[derive(Default)]
@@ -78,14 +78,14 @@ impl Single {
         let Some(up) = &self.up else { return };
         if !up.is_stalled() {
             let reported = &self.recorder.model().node(NODE).store;
-            self.report_problem(expected.problem(&up.store, reported));
+            self.report_problem(expected.problem(up.store(), reported));
         }
     }
 
     /// Called when the disk becomes full. Only a store that holds back its whole reserve at this
     /// time must be able to go on. An open, new space or an armed failure clears `reserved` again.
     pub(super) fn note_reserve(&mut self) {
-        let status = self.up.as_ref().map(|up| up.store.status());
+        let status = self.up.as_ref().map(|up| up.store().status());
         let held = status.map_or(0, |status| status.reserved_bytes);
         let is_whole = held > 0 && held == self.plan.cluster.reserve_bytes;
         self.reserved = is_whole.then_some(held);
@@ -97,8 +97,8 @@ impl Single {
         let (Some(up), Some(all), Some(first)) = (&self.up, self.reserved, expected.first) else {
             return;
         };
-        let held = up.store.status().reserved_bytes;
-        let snapshot_index = up.store.snapshot().map_or(Index(0), |s| s.last_index);
+        let held = up.store().status().reserved_bytes;
+        let snapshot_index = up.store().snapshot().map_or(Index(0), |s| s.last_index);
         let may_take = held == all || first.prev() <= snapshot_index;
         if !up.is_stalled() && !may_take {
             self.expectation_failed(format!(
@@ -121,7 +121,7 @@ impl Single {
             // What was written before the batch must become durable all the same: then a snapshot
             // can cover it and free space.
             (Task::Writer, Step::Stalled) => {
-                let unsynced = up.store.written().saturating_sub(up.store.persisted());
+                let unsynced = up.store().written().saturating_sub(up.store().persisted());
                 (unsynced > 0).then(|| {
                     format!(
                         "a batch waits for space, and {unsynced} written before it wait with it"
@@ -129,7 +129,7 @@ impl Single {
                 })
             }
             (Task::Save, Step::Idle) => up.save_upto.take().and_then(|upto| {
-                let newest = up.store.snapshot().map_or(Index(0), |s| s.last_index);
+                let newest = up.store().snapshot().map_or(Index(0), |s| s.last_index);
                 (newest < upto).then(|| format!("saved up to {upto}, and the newest is {newest}"))
             }),
             (Task::Reader, Step::Idle) => {
@@ -147,7 +147,7 @@ impl Single {
     pub(super) fn expect_read(&mut self) {
         let Some(up) = &mut self.up else { return };
         let reported = &self.recorder.model().node(NODE).store;
-        for entry in std::mem::take(&mut up.read_entries) {
+        for entry in std::mem::take(&mut up.driver.read) {
             let (next, term, index) = (up.next_read, entry.term, entry.index);
             if index != next || !reported.may_be_read(entry.id()) {
                 let problem = format!("a reader was given {term}/{index} for entry {next}");
@@ -178,14 +178,13 @@ impl Single {
     /// the log, and none that ends more than `trailing_entries` before the snapshot's last index.
     pub(super) fn expect_clean(&mut self) {
         let Some(up) = &self.up else { return };
-        // A segment with a bad header is left for repair, and one that is being read must stay.
         let disk_damage = self.recorder.model().node(NODE).disk_damage;
         // Garbage may stay if a task gave up after an I/O error. A segment with a bad header is
         // left for repair, and one that is being read must stay.
-        if self.gave_up || disk_damage != DiskDamage::None || up.reader.is_some() {
+        if self.gave_up || disk_damage != DiskDamage::None || up.driver.reader.is_some() {
             return;
         }
-        let snapshot_index = up.store.snapshot().map_or(0, |s| s.last_index.0);
+        let snapshot_index = up.store().snapshot().map_or(0, |s| s.last_index.0);
         let trailing = self.plan.cluster.trailing_entries;
         let purged_upto = Index(snapshot_index.saturating_sub(trailing));
         // `until`: where the next segment takes over. `Hidden`: replaced by a newer segment.
@@ -239,7 +238,7 @@ impl Single {
             _ => false,
         };
         // Lack of space must not poison the store (make it fail until reopened), in any task.
-        let is_poisoned = self.up.as_ref().is_some_and(|up| up.store.is_poisoned());
+        let is_poisoned = self.up.as_ref().is_some_and(|up| up.store().is_poisoned());
         let fits_reserve = self.up.as_ref().is_some_and(|up| up.save_fits_reserve);
         let must_wait = matches!(task, Task::Writer | Task::Preallocator)
             || (task == Task::Save && fits_reserve && self.reserved.is_some());

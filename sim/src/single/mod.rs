@@ -35,8 +35,6 @@ pub(crate) use data::entry;
 use lifecycle::ArmedKill;
 use open_store::OpenStore;
 
-/// The number of bytes that are read at once: so few that most reads return part of the log.
-const READ_BYTES: usize = 700;
 /// A task that still has work after this many steps is in an endless loop.
 pub(crate) const STEPS_MAX: u32 = 100_000;
 

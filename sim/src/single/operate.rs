@@ -12,9 +12,10 @@ use afterimage_engine::{Error, HardState, Index, Term};
 
 use super::data::{entry, meta, snapshot};
 use super::expectations::Expected;
-use super::open_store::{OpenStore, Task};
-use super::{NODE, READ_BYTES, Single};
+use super::open_store::OpenStore;
+use super::{NODE, Single};
 use crate::disk::Damage;
+use crate::driver::{READ_BYTES, Task};
 use crate::plan::{Action, StoreEntry, StoreOp};
 use crate::trace::{Contents, TraceEvent};
 
@@ -172,7 +173,7 @@ impl Single {
 
     fn require_no_install(&mut self) -> Result<&mut OpenStore, &'static str> {
         let up = self.require_up()?;
-        if up.install.is_some() {
+        if up.driver.install.is_some() {
             return Err("an install is under way");
         }
         Ok(up)
@@ -191,8 +192,8 @@ impl Single {
     fn submit(&mut self, submit: impl FnOnce(&Store) -> Result<Expected, Error>) -> StepResult {
         let up = self.require_up()?;
         // A save that is under way may take space from the reserve.
-        let is_saving = up.save.is_some();
-        let submitted = submit(&up.store);
+        let is_saving = up.driver.save.is_some();
+        let submitted = submit(up.store());
         self.take_records();
         match submitted {
             Ok(expected) => {
@@ -211,7 +212,7 @@ impl Single {
 
     fn hard_state(&mut self, next: HardState) -> StepResult {
         let up = self.require_no_install()?;
-        let now = up.store.hard_state();
+        let now = up.store().hard_state();
         let changes_vote = next.term == now.term && now.vote.is_some() && next.vote != now.vote;
         if next.term < now.term || changes_vote {
             return Err("the hard state would go back");
@@ -228,17 +229,17 @@ impl Single {
     fn start_save(&mut self, upto: Index, bytes: u64) -> StepResult {
         let reserved = self.reserved;
         let up = self.require_up()?;
-        if up.save.is_some() {
+        if up.driver.save.is_some() {
             return Err("a save is under way");
         }
         let is_not_newer = |install: &Install| install.meta().last_index <= upto;
-        if up.install.as_ref().is_some_and(is_not_newer) {
+        if up.driver.install.as_ref().is_some_and(is_not_newer) {
             return Err("it would overtake an install");
         }
-        if upto > up.store.durable_index() || upto < up.store.first_index() {
+        if upto > up.store().durable_index() || upto < up.store().first_index() {
             return Err("not in the durable log");
         }
-        let last_term = match up.store.term(upto) {
+        let last_term = match up.store().term(upto) {
             Ok(term) => term,
             Err(e) => {
                 self.take_records();
@@ -250,22 +251,22 @@ impl Single {
         up.save_upto = Some(upto);
         // The store promises space for a snapshot of up to half the reserve. `reserved` is the
         // whole reserve, if the store held it when the disk became full. It must still hold it.
-        let held = up.store.status().reserved_bytes;
+        let held = up.store().status().reserved_bytes;
         up.save_fits_reserve = reserved == Some(held) && bytes <= held / 2;
         let (data, trace_event) = snapshot(upto, last_term, bytes);
         let source = Box::new(Cursor::new(data));
-        up.save = Some(up.store.save_snapshot(meta(upto, last_term), source));
+        up.driver.save = Some(up.store().save_snapshot(meta(upto, last_term), source));
         self.record(trace_event);
         Ok(())
     }
 
     fn start_read(&mut self, from: Index) -> StepResult {
         let up = self.require_up()?;
-        if up.reader.is_some() {
+        if up.driver.reader.is_some() {
             return Err("a reader is at work");
         }
-        let reader = up.store.reader(from).map_err(|_| "not in the log")?;
-        up.reader = Some(reader);
+        let reader = up.store().reader(from).map_err(|_| "not in the log")?;
+        up.driver.reader = Some(reader);
         up.next_read = from;
         Ok(())
     }
@@ -273,10 +274,10 @@ impl Single {
     /// Entries that are not durable here can be committed, because other members may have them.
     fn commit(&mut self, upto: Index) -> StepResult {
         let up = self.require_no_install()?;
-        if upto > up.store.last_index() {
+        if upto > up.store().last_index() {
             return Err("not in the log");
         }
-        up.store.hint_commit(upto);
+        up.store().hint_commit(upto);
         up.applied = up.applied.max(upto);
         self.committed = self.committed.max(upto);
         self.run_to_end(Task::CommitHintWriter);
@@ -289,20 +290,20 @@ impl Single {
             return Err("batches wait for space");
         }
         // A leader has all committed entries, so its snapshot can't contradict an applied one.
-        if last <= up.applied && up.store.term(last).is_ok_and(|own_term| own_term != term) {
+        if last <= up.applied && up.store().term(last).is_ok_and(|own_term| own_term != term) {
             return Err("it contradicts what was applied");
         }
-        let mut install = up.store.install(meta(last, term));
+        let mut install = up.store().install(meta(last, term));
         let (data, trace_event) = snapshot(last, term, bytes);
         install.push(0, data, /* done */ true);
-        up.install = Some(install);
+        up.driver.install = Some(install);
         self.record(trace_event);
         Ok(())
     }
 
     /// Reads everything back, and lets the checkers judge it.
     fn check(&mut self) -> StepResult {
-        let store = &self.require_up()?.store;
+        let store = self.require_up()?.store();
         let contents = Contents::read(store).and_then(|mut contents| {
             contents.compare_in_pieces(store, READ_BYTES)?;
             Ok(contents)

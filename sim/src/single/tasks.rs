@@ -6,9 +6,9 @@
 
 use afterimage_engine::Step;
 
-use super::open_store::Task;
 use super::{STEPS_MAX, Single};
 use crate::blame::Blame;
+use crate::driver::Task;
 use crate::trace::TraceEvent;
 
 impl Single {
@@ -95,7 +95,7 @@ impl Single {
         };
         // Fails the run if the disk is full and the task should have waited for space.
         self.expect_to_wait(task, &error);
-        let is_poisoned = self.up.as_ref().is_some_and(|up| up.store.is_poisoned());
+        let is_poisoned = self.up.as_ref().is_some_and(|up| up.store().is_poisoned());
         if is_poisoned || Blame::of(&error) != Blame::Fault {
             self.died(&error);
             return None;

@@ -1,16 +1,13 @@
 //! Makes the disks that the tests inspect. A store does random appends, truncations, snapshots and
 //! installs, and is ended by a kill or by a power cut at any operation, up to three times.
 
-use std::path::Path;
-use std::sync::Arc;
-
-use afterimage_engine::host::CountingEnv;
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, Options, Report, Store, Writer};
-use afterimage_engine::{Entry, Host, Index, Membership, NodeId, Result, SnapshotMeta, Step, Term};
+use afterimage_engine::store::{Batch, Options, Report, Store};
+use afterimage_engine::{Entry, Index, Membership, NodeId, Result, SnapshotMeta, Term};
 use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, SimFs};
+use afterimage_sim::driver::{Driver, Task};
 use afterimage_sim::rng::SimRng;
-use afterimage_testing::{LAST_PIECE, source, vote};
+use afterimage_testing::{LAST_PIECE, open_seeded, source, vote};
 
 pub const DIR: &str = "/raft";
 
@@ -26,11 +23,7 @@ pub fn options(segment_bytes: u64) -> Options {
 
 /// Opens the store. Give each open another `salt`, so that it gets other random numbers.
 pub fn open_store(disk: &SimFs, salt: u64) -> Result<(Store, Report)> {
-    let host = Host {
-        fs: disk.boot(),
-        env: Arc::new(CountingEnv::after(salt)),
-    };
-    Store::open(host, Path::new(DIR), options(1500)).run()
+    open_seeded(disk.boot(), salt, DIR, options(1500))
 }
 
 /// An entry whose content follows from its term and index.
@@ -86,10 +79,7 @@ pub fn crashed(seed: u64) -> SimFs {
 
 /// Does up to 25 random operations. Entries up to `committed` are never replaced.
 fn work_at_random(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result<()> {
-    let mut writer = store.writer();
-    let mut cleaner = store.cleaner();
-    let mut preallocator = store.preallocator();
-    let mut hint_writer = store.hint_writer();
+    let mut driver = Driver::new(store.clone());
     let mut term = store.hard_state().term.0.max(1);
     let unsynced_in_ten = *rng.pick(&[0, 0, 7, 10]);
     for _ in 0..rng.between(1, 25) {
@@ -97,7 +87,7 @@ fn work_at_random(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result
         let snapshot = store.snapshot().map_or(0, |s| s.last_index.0);
         committed = committed.max(snapshot).max(last.saturating_sub(4));
         store.hint_commit(Index(committed));
-        while hint_writer.step()? == Step::Ran {}
+        driver.run(Task::CommitHintWriter)?;
         match rng.below(12) {
             0..6 if rng.below(10) < unsynced_in_ten => {
                 let entries = entries(store, last + 1, rng.between(1, 6), term);
@@ -117,7 +107,7 @@ fn work_at_random(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result
                 store.submit(Batch::from(vote(term, term % 3)))?;
             }
             9 if last > snapshot && last >= first => {
-                drain(&mut writer)?;
+                driver.run(Task::Writer)?;
                 let upto = rng.between(first.max(snapshot + 1), last);
                 let last_term = store.term(Index(upto))?.0;
                 let data = vec![upto as u8; rng.below(2000) as usize];
@@ -126,20 +116,17 @@ fn work_at_random(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result
                     .run()?;
             }
             10 => {
-                drain(&mut writer)?;
+                driver.run(Task::Writer)?;
                 let upto = (last + rng.below(5)).max(1);
                 let mut install = store.install(meta(term, upto));
                 install.push(0, vec![upto as u8; rng.below(2000) as usize], LAST_PIECE);
-                while install.outcome().is_none() {
-                    // An install may wait for the writer to sync the log.
-                    drain(&mut writer)?;
-                    install.step()?;
-                }
+                driver.install = Some(install);
+                driver.run(Task::Install)?;
             }
-            11 => while cleaner.step()? == Step::Ran {},
-            _ => while preallocator.step()? == Step::Ran {},
+            11 => _ = driver.run(Task::Cleaner)?,
+            _ => _ = driver.run(Task::Preallocator)?,
         }
-        drain(&mut writer)?;
+        driver.run(Task::Writer)?;
     }
     Ok(())
 }
@@ -153,9 +140,4 @@ fn entries(store: &Store, from: u64, count: u64, term: u64) -> Vec<Entry> {
     let before = store.term(Index(from - 1)).map_or(term, |before| before.0);
     let term = term.max(before);
     (from..from + count).map(|i| entry(term, i)).collect()
-}
-
-fn drain(writer: &mut Writer) -> Result<()> {
-    while writer.step()? == Step::Ran {}
-    Ok(())
 }

@@ -16,10 +16,10 @@ use afterimage_engine::inspect::{
 };
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Report, Store};
-use afterimage_engine::{Error, Host, Index, Result, Term};
+use afterimage_engine::{Error, Index, Result, Term};
 use afterimage_sim::disk::{CrashPoint, CrashTrigger, Fates, SimFs};
 use afterimage_sim::rng::SimRng;
-use afterimage_testing::{Op, StoreExt, hooked};
+use afterimage_testing::{Op, StoreExt, hooked, open_seeded};
 
 use history::{DIR, entry, open_store};
 
@@ -361,11 +361,7 @@ fn a_backup_that_does_not_fit_changes_nothing() {
 fn the_error_for_a_locked_directory_names_the_holder() {
     let disk = SimFs::new(1);
     let fs = disk.boot();
-    let host = Host {
-        fs: fs.clone(),
-        env: Arc::new(CountingEnv::default()),
-    };
-    let store = Store::open(host, Path::new(DIR), history::options(1024)).run();
+    let store = open_seeded(fs.clone(), 0, DIR, history::options(1024));
     let refused = Inspector::open(fs.clone(), Path::new(DIR)).expect_err("it is open");
     assert!(
         refused.to_string().contains("held by incarnation 1"),

@@ -7,9 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_engine::host::CountingEnv;
-use afterimage_engine::store::{Batch, Install, Options, Store, Tasks};
+use afterimage_engine::store::{Batch, Options, Report, Store};
 use afterimage_engine::{Error, Host, Index, Job, Step};
 use afterimage_sim::disk::{CrashTrigger, FailTrigger, Fates, Pattern, SimFs, is_injected};
+use afterimage_sim::driver::{Driver, Task};
 use afterimage_sim::rng::hash;
 use afterimage_testing::{LAST_PIECE, MORE_PIECES};
 
@@ -23,19 +24,11 @@ const STEPS_MAX: u64 = 3000;
 /// `drain` assumes that all tasks are idle after this many idle steps in a row.
 const IDLE_STEPS: u32 = 40;
 
-/// An open store, and the work that is in progress on it.
-struct Running {
-    store: Store,
-    tasks: Tasks,
-    save: Option<Job<Result<bool, Error>>>,
-    install: Option<Install>,
-}
-
 pub struct Rig {
     disk: SimFs,
     env: Arc<CountingEnv>,
     options: Options,
-    running: Option<Running>,
+    running: Option<Driver>,
     /// `versions[0]` is the durable log and vote, `newest()` includes all submitted batches, and
     /// `covered()` is the durable snapshot's last index. A crash may keep `save` and `install`.
     expect: Expect,
@@ -278,43 +271,14 @@ impl Rig {
 impl Rig {
     /// Steps the task that the random number `draw` selects. Returns whether anything happened.
     fn step(&mut self, draw: u64) -> Result<bool, String> {
-        const SAVE: u64 = 3;
-        const INSTALL: u64 = 4;
+        use Task::{Cleaner, Install, Preallocator, Save, Writer};
         let Some(running) = &mut self.running else {
             return Ok(false);
         };
-        let mut installed = false;
-        let mut save_outcome = None;
-        let task = draw % 5;
-        let result = match task {
-            0 => running.tasks.writer.step(),
-            1 => running.tasks.cleaner.step(),
-            2 => running.tasks.preallocator.step(),
-            SAVE => match running.save.as_mut().map(Job::step) {
-                None => Ok(Step::Idle),
-                Some(None) => Ok(Step::Ran),
-                Some(Some(result)) => {
-                    running.save = None;
-                    result.map(|taken| {
-                        save_outcome = Some(taken);
-                        Step::Ran
-                    })
-                }
-            },
-            _ => match running.install.as_mut() {
-                None => Ok(Step::Idle),
-                Some(install) => {
-                    let result = install.step();
-                    if let Some(outcome) = install.outcome() {
-                        installed = outcome.taken;
-                    }
-                    if result.is_err() || install.outcome().is_some() {
-                        running.install = None;
-                    }
-                    result
-                }
-            },
-        };
+        let task = [Writer, Cleaner, Preallocator, Save, Install][draw as usize % 5];
+        let result = running.step(task);
+        let saved = running.saved.take();
+        let installed = running.installed.take().is_some_and(|done| done.taken);
         let persisted = running.store.persisted();
         if self.disk.crash_fired() {
             self.lose_power();
@@ -322,7 +286,7 @@ impl Rig {
             return Ok(true);
         }
         self.expect.persisted(persisted);
-        if let Some(taken) = save_outcome {
+        if let Some(taken) = saved {
             self.saved(taken)?;
         }
         if installed && let Some(install) = self.expect.install.take() {
@@ -336,9 +300,9 @@ impl Rig {
                 let poisoned = running.is_some_and(|running| running.store.is_poisoned());
                 if poisoned || !is_injected_fault(&e) {
                     self.reopen_after(&e)?;
-                } else if task == SAVE {
+                } else if task == Save {
                     self.expect.save = None;
-                } else if task == INSTALL {
+                } else if task == Install {
                     self.expect.install = None;
                 }
                 Ok(true)
@@ -461,12 +425,7 @@ impl Rig {
             self.expect.recovered(&found)?;
             self.applied = self.expect.covered();
             self.term += 1;
-            self.running = Some(Running {
-                tasks: store.tasks(),
-                store,
-                save: None,
-                install: None,
-            });
+            self.running = Some(Driver::new(store));
             return Ok(());
         }
     }
@@ -525,7 +484,7 @@ fn open_job(
     disk: &SimFs,
     env: &Arc<CountingEnv>,
     options: &Options,
-) -> Job<Result<(Store, afterimage_engine::store::Report), Error>> {
+) -> Job<Result<(Store, Report), Error>> {
     let host = Host {
         fs: disk.boot(),
         env: env.clone(),

@@ -7,19 +7,20 @@
 
 use afterimage_engine::Error;
 use afterimage_engine::raft::LogView;
-use afterimage_engine::store::{Batch, Store, Tasks};
+use afterimage_engine::store::{Batch, Store};
 use afterimage_engine::{HardState, Index, Step};
 use afterimage_sim::disk::{CrashPoint, Fates, FaultKind, OpOutcome, SimFs};
+use afterimage_sim::driver::{Driver, Task};
 use afterimage_testing::vote;
 
-use crate::rig::{Acked, Rig, check_works, drain, install, reported_faults, save, submit, terms};
+use crate::rig::{Acked, Rig, check_works, install, reported_faults, save, submit, terms};
 
 /// One store at work, and what it acknowledged.
 struct Workload<'a> {
     store: &'a Store,
     disk: &'a SimFs,
     acked: &'a mut Acked,
-    tasks: Tasks,
+    driver: Driver,
 }
 
 impl Workload<'_> {
@@ -49,10 +50,9 @@ impl Workload<'_> {
 
     /// Runs the writer. If the disk is full and cleaning does not help, the limit is lifted.
     fn run_writer(&mut self) -> Result<(), Error> {
-        // `drain` returns whether the writer waits for space.
-        while drain(&mut self.tasks.writer)? {
+        while self.driver.run(Task::Writer)? == Step::Stalled {
             self.clean()?;
-            if drain(&mut self.tasks.writer)? {
+            if self.driver.run(Task::Writer)? == Step::Stalled {
                 self.disk.limit_space(None);
             }
         }
@@ -60,33 +60,22 @@ impl Workload<'_> {
     }
 
     fn clean(&mut self) -> Result<(), Error> {
-        // The cleaner retries a failed removal forever, so stop at its second stall.
-        let mut stalls = 0;
-        while stalls < 2 && self.tasks.cleaner.has_work() {
-            if self.tasks.cleaner.step()? == Step::Stalled {
-                stalls += 1;
-            }
+        // A removal that failed is tried once more.
+        if self.driver.run(Task::Cleaner)? == Step::Stalled {
+            self.driver.run(Task::Cleaner)?;
         }
         Ok(())
     }
 
-    /// No acknowledgement depends on the prepared file, so errors are ignored.
-    fn prepare(&mut self) {
-        while self.tasks.preallocator.has_work() {
-            if !matches!(self.tasks.preallocator.step(), Ok(Step::Ran)) {
-                break;
-            }
-        }
+    /// No acknowledgement depends on the prepared file, so the workload goes on if this stalls.
+    fn prepare(&mut self) -> Result<Step, Error> {
+        self.driver.run(Task::Preallocator)
     }
 
-    /// Writes the commit hint. Errors are ignored here too.
-    fn write_hint(&mut self, index: u64) {
+    /// No acknowledgement depends on the commit hint, either.
+    fn write_hint(&mut self, index: u64) -> Result<Step, Error> {
         self.store.hint_commit(Index(index));
-        while self.tasks.hint_writer.has_work() {
-            if !matches!(self.tasks.hint_writer.step(), Ok(Step::Ran)) {
-                break;
-            }
-        }
+        self.driver.run(Task::CommitHintWriter)
     }
 
     fn save(&mut self, term: u64, last: u64) -> Result<(), Error> {
@@ -100,17 +89,16 @@ impl Workload<'_> {
     }
 
     fn install(&mut self, term: u64, last: u64) -> Result<(), Error> {
-        let mut install = install(self.store, term, last);
+        self.driver.install = Some(install(self.store, term, last));
         self.acked.withdraw_from(last + 1);
-        while install.outcome().is_none() {
-            match install.step() {
-                Err(e) if e.is_no_space() => break,
-                step => step?,
-            };
-        }
-        if install.outcome().is_some() {
-            self.acked.set_snapshot(last);
-            self.acked.add_log(self.store);
+        match self.driver.run(Task::Install) {
+            Ok(step) => {
+                assert_eq!(step, Step::Idle);
+                self.acked.set_snapshot(last);
+                self.acked.add_log(self.store);
+            }
+            Err(e) if e.is_no_space() => {}
+            Err(e) => return Err(e),
         }
         Ok(())
     }
@@ -123,27 +111,27 @@ fn run_workload(store: &Store, disk: &SimFs, acked: &mut Acked) -> Result<(), Er
         store,
         disk,
         acked,
-        tasks: store.tasks(),
+        driver: Driver::new(store.clone()),
     };
     work.vote(vote(1, 1))?;
     work.write(&[(1, 1), (1, 2), (1, 3)])?;
-    work.prepare();
-    work.write_hint(3);
+    work.prepare()?;
+    work.write_hint(3)?;
     work.write(&[(1, 4), (1, 5), (1, 6), (1, 7), (1, 8)])?;
     work.vote(vote(2, 3))?;
     work.write(&[(2, 6), (2, 7)])?;
     let group: Vec<_> = (8..=15).map(|index| (2, index)).collect();
     work.write(&group)?;
-    work.write_hint(9);
+    work.write_hint(9)?;
     work.write(&[(2, 16), (2, 17), (2, 18)])?;
     work.save(2, 12)?;
     work.write(&[(3, 18), (3, 19)])?;
     work.truncate(19)?;
-    work.write_hint(17);
+    work.write_hint(17)?;
     work.install(4, 18)?;
     let next = store.last_index().0 + 1;
     work.write(&[(4, next), (4, next + 1)])?;
-    work.write_hint(next);
+    work.write_hint(next)?;
     work.vote(vote(5, 2))
 }
 
