@@ -10,18 +10,18 @@ use super::look::{Chunk, Found, SegmentFile, SegmentState, SnapshotFile};
 use super::problem::{Effect, Problem, ProblemKind};
 use super::runs::Part;
 use super::{Inspector, is_read_error, is_unfinished};
-use crate::bytes::{LOG_ID_AT, SECTOR};
+use crate::bytes::LOG_ID_AT;
 use crate::commit_hint;
 use crate::error::{Corruption, Error, Result};
 use crate::format::VERSION;
-use crate::hard_state::{self, Slot};
+use crate::hard_state::{self, HardStateFile};
 use crate::ids::{Index, Term};
 use crate::job::run_now;
 use crate::log::segment::{self, GENERATION_AT, SegmentHeader};
 use crate::recovery::{LOCK, survey};
 use crate::report::Report;
 use crate::shared::reserve;
-use crate::snapshot;
+use crate::snapshot::{self, SnapshotReader};
 
 /// The result of examining a directory.
 #[derive(Debug)]
@@ -98,7 +98,7 @@ impl Inspector {
 
     pub(super) fn examine(&self) -> Result<Examined> {
         let opens = run_now(survey(&self.dir, &self.names));
-        let mut problems = self.check_slots()?;
+        let mut problems = Vec::from_iter(self.check_slots());
         let log_id = self.log_id()?;
         let snapshot = self.check_snapshot(log_id, &mut problems)?;
         let min_generation = snapshot.map_or(0, |header| header.min_generation);
@@ -150,39 +150,18 @@ impl Inspector {
     }
 
     /// Checks the hard state file: two *slots*, which take turns to store the term and vote.
-    fn check_slots(&self) -> Result<Vec<Problem>> {
-        let refuses = |what| Ok(vec![self.refuses(hard_state::NAME, 0, what)]);
-        let Some(slots) = self.slots()? else {
-            return if self.is_new() {
-                Ok(Vec::new())
-            } else {
-                refuses(ProblemKind::Corrupt(Corruption::NoHardState))
-            };
-        };
-        for slot in &slots {
-            match slot {
-                Found::Newer(found) => return refuses(too_new(*found)),
-                Found::Failed(e) => return refuses(ProblemKind::Unreadable(e.clone())),
-                Found::Good(_) | Found::Bad => {}
+    fn check_slots(&self) -> Option<Problem> {
+        if !self.has(hard_state::NAME) {
+            let missing = ProblemKind::Corrupt(Corruption::NoHardState);
+            return (!self.is_new()).then(|| self.refuses(hard_state::NAME, 0, missing));
+        }
+        match run_now(HardStateFile::open(&self.dir)) {
+            Ok((file, rotten_at)) => {
+                let term = file.current.hard_state.term;
+                Some(self.refuses(hard_state::NAME, rotten_at?, ProblemKind::Slot { term }))
             }
+            Err(error) => Some(self.refusal(&error)),
         }
-        match slots.each_ref().map(Found::good) {
-            [Some(_), Some(_)] => Ok(Vec::new()),
-            [None, None] => refuses(ProblemKind::Corrupt(Corruption::HardState)),
-            [Some(other), None] => self.bad_slot(1, other),
-            [None, Some(other)] => self.bad_slot(0, other),
-        }
-    }
-
-    /// A bad slot is harmless if `other` is provably newer: the next open rewrites it.
-    fn bad_slot(&self, number: u64, other: &Slot) -> Result<Vec<Problem>> {
-        if other.is_newer_than(&self.sector(hard_state::NAME, number)?) {
-            return Ok(Vec::new());
-        }
-        let term = other.hard_state.term;
-        let offset = number * SECTOR as u64;
-        let what = ProblemKind::Slot { term };
-        Ok(vec![self.refuses(hard_state::NAME, offset, what)])
     }
 
     /// Adds the snapshot's problems. Returns its header, if there is a valid one.
@@ -191,33 +170,21 @@ impl Inspector {
         log_id: Option<u64>,
         problems: &mut Vec<Problem>,
     ) -> Result<Option<snapshot::Header>> {
-        let refuses = |offset, what| self.refuses(snapshot::NAME, offset, what);
-        let file = match self.snapshot()? {
-            None => return Ok(None),
-            Some(Found::Good(file)) => file,
-            Some(other) => {
-                problems.push(match other {
-                    Found::Newer(found) => refuses(0, too_new(found)),
-                    Found::Failed(e) => refuses(0, ProblemKind::Unreadable(e)),
-                    _ => refuses(0, ProblemKind::Corrupt(Corruption::SnapshotHeader)),
-                });
-                return Ok(None);
-            }
+        let Some(found) = self.snapshot()? else {
+            return Ok(None);
         };
-        let header = &file.header;
-        if header.file_len() != Some(file.len) {
-            let what = ProblemKind::Corrupt(Corruption::SnapshotData);
-            problems.push(refuses(file.len, what));
-        } else if file.membership.is_none() {
-            let what = ProblemKind::Corrupt(Corruption::SnapshotHeader);
-            problems.push(refuses(SECTOR as u64, what));
-        } else if log_id.is_some_and(|id| id != header.log_id) {
-            let what = ProblemKind::Corrupt(Corruption::Foreign);
-            problems.push(refuses(LOG_ID_AT, what));
-        } else {
-            problems.extend(self.check_chunks(&file));
-        }
-        Ok(Some(*header))
+        let opened = run_now(SnapshotReader::open(&self.dir));
+        problems.extend(match (&opened, &found) {
+            (Err(error), _) | (_, Found::Failed(error)) => Some(self.refusal(error)),
+            (_, Found::Good(file)) if log_id.is_none_or(|id| id == file.header.log_id) => {
+                self.check_chunks(file)
+            }
+            _ => {
+                let what = ProblemKind::Corrupt(Corruption::Foreign);
+                Some(self.refuses(snapshot::NAME, LOG_ID_AT, what))
+            }
+        });
+        Ok(found.good().map(|file| file.header))
     }
 
     fn check_chunks(&self, file: &SnapshotFile) -> Option<Problem> {
@@ -338,9 +305,13 @@ impl Inspector {
     fn check_against_open(&self, examined: &mut Examined) {
         let Err(error) = &examined.opens else { return };
         let problems = &mut examined.problems;
-        if problems.iter().any(|p| p.effect == Effect::Refuses) {
-            return;
+        if !problems.iter().any(|p| p.effect == Effect::Refuses) {
+            problems.push(self.refusal(error));
         }
+    }
+
+    /// The problem that an error of an open stands for.
+    fn refusal(&self, error: &Error) -> Problem {
         let (path, offset, what): (&Path, _, _) = match error {
             Error::Corrupt { path, offset, what } => {
                 (path, *offset, ProblemKind::Corrupt(what.clone()))
@@ -349,12 +320,12 @@ impl Inspector {
             Error::Io { path, .. } => (path, 0, ProblemKind::Unreadable(error.clone())),
             _ => (self.dir.path(), 0, ProblemKind::Unreadable(error.clone())),
         };
-        problems.push(Problem {
+        Problem {
             path: path.to_owned(),
             offset,
             what,
             effect: Effect::Refuses,
-        });
+        }
     }
 }
 
