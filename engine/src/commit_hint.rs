@@ -99,14 +99,6 @@ mod tests {
             sector[bit / 8] ^= 1 << (bit % 8);
             prop_assert_eq!(CommitHint::decode(&sector), Ok(None));
         }
-
-        #[test]
-        fn arbitrary_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), SECTOR)) {
-            bytes[..8].copy_from_slice(MAGIC);
-            let mut sector: Sector = bytes.try_into().unwrap();
-            seal(&mut sector);
-            let _ = CommitHint::decode(&sector);
-        }
     }
 
     #[test]

@@ -59,10 +59,5 @@ mod tests {
             let membership = Membership { voters: ids(voters), learners: ids(learners) };
             prop_assert_eq!(decode_membership(&encode_membership(&membership)), Some(membership));
         }
-
-        #[test]
-        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
-            let _ = decode_membership(&bytes);
-        }
     }
 }

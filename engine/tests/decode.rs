@@ -18,7 +18,7 @@ use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Options, Store};
 use afterimage_engine::{Error, Index, Membership, NodeId, SnapshotMeta, Term};
 use afterimage_testing::{
-    CountingAllocator, Memory, StoreExt, entry, heap_of, open_seeded, seal, vote,
+    CountingAllocator, Memory, StoreExt, entry, heap_of, inspect, open_seeded, seal, vote,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -63,32 +63,6 @@ fn sample() -> Memory {
     disk
 }
 
-/// Runs each tool of the inspector, none of which may change anything.
-fn inspect(disk: &Memory) {
-    let before = disk.contents();
-    if let Ok(inspector) = Inspector::open(Arc::new(disk.clone()), Path::new(DIR)) {
-        let mut items = 0u64;
-        inspector
-            .dump(|_| {
-                items += 1;
-                Ok::<_, Error>(())
-            })
-            .expect("memory does not fail");
-        let bytes: usize = before.values().map(Vec::len).sum();
-        assert!(
-            items <= 100 + 3 * bytes as u64,
-            "{items} items in {bytes} bytes"
-        );
-        inspector.verify().expect("memory does not fail");
-        // If the damage made a generation the highest possible one, there is no repair.
-        match inspector.propose() {
-            Ok(_) | Err(Error::Misuse(_)) => {}
-            Err(e) => panic!("memory does not fail: {e}"),
-        }
-    }
-    assert_eq!(disk.contents(), before);
-}
-
 /// Opens the store and reads all of it. Errors are allowed.
 fn open_and_read(disk: &Memory) {
     if let Ok(store) = open(disk) {
@@ -101,7 +75,7 @@ fn open_and_read(disk: &Memory) {
 #[track_caller]
 fn check(disk: &Memory) {
     let limit = allocation_limit(disk);
-    let allocated = largest_allocation(|| inspect(disk));
+    let allocated = largest_allocation(|| inspect(disk, DIR));
     assert!(allocated <= limit, "inspecting: {allocated} > {limit}");
     let allocated = largest_allocation(|| open_and_read(disk));
     assert!(allocated <= limit, "opening: {allocated} > {limit}");

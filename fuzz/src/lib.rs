@@ -1,14 +1,11 @@
 //! Helpers of the fuzz targets: they put the input into a store's directory in memory, and call
 //! `exercise`. Errors about bad data are fine; a panic is a bug.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use afterimage_engine::format::{SECTOR, Slot};
-use afterimage_engine::inspect::Inspector;
 use afterimage_engine::store::Options;
-use afterimage_engine::Error;
-use afterimage_testing::{StoreExt, open_seeded, seal, vote};
+use afterimage_testing::{StoreExt, inspect, open_seeded, seal, vote};
 
 pub use afterimage_testing::Memory;
 
@@ -43,15 +40,7 @@ pub fn directory() -> Memory {
 
 /// Runs the inspector's `dump`, `verify` and `propose`, then opens the store and reads all of it.
 pub fn exercise(disk: &Memory) {
-    if let Ok(inspector) = Inspector::open(Arc::new(disk.clone()), Path::new(DIR)) {
-        let nothing = |_: afterimage_engine::inspect::Item<'_>| Ok::<_, Error>(());
-        inspector.dump(nothing).expect("memory does not fail");
-        let verified = inspector.verify().expect("memory does not fail");
-        let repair = inspector.propose().expect("memory does not fail");
-        if verified.is_clean() {
-            assert!(repair.actions.is_empty() && repair.unmended.is_empty());
-        }
-    }
+    inspect(disk, DIR);
     let opened = open_seeded(Arc::new(disk.clone()), 1 << 40, DIR, Options::default());
     let Ok((store, _)) = opened else { return };
     let _ = store.read_log(1000);

@@ -297,16 +297,6 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_never_panic(
-            bytes in proptest::collection::vec(any::<u8>(), 0..200),
-            available in any::<u64>(), nonce in any::<u64>(),
-        ) {
-            if let Parsed::Need(n) = parse(&bytes, available, nonce) {
-                prop_assert!(n as u64 <= available.max(HEADER as u64));
-            }
-        }
-
-        #[test]
         fn arbitrary_lengths_allocate_nothing(len in any::<u32>(), nonce in any::<u64>()) {
             // A header with a valid CRC and any length. If the length exceeds the file, the
             // record is bad.

@@ -5,6 +5,7 @@
 mod data;
 mod heap;
 mod hook;
+mod inspect;
 mod memory;
 mod real;
 mod store;
@@ -13,6 +14,7 @@ mod wait;
 pub use data::{LAST_PIECE, MORE_PIECES, batch, entry, meta, seal, source, vote};
 pub use heap::{CountingAllocator, HeapUse, heap_of};
 pub use hook::{Call, Op, Switch, failing, hooked, hooked_writing_through};
+pub use inspect::inspect;
 pub use memory::Memory;
 pub use real::{files_in, host, open_on, open_seeded, segments};
 pub use store::{StoreExt, finish};
