@@ -153,13 +153,13 @@ pub(crate) fn first_to_read(bases: &[Index], durable: Index) -> Option<usize> {
     Some(ends.position(|end| end > durable).unwrap_or(last))
 }
 
-/// How far the log is known to be durable before the segment at `at` is read.
-pub(crate) fn proven_before(bases: &[Index], at: usize, durable: Index) -> Index {
+/// How far the log is known to be durable before any record is read.
+pub(crate) fn proven_before(bases: &[Index], durable: Index) -> Index {
     if rule!(RecoveryChecksWhatIsUnproven) {
         // The snapshot replaces the records before the first segment.
         durable.max(bases[0].prev())
     } else {
-        bases[at].prev()
+        bases[bases.len() - 1].prev()
     }
 }
 

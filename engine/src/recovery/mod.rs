@@ -125,7 +125,7 @@ struct Log {
     torn: Vec<SharedSegment>,
     /// The position after the last record.
     end: Mark,
-    /// The length of the last segment's file, in bytes.
+    /// The length of the last segment's file, in bytes. Only a planted bug uses it.
     len: u64,
     /// Everything up to here was durable before this open.
     proven: Index,
@@ -288,7 +288,7 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
             "durable up to {durable}; what follows was not synced before its segment ended"
         ));
     }
-    let mut proven = decide::proven_before(&bases, at, durable);
+    let mut proven = decide::proven_before(&bases, durable);
     // Read segment by segment, as long as the next one continues the log.
     let records = loop {
         let next = live.get(at + 1).map(|next| next.header);
