@@ -250,7 +250,7 @@ fn this_version_still_writes_what_its_directories_hold() {
         let dir = tempfile::tempdir().unwrap();
         write(name, dir.path());
         let path = version_dir(version).join(format!("{name}.txt"));
-        let expected = with_snapshot_proven(&fs::read_to_string(path).unwrap());
+        let expected = fs::read_to_string(path).unwrap();
         // The files are compared byte by byte, except for the hard state: in the older directories
         // a slot does not have the CRC of the other one.
         let golden = version_dir(version).join(name);
@@ -261,22 +261,6 @@ fn this_version_still_writes_what_its_directories_hold() {
         assert_eq!(found, pinned, "{name}");
         assert_eq!(listing(dir.path()), expected, "{name}");
     }
-}
-
-/// Raises the `proven` line of a stored listing to the snapshot's last index. Older listings date
-/// from before an open counted the entries in a snapshot as proven durable.
-fn with_snapshot_proven(listing: &str) -> String {
-    let number_after = |before: &str| -> Option<u64> {
-        let (_, rest) = listing.split_once(before)?;
-        rest.split(|c: char| !c.is_ascii_digit())
-            .next()?
-            .parse()
-            .ok()
-    };
-    let proven = number_after("proven ").expect("each list says it");
-    let covered = number_after("SnapshotMeta { last_index: ").unwrap_or(0);
-    let line = format!("proven {proven}\n");
-    listing.replace(&line, &format!("proven {}\n", proven.max(covered)))
 }
 
 fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {

@@ -13,61 +13,39 @@
     rustdoc::all
 )]
 
-#[path = "../../src/bytes.rs"]
-mod bytes;
-#[path = "../../src/commit_hint.rs"]
-mod commit_hint;
-#[path = "../../src/dir/mod.rs"]
-mod dir;
-#[path = "../../src/entry.rs"]
-pub mod entry;
-#[path = "../../src/error.rs"]
-pub mod error;
-#[path = "../../src/event.rs"]
-pub mod event;
-#[path = "../../src/format.rs"]
-pub mod format;
-#[path = "../../src/hard_state.rs"]
-mod hard_state;
-#[path = "../../src/host.rs"]
-pub mod host;
-#[path = "../../src/ids.rs"]
-pub mod ids;
-#[path = "../../src/inspect/mod.rs"]
-pub mod inspect;
-#[path = "../../src/job.rs"]
-pub mod job;
-#[path = "../../src/log/mod.rs"]
-mod log;
-#[path = "../../src/membership.rs"]
-mod membership;
-#[path = "../../src/node/mod.rs"]
-pub mod node;
-#[path = "../../src/options.rs"]
-mod options;
-#[path = "../../src/planted.rs"]
-mod planted;
-#[path = "../../src/raft/mod.rs"]
-pub mod raft;
-#[path = "../../src/recovery/mod.rs"]
-mod recovery;
-#[path = "../../src/report.rs"]
-mod report;
-#[path = "../../src/rule.rs"]
-pub mod rule;
-#[path = "../../src/shared/mod.rs"]
-mod shared;
-#[path = "../../src/snapshot/mod.rs"]
-mod snapshot;
-#[path = "../../src/sometimes.rs"]
-pub mod sometimes;
-#[path = "../../src/store/mod.rs"]
-pub mod store;
+#[path = "../../src"]
+mod engine {
+    pub mod bytes;
+    pub mod commit_hint;
+    pub mod dir;
+    pub mod entry;
+    pub mod error;
+    pub mod event;
+    pub mod format;
+    pub mod hard_state;
+    pub mod host;
+    pub mod ids;
+    pub mod inspect;
+    pub mod job;
+    pub mod log;
+    pub mod membership;
+    pub mod node;
+    pub mod options;
+    pub mod planted;
+    pub mod raft;
+    pub mod recovery;
+    pub mod report;
+    pub mod rule;
+    pub mod shared;
+    pub mod snapshot;
+    pub mod sometimes;
+    pub mod store;
+    pub mod tasks;
+    pub mod threads;
+}
 mod sync;
-#[path = "../../src/tasks/mod.rs"]
-mod tasks;
-#[path = "../../src/threads/mod.rs"]
-pub mod threads;
+
+pub use engine::*;
 
 pub use afterimage_fs as fs;
 pub use entry::{Entry, EntryId, EntryKind, EntryRef, HardState, SnapshotMeta};

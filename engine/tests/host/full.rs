@@ -10,7 +10,7 @@ use afterimage_engine::store::{Options, Store};
 use afterimage_engine::threads::{Meter, Threads};
 use afterimage_testing::{batch, host, meta, source, wait_until};
 
-use crate::limits::{is_child, run_test};
+use crate::child::{is_child, run_test};
 
 const MIB: u64 = 1 << 20;
 

@@ -2,6 +2,7 @@
 //! operating system. An error that endangers durability fails all waiting callers (`poisoned`).
 //! After any other error the work is retried later (`put_off`). This file has the shared helpers.
 
+mod child;
 mod env;
 mod full;
 mod limits;

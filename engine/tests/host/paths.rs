@@ -11,7 +11,7 @@ use afterimage_engine::store::Options;
 use afterimage_engine::{Error, Index};
 use afterimage_testing::{host, open_on};
 
-use crate::limits::{in_child, is_child};
+use crate::child::{in_child, is_child};
 use crate::{append, open, start};
 
 fn last_index(dir: &Path) -> Index {

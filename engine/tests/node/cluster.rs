@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use afterimage_engine::fs::OsFs;
+use afterimage_engine::host::CountingEnv;
 use afterimage_engine::node::{
     Input, Node, NodeConfig, Output, Reply, Request, RequestKind, StateMachine, Task,
 };
@@ -15,31 +15,20 @@ use afterimage_engine::store::{Options, SnapshotSource};
 use afterimage_engine::{Env, Event, Host, Index, Membership, NodeId, Step};
 use afterimage_testing::source;
 
-/// A state machine that appends each command to `applied`. So its state shows the order of the
-/// commands, and whether one was applied twice.
+/// A state machine that appends each command to `applied`, and answers with all of that. So an
+/// answer shows the order of the commands, and whether one was applied twice.
 #[derive(Debug, Default, PartialEq, Eq, Clone)]
 pub struct Chain {
     applied: Vec<u8>,
 }
 
-impl Chain {
-    fn hash(&self) -> Vec<u8> {
-        let hash = self.applied.iter().fold(17u64, |hash, &byte| {
-            hash.wrapping_mul(31).wrapping_add(u64::from(byte))
-        });
-        [hash, self.applied.len() as u64]
-            .map(u64::to_le_bytes)
-            .concat()
-    }
-}
-
 impl StateMachine for Chain {
     fn apply(&mut self, _: Index, command: &[u8]) -> Vec<u8> {
         self.applied.extend_from_slice(command);
-        self.hash()
+        self.applied.clone()
     }
     fn query(&self, _: &[u8]) -> Vec<u8> {
-        self.hash()
+        self.applied.clone()
     }
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
         source(self.applied.clone())
@@ -57,7 +46,7 @@ impl StateMachine for Chain {
 
 #[derive(Debug)]
 struct TestEnv {
-    random: AtomicU64,
+    random: CountingEnv,
     events: Mutex<Vec<Event>>,
 }
 
@@ -65,14 +54,8 @@ impl Env for TestEnv {
     fn now_ms(&self) -> i64 {
         0
     }
-    /// splitmix64.
     fn random(&self) -> u64 {
-        let z = self
-            .random
-            .fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
-        let z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.random.random()
     }
     fn observe(&self, event: Event) {
         self.events.lock().unwrap().push(event);
@@ -116,7 +99,7 @@ impl Cluster {
     fn open_all(&mut self) {
         for id in self.members.clone() {
             let env = Arc::new(TestEnv {
-                random: AtomicU64::new(id.0),
+                random: CountingEnv::after(id.0 << 32),
                 events: Mutex::default(),
             });
             let host = Host {
@@ -315,12 +298,4 @@ impl Cluster {
         let restored = |event: &&Event| matches!(event, Event::Restored { .. });
         events.iter().filter(restored).count()
     }
-}
-
-/// The answer of a state machine that has applied these commands.
-pub fn answer_after(applied: &[u8]) -> Vec<u8> {
-    Chain {
-        applied: applied.to_vec(),
-    }
-    .hash()
 }

@@ -10,29 +10,26 @@ use afterimage_engine::NodeId;
 use afterimage_engine::node::{Reply, RequestKind};
 use afterimage_engine::raft::{Change, LogView};
 
-use cluster::{Cluster, answer_after};
+use cluster::Cluster;
 
 #[test]
 fn a_member_alone_serves() {
     let mut cluster = Cluster::new(1);
-    assert_eq!(cluster.command(1, 1, b"a"), answer_after(b"a"));
-    assert_eq!(cluster.query(), answer_after(b"a"));
+    assert_eq!(cluster.command(1, 1, b"a"), b"a");
+    assert_eq!(cluster.query(), b"a");
     cluster.restart_all();
-    assert_eq!(cluster.command(1, 2, b"b"), answer_after(b"ab"));
+    assert_eq!(cluster.command(1, 2, b"b"), b"ab");
 }
 
 #[test]
 fn all_members_apply_the_same_commands() {
     let mut cluster = Cluster::new(3);
-    assert_eq!(cluster.query(), answer_after(b""));
+    assert_eq!(cluster.query(), b"");
     let mut applied = Vec::new();
     for n in 0..40 {
         applied.push(n);
-        assert_eq!(
-            cluster.command(1, u64::from(n), &[n]),
-            answer_after(&applied)
-        );
-        assert_eq!(cluster.query(), answer_after(&applied));
+        assert_eq!(cluster.command(1, u64::from(n), &[n]), applied);
+        assert_eq!(cluster.query(), applied);
     }
     cluster.run_until_applied(&applied);
 }
@@ -81,7 +78,7 @@ fn a_restart_brings_back_snapshot_and_log() {
     for id in cluster.members.clone() {
         assert_eq!(cluster.restore_count(id), 1, "{id} had a snapshot");
     }
-    assert_eq!(cluster.query(), answer_after(&applied));
+    assert_eq!(cluster.query(), applied);
     // A retry of a command that the snapshot covers: the answer comes from the restored session.
     assert_eq!(cluster.command(7, 1, &[0]), first);
     cluster.run_until_applied(&applied);
@@ -115,7 +112,7 @@ fn a_member_that_fell_behind_the_log_gets_the_snapshot() {
     cluster.command(2, 1, &[201]);
     cluster.run_until_applied(&applied);
     cluster.restart_all();
-    assert_eq!(cluster.query(), answer_after(&applied));
+    assert_eq!(cluster.query(), applied);
     cluster.run_until_applied(&applied);
 }
 
@@ -146,7 +143,7 @@ fn a_deposed_leader_replies_unknown_to_its_pending_commands() {
             assert_eq!(replies, Some(&vec![Reply::Unknown]), "{client} of {lost}");
         }
         applied.extend(b"lost");
-        assert_eq!(cluster.command(2, 1, b"lost"), answer_after(&applied));
+        assert_eq!(cluster.command(2, 1, b"lost"), applied);
     }
 }
 
@@ -187,7 +184,7 @@ fn a_cluster_moves_to_other_nodes_one_by_one() {
     assert!(!cluster.node(first).is_leader());
     cluster.cut_off.insert(first);
     applied.push(201);
-    assert_eq!(cluster.command(1, 201, &[201]), answer_after(&applied));
+    assert_eq!(cluster.command(1, 201, &[201]), applied);
     assert_ne!(cluster.leader(), Some(first));
 }
 
@@ -209,5 +206,5 @@ fn a_command_during_a_handover_is_sent_to_the_target() {
         cluster.round();
     }
     assert_eq!(cluster.leader(), Some(leader));
-    assert_eq!(cluster.command(1, 2, b"b"), answer_after(b"ab"));
+    assert_eq!(cluster.command(1, 2, b"b"), b"ab");
 }
