@@ -7,7 +7,6 @@
 //! algorithm (second chance) chooses which one is closed.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -33,12 +32,6 @@ pub(super) struct Pooled {
     /// Whether the file was used since the clock algorithm last looked at it.
     is_used: AtomicBool,
     is_held: AtomicBool,
-}
-
-impl fmt::Debug for Pooled {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.name.fmt(f)
-    }
 }
 
 impl Pool {

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use crate::ids::{Index, NodeId, Term};
 use crate::raft::ReadState;
 
-use super::replica::Answer;
 use super::request::{Output, Reply, Request};
 
 /// The most commands and reads that wait at one node.
@@ -120,7 +119,7 @@ impl Clients {
     /// The entry at `index` was applied. The client that proposed it gets the answer. A client
     /// that proposed another entry there gets `Reply::Unknown`, because its entry was replaced.
     /// That is not a refusal: a retry may have added the same command elsewhere.
-    pub fn applied(&mut self, index: Index, term: Term, answer: Answer, out: &mut Vec<Output>) {
+    pub fn applied(&mut self, index: Index, term: Term, answer: Reply, out: &mut Vec<Output>) {
         let mut answer = Some(answer);
         while let Some(entry) = self.commands.first_entry()
             && let (proposed_at, _) = *entry.key()
@@ -128,17 +127,14 @@ impl Clients {
         {
             let (position, command) = entry.remove_entry();
             self.bytes -= command.bytes;
-            let reply = match answer.take_if(|_| position == (index, term)) {
-                Some(Answer::Done(answer)) => Reply::Done(answer),
-                Some(Answer::None) | None => Reply::Unknown,
-            };
-            out.push(command.reply(reply));
+            let own_answer = answer.take_if(|_| position == (index, term));
+            out.push(command.reply(own_answer.unwrap_or(Reply::Unknown)));
         }
     }
 
     /// A snapshot replaced all entries up to `index`, so their answers are lost.
     pub fn skipped(&mut self, index: Index, out: &mut Vec<Output>) {
-        self.applied(index, Term(0), Answer::None, out);
+        self.applied(index, Term(0), Reply::Unknown, out);
     }
 
     /// Answers the reads that need no entry after `applied`.
@@ -195,8 +191,8 @@ mod tests {
         assert_eq!(clients.bytes, left.map(|waiting| waiting.bytes).sum());
     }
 
-    fn done(answer: &[u8]) -> Answer {
-        Answer::Done(answer.to_vec())
+    fn done(answer: &[u8]) -> Reply {
+        Reply::Done(answer.to_vec())
     }
 
     #[test]
@@ -204,7 +200,7 @@ mod tests {
         check(
             |clients, out| {
                 clients.applied(Index(1), Term(1), done(b"a"), out);
-                clients.applied(Index(2), Term(1), Answer::None, out);
+                clients.applied(Index(2), Term(1), Reply::Unknown, out);
             },
             &[(1, Reply::Done(b"a".to_vec())), (2, Reply::Unknown)],
         );
@@ -298,7 +294,7 @@ mod tests {
         }
         assert!(!clients.has_room(0));
         let mut out = Vec::new();
-        clients.applied(Index(1), Term(1), Answer::None, &mut out);
+        clients.applied(Index(1), Term(1), Reply::Unknown, &mut out);
         assert!(clients.has_room(0));
     }
 }

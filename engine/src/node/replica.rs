@@ -9,6 +9,7 @@ use crate::ids::{Index, Term};
 use crate::store::{SnapshotReader, SnapshotSource, Store};
 
 use super::machine::StateMachine;
+use super::request::Reply;
 use super::session::{Command, Decoder, Frozen, Limits, Seen, Sessions};
 
 /// The state machine and the sessions, as of one entry.
@@ -18,16 +19,6 @@ pub(super) struct Replica<S> {
     sessions: Sessions,
     applied_index: Index,
     applied_term: Term,
-}
-
-/// The result of an entry, for the client that waits for it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Answer {
-    /// The command's answer, from now or from when it was first applied.
-    Done(Vec<u8>),
-    /// There is no answer: the entry is not a command, or the command is older than its client's
-    /// last one.
-    None,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -61,12 +52,13 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Applies the next committed entry.
-    pub fn apply(&mut self, entry: &Entry) -> Result<Answer> {
+    /// Applies the next committed entry, and returns the reply for a client that waits for it. That
+    /// is `Unknown` if the entry is not a command, or is older than its client's last command.
+    pub fn apply(&mut self, entry: &Entry) -> Result<Reply> {
         assert_eq!(entry.index, self.applied_index.next(), "no gaps");
         assert!(entry.term >= self.applied_term, "terms never decrease");
         let answer = match entry.kind {
-            EntryKind::Blank | EntryKind::Membership => Answer::None,
+            EntryKind::Blank | EntryKind::Membership => Reply::Unknown,
             EntryKind::Command => self.command(entry)?,
         };
         self.applied_index = entry.index;
@@ -74,7 +66,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(answer)
     }
 
-    fn command(&mut self, entry: &Entry) -> Result<Answer> {
+    fn command(&mut self, entry: &Entry) -> Result<Reply> {
         // The log is checksummed. So this data can only come from a host that wrote entries to
         // the log without using the node.
         let Command {
@@ -89,10 +81,10 @@ impl<S: StateMachine> Replica<S> {
                 let answer = self.machine.apply(entry.index, body);
                 self.sessions
                     .record(entry.index, client, sequence, answer.as_slice().into());
-                Answer::Done(answer)
+                Reply::Done(answer)
             }
-            Seen::Duplicate(answer) => Answer::Done(answer.to_vec()),
-            Seen::Stale => Answer::None,
+            Seen::Duplicate(answer) => Reply::Done(answer.to_vec()),
+            Seen::Stale => Reply::Unknown,
         })
     }
 

@@ -4,7 +4,7 @@ use crate::ids::Index;
 use crate::shared::State;
 
 /// The state of a store at one moment.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Status {
     pub first_index: Index,
     pub last_index: Index,

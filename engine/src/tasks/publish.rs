@@ -30,14 +30,7 @@ pub(super) fn is_newer(shared: &Shared, last_index: Index) -> bool {
 pub(super) async fn publish(shared: &Shared, finished: Finished) -> Result<SnapshotReader> {
     // A sync may have failed while the file was written. It must not be followed by another.
     shared.state().check_not_poisoned()?;
-    let Finished {
-        tmp,
-        file,
-        header,
-        meta,
-    } = finished;
-    let file = file.renamed(shared.dir.join(snapshot::NAME));
-    let reader = SnapshotReader::new(file, header, meta);
+    let Finished { tmp, reader } = finished;
     if !rule!(CleaningWaitsForTheSnapshot) {
         shared.state().snapshot = Some(reader.clone());
         yield_now().await;

@@ -11,7 +11,9 @@ use crate::fs::SyncMode;
 use crate::membership::encode_membership;
 use crate::shared::Shared;
 use crate::shared::reserve::Loan;
-use crate::snapshot::{self, ChunkLayout, Header, MEMBERSHIP_BYTES_MAX, chunks_start};
+use crate::snapshot::{
+    self, ChunkLayout, Header, MEMBERSHIP_BYTES_MAX, SnapshotReader, chunks_start,
+};
 
 /// Write-back is started after every this many bytes, so that the final sync has less to do.
 const WRITE_BACK: u64 = 8 << 20;
@@ -172,11 +174,10 @@ impl SnapshotWriter {
         // Sync before the rename. Otherwise the rename may become durable first, and a crash
         // would leave a snapshot without its data.
         self.file.sync(SyncMode::All).await?;
+        let file = self.file.renamed(shared.dir.join(snapshot::NAME));
         Ok(Finished {
             tmp: self.tmp,
-            file: self.file,
-            header,
-            meta: self.meta,
+            reader: SnapshotReader::new(file, header, self.meta),
         })
     }
 }
@@ -209,10 +210,8 @@ impl Drop for TmpGuard<'_> {
     }
 }
 
-/// A complete snapshot that does not have its final name yet.
+/// A complete snapshot that still has its temporary name, `tmp`.
 pub(crate) struct Finished {
     pub tmp: String,
-    pub file: Handle,
-    pub header: Header,
-    pub meta: SnapshotMeta,
+    pub reader: SnapshotReader,
 }

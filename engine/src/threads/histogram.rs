@@ -40,7 +40,7 @@ fn bucket(us: u64) -> usize {
 
 /// A histogram at one moment. Durations that were added while it was read may be in one of its
 /// fields and not in another.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Latencies {
     /// How many durations were at most `1 << n` microseconds, and longer than the previous
     /// bucket's end. The last bucket has everything longer.

@@ -12,6 +12,7 @@ use crate::event::{Event, Phase};
 use crate::fs::{Advice, File, Fs, Lock, SyncMode};
 use crate::host::{Env, Host};
 use crate::store::{Status, Store};
+use crate::sync::{Mutex, lock};
 
 /// Counts and times the calls from a store to its host. Open the store on the host that
 /// [`Meter::host`] returns, and read the metrics with [`Meter::stats`].
@@ -41,30 +42,15 @@ pub struct Meter {
     dir_syncs: Histogram,
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
-    events: Events,
+    /// The counts of events. They are rare: an ordinary append does not take this lock.
+    events: Mutex<Stats>,
     /// When the current recovery began.
-    recovery_began: std::sync::Mutex<Option<Instant>>,
-}
-
-/// How often each event was seen.
-#[derive(Debug, Default)]
-struct Events {
-    recoveries: AtomicU64,
-    recovery_us: AtomicU64,
-    torn_tails: AtomicU64,
-    segments: AtomicU64,
-    truncations: AtomicU64,
-    saves: AtomicU64,
-    installs: AtomicU64,
-    purged: AtomicU64,
-    stalls: AtomicU64,
-    put_off: AtomicU64,
-    poisonings: AtomicU64,
+    recovery_began: Mutex<Option<Instant>>,
 }
 
 /// The counts of a [`Meter`], and the state of the store. The counts begin when the meter is
 /// created.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats {
     pub store: Status,
     /// fdatasync: of appends and votes, and of segments (log files) that are being preallocated.
@@ -115,7 +101,7 @@ impl Meter {
     /// The current values. Takes the store's lock for a moment, and does no I/O.
     pub fn stats(&self, store: &Store) -> Stats {
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let events = &self.events;
+        let events = lock(&self.events).clone();
         Stats {
             store: store.status(),
             data_syncs: self.data_syncs.read(),
@@ -123,56 +109,31 @@ impl Meter {
             dir_syncs: self.dir_syncs.read(),
             read_bytes: get(&self.read_bytes),
             written_bytes: get(&self.written_bytes),
-            recoveries: get(&events.recoveries),
-            recovery: Duration::from_micros(get(&events.recovery_us)),
-            torn_tails: get(&events.torn_tails),
-            segments_begun: get(&events.segments),
-            truncations: get(&events.truncations),
-            snapshots_saved: get(&events.saves),
-            snapshots_installed: get(&events.installs),
-            segments_purged: get(&events.purged),
-            stalls: get(&events.stalls),
-            put_off: get(&events.put_off),
-            poisonings: get(&events.poisonings),
+            ..events
         }
     }
 
     fn count(&self, event: &Event) {
-        let events = &self.events;
-        let counter = match event {
-            Event::Begin(Phase::Recovery) => {
-                *self.recovery_began() = Some(now());
-                return;
-            }
+        let events = || lock(&self.events);
+        match event {
+            Event::Begin(Phase::Recovery) => *lock(&self.recovery_began) = Some(now()),
             Event::Recovered(report) => {
-                if let Some(began) = self.recovery_began().take() {
-                    let us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
-                    events.recovery_us.store(us, Ordering::Relaxed);
+                if let Some(began) = lock(&self.recovery_began).take() {
+                    events().recovery = began.elapsed();
                 }
-                if report.torn_tail.is_some() {
-                    events.torn_tails.fetch_add(1, Ordering::Relaxed);
-                }
-                &events.recoveries
+                events().torn_tails += u64::from(report.torn_tail.is_some());
+                events().recoveries += 1;
             }
-            Event::SegmentCreated { .. } => &events.segments,
-            Event::Truncated { .. } => &events.truncations,
-            Event::SnapshotSaved { .. } => &events.saves,
-            Event::SnapshotInstalled { .. } => &events.installs,
-            Event::Purged { segments, .. } => {
-                events.purged.fetch_add(*segments as u64, Ordering::Relaxed);
-                return;
-            }
-            Event::Stalled => &events.stalls,
-            Event::PutOff { .. } => &events.put_off,
-            Event::Poisoned => &events.poisonings,
-            _ => return,
-        };
-        counter.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn recovery_began(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        let guard = self.recovery_began.lock();
-        guard.unwrap_or_else(std::sync::PoisonError::into_inner)
+            Event::SegmentCreated { .. } => events().segments_begun += 1,
+            Event::Truncated { .. } => events().truncations += 1,
+            Event::SnapshotSaved { .. } => events().snapshots_saved += 1,
+            Event::SnapshotInstalled { .. } => events().snapshots_installed += 1,
+            Event::Purged { segments, .. } => events().segments_purged += *segments as u64,
+            Event::Stalled => events().stalls += 1,
+            Event::PutOff { .. } => events().put_off += 1,
+            Event::Poisoned => events().poisonings += 1,
+            _ => {}
+        }
     }
 }
 
