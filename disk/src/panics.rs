@@ -52,3 +52,21 @@ fn install_hook() {
         }));
     });
 }
+
+#[cfg(test)]
+mod tests {
+    use super::caught;
+
+    #[test]
+    fn a_panic_after_an_inner_call_keeps_its_location() {
+        let outer = caught(|| {
+            assert!(caught(|| panic!("inner")).is_err());
+            panic!("outer")
+        });
+        let message = outer.unwrap_err();
+        assert!(
+            message.contains("panics.rs") && message.ends_with("outer"),
+            "{message}"
+        );
+    }
+}

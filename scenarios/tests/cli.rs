@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::shell::{Shell, has_fields, same_fields};
+use crate::shell::{Shell, check_error, has_fields, same_fields};
 
 /// A passing plan, as a seed file that expects `verdict`.
 fn seed_file(shell: &Shell, name: &str, verdict: &str) {
@@ -86,6 +86,20 @@ fn wrong_usage_is_one_line_and_status_2() {
     ] {
         shell.refuses(line, expected);
     }
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "the log is a real file")]
+fn keep_searches_a_log_that_is_not_utf8() {
+    let shell = Shell::new();
+    fs::write(shell.path("log"), b"\xff\xfe\ncargo sim replay 7\n").expect("written");
+    let log = fs::File::open(shell.path("log")).expect("opened");
+    let output = shell
+        .command("keep -")
+        .stdin(log)
+        .output()
+        .expect("it ends");
+    check_error(&output, "it passes here: nothing to keep");
 }
 
 #[test]

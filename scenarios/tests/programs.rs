@@ -359,9 +359,9 @@ fn the_files_of_a_crash_are_laid_out() {
     shell.run_expecting("afterimage record -o save.rec -- ./save : :", 0);
     let report = shell.json("afterimage explore save.rec --check ./check --json -", 1);
     let crash = report["causes"][0]["crash"].as_str().expect("a crash");
-    let line = format!("afterimage replay save.rec --crash {crash} --into left");
+    let line = format!("afterimage replay save.rec --crash {crash} --into left.1");
     shell.run_expecting(&line, 0);
-    shell.run_expecting("./check left left.acks", 1);
+    shell.run_expecting("./check left.1 left.1.acks", 1);
 }
 
 #[test]

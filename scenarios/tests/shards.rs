@@ -38,6 +38,10 @@ fn the_shards_of_a_campaign_add_up_to_it() {
     assert_eq!(seeds(&merged), seeds(&whole));
     let output = shell.text("merge 0.json 2.json", 1);
     assert!(output.contains("absent    1/3"), "{output}");
+    assert!(
+        output.contains("FAIL store 0x"),
+        "as `run` prints it: {output}"
+    );
     for option in ["--first-seed 5", "--unbounded"] {
         shell.run(&format!("{line} {option} --shard 1/3 --json other.json"));
         shell.refuses("merge 0.json other.json", "the same run");

@@ -54,3 +54,15 @@ pub(crate) fn open_failed(error: &(dyn Error + 'static), blame: Blame) -> TraceE
         corrupt: blame == Blame::Corruption,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_of_the_engine_is_found_inside_an_io_error() {
+        let wrapped = io::Error::other(EngineError::Poisoned);
+        assert_eq!(Blame::of(&wrapped), Blame::Fault);
+        assert_eq!(Blame::of(&io::Error::other("a bug")), Blame::Member);
+    }
+}

@@ -23,7 +23,8 @@ pub fn inspect(disk: &Memory, dir: &str) {
         let is_clean = inspector.verify().expect("memory does not fail").is_clean();
         match inspector.propose() {
             Ok(repair) if is_clean => {
-                assert!(repair.actions.is_empty() && repair.unmended.is_empty());
+                let is_empty = repair.actions.is_empty() && repair.unmended.is_empty();
+                assert!(is_empty, "a repair of a clean directory: {repair:?}");
             }
             // If the damage made a generation the highest possible one, there is no repair.
             Ok(_) | Err(Error::Misuse(_)) => {}
