@@ -146,9 +146,7 @@ impl Inspector {
             }
             at += 1;
         }
-        if let Some(last) = examined.parts.last()
-            && last.end <= snapshot_end
-        {
+        if examined.ends_before_snapshot() {
             // The log begins again after the snapshot, so these records will never be read.
             let path = |part: &Part| self.dir.join(&examined.segments[part.segment].name);
             let paths: Vec<_> = examined.parts.iter().map(path).collect();

@@ -146,7 +146,7 @@ impl Inspector {
         let covered = kept.map_or(0, |run| run.first);
         let mut joints = examined.parts.windows(2).take(covered);
         let has_gap = joints.any(|pair| pair[0].end < pair[1].base);
-        if has_gap {
+        if has_gap && !examined.ends_before_snapshot() {
             for part in &examined.parts[..covered] {
                 let file = &examined.segments[part.segment].name;
                 if !removals.iter().any(|removal| removal.removes(file)) {

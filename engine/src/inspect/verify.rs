@@ -74,6 +74,12 @@ impl Examined {
     pub fn good_header(&self, at: usize) -> Option<&SegmentHeader> {
         self.segments[at].good_header(self.log_id)
     }
+
+    /// Whether the log ends before the snapshot does. An open then drops all of its segments.
+    pub fn ends_before_snapshot(&self) -> bool {
+        let last = self.parts.last();
+        last.is_some_and(|last| last.end <= self.snapshot_end)
+    }
 }
 
 impl Inspector {
