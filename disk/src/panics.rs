@@ -14,9 +14,9 @@ thread_local! {
 /// Runs `work`. If it panics, returns the panic's source location and message, in one line.
 pub fn caught<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     install_hook();
-    MESSAGE.set(Some(String::new()));
+    let outer = MESSAGE.replace(Some(String::new()));
     let result = catch_unwind(AssertUnwindSafe(work));
-    let message = MESSAGE.take().unwrap_or_default();
+    let message = MESSAGE.replace(outer).unwrap_or_default();
     result.map_err(|panic| {
         if message.is_empty() {
             text(&*panic)
