@@ -7,7 +7,7 @@ use std::io;
 use afterimage_engine::Error as EngineError;
 
 use crate::disk::{is_injected, is_power_lost};
-use crate::trace::{Complaint, TraceEvent};
+use crate::trace::{Complaint, TraceEvent, cause_of};
 
 /// What is to blame for the error with which a member gave up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Blame {
             Some(EngineError::Corrupt { .. }) => Blame::Corruption,
             Some(_) => Blame::Member,
             None if error.downcast_ref().is_some_and(is_fault) => Blame::Fault,
-            None => error.source().map_or(Blame::Member, Blame::of),
+            None => cause_of(error).map_or(Blame::Member, Blame::of),
         }
     }
 }

@@ -4,7 +4,6 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::io;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -139,10 +138,9 @@ impl Member for OpenRaft {
         };
         let log =
             LogStore::open_stepped(host(observer.clone()), Path::new("/log"), options.clone());
-        let (log, stepper) = log.map_err(unwrap_engine_error)?;
+        let (log, stepper) = log?;
         let unobserved = host(Arc::new(Unobserved(env)));
-        let machine = StateMachine::open(unobserved, Path::new("/snapshots"), options, replica);
-        let machine = machine.map_err(unwrap_engine_error)?;
+        let machine = StateMachine::open(unobserved, Path::new("/snapshots"), options, replica)?;
         Ok(OpenRaft {
             tasks: Tasks::new(),
             shared,
@@ -195,7 +193,7 @@ impl Member for OpenRaft {
     fn step(&mut self, _: usize, out: &mut Out<Message>) -> Result<Step, Error> {
         let step = self.stepper.step().unwrap_or_else(|error| {
             // Reported later, so that OpenRaft's reaction to the error is tested too.
-            self.failure = Some(unwrap_engine_error(error));
+            self.failure = Some(error.into());
             Step::Idle
         });
         self.run_tasks(out);
@@ -443,14 +441,6 @@ impl OpenRaft {
 fn leader(raft: &Raft) -> Option<NodeId> {
     let leader = raft.metrics().borrow_watched().current_leader;
     leader.filter(|id| id != raft.node_id()).map(NodeId)
-}
-
-/// Extracts the engine's own error, if any: by it the simulator tells injected faults from bugs.
-fn unwrap_engine_error(error: io::Error) -> Error {
-    match error.downcast::<afterimage_engine::Error>() {
-        Ok(engine) => engine.into(),
-        Err(other) => other.into(),
-    }
 }
 
 /// OpenRaft keeps only the text of an error. If that names an injected fault, this returns

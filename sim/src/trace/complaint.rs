@@ -42,13 +42,14 @@ impl Complaint {
 /// The file that the error blames, or else the first of its sources that blames one.
 fn blamed_by(error: &(dyn Error + 'static)) -> Option<Blamed> {
     let by_engine = error.downcast_ref::<EngineError>().and_then(engine_blames);
-    if by_engine.is_some() {
-        return by_engine;
-    }
-    // `io::Error::source` skips the wrapped error itself, so use `get_ref` to reach it.
+    by_engine.or_else(|| cause_of(error).and_then(blamed_by))
+}
+
+/// The next error in the chain. Unlike `io::Error::source`, this does not skip a wrapped error.
+pub(crate) fn cause_of<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
     match error.downcast_ref().and_then(io::Error::get_ref) {
-        Some(wrapped) => blamed_by(wrapped),
-        None => error.source().and_then(blamed_by),
+        Some(wrapped) => Some(wrapped),
+        None => error.source(),
     }
 }
 

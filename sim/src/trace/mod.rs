@@ -15,6 +15,7 @@ mod tests;
 pub mod text;
 mod watermarks;
 
+pub(crate) use complaint::cause_of;
 pub use complaint::{Blamed, Complaint};
 pub use difference::first_difference;
 pub use digest::Digest;
