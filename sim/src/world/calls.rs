@@ -74,8 +74,7 @@ impl<M: Member> World<M> {
             return;
         }
         if let Some(panic) = outcome.panic {
-            self.recorder
-                .fail(Some(node), format!("n{node} panicked: {panic}"));
+            self.panicked(node, &panic);
             return;
         }
         if let Some(error) = outcome.error {
@@ -111,6 +110,11 @@ impl<M: Member> World<M> {
             };
             self.queue_for(node, delay_us, ProcessEvent::TaskStep(task));
         }
+    }
+
+    pub(super) fn panicked(&mut self, node: NodeId, message: &str) {
+        let detail = format!("n{node} panicked: {message}");
+        self.recorder.fail(Some(node), detail);
     }
 
     fn update_status(&mut self, node: NodeId, status: Status) {

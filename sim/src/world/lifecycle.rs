@@ -1,6 +1,8 @@
 //! Starts and stops a member's process. The event queue calls `boot` once, then `boot_step` until
 //! the member's store is open or has failed to open. Power cuts are in `power_cuts.rs`.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use afterimage_engine::{Host, NodeId};
 
 use super::calls::{ProcessEvent, WAKE_US};
@@ -9,10 +11,12 @@ use super::process::{Command, Outcome, Process};
 use super::{SimEvent, World};
 use crate::blame::{self, Blame};
 use crate::member::{Error, Member, Start};
+use crate::panics;
 use crate::recovery_probe::RecoveryProbe;
 use crate::rng::hash;
 use crate::run_options::Safeguard;
 use crate::trace::TraceEvent;
+use crate::watchdog::{Function, watched};
 
 /// The time from the end of a process that died by itself to its next start.
 const RESTART_US: u64 = 50_000;
@@ -77,13 +81,17 @@ impl<M: Member> World<M> {
                 host,
                 ..start.clone()
             };
-            let reopened = probe.reopen(&mut self.recorder, |host| M::recover(start_on(host)));
-            self.record(Some(node), reopened);
+            let reopen = || probe.reopen(&mut self.recorder, |host| M::recover(start_on(host)));
+            match watched(node, Function::Open, || {
+                catch_unwind(AssertUnwindSafe(reopen))
+            }) {
+                Ok(reopened) => self.record(Some(node), reopened),
+                Err(panic) => return self.panicked(node, &panics::text(&*panic)),
+            }
         }
         let outcome = self.call(node, Command::Boot(Box::new(start)));
         if let Some(panic) = outcome.panic {
-            self.recorder
-                .fail(Some(node), format!("n{node} panicked: {panic}"));
+            self.panicked(node, &panic);
         }
         self.queue_for(node, WAKE_US, ProcessEvent::BootStep);
     }
