@@ -82,7 +82,7 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
 pub fn kill(args: &KillArgs) -> Result<Status, Error> {
     let mut out = Out::stdout();
     let mut printed = Ok(());
-    let dir = std::env::current_dir()?;
+    let dir = std::env::current_dir().map_err(Error::io("find", "the working directory"))?;
     let killed = kill_at(&args.program, &dir, args.at, &mut |bytes| {
         let written = out.write_all(bytes).and_then(|()| out.flush());
         if printed.is_ok() {

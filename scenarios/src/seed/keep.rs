@@ -1,7 +1,7 @@
 //! `afterimage keep` turns a failure into a regression test. It reruns the plan, shrinks it, and
 //! saves it as a seed file in the directory that `afterimage regress` runs.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
@@ -34,8 +34,11 @@ pub fn keep(args: &KeepArgs) -> Result<Status, Error> {
         let what = format!("the log says what was run: leave out {option}");
         return Err(Error::Other(what));
     }
-    let log = std::io::read_to_string(std::io::stdin())?;
-    let found = from_log(&log, args).ok_or_else(|| {
+    let mut log = Vec::new();
+    let read = std::io::stdin().read_to_end(&mut log);
+    read.map_err(Error::io("read", "standard input"))?;
+    // Other programs write to the same log, and may print any bytes.
+    let found = from_log(&String::from_utf8_lossy(&log), args).ok_or_else(|| {
         let what = "no command in it that replays a failure: `cargo sim replay SEED ...`";
         Error::Other(what.to_owned())
     })?;
