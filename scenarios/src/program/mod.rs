@@ -124,7 +124,7 @@ pub fn replay(file: &SeedOrFile, crash: &Crash, into: &Path) -> Result<Status, E
     let state = CrashState::of(&recording, crash).map_err(Error::io("play", file))?;
     std::fs::create_dir(into).map_err(Error::io("create", into))?;
     lay_out(&state.disk, &recording.rights(), into).map_err(Error::io("write to", into))?;
-    let acks = into.with_extension("acks");
+    let acks = into.with_added_extension("acks");
     let printed: String = recording
         .printed()
         .take(state.promised)
