@@ -7,7 +7,6 @@ use std::io::Write;
 
 use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
-use serde_json::Value;
 
 use super::{ANOTHER_SEARCH, Report, Shards};
 use crate::campaign::digest::CampaignDigest;
@@ -90,11 +89,10 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
         writeln!(out, "  missed    {missed}")?;
     }
     for failure in &totals.failures {
-        let seed = Value::from(failure.seed);
         writeln!(
             out,
-            "FAIL {} {seed} {}: {}\n  file      {}",
-            failure.scenario, failure.invariant, failure.detail, failure.file
+            "FAIL {} {:#x} {}: {}\n  file      {}",
+            failure.scenario, failure.seed.0, failure.invariant, failure.detail, failure.file
         )?;
     }
     Ok(())
