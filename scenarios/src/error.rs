@@ -45,11 +45,6 @@ pub enum Error {
     },
     #[error(transparent)]
     Record(#[from] afterimage_recorder::RecordError),
-    #[error("{}: {source}", .path.display())]
-    Recording {
-        path: PathBuf,
-        source: afterimage_recorder::recording::ReadError,
-    },
     #[error("{0}")]
     Other(String),
     #[error("openraft-3: {0}")]

@@ -12,11 +12,10 @@ use afterimage_sim::stories;
 use afterimage_sim::verdict::Invariant;
 use anstyle::Style;
 use clap::ValueEnum;
-use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::cli::{Kind, ListArgs};
 use crate::error::Error;
-use crate::json;
 use crate::openraft;
 use crate::out::Out;
 use crate::out::style::styled;
@@ -30,38 +29,8 @@ pub fn list(args: &ListArgs) -> Result<Status, Error> {
         }
     }
     out.flush()?;
-    json::write(json, &json_report())?;
+    crate::json::write(json, &json_report())?;
     Ok(Status::Ok)
-}
-
-/// What `--json` writes.
-#[derive(Serialize)]
-struct JsonReport {
-    scenarios: Vec<ListedScenario>,
-    profiles: Vec<Described>,
-    invariants: Vec<Described>,
-    mutants: Vec<ListedMutant>,
-}
-
-#[derive(Serialize)]
-struct ListedScenario {
-    name: &'static str,
-    about: &'static str,
-    /// Whether it is run when no scenario is named.
-    default: bool,
-}
-
-#[derive(Serialize)]
-struct Described {
-    name: &'static str,
-    about: &'static str,
-}
-
-#[derive(Serialize)]
-struct ListedMutant {
-    name: &'static str,
-    source: &'static str,
-    what: &'static str,
 }
 
 fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
@@ -131,41 +100,24 @@ fn section<'a>(
     Ok(())
 }
 
-fn json_report() -> JsonReport {
-    JsonReport {
-        scenarios: SCENARIOS
-            .iter()
-            .map(|scenario| ListedScenario {
-                name: scenario.name,
-                about: &scenario.about,
-                default: scenario.default,
-            })
-            .chain(openraft::name().map(|name| ListedScenario {
-                name,
-                about: openraft::ABOUT,
-                default: false,
-            }))
-            .collect(),
-        profiles: Profile::ALL
-            .iter()
-            .map(|profile| Described {
-                name: profile.name,
-                about: profile.about,
-            })
-            .collect(),
-        invariants: Invariant::ALL
-            .iter()
-            .map(|invariant| Described {
-                name: invariant.name(),
-                about: invariant.about(),
-            })
-            .collect(),
-        mutants: catalogue()
-            .map(|mutant| ListedMutant {
-                name: mutant.name,
-                source: mutant.source,
-                what: mutant.what,
-            })
-            .collect(),
-    }
+/// What `--json` writes. A scenario's `default` says whether it is run when none is named.
+fn json_report() -> Value {
+    let scenario = |name: &str, about: &str, default: bool| json!({"name": name, "about": about, "default": default});
+    let own = SCENARIOS
+        .iter()
+        .map(|s| scenario(s.name, &s.about, s.default));
+    let openraft = openraft::name().map(|name| scenario(name, openraft::ABOUT, false));
+    let profiles = Profile::ALL
+        .iter()
+        .map(|p| json!({"name": p.name, "about": p.about}));
+    let invariants = Invariant::ALL
+        .iter()
+        .map(|i| json!({"name": i.name(), "about": i.about()}));
+    let mutants = catalogue().map(|m| json!({"name": m.name, "source": m.source, "what": m.what}));
+    json!({
+        "scenarios": Value::from_iter(own.chain(openraft)),
+        "profiles": Value::from_iter(profiles),
+        "invariants": Value::from_iter(invariants),
+        "mutants": Value::from_iter(mutants),
+    })
 }

@@ -6,26 +6,20 @@ use afterimage_sim::verdict::Verdict;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    Ok,
+    Ok = 0,
     /// Something was found: a broken invariant, a planted bug that survived, a damaged log.
-    Broken,
+    Broken = 1,
     /// Wrong usage or unreadable input.
-    Usage,
+    Usage = 2,
     /// Inconclusive, for example because a run was nondeterministic, or no fault had an effect.
-    Unproven,
+    Unproven = 3,
     /// Ctrl-C.
-    Interrupted,
+    Interrupted = 130,
 }
 
 impl Status {
     pub fn code(self) -> u8 {
-        match self {
-            Status::Ok => 0,
-            Status::Broken => 1,
-            Status::Usage => 2,
-            Status::Unproven => 3,
-            Status::Interrupted => 130,
-        }
+        self as u8
     }
     /// `Broken` if something was found, else `Ok`.
     pub fn broken_if(found: bool) -> Self {

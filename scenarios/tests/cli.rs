@@ -40,12 +40,18 @@ fn wrong_usage_is_one_line_and_status_2() {
     shell.put("bad.toml", "this is\nno plan\nat all");
     shell.put("file", "");
     for (line, expected) in [
-        ("run --seeds 0", "--seeds"),
-        ("run --jobs 0", "--jobs"),
-        ("run --time soon", "--time"),
-        ("run --time 0s", "--time"),
-        ("run --scenario raft-33", "raft-3"),
-        ("run --mutant no-such-bug", "no-such-bug"),
+        ("run --seeds 0", "'--seeds <N>': 0 is not in 1.."),
+        ("run --jobs 0", "'--jobs <J>': 0 is not in 1.."),
+        ("run --jobs 1000000", "not in 1..=1024"),
+        ("run --time soon", "5m"),
+        ("run --time 0s", "no time"),
+        ("run --scenario raft-33", "a similar value exists: 'raft-3'"),
+        (
+            "run --mutant no-such-bug",
+            "'--mutant <M>' (`list` has them all)",
+        ),
+        ("--sedes 5", "similar argument"),
+        ("repaly 5", "'replay'"),
         ("run --no-such-option", "--no-such-option"),
         ("no-such-command", "no-such-command"),
         ("run --seeds 1 --out file", "file"),

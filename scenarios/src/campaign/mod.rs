@@ -18,7 +18,7 @@ use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{Detail, RunOptions, run_fresh};
+use afterimage_sim::run::{RunOptions, run_fresh};
 use afterimage_sim::verdict::Verdict;
 
 use self::twice::Difference;
@@ -113,7 +113,7 @@ impl Campaign {
         let (&scenario, seed) = scenario_and_seed(&self.scenarios, self.first_seed, number);
         let clock = Stopwatch::start();
         let plan = draw(scenario, seed, self.profile, self.unbounded)?;
-        let report = run_fresh(&plan, options(self.mutant, None));
+        let report = run_fresh(&plan, RunOptions::with_mutant(self.mutant));
         let difference = if self.twice {
             twice::compare(&plan, self.mutant, &report)?
         } else {
@@ -135,13 +135,4 @@ pub fn scenario_and_seed<S>(scenarios: &[S], first_seed: u64, number: u64) -> (&
     let turns = scenarios.len() as u64;
     let seed = first_seed.wrapping_add(number / turns);
     (&scenarios[(number % turns) as usize], seed)
-}
-
-/// The options of a run with this planted bug, and with this much of its trace.
-pub fn options(mutant: Option<&'static MutantInfo>, trace: Option<Detail>) -> RunOptions {
-    RunOptions {
-        mutant,
-        trace,
-        ..RunOptions::default()
-    }
 }

@@ -164,15 +164,10 @@ mod tests {
     use super::*;
     use crate::seed::Seed;
 
-    fn parsed(line: &str) -> Result<Command, String> {
-        parse(line.split_whitespace().map(OsString::from))
-            .map_err(|stop| one_line(&stop.0.render().to_string()))
-    }
-
     #[test]
     fn run_is_the_default_command_and_takes_its_options() {
         for line in ["afterimage --seeds 7", "afterimage run --seeds 7"] {
-            let Ok(Command::Run(args)) = parsed(line) else {
+            let Ok(Command::Run(args)) = parse(line.split(' ').map(OsString::from)) else {
                 panic!("`{line}` is a run");
             };
             assert_eq!(args.seeds, Some(7));
@@ -183,32 +178,6 @@ mod tests {
     #[test]
     fn the_derived_definition_is_consistent() {
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn a_wrong_argument_is_one_line() {
-        #[track_caller]
-        fn check(line: &str, expected: &str) {
-            let message = parsed(line).expect_err("wrong usage");
-            assert!(!message.contains('\n'), "{message}");
-            assert!(message.contains(expected), "{message}");
-        }
-        check("afterimage --seeds 0", "'--seeds <N>': 0 is not in 1..");
-        check("afterimage --jobs 0", "'--jobs <J>': 0 is not in 1..");
-        check("afterimage --jobs 1000000", "not in 1..=1024");
-        check("afterimage --time soon", "5m");
-        check("afterimage --time 0s", "no time");
-        check(
-            "afterimage --scenario raft-33",
-            "a similar value exists: 'raft-3'",
-        );
-        check(
-            "afterimage --mutant no-such-bug",
-            "'--mutant <M>' (`list` has them all)",
-        );
-        check("afterimage --sedes 5", "similar argument");
-        check("afterimage repaly 5", "'replay'");
-        check("afterimage replay", "<SEED_OR_FILE>");
     }
 
     #[test]

@@ -13,50 +13,31 @@ pub use sink::{Sink, Stream, sinks};
 ///
 /// It is not an error if the reader closes the pipe early (`| head`). Further output is dropped,
 /// and the command still ends with its own status.
-pub struct Out {
-    stream: Box<dyn Write>,
-    closed: bool,
-}
+pub struct Out(Box<dyn Write>);
 
 impl Out {
     pub fn stdout() -> Self {
-        Self::to(Box::new(anstream::stdout()))
+        Out(Box::new(anstream::stdout()))
     }
     pub fn stderr() -> Self {
-        Self::to(Box::new(anstream::stderr()))
-    }
-    fn to(stream: Box<dyn Write>) -> Self {
-        Out {
-            stream,
-            closed: false,
-        }
-    }
-    /// Turns a `BrokenPipe` error into `Ok(dropped)`, and remembers that the pipe is closed.
-    fn accept_closed_pipe<T>(&mut self, result: io::Result<T>, dropped: T) -> io::Result<T> {
-        match result {
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
-                self.closed = true;
-                Ok(dropped)
-            }
-            result => result,
-        }
+        Out(Box::new(anstream::stderr()))
     }
 }
 
 impl Write for Out {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.closed {
-            return Ok(bytes.len());
-        }
-        let result = self.stream.write(bytes);
-        self.accept_closed_pipe(result, bytes.len())
+        accept_closed_pipe(self.0.write(bytes), bytes.len())
     }
     fn flush(&mut self) -> io::Result<()> {
-        if self.closed {
-            return Ok(());
-        }
-        let result = self.stream.flush();
-        self.accept_closed_pipe(result, ())
+        accept_closed_pipe(self.0.flush(), ())
+    }
+}
+
+/// Turns a `BrokenPipe` error into `Ok(dropped)`.
+fn accept_closed_pipe<T>(result: io::Result<T>, dropped: T) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(dropped),
+        result => result,
     }
 }
 

@@ -47,7 +47,7 @@ impl Sink {
     #[allow(clippy::disallowed_methods)] // The command line's own files are real.
     pub fn into_stream(self) -> Result<Stream, Error> {
         let (path, writer): (_, Box<dyn Write>) = match self {
-            Sink::Stdout => (None, Box::new(Out::to(Box::new(io::stdout())))),
+            Sink::Stdout => (None, Box::new(Out(Box::new(io::stdout())))),
             Sink::File { path, file } => {
                 let file = file.map_or_else(|| File::create(&path), emptied);
                 let file = file.map_err(Error::io("write", &path))?;

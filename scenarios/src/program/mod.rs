@@ -145,10 +145,7 @@ pub fn replay(file: &SeedOrFile, crash: &Crash, into: &Path) -> Result<Status, E
 fn load(file: &Path) -> Result<Recording, Error> {
     Recording::load(file).map_err(|source| match source {
         ReadError::Io(source) => Error::io("read", file)(source),
-        source => Error::Recording {
-            path: file.to_owned(),
-            source,
-        },
+        source => Error::in_file(file, source),
     })
 }
 

@@ -5,11 +5,9 @@ use afterimage_disk::lines::wrapped;
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{Detail, run_fresh};
+use afterimage_sim::run::{Detail, RunOptions, run_fresh};
 use afterimage_sim::walkthrough::{PassingRun, Story, Tone};
 use serde_json::Value;
-
-use crate::campaign::options;
 
 pub struct Explained {
     pub report: RunReport,
@@ -34,7 +32,7 @@ impl Explained {
 
     /// Repeats the run, this time with its trace.
     pub fn run(plan: &Plan, mutant: Option<&'static MutantInfo>, replay: String) -> Self {
-        let report = run_fresh(plan, options(mutant, Some(Detail::Story)));
+        let report = run_fresh(plan, RunOptions::with_mutant(mutant).traced(Detail::Story));
         Explained::new(report, mutant, replay)
     }
 

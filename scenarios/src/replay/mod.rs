@@ -13,12 +13,11 @@ use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{Detail, run_fresh};
+use afterimage_sim::run::{Detail, RunOptions, run_fresh};
 use afterimage_sim::verdict::{Invariant, Verdict};
 use serde::Serialize;
 
 use self::explained::{Explained, json_lines};
-use crate::campaign::options;
 use crate::cli::{self, ReplayArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
@@ -51,7 +50,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     }
 
     // Trace even without `--trace`: the explanation of a failure needs the events.
-    let mut options = options(mutant, Some(Detail::Story));
+    let mut options = RunOptions::with_mutant(mutant).traced(Detail::Story);
     options.history = history.is_some();
     let clock = Stopwatch::start();
     let report = run_fresh(&loaded.plan, options);

@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 use afterimage_disk::numbers::plural;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
-use afterimage_sim::run::run_fresh;
+use afterimage_sim::run::{RunOptions, run_fresh};
 use afterimage_sim::verdict::Verdict;
 use clap::Parser;
 
 use super::file;
 use super::load::load_plan;
-use crate::campaign::options;
 use crate::cli::{self, KeepArgs};
 use crate::error::Error;
 use crate::files;
@@ -49,7 +48,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     let what = args.seed_or_file.parse().map_err(Error::Other)?;
     let loaded = load_plan(&what, args.scenario.as_deref(), args.profile)?;
     let mutant = args.mutant;
-    let failed = run_fresh(&loaded.plan, options(mutant, None));
+    let failed = run_fresh(&loaded.plan, RunOptions::with_mutant(mutant));
     let Verdict::Fail(invariant) = failed.verdict else {
         let how = match failed.verdict {
             Verdict::Pass => "it passes here".to_owned(),
@@ -58,7 +57,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         return Err(Error::Other(format!("{how}: nothing to keep")));
     };
     // If the plan passes without the planted bug (`mutant`), the shrunk plan must do so too.
-    let passes = |plan: &Plan| run_fresh(plan, options(None, None)).verdict == Verdict::Pass;
+    let passes = |plan: &Plan| run_fresh(plan, RunOptions::default()).verdict == Verdict::Pass;
     let passes_without_mutant = mutant.is_some() && passes(&failed.resolved);
     let mut goal = Goal {
         mutant,

@@ -8,12 +8,11 @@ use std::path::{Path, PathBuf};
 use afterimage_disk::numbers::plural;
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::plan::seed_file::SeedFile;
-use afterimage_sim::run::run_fresh;
+use afterimage_sim::run::{RunOptions, run_fresh};
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
 use super::file;
-use crate::campaign::options;
 use crate::cli::{self, RegressArgs};
 use crate::error::Error;
 use crate::interrupt;
@@ -47,7 +46,7 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
         || !interrupt::requested(),
         |number| {
             let case = &cases[number as usize];
-            run_fresh(&case.file.plan, options(case.mutant, None)).verdict
+            run_fresh(&case.file.plan, RunOptions::with_mutant(case.mutant)).verdict
         },
         |number, got| {
             let case = &cases[number as usize];

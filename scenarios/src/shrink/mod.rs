@@ -13,13 +13,12 @@ use afterimage_sim::mutants;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::run_fresh;
+use afterimage_sim::run::{RunOptions, run_fresh};
 use afterimage_sim::shrink::{End, Shrunk};
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
 use self::search::{Goal, Mutant, smallest_with_progress};
-use crate::campaign::options;
 use crate::cli::{self, ShrinkArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
@@ -106,7 +105,7 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), 
     }
     let mut last_verdict = Verdict::Pass;
     for mutant in suspects {
-        let report = run_fresh(&loaded.plan, options(mutant, None));
+        let report = run_fresh(&loaded.plan, RunOptions::with_mutant(mutant));
         if let Verdict::Fail(invariant) = report.verdict {
             // Shrinking must also preserve the file's other expectations, if they hold now.
             let name = mutant.map(|mutant| mutant.name);
@@ -143,7 +142,7 @@ fn expected_mutant(expectation: &Expectation) -> Result<Mutant, Error> {
 
 /// Whether the file's expectation is right. If not, shrinking cannot preserve it.
 fn is_met(plan: &Plan, (mutant, verdict): (Mutant, Verdict)) -> bool {
-    let got = run_fresh(plan, options(mutant, None)).verdict;
+    let got = run_fresh(plan, RunOptions::with_mutant(mutant)).verdict;
     if got != verdict {
         let on = mutant.map_or("the engine", |mutant| mutant.name);
         note(&format!(

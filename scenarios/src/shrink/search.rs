@@ -7,11 +7,10 @@ use afterimage_disk::numbers::plural;
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::run_fresh;
+use afterimage_sim::run::{RunOptions, run_fresh};
 use afterimage_sim::shrink::{Shrunk, Tried, shrink};
 use afterimage_sim::verdict::{Invariant, Verdict};
 
-use crate::campaign::options;
 use crate::interrupt;
 use crate::out::progress::Progress;
 use crate::pool;
@@ -31,9 +30,9 @@ pub struct Goal {
 impl Goal {
     /// Runs the candidate. `None` if it does not have the result that it must have.
     fn run_candidate(&self, candidate: &Plan) -> Option<RunReport> {
-        let report = run_fresh(candidate, options(self.mutant, None));
+        let report = run_fresh(candidate, RunOptions::with_mutant(self.mutant));
         let as_expected = |(mutant, verdict): &(Mutant, Verdict)| {
-            run_fresh(&report.resolved, options(*mutant, None)).verdict == *verdict
+            run_fresh(&report.resolved, RunOptions::with_mutant(*mutant)).verdict == *verdict
         };
         let fails = report.verdict == Verdict::Fail(self.invariant);
         (fails && self.others.iter().all(as_expected)).then_some(report)
@@ -114,7 +113,10 @@ mod tests {
                     s7 append 5/22:0\ns8 append 4/22:0\n";
         let plan = plan.parse().expect("a plan");
         // No single mutant causes both kinds of failure, so the candidates run with a second one.
-        let failed = run_fresh(&plan, options(mutants::find("newest-by-name"), None));
+        let failed = run_fresh(
+            &plan,
+            RunOptions::with_mutant(mutants::find("newest-by-name")),
+        );
         let goal = Goal {
             mutant: mutants::find("clean-too-much"),
             invariant: Invariant::NoPanic,
