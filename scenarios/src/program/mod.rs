@@ -3,6 +3,11 @@
 //! one crash, and `kill` kills the real program. `afterimage_recorder` does the work.
 
 pub mod json;
+mod kill;
+mod replay;
+
+pub use kill::kill;
+pub use replay::replay;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -11,25 +16,22 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
-use afterimage_disk::explain::{Crash, CrashState, Finding, Kind, Options};
-use afterimage_disk::numbers::{grouped, plural};
+use afterimage_disk::explain::{Crash, Finding, Kind, Options};
+use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
-use afterimage_recorder::kill::{Killed, kill_at};
 use afterimage_recorder::recording::{End, ReadError, Recording};
 use afterimage_recorder::{
-    Check, Explore, Found, Program, ProgramReport, TestError, Trouble, lay_out, name_of, size,
-    succeeded,
+    Check, Explore, Found, Program, ProgramReport, TestError, Trouble, name_of, size, succeeded,
 };
 use afterimage_sim::explore::Level;
 
-use crate::cli::{self, CrashCheckArgs, ExploreArgs, KillArgs, RecordArgs, SearchArgs, TestArgs};
+use crate::cli::{self, CrashCheckArgs, ExploreArgs, RecordArgs, SearchArgs, TestArgs};
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
 use crate::out::progress::Progress;
 use crate::out::{Out, Sink, sinks};
 use crate::page::{self, Commands};
-use crate::seed::SeedOrFile;
 use crate::status::Status;
 
 /// How long a search takes if no time is given.
@@ -78,31 +80,6 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
     Ok(Status::Ok)
 }
 
-/// `kill`: runs the program on real files, up to one operation.
-pub fn kill(args: &KillArgs) -> Result<Status, Error> {
-    let mut out = Out::stdout();
-    let mut printed = Ok(());
-    let dir = std::env::current_dir().map_err(Error::io("find", "the working directory"))?;
-    let killed = kill_at(&args.program, &dir, args.at, &mut |bytes| {
-        let written = out.write_all(bytes).and_then(|()| out.flush());
-        if printed.is_ok() {
-            printed = written;
-        }
-    });
-    printed?;
-    match killed.map_err(|error| Error::Other(error.to_string()))? {
-        Killed::Before(operation) => {
-            crate::out::note(&format!("killed before operation {}: {operation}", args.at));
-            Ok(Status::Ok)
-        }
-        Killed::Ended { operations, .. } => {
-            let made = plural(operations.into(), "file operation");
-            crate::error::print(&format!("it made {made} and was not killed"));
-            Ok(Status::Unproven)
-        }
-    }
-}
-
 /// `explore` of a recording.
 pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
@@ -110,36 +87,6 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     search_and_report(&recording, &args.checks, &args.search, outputs, &|| {
         Ok(file.to_owned())
     })
-}
-
-/// `replay` of a recording: writes the files as a crash leaves them.
-#[allow(clippy::disallowed_methods)] // The user's own files are real.
-pub fn replay(file: &SeedOrFile, crash: &Crash, into: &Path) -> Result<Status, Error> {
-    let SeedOrFile::File(file) = file else {
-        return Err(Error::Other(
-            "--crash is for a recording, so give its file".to_owned(),
-        ));
-    };
-    let recording = load(file)?;
-    let state = CrashState::of(&recording, crash).map_err(Error::io("play", file))?;
-    std::fs::create_dir(into).map_err(Error::io("create", into))?;
-    lay_out(&state.disk, &recording.rights(), into).map_err(Error::io("write to", into))?;
-    let acks = into.with_added_extension("acks");
-    let printed: String = recording
-        .printed()
-        .take(state.promised)
-        .flat_map(|line| [line, "\n"])
-        .collect();
-    std::fs::write(&acks, printed).map_err(Error::io("write", &acks))?;
-    let mut out = Out::stdout();
-    writeln!(
-        out,
-        "{}: the files after the crash\n{}: what the program had printed by then",
-        into.display(),
-        acks.display()
-    )?;
-    out.flush()?;
-    Ok(Status::Ok)
 }
 
 fn load(file: &Path) -> Result<Recording, Error> {
