@@ -2,16 +2,18 @@
 //! operation number `at` (from 1; with 0, never).
 #![allow(clippy::disallowed_methods)] // Real programs and files.
 
-use std::collections::BTreeMap;
+#[path = "recorder/support/tree.rs"]
+mod tree;
+
 use std::ffi::OsString;
 use std::fs;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use afterimage_recorder::kill::{Killed, kill_at};
 use afterimage_recorder::recording::End;
 use tempfile::{TempDir, tempdir};
+
+use tree::tree;
 
 /// The result of `kill_at`: the directory, how the program ended, and its output.
 struct Run {
@@ -36,35 +38,6 @@ fn run(command: &[&str], at: u32) -> Run {
 fn ended(operations: u32) -> Killed {
     let end = End::Exit(0);
     Killed::Ended { operations, end }
-}
-
-/// What is below a directory: the kind of each file, how many names it has, and its bytes.
-fn files(dir: &Path) -> BTreeMap<PathBuf, (String, u64, Vec<u8>)> {
-    let mut files = BTreeMap::new();
-    let mut dirs = vec![dir.to_owned()];
-    while let Some(next) = dirs.pop() {
-        for entry in fs::read_dir(next).unwrap() {
-            let path = entry.unwrap().path();
-            let metadata = fs::symlink_metadata(&path).unwrap();
-            let kind = metadata.file_type();
-            let (kind, bytes) = if kind.is_dir() {
-                dirs.push(path.clone());
-                ("dir", Vec::new())
-            } else if kind.is_symlink() {
-                let target = fs::read_link(&path).unwrap();
-                ("link", target.into_os_string().into_encoded_bytes())
-            } else if kind.is_fifo() {
-                ("fifo", Vec::new())
-            } else if kind.is_socket() {
-                ("socket", Vec::new())
-            } else {
-                ("file", fs::read(&path).unwrap())
-            };
-            let path = path.strip_prefix(dir).unwrap().to_owned();
-            files.insert(path, (kind.into(), metadata.nlink(), bytes));
-        }
-    }
-    files
 }
 
 /// `steps.c` does `count` file operations of many kinds. Killing it before operation `at` must
@@ -114,8 +87,8 @@ fn a_killed_program_has_done_what_it_did_before() {
         };
         assert_eq!(killed.printed, expected.printed, "before {name}");
         assert_eq!(
-            files(killed.dir.path()),
-            files(expected.dir.path()),
+            tree(killed.dir.path()),
+            tree(expected.dir.path()),
             "before {name}"
         );
         names.push(name);
@@ -179,7 +152,7 @@ fn threads_and_processes_stop_at_the_same_operation() {
     for at in [1, 2, 33, 80, 119, 160] {
         let Run { dir, killed, .. } = run(&[program], at);
         assert!(matches!(killed, Killed::Before(_)), "{killed:?}");
-        assert_eq!(files(dir.path()).len() as u32, at - 1);
+        assert_eq!(tree(dir.path()).lines().count() as u32, at - 1);
     }
     assert_eq!(run(&[program], 161).killed, ended(160));
 }
@@ -192,7 +165,7 @@ fn scripts_are_killed_with_all_that_they_started() {
     for (at, (printed, count)) in (1..).zip(expected) {
         let run = run(&["sh", "-c", script], at);
         assert_eq!(run.printed, printed, "{:?}", run.killed);
-        assert_eq!(files(run.dir.path()).len(), count);
+        assert_eq!(tree(run.dir.path()).lines().count(), count);
         assert_eq!(run.killed == ended(3), at == 4);
     }
 }

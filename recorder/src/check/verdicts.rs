@@ -14,39 +14,33 @@ use super::Verdict;
 #[derive(Default)]
 pub(super) struct Verdicts {
     /// Keyed by `hash_of_listing`.
-    states: BTreeMap<u64, Vec<Opened>>,
+    states: BTreeMap<u64, BTreeMap<OpenedFiles, ByContents>>,
 }
 
-/// The verdicts on those states in which the check has opened the same files.
-struct Opened {
-    files: Vec<u64>,
-    /// By a hash of the contents of these files.
-    verdicts: BTreeMap<u64, Verdict>,
-}
+/// The sorted `Entry::id`s of the files that a run of the check opened.
+type OpenedFiles = Vec<u64>;
+/// Keyed by `hash_of_contents` of those files.
+type ByContents = BTreeMap<u64, Verdict>;
 
 impl Verdicts {
     pub fn get(&self, entries: &[Entry], promised: usize) -> Option<Verdict> {
         let groups = self.states.get(&hash_of_listing(entries, promised))?;
-        groups.iter().find_map(|opened| {
-            let contents = hash_of_contents(entries, &opened.files);
-            opened.verdicts.get(&contents).cloned()
-        })
+        groups
+            .iter()
+            .find_map(|(files, verdicts)| verdicts.get(&hash_of_contents(entries, files)).cloned())
     }
 
-    /// Stores the verdict of a run. `files`: the sorted `Entry::id`s of the files that it opened.
-    pub fn add(&mut self, entries: &[Entry], promised: usize, files: Vec<u64>, verdict: Verdict) {
+    pub fn add(
+        &mut self,
+        entries: &[Entry],
+        promised: usize,
+        files: OpenedFiles,
+        verdict: Verdict,
+    ) {
+        let listing = hash_of_listing(entries, promised);
         let contents = hash_of_contents(entries, &files);
-        let groups = self
-            .states
-            .entry(hash_of_listing(entries, promised))
-            .or_default();
-        match groups.iter_mut().find(|opened| opened.files == files) {
-            Some(opened) => drop(opened.verdicts.insert(contents, verdict)),
-            None => groups.push(Opened {
-                files,
-                verdicts: BTreeMap::from([(contents, verdict)]),
-            }),
-        }
+        let groups = self.states.entry(listing).or_default();
+        groups.entry(files).or_default().insert(contents, verdict);
     }
 }
 

@@ -2,9 +2,10 @@
 //! `Content` of a file is a list of extents that point into it. A range without an extent is a
 //! hole: it reads as zeros, and takes no memory.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+
+use rangemap::RangeMap;
 
 /// The bytes of all files of a recorded directory. An overwrite appends here, too, and points the
 /// file's extents to the new bytes.
@@ -56,19 +57,12 @@ impl Bytes {
     }
 }
 
-/// A range of a file, and where its bytes are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Extent {
-    len: u64,
-    /// The position in [`Bytes`].
-    at: usize,
-}
-
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Content {
     len: u64,
-    /// The extents by offset. They don't overlap, and none ends after `len`.
-    extents: BTreeMap<u64, Extent>,
+    /// For each range with data: its position in [`Bytes`] minus its offset in the file. That
+    /// difference stays the same when a range is split. No range ends after `len`.
+    extents: RangeMap<u64, i128>,
     /// The sum of the extents' lengths.
     allocated: u64,
 }
@@ -91,39 +85,16 @@ impl Content {
         self.clear(offset, offset + len);
         self.len = self.len.max(offset + len);
         self.allocated += len;
-        // If only one file is written, its appends stay one extent.
-        if let Some((from, before)) = self.extents.range_mut(..offset).next_back()
-            && from + before.len == offset
-            && before.at + before.len as usize == at
-        {
-            before.len += len;
-            return;
-        }
-        self.extents.insert(offset, Extent { len, at });
+        let distance = at as i128 - i128::from(offset);
+        self.extents.insert(offset..offset + len, distance);
     }
 
     /// Makes a range a hole; the length stays.
     pub fn clear(&mut self, from: u64, to: u64) {
-        self.split_at(from);
-        self.split_at(to);
-        while let Some((&start, &extent)) = self.extents.range(from..to).next() {
-            self.extents.remove(&start);
-            self.allocated -= extent.len;
-        }
-    }
-
-    /// If an extent spans `offset`, splits it in two there.
-    fn split_at(&mut self, offset: u64) {
-        if let Some((&start, front)) = self.extents.range_mut(..offset).next_back()
-            && start + front.len > offset
-        {
-            let front_len = offset - start;
-            let back = Extent {
-                len: front.len - front_len,
-                at: front.at + front_len as usize,
-            };
-            front.len = front_len;
-            self.extents.insert(offset, back);
+        let cleared: usize = self.parts(from, to).map(|(_, bytes)| bytes.len()).sum();
+        if cleared > 0 {
+            self.allocated -= cleared as u64;
+            self.extents.remove(from..to);
         }
     }
 
@@ -137,19 +108,23 @@ impl Content {
     /// Removes a range. The bytes after it move towards the start of the file.
     pub fn collapse(&mut self, from: u64, len: u64) {
         self.clear(from, from + len);
-        for (start, extent) in self.extents.split_off(&from) {
-            self.extents.insert(start - len, extent);
-        }
-        self.len -= len;
+        self.move_tail(from + len, from);
     }
 
     /// Inserts a hole of `len` bytes at `from`. The bytes after it move towards the end.
     pub fn insert(&mut self, from: u64, len: u64) {
-        self.split_at(from);
-        for (start, extent) in self.extents.split_off(&from) {
-            self.extents.insert(start + len, extent);
+        self.move_tail(from, from + len);
+    }
+
+    /// Moves everything from the offset `from` on, so that it begins at `to`.
+    fn move_tail(&mut self, from: u64, to: u64) {
+        let len = self.len + to - from;
+        let tail: Vec<_> = self.parts(from, self.len).collect();
+        self.clear(from, self.len);
+        for (start, bytes) in tail {
+            self.write(start - from + to, bytes.len() as u64, bytes.start);
         }
-        self.len += len;
+        self.len = len;
     }
 
     /// Reads up to `len` bytes; fewer at the end of the file.
@@ -165,34 +140,25 @@ impl Content {
 
     /// The data in `from..to`, as pairs of an offset in the file and a range in [`Bytes`].
     pub fn parts(&self, from: u64, to: u64) -> impl Iterator<Item = (u64, Range<usize>)> {
-        let first = self.extents.range(..from).next_back();
-        let first = first.filter(move |(start, extent)| *start + extent.len > from);
-        let rest = self.extents.range(from..to.max(from));
-        first.into_iter().chain(rest).map(move |(&start, extent)| {
-            let (cut_from, cut_to) = (start.max(from), (start + extent.len).min(to));
-            let at = extent.at + (cut_from - start) as usize;
-            (cut_from, at..at + (cut_to - cut_from) as usize)
+        let extents = self.extents.overlapping(from..to);
+        extents.filter_map(move |(extent, distance)| {
+            let (start, end) = (extent.start.max(from), extent.end.min(to));
+            let at = |offset| (i128::from(offset) + distance) as usize;
+            (start < end).then(|| (start, at(start)..at(end)))
         })
     }
 
     /// The first offset from `offset` on that is not in a hole (`SEEK_DATA`).
     pub fn next_data(&self, offset: u64) -> Option<u64> {
-        let inside = self.end_of_extent_at(offset).map(|_| offset);
-        inside.or_else(|| self.extents.range(offset..).next().map(|(&start, _)| start))
+        self.parts(offset, self.len).next().map(|(start, _)| start)
     }
 
     /// The first offset from `offset` on that is in a hole, or the end (`SEEK_HOLE`).
     pub fn next_hole(&self, mut offset: u64) -> u64 {
-        while let Some(end) = self.end_of_extent_at(offset) {
-            offset = end;
+        while let Some((extent, _)) = self.extents.get_key_value(&offset) {
+            offset = extent.end;
         }
         offset
-    }
-
-    /// The end of the extent that `offset` is in.
-    fn end_of_extent_at(&self, offset: u64) -> Option<u64> {
-        let (start, extent) = self.extents.range(..=offset).next_back()?;
-        (start + extent.len > offset).then_some(start + extent.len)
     }
 }
 

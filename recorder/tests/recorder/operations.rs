@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use crate::support::process::in_child_process;
-use crate::support::{self, Map, changes, recorded};
+use crate::support::{self, changes, recorded};
 use afterimage_recorder::Mount;
 use afterimage_recorder::recording::{Existing, FileId, Node, Owner};
 use insta::assert_snapshot;
@@ -268,18 +268,18 @@ fn stores_to_a_memory_map_come_before_the_next_operation() {
 pub fn store(dir: &Path) {
     let file = open(&dir.join("a"));
     file.set_len(3 * 4096).unwrap();
-    let mut map = Map::new(&file, 3 * 4096);
-    map.store(5000, b"first");
-    map.store(8192, b"second");
+    let mut map = support::map(&file);
+    map[5000..5005].copy_from_slice(b"first");
+    map[8192..8198].copy_from_slice(b"second");
     fs::write(dir.join("b"), "").unwrap();
-    map.store(5000, b"first");
-    map.store(0, b"third");
+    map[5000..5005].copy_from_slice(b"first");
+    map[0..5].copy_from_slice(b"third");
     // Another process, on another file.
     let touch = Command::new("touch").arg(dir.join("c")).status().unwrap();
     assert!(touch.success());
-    map.store(1, b"fourth");
-    map.sync();
-    map.store(3 * 4096 - 4, b"last");
+    map[1..7].copy_from_slice(b"fourth");
+    map.flush().unwrap();
+    map[3 * 4096 - 4..][..4].copy_from_slice(b"last");
 }
 
 #[test]

@@ -187,11 +187,10 @@ fn the_placeholder_is_replaced_by_the_recorded_directory() {
 #[test]
 fn a_relative_program_is_found_from_where_it_was_named() {
     let dir = tempfile::tempdir().unwrap();
-    let script = dir.path().join("it's mine.sh");
+    let script = dir.path().join("mine.sh");
     std::fs::write(&script, "#!/bin/sh\necho $1 > made").unwrap();
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(&script, mode).unwrap();
-    std::fs::rename(&script, dir.path().join("mine.sh")).unwrap();
     let program = Program::new(["./mine.sh", "1"])
         .relative_to(dir.path())
         .setup("./mine.sh 2; mv made 2");

@@ -10,7 +10,7 @@ use std::path::Path;
 use crate::support::process::in_child_process;
 use crate::support::replay::replay;
 use crate::support::tree::tree;
-use crate::support::{Map, changes, mount};
+use crate::support::{changes, map, mount};
 use proptest::prelude::*;
 use rustix::fs::{Advice, AtFlags, CWD, FallocateFlags, OFlags, RenameFlags, fadvise};
 use serde::{Deserialize, Serialize};
@@ -143,7 +143,7 @@ fn act(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Result<Str
             let file = file(slot)?;
             let len = file.metadata()?.len() as usize;
             if *at < len {
-                Map::new(&file, len).store(*at, &[*byte]);
+                map(&file)[*at] = *byte;
             }
         }
         Step::LinkOpen(slot, name) => {

@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock};
 
 use afterimage_recorder::recording::{Event, Op};
 use afterimage_recorder::{Changes, Mount, MountError};
-use rustix::mm::{MapFlags, MsyncFlags, ProtFlags, mmap, msync, munmap};
+use memmap2::MmapMut;
 
 /// The FUSE mount that all tests share. They run in parallel, each in its own directory.
 pub fn mount() -> &'static Mount {
@@ -77,39 +77,8 @@ fn bytes(bytes: &[u8]) -> String {
 
 /// A shared, writable memory map. Do not use it in the process that serves the mount: `munmap`
 /// waits for the mount while holding a lock that the mount's threads may need.
-pub struct Map {
-    at: *mut u8,
-    len: usize,
-}
-
-#[allow(unsafe_code)] // There is no other way to store to a map.
-impl Map {
-    pub fn new(file: &File, len: usize) -> Map {
-        let (protection, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::SHARED);
-        // SAFETY: the kernel chooses an unused address.
-        let at = unsafe { mmap(std::ptr::null_mut(), len, protection, flags, file, 0) };
-        Map {
-            at: at.unwrap().cast(),
-            len,
-        }
-    }
-
-    pub fn store(&mut self, offset: usize, bytes: &[u8]) {
-        assert!(offset + bytes.len() <= self.len);
-        // SAFETY: the range is within the map, and nothing refers to it.
-        unsafe { self.at.add(offset).copy_from(bytes.as_ptr(), bytes.len()) };
-    }
-
-    pub fn sync(&mut self) {
-        // SAFETY: the range is the map's.
-        unsafe { msync(self.at.cast(), self.len, MsyncFlags::SYNC) }.unwrap();
-    }
-}
-
-#[allow(unsafe_code)] // As above.
-impl Drop for Map {
-    fn drop(&mut self) {
-        // SAFETY: the range is the map's, and nothing refers to it.
-        unsafe { munmap(self.at.cast(), self.len) }.unwrap();
-    }
+#[allow(unsafe_code)] // There is no other way to map a file.
+pub fn map(file: &File) -> MmapMut {
+    // SAFETY: the tests do not change or shorten a file while they have it mapped.
+    unsafe { MmapMut::map_mut(file) }.unwrap()
 }
