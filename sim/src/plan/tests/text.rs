@@ -4,7 +4,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::{apply, edit, plan};
+use super::{EVERY_STORE_OP, apply, edit, plan};
 use crate::plan::{Plan, fields};
 
 /// Parses a text, and returns its canonical form or the error.
@@ -124,39 +124,7 @@ fn a_short_plan_takes_the_defaults() {
 
 #[test]
 fn a_store_plan_has_actions_of_its_own() {
-    let steps = "s1 append 1/1:8 1/2:8 2/3:700\n\
-         s2 crash op=* nth=2 point=before\n\
-         s3 truncate from=3\n\
-         s4 restart\n\
-         s5 hard_state term=3 vote=n2\n\
-         s6 save upto=2 bytes=1500\n\
-         s7 install last=9 term=3 bytes=1500\n\
-         s8 clean\n\
-         s9 prepare\n\
-         s10 fail op=sync:log-* nth=1 fault=eio\n\
-         s11 full bytes=512\n\
-         s12 space\n\
-         s13 evict\n\
-         s14 kill\n\
-         s15 cut\n\
-         s16 check\n\
-         s17 save background upto=2 bytes=1500\n\
-         s18 install background last=9 term=3 bytes=1500\n\
-         s19 clean background\n\
-         s20 prepare background\n\
-         s21 wait\n\
-         s22 kill_at op=write:log-* nth=1\n\
-         s23 rot file=log-* sector=3 bit=17\n\
-         s24 rot file=raft/hardstate\n\
-         s25 unreadable file=* sector=0\n\
-         s26 fail op=sync:log-* nth=1 fault=erofs\n\
-         s27 fail op=rename:snapshot nth=2 fault=eio-done\n\
-         s28 fail op=sync nth=1 fault=lost\n\
-         s29 fail op=sync:hardstate nth=1 fault=misdirected\n\
-         s30 append unsynced 1/1:24 1/2:0\n\
-         s31 sync";
-    let text = format!("plan 1\nscenario store\nseed 0x7\ncluster segment_bytes=1024\n{steps}");
-    check(&text, &text);
+    check(EVERY_STORE_OP, EVERY_STORE_OP);
 }
 
 /// Changing a default changes the meaning of existing plans, so it needs a new version of the
