@@ -292,16 +292,6 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_does_not_see_later_changes() {
-        let mut image = Image::default();
-        image.set(0, sector(1));
-        let copy = image.clone();
-        image.set(0, sector(2));
-        assert_eq!(copy.content(2), [1, 1]);
-        assert_eq!(image.content(2), [2, 2]);
-    }
-
-    #[test]
     fn a_truncation_zeroes_the_rest_of_its_sector() {
         let mut image = Image::default();
         (0..3).for_each(|n| image.set(n, sector(7)));

@@ -68,7 +68,6 @@ mod trigger;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use afterimage_fs::Fs;
@@ -95,15 +94,9 @@ use state::State;
 use tree::Tree;
 
 /// A handle of a simulated disk. Its clones share the disk; [`SimFs::fork`] copies it.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct SimFs {
     disk: SharedState,
-}
-
-impl fmt::Debug for SimFs {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SimFs").finish_non_exhaustive()
-    }
 }
 
 impl SimFs {
@@ -330,8 +323,6 @@ impl SimFs {
 #[derive(Debug, Clone)]
 pub struct Capture {
     pub disk: SimFs,
-    /// The operation's number within its incarnation, from 1.
-    pub n: u32,
     pub kind: OpKind,
     pub path: Arc<str>,
     /// The new name of a rename or a link, or the second name of an exchange.

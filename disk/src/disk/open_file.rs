@@ -1,7 +1,6 @@
 //! The simulated disk's implementation of `File`. Its operations go through `State::operate`, which
 //! is where faults and crashes are injected.
 
-use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -13,6 +12,7 @@ use super::state::State;
 use super::{Allocate, OpKind};
 
 /// A file that a [`Process`](super::Process) has open.
+#[derive(Debug)]
 pub struct OpenFile {
     pub(super) disk: SharedState,
     /// The process that opened the file. After a crash, the handles of older processes fail.
@@ -66,12 +66,6 @@ impl OpenFile {
             offset,
             len,
         }
-    }
-}
-
-impl fmt::Debug for OpenFile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "OpenFile({}, epoch {})", self.opened_as, self.epoch)
     }
 }
 

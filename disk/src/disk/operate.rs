@@ -175,7 +175,6 @@ impl State {
     fn capture(&mut self, call: Call<'_>) {
         let capture = Capture {
             disk: SimFs::of(self.fork()),
-            n: self.mutations,
             kind: call.kind,
             path: self.name_of(call.on).into(),
             to: call.to.map(Arc::from),

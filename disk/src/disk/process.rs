@@ -23,6 +23,12 @@ use super::{OpKind, OpenFile};
 #[derive(Clone)]
 pub(super) struct SharedState(Arc<Mutex<State>>);
 
+impl fmt::Debug for SharedState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedState").finish_non_exhaustive()
+    }
+}
+
 impl SharedState {
     pub fn new(state: State) -> Self {
         SharedState(Arc::new(Mutex::new(state)))
@@ -41,6 +47,7 @@ impl SharedState {
 ///
 /// Paths are relative to the disk's root, with or without a slash before them.
 /// Symbolic links are not followed.
+#[derive(Debug)]
 pub struct Process {
     pub(super) disk: SharedState,
     /// Identifies this process. Once it is killed or replaced, the disk refuses its operations.
@@ -183,12 +190,6 @@ impl Process {
     }
 }
 
-impl fmt::Debug for Process {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SimFs(epoch {})", self.epoch)
-    }
-}
-
 impl Fs for Process {
     /// Not counted as an operation, and no fault is injected into it.
     fn free_space(&self, _: &Path) -> Option<u64> {
@@ -254,16 +255,11 @@ impl Fs for Process {
     }
 }
 
+#[derive(Debug)]
 struct SimLock {
     disk: SharedState,
     epoch: u64,
     inode: u64,
-}
-
-impl fmt::Debug for SimLock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SimLock(epoch {})", self.epoch)
-    }
 }
 
 impl Lock for SimLock {}

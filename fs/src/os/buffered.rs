@@ -4,12 +4,11 @@ use std::ffi::OsString;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::num::NonZeroU64;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use rustix::fs::FallocateFlags;
-use rustix::io::{Errno, retry_on_intr};
+use rustix::io::{Errno, pread, pwrite, retry_on_intr};
 
 use super::dir::{OsDir, forward_to};
 use crate::{Advice, File, Fs, Lock, SyncMode};
@@ -30,11 +29,11 @@ pub(super) struct OsFile(pub(super) fs::File);
 
 impl File for OsFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        uninterrupted(|| self.0.read_at(buf, offset))
+        Ok(retry_on_intr(|| pread(&self.0, &mut *buf, offset))?)
     }
 
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<usize> {
-        uninterrupted(|| self.0.write_at(buf, offset))
+        Ok(retry_on_intr(|| pwrite(&self.0, buf, offset))?)
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -95,17 +94,6 @@ impl OsFile {
             }
         }
         Ok(())
-    }
-}
-
-/// Repeats a call that a signal has interrupted: that is not a disk error, and nothing was
-/// transferred yet.
-fn uninterrupted(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
-    loop {
-        match call() {
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            result => return result,
-        }
     }
 }
 

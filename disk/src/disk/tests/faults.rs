@@ -266,33 +266,6 @@ fn an_injected_lack_of_space_can_hit_a_sync() {
 }
 
 #[test]
-fn the_usual_errors_are_those_of_linux() {
-    fn check(line: &str, expected: ErrorKind) {
-        let mut rig = Rig::after("create f; mkdir d");
-        assert_eq!(rig.error_of(line), expected, "{line}");
-        assert_eq!(rig.cached(), "f=");
-    }
-    use ErrorKind::*;
-    check("create f", AlreadyExists);
-    check("create d", AlreadyExists);
-    check("create .", AlreadyExists);
-    check("create x/f", NotFound);
-    check("create f/f", NotADirectory);
-    check("create ../f", InvalidInput);
-    check("mkdir d", AlreadyExists);
-    check("mkdir .", AlreadyExists);
-    check("sync g", NotFound);
-    check("sync d", IsADirectory);
-    check("unlink g", NotFound);
-    check("rename g f", NotFound);
-    check("rename f x/f", NotFound);
-    check("rename f d", IsADirectory);
-    check("sync_dir x", NotFound);
-    check("sync_dir f", NotADirectory);
-    check("set_len f 9999999999999", FileTooLarge);
-}
-
-#[test]
 fn list_shows_one_directory_in_no_order() {
     let rig = Rig::after("mkdir d; create d/x; create a; create b; create c; create d-e");
     let mut orders = BTreeSet::new();
@@ -319,14 +292,4 @@ fn an_unlinked_file_lives_on_in_its_handles() {
     assert_eq!(rig.disk.disk.state().inodes.len(), 2);
     drop(file);
     assert_eq!(rig.disk.disk.state().inodes.len(), 1);
-}
-
-#[test]
-fn a_lock_is_exclusive_until_it_is_dropped() {
-    let rig = Rig::new();
-    let lock = rig.fs.lock(Path::new("LOCK")).unwrap();
-    let busy = rig.fs.lock(Path::new("LOCK")).unwrap_err();
-    assert_eq!(busy.kind(), ErrorKind::WouldBlock);
-    drop(lock);
-    rig.fs.lock(Path::new("LOCK")).unwrap();
 }

@@ -207,8 +207,25 @@ fn operations_answer_as_on_linux() {
         let before = tree(&rig.disk);
         assert_eq!(rig.error_of(line), expected, "{line}");
         assert_eq!(tree(&rig.disk), before);
+        assert_eq!(rig.cached(), "d/e/g=; f=");
     }
     use ErrorKind::*;
+    check("create f", AlreadyExists);
+    check("create d", AlreadyExists);
+    check("create .", AlreadyExists);
+    check("create y/f", NotFound);
+    check("create f/f", NotADirectory);
+    check("create ../f", InvalidInput);
+    check("mkdir d", AlreadyExists);
+    check("mkdir .", AlreadyExists);
+    check("sync g", NotFound);
+    check("sync d", IsADirectory);
+    check("sync_dir y", NotFound);
+    check("sync_dir f", NotADirectory);
+    check("set_len f 9999999999999", FileTooLarge);
+    check("unlink g", NotFound);
+    check("rename g f", NotFound);
+    check("rename f y/f", NotFound);
     check("rename d f", NotADirectory);
     check("rename f x", IsADirectory);
     check("rename x d", DirectoryNotEmpty);
