@@ -9,6 +9,6 @@ pub use crate::bytes::{SECTOR, Sector, VERSION};
 pub use crate::commit_hint::CommitHint;
 pub use crate::hard_state::Slot;
 pub use crate::log::record::{Parsed, RecordHeader, parse as parse_record};
-pub use crate::log::segment::{Link, SegmentHeader};
+pub use crate::log::segment::{Link, SegmentHeader, parse_name as parse_segment_name};
 pub use crate::membership::decode_membership;
 pub use crate::snapshot::Header as SnapshotHeader;

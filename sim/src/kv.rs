@@ -17,10 +17,45 @@ use afterimage_engine::node::{RequestKind, StateMachine};
 use afterimage_engine::store::SnapshotSource;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::trace::Operation;
-
 const PUT_HEADER: usize = 12;
 const SLOT_HEADER: usize = 24;
+
+/// A client's operation on the key-value state machine.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Operation {
+    /// The value is unique in the run.
+    Put {
+        key: u32,
+        value: u64,
+    },
+    Get {
+        key: u32,
+    },
+}
+
+/// The answer to an [`Operation`]. The version of a value is the log index of its put, and 0 for a
+/// key that was never written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Answer {
+    Put { version: u64 },
+    Get { version: u64, value: u64 },
+}
+
+impl Answer {
+    /// `None` if these are not the bytes of an answer.
+    pub fn decode(body: &[u8]) -> Option<Answer> {
+        match body.as_chunks() {
+            ([version], []) => Some(Answer::Put {
+                version: u64::from_le_bytes(*version),
+            }),
+            ([version, value], []) => Some(Answer::Get {
+                version: u64::from_le_bytes(*version),
+                value: u64::from_le_bytes(*value),
+            }),
+            _ => None,
+        }
+    }
+}
 
 /// The request for an operation. A put carries `padding` bytes derived from its value, so that the
 /// bytes of one write can't be mistaken for those of another.

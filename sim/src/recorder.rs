@@ -36,10 +36,10 @@ pub(crate) struct Recorder {
 impl Recorder {
     pub fn new(options: &RunOptions, usual_style: Style, checkers: Checkers) -> Self {
         Recorder {
-            digest: Digest::new(),
+            digest: Digest::default(),
             report: RunReport::empty(Plan::default(), Verdict::Vacuous),
             sometimes: Sometimes::new(),
-            watermarks: Watermarks::new(),
+            watermarks: Watermarks::default(),
             checkers,
             own_violation: None,
             text: options.trace.is_some().then(String::new),
@@ -49,7 +49,7 @@ impl Recorder {
                 Some(Detail::Everything) => Style::FULL,
                 _ => usual_style,
             },
-            history: options.history.then(History::new),
+            history: options.history.then(History::default),
         }
     }
 

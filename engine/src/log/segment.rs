@@ -141,7 +141,7 @@ impl SegmentHeader {
 }
 
 /// The base and the generation in a segment's name. If the header differs, the header is right.
-pub(crate) fn parse_name(name: &str) -> Option<(Index, u64)> {
+pub fn parse_name(name: &str) -> Option<(Index, u64)> {
     let (base, generation) = name
         .strip_prefix("log-")?
         .strip_suffix(".seg")?

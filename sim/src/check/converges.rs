@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use afterimage_engine::{Index, NodeId, Term};
+use afterimage_engine::NodeId;
 
 use super::{CheckResult, Checker, ClusterModel, NodeState, broken};
+use crate::member::Status;
 use crate::trace::{Record, TraceEvent};
 
 /// Applies only to runs whose faults ended (were *healed*), and to the nodes that are members at
@@ -25,9 +26,7 @@ pub struct Converges {
 /// What a node reports at the end of the run.
 #[derive(Clone, Copy)]
 struct Final {
-    leader: bool,
-    term: Term,
-    applied: Index,
+    status: Status,
     state: u64,
 }
 
@@ -60,19 +59,8 @@ impl Checker for Converges {
                     return broken(format!("said to have converged{down}"));
                 }
             }
-            &TraceEvent::Final {
-                leader,
-                term,
-                applied,
-                state,
-                ..
-            } => {
-                let reported = Final {
-                    leader,
-                    term,
-                    applied,
-                    state,
-                };
+            &TraceEvent::Final { status, state } => {
+                let reported = Final { status, state };
                 self.finals.extend(record.node.map(|id| (id, reported)));
             }
             _ => {}
@@ -125,27 +113,27 @@ impl Converges {
         let Some((first_id, first)) = self.finals.iter().find(|(id, _)| must_converge(id)) else {
             return broken("no member reported its final state");
         };
-        let newest_term = members().map(|(_, f)| f.term).max();
-        let leads = |f: &Final| f.leader && Some(f.term) == newest_term;
+        let newest_term = members().map(|(_, f)| f.status.term).max();
+        let leads = |f: &Final| f.status.leader && Some(f.status.term) == newest_term;
         let leaders = members().filter(|(_, f)| leads(f)).count();
         if leaders != 1 {
             return broken(format!("{leaders} leaders in the highest term"));
         }
         for (id, other) in &self.finals {
-            if other.applied != first.applied {
+            if other.status.applied != first.status.applied {
                 // A node that need not catch up may have applied less.
                 if !must_converge(id) {
                     continue;
                 }
                 return broken(format!(
                     "n{first_id} applied up to {}, n{id} up to {}",
-                    first.applied, other.applied
+                    first.status.applied, other.status.applied
                 ));
             }
             if other.state != first.state {
                 return broken(format!(
                     "n{first_id} and n{id} applied up to {} and differ",
-                    first.applied
+                    first.status.applied
                 ));
             }
         }

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use afterimage_engine::node::Reply;
 
 use super::{CheckResult, Checker, ClusterModel, broken};
-use crate::trace::{Answer, Operation, Record, TraceEvent};
+use crate::kv::{Answer, Operation};
+use crate::trace::{Record, TraceEvent};
 
 /// Each answer contains the version of the value: the log index of its put. So the order of the
 /// puts is known, and no search for a linearization is needed.

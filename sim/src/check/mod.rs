@@ -31,7 +31,6 @@ mod store_model;
 #[cfg(test)]
 pub(crate) mod testing;
 
-use std::fmt;
 use std::hash::Hash;
 
 pub use model::{ClusterModel, Committed, DISK_LOST, DiskDamage, NodeModel, NodeState};
@@ -139,7 +138,7 @@ pub struct Checkers {
 }
 
 impl Checkers {
-    pub fn new() -> Self {
+    pub fn of_a_cluster() -> Self {
         Checkers::with(store_checkers(), cluster_checkers())
     }
 
@@ -216,20 +215,6 @@ impl Checkers {
     /// The first violation so far.
     pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
-    }
-}
-
-impl Default for Checkers {
-    fn default() -> Self {
-        Checkers::new()
-    }
-}
-
-impl fmt::Debug for Checkers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Checkers")
-            .field("violation", &self.violation)
-            .finish_non_exhaustive()
     }
 }
 

@@ -14,8 +14,9 @@ use afterimage_engine::{
 
 use super::{Checkers, ClusterModel};
 use crate::disk::{CrashReport, DamageKind, FaultKind, OpKind, OpOutcome, OpRecord};
-use crate::member::{Claim, Sent};
-use crate::trace::{Contents, Operation, Record, TraceEvent};
+use crate::kv::Operation;
+use crate::member::{Claim, Sent, Status};
+use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::Invariant;
 
 /// A run, written down record by record. Each method returns a longer copy, so that one
@@ -146,7 +147,7 @@ pub fn three_members() -> Stream {
 /// The checkers after these records, none of which may break a rule.
 #[track_caller]
 fn accepted(records: &[Record]) -> Checkers {
-    let mut checkers = Checkers::new();
+    let mut checkers = Checkers::of_a_cluster();
     for record in records {
         assert_eq!(checkers.record(record), None);
     }
@@ -288,17 +289,14 @@ impl Stream {
     }
     /// A write of its disk is acknowledged and lost.
     pub fn lost_write(&self, node: u64) -> Self {
-        let op = OpRecord {
-            n: 1,
-            kind: OpKind::Sync,
-            path: "raft/hardstate".to_owned(),
-            to: None,
-            offset: 0,
-            len: 0,
-            outcome: OpOutcome::Injected(FaultKind::Lost),
-            file: None,
-        };
+        let lost = OpOutcome::Injected(FaultKind::Lost);
+        let op = op(1, OpKind::Sync, "raft/hardstate", 0, lost);
         self.push(Some(node), TraceEvent::Disk(op))
+    }
+    /// File operation number `n` of node 1.
+    pub fn disk(&self, n: u64, kind: OpKind, path: &str, offset: u64, outcome: OpOutcome) -> Self {
+        let op = op(n, kind, path, offset, outcome);
+        self.push(Some(1), TraceEvent::Disk(op))
     }
     /// The report of an open.
     pub fn recovered(&self, node: u64, warnings: &[Warning]) -> Self {
@@ -476,13 +474,26 @@ impl Stream {
     }
     /// The node's state at the end of the run.
     pub fn ends_as(&self, node: u64, role: Role, term: u64, applied: u64, state: u64) -> Self {
-        let event = TraceEvent::Final {
+        let status = Status {
             leader: role == Role::Leader,
             term: Term(term),
             commit: Index(applied),
             applied: Index(applied),
-            state,
         };
-        self.push(Some(node), event)
+        self.push(Some(node), TraceEvent::Final { status, state })
+    }
+}
+
+/// File operation number `n` of a process. It has 744 bytes; a rename is to `snapshot`.
+pub fn op(n: u64, kind: OpKind, path: &str, offset: u64, outcome: OpOutcome) -> OpRecord {
+    OpRecord {
+        n,
+        kind,
+        path: path.to_owned(),
+        to: (kind == OpKind::Rename).then(|| "snapshot".to_owned()),
+        offset,
+        len: 744,
+        outcome,
+        file: None,
     }
 }

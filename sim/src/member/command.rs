@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use super::{Request, RequestKind};
 use crate::kv;
@@ -15,7 +15,8 @@ const HEADER_BYTES: usize = 17;
 
 /// A client's request as bytes, to be applied by a [`Service`](super::Service). Clones share the
 /// bytes. The default is empty and changes nothing: a new leader can use it as its first entry.
-#[derive(Clone, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Command(Arc<[u8]>);
 
 impl From<&Request> for Command {
@@ -30,18 +31,6 @@ impl From<&Request> for Command {
 impl From<&[u8]> for Command {
     fn from(bytes: &[u8]) -> Self {
         Command(bytes.into())
-    }
-}
-
-impl Serialize for Command {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for Command {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Vec::deserialize(deserializer).map(|bytes| Command(bytes.into()))
     }
 }
 

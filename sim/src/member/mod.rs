@@ -192,7 +192,7 @@ impl<M> Out<M> {
 }
 
 /// The role and the progress of a member.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Status {
     /// Whether it believes that it leads, or is the primary. Clients accept any member that leads,
     /// and at the end of a run there must be one.

@@ -88,8 +88,8 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kv::Operation;
     use crate::kv::encode;
-    use crate::trace::Operation;
 
     #[test]
     fn a_snapshot_has_the_state_and_the_answers() {

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use afterimage_engine::Index;
+use afterimage_engine::format::parse_segment_name;
 use afterimage_engine::fs::{File, Fs, Lock, SyncMode};
 
 use super::FsBug;
@@ -125,21 +127,17 @@ fn accept_missing(unlinked: io::Result<()>) -> io::Result<()> {
 /// `generation`, which is higher for newer files.
 struct Segment {
     path: PathBuf,
-    base: u64,
+    base: Index,
     generation: u64,
 }
 
 impl Segment {
     fn parse(path: &Path) -> Option<Segment> {
-        let name = path.file_name()?.to_str()?;
-        let (base, generation) = name
-            .strip_prefix("log-")?
-            .strip_suffix(".seg")?
-            .split_once('-')?;
+        let (base, generation) = parse_segment_name(path.file_name()?.to_str()?)?;
         Some(Segment {
             path: path.to_owned(),
-            base: base.parse().ok()?,
-            generation: u64::from_str_radix(generation, 16).ok()?,
+            base,
+            generation,
         })
     }
 }

@@ -3,9 +3,10 @@
 
 use afterimage_engine::NodeId;
 
+use super::disk_fault_text::{damage_in, damage_name, next_sync_fails};
 use super::fields::{Line, Visit};
 use super::problem::Problem;
-use super::store_op_text::{check_entries, damage_in, damage_name, next_sync_fails};
+use super::store_op_text::check_entries;
 use super::words::{HOUR_MS, NTH_MAX, SPACE_BYTES_MAX, Word};
 use super::{Action, Ask, Cluster, MessageKind, Milestone, Side, StoreOp, Target};
 use crate::disk::{CrashPoint, DamageKind, Pattern};

@@ -12,6 +12,7 @@ pub mod text;
 
 mod action;
 mod action_text;
+mod disk_fault_text;
 mod edit;
 mod fields;
 mod kinds;

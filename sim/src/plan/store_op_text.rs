@@ -1,14 +1,15 @@
 //! The text form of a plan's steps for one store, such as `save upto=1 bytes=300`. A step has a
 //! `name`, defaults in `store_actions`, and a list of fields in `visit`, which serves both parsing
-//! and printing (see `fields.rs`). The disk faults at the end are also used by cluster steps.
+//! and printing (see `fields.rs`).
 
 use afterimage_engine::{Index, Term};
 
+use super::disk_fault_text::{damage_in, damage_name, next_sync_fails};
 use super::fields::{Line, Visit};
 use super::problem::Problem;
 use super::words::{DATA_BYTES_MAX, NTH_MAX, POSITION_MAX, SPACE_BYTES_MAX, Word};
 use super::{Action, StoreEntry, StoreOp};
-use crate::disk::{CrashPoint, Damage, DamageKind, FailTrigger, FaultKind, OpKind, Pattern};
+use crate::disk::{CrashPoint, DamageKind, Pattern};
 
 impl StoreOp {
     pub(super) fn name(&self) -> &'static str {
@@ -175,50 +176,4 @@ pub(super) fn check_entries(entries: &[StoreEntry]) -> Result<(), Problem> {
         return Err(Problem::invalid("entries", &found, allowed));
     }
     Ok(())
-}
-
-/// Damage at any place of a file whose name matches.
-pub(super) fn damage_in(file: &str, kind: DamageKind) -> Damage {
-    Damage {
-        kind,
-        file: file.to_string(),
-        sector: None,
-        bit: None,
-    }
-}
-
-pub(super) fn damage_name(damage: &Damage) -> &'static str {
-    match damage.kind {
-        DamageKind::Rot => "rot",
-        DamageKind::Unreadable => "unreadable",
-    }
-}
-
-impl Line for Damage {
-    fn visit(&mut self, v: &mut impl Visit) {
-        v.key("file", &mut self.file);
-        v.option("sector", &mut self.sector);
-        if self.kind == DamageKind::Rot {
-            v.option("bit", &mut self.bit);
-        }
-    }
-}
-
-pub(super) fn next_sync_fails() -> FailTrigger {
-    FailTrigger {
-        pattern: Pattern {
-            kind: Some(OpKind::Sync),
-            name: "*".to_string(),
-        },
-        nth: 1,
-        fault: FaultKind::Eio,
-    }
-}
-
-impl Line for FailTrigger {
-    fn visit(&mut self, v: &mut impl Visit) {
-        v.key("op", &mut self.pattern);
-        v.number("nth", &mut self.nth, 1..=NTH_MAX);
-        v.key("fault", &mut self.fault);
-    }
 }

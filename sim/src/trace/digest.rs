@@ -16,29 +16,18 @@ pub struct Digest {
     hash: Xxh3,
     /// The current record; the buffer is reused.
     bytes: Bytes,
-    records: u64,
 }
 
 impl Digest {
-    pub fn new() -> Self {
-        Digest::default()
-    }
-
     pub fn record(&mut self, record: &Record) {
         self.bytes.0.clear();
         record.hash(&mut self.bytes);
         self.hash.update(&self.bytes.0);
-        self.records += 1;
     }
 
     /// The digest of all records so far.
     pub fn value(&self) -> u64 {
         self.hash.digest()
-    }
-
-    /// The number of records so far.
-    pub fn records(&self) -> u64 {
-        self.records
     }
 }
 

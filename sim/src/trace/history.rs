@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use afterimage_engine::node::Reply;
 
-use super::{Answer, Operation, Record, TraceEvent};
+use super::{Record, TraceEvent};
+use crate::kv::{Answer, Operation};
 use crate::linear::{self, Call, Done, Model};
 
 /// A history for the model `kv`: a key that was never written reads as `""`.
@@ -32,10 +33,6 @@ struct Client {
 }
 
 impl History {
-    pub fn new() -> Self {
-        History::default()
-    }
-
     pub fn record(&mut self, record: &Record) {
         match &record.event {
             TraceEvent::Invoke {

@@ -28,7 +28,8 @@ use afterimage_engine::node::{Reply, RequestKind};
 use afterimage_engine::{EntryId, Event, HardState, Index, Membership, NodeId, Role, Term};
 
 use crate::disk;
-use crate::member::{Claim, Sent};
+use crate::kv::Operation;
+use crate::member::{Claim, Sent, Status};
 
 /// One event of a run.
 #[derive(Debug, Clone, Hash)]
@@ -158,10 +159,7 @@ pub enum TraceEvent {
     },
     /// A node's state at the end.
     Final {
-        leader: bool,
-        term: Term,
-        commit: Index,
-        applied: Index,
+        status: Status,
         /// Digest of the state machine's content.
         state: u64,
     },
@@ -198,43 +196,6 @@ impl TraceEvent {
     pub fn contents(&self) -> Option<&Contents> {
         match self {
             TraceEvent::Up(contents) | TraceEvent::Read(contents) => Some(contents),
-            _ => None,
-        }
-    }
-}
-
-/// A client's operation on the key-value state machine.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Operation {
-    /// The value is unique in the run.
-    Put {
-        key: u32,
-        value: u64,
-    },
-    Get {
-        key: u32,
-    },
-}
-
-/// The answer to an [`Operation`]. The version of a value is the log index of its put, and 0 for a
-/// key that was never written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Answer {
-    Put { version: u64 },
-    Get { version: u64, value: u64 },
-}
-
-impl Answer {
-    /// `None` if these are not the bytes of an answer.
-    pub fn decode(body: &[u8]) -> Option<Answer> {
-        match body.as_chunks() {
-            ([version], []) => Some(Answer::Put {
-                version: u64::from_le_bytes(*version),
-            }),
-            ([version, value], []) => Some(Answer::Get {
-                version: u64::from_le_bytes(*version),
-                value: u64::from_le_bytes(*value),
-            }),
             _ => None,
         }
     }

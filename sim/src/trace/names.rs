@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use afterimage_engine::format::parse_segment_name;
 use afterimage_engine::{EntryId, Index, NodeId, Role, Term};
 
 /// A log entry, shown as `term/index`. Sorts as Raft compares logs: by term, then by index.
@@ -117,12 +118,7 @@ pub fn is_temporary(path: &str) -> bool {
 }
 
 fn short_segment(name: &str) -> Option<String> {
-    let (base, generation) = name
-        .strip_prefix("log-")?
-        .strip_suffix(".seg")?
-        .split_once('-')?;
-    let base: u64 = base.parse().ok()?;
-    let generation = u64::from_str_radix(generation, 16).ok()?;
+    let (base, generation) = parse_segment_name(name)?;
     Some(format!("log-{base}.{generation}"))
 }
 

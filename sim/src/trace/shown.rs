@@ -7,8 +7,9 @@ use afterimage_engine::node::Reply;
 use afterimage_engine::store::Report;
 use afterimage_engine::{EntryId, HardState, Membership, NodeId, SnapshotMeta};
 
+use super::Contents;
 use super::names::{entry_names, node_names, short, short_all};
-use super::{Answer, Contents, Operation};
+use crate::kv::{Answer, Operation};
 
 /// Displays a value of the engine as traces show it.
 pub(crate) struct Shown<T>(pub(crate) T);

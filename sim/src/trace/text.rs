@@ -194,15 +194,10 @@ fn write_event(out: &mut String, what: &TraceEvent, margin: usize) -> fmt::Resul
         } => say!(out, "given", "snapshot {last_term}/{last_index}"),
         TraceEvent::Healed { core: None } => say!(out, "healed"),
         TraceEvent::Healed { core: Some(core) } => say!(out, "healed", "{}", Shown(&core[..])),
-        TraceEvent::Final {
-            leader,
-            term,
-            commit,
-            applied,
-            // A digest is only compared, never shown.
-            state: _,
-        } => {
-            let role = if *leader { " leader" } else { "" };
+        // The digest of the state is only compared, never shown.
+        TraceEvent::Final { status, state: _ } => {
+            let (term, commit, applied) = (status.term, status.commit, status.applied);
+            let role = if status.leader { " leader" } else { "" };
             say!(
                 out,
                 "final",

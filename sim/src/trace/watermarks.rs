@@ -16,10 +16,6 @@ pub struct Watermarks {
 }
 
 impl Watermarks {
-    pub fn new() -> Self {
-        Watermarks::default()
-    }
-
     /// The maximum of each label that occurred.
     pub fn highest(&self) -> &BTreeMap<&'static str, u64> {
         &self.highest
@@ -112,7 +108,7 @@ mod tests {
             .installed(2, "1/9", DROPS_LOG)
             .installed(1, "1/9", KEEPS_LOG)
             .power_cut(1);
-        let mut watermarks = Watermarks::new();
+        let mut watermarks = Watermarks::default();
         for record in &stream.records() {
             watermarks.record(record);
         }

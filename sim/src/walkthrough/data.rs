@@ -10,10 +10,11 @@ use super::fate::Fate;
 use super::spans::spans;
 use super::{About, Note, PassingRun, Story, TraceLine, Walkthrough};
 use crate::disk::{OpOutcome, OpRecord};
+use crate::kv::{Answer, Operation};
 use crate::member::{Claim, Sent};
 use crate::report::RunReport;
 use crate::trace::names::{entry_ranges, role_name, short};
-use crate::trace::{Answer, Contents, Operation, TraceEvent};
+use crate::trace::{Contents, TraceEvent};
 use crate::verdict::Particulars;
 
 const VERSION: u32 = 1;

@@ -7,10 +7,11 @@ use afterimage_engine::node::{Reply, Request};
 
 use super::{SimEvent, World};
 use crate::kv;
+use crate::kv::Operation;
 use crate::member::{Input, Member};
 use crate::plan::Workload;
 use crate::rng::{SimRng, hash};
-use crate::trace::{Operation, TraceEvent};
+use crate::trace::TraceEvent;
 use crate::walkthrough::About;
 
 /// The one-way latency between a client and a member.

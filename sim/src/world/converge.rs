@@ -98,14 +98,7 @@ impl<M: Member> World<M> {
             let Some((status, state)) = outcome.status.zip(state) else {
                 continue;
             };
-            let last = TraceEvent::Final {
-                leader: status.leader,
-                term: status.term,
-                commit: status.commit,
-                applied: status.applied,
-                state,
-            };
-            self.record(Some(id), last);
+            self.record(Some(id), TraceEvent::Final { status, state });
         }
         self.is_finished = true;
     }

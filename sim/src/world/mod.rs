@@ -138,7 +138,7 @@ impl<M: Member> World<M> {
             net: SimNet::new(plan.seed, plan.net.clone()),
             machines: ids.map(|id| Machine::new(plan, id)).collect(),
             clients,
-            recorder: Recorder::new(options, Style::CLUSTER, Checkers::new()),
+            recorder: Recorder::new(options, Style::CLUSTER, Checkers::of_a_cluster()),
             fs_ops: 0,
             op_stats: OpStats::default(),
             schedule: Schedule::default(),

@@ -123,6 +123,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::check::testing::op;
     use crate::disk::OpOutcome;
 
     const NOT_OPENING: bool = false;
@@ -131,16 +132,7 @@ mod tests {
     fn counted(ops: &[(OpKind, &str, u64)]) -> OpStats {
         let mut op_stats = OpStats::default();
         for (kind, path, count) in ops {
-            let op = OpRecord {
-                n: 1,
-                kind: *kind,
-                path: (*path).to_owned(),
-                to: None,
-                offset: 0,
-                len: 0,
-                outcome: OpOutcome::Ok,
-                file: None,
-            };
+            let op = op(1, *kind, path, 0, OpOutcome::Ok);
             (0..*count).for_each(|_| op_stats.count(NOT_OPENING, &op));
         }
         op_stats

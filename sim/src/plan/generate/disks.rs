@@ -10,7 +10,7 @@ use super::aims::{ANY_OP, FAILURES, SYNCS};
 use super::generator::FaultGenerator;
 use super::ratio;
 use crate::disk::{DamageKind, FaultKind};
-use crate::plan::store_op_text::damage_in;
+use crate::plan::disk_fault_text::damage_in;
 use crate::plan::{Action, CountFrom, Target};
 
 /// Damage that a store must notice: it can't read these files completely, refuses to open, and its

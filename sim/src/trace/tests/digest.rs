@@ -6,11 +6,10 @@ use super::super::{Digest, Record};
 use crate::check::testing::Stream;
 
 fn digest(records: &[Record]) -> u64 {
-    let mut digest = Digest::new();
+    let mut digest = Digest::default();
     for record in records {
         digest.record(record);
     }
-    assert_eq!(digest.records(), records.len() as u64);
     digest.value()
 }
 

@@ -9,7 +9,7 @@ use crate::check::testing::Stream;
 
 #[track_caller]
 fn check(stream: Stream, expected: &[&str]) {
-    let mut history = History::new();
+    let mut history = History::default();
     for record in &stream.records() {
         history.record(record);
     }

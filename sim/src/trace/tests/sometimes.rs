@@ -8,10 +8,10 @@ use afterimage_engine::raft::Body;
 use afterimage_engine::sometimes::Spot;
 use afterimage_engine::{Event, Index, Phase, Role};
 
+use super::super::TraceEvent;
 use super::super::sometimes::{LABELS, Sometimes};
-use super::super::{TraceEvent, names};
 use crate::check::testing::*;
-use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome, OpRecord};
+use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome};
 use crate::plan::Plan;
 use crate::run::RunOptions;
 use crate::single;
@@ -30,26 +30,12 @@ fn check(stream: Stream, expected: &[&str]) {
     }
 }
 
-fn disk(kind: OpKind, path: &str, offset: u64, outcome: OpOutcome) -> TraceEvent {
-    let to = (kind == OpKind::Rename).then(|| names::short(path).replace(".tmp", ""));
-    TraceEvent::Disk(OpRecord {
-        n: 1,
-        kind,
-        path: path.to_owned(),
-        to,
-        offset,
-        len: 512,
-        outcome,
-        file: None,
-    })
-}
-
 impl Stream {
     fn op(self, kind: OpKind, path: &str) -> Self {
         self.op_at(kind, path, 0, OpOutcome::Ok)
     }
     fn op_at(self, kind: OpKind, path: &str, offset: u64, outcome: OpOutcome) -> Self {
-        self.push(Some(1), disk(kind, path, offset, outcome))
+        self.disk(1, kind, path, offset, outcome)
     }
     fn begin(self, phase: Phase) -> Self {
         self.event(1, Event::Begin(phase))
@@ -95,7 +81,7 @@ fn a_preallocated_segment_counts_only_once_it_is_used() {
     let prepared = || {
         Stream::new()
             .op(OpKind::Write, tmp)
-            .op_at(OpKind::Write, tmp, 512, OpOutcome::Ok)
+            .op_at(OpKind::Write, tmp, 744, OpOutcome::Ok)
     };
     check(prepared().power_cut(1), &[]);
     check(prepared().op(OpKind::Write, tmp).power_cut(1), LABEL);

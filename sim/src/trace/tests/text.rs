@@ -9,7 +9,7 @@ use afterimage_engine::{Entry, Event, Index, Membership, NodeId, Phase, Role, Sn
 use super::super::TraceEvent;
 use super::super::text::{Style, line};
 use crate::check::testing::*;
-use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome, OpRecord};
+use crate::disk::{CrashPoint, CrashReport, FaultKind, OpKind, OpOutcome};
 
 fn text(stream: Stream, style: &Style) -> String {
     let lines: Vec<String> = stream
@@ -18,27 +18,6 @@ fn text(stream: Stream, style: &Style) -> String {
         .filter_map(|record| line(record, style))
         .collect();
     lines.join("\n")
-}
-
-fn op(n: u64, kind: OpKind, path: &str, offset: u64, outcome: OpOutcome) -> TraceEvent {
-    let to = (kind == OpKind::Rename).then(|| "snapshot".to_owned());
-    TraceEvent::Disk(OpRecord {
-        n,
-        kind,
-        path: path.to_owned(),
-        to,
-        offset,
-        len: 744,
-        outcome,
-        file: None,
-    })
-}
-
-impl Stream {
-    /// File operation number `n` of n1.
-    fn disk(&self, n: u64, kind: OpKind, path: &str, offset: u64, outcome: OpOutcome) -> Self {
-        self.push(Some(1), op(n, kind, path, offset, outcome))
-    }
 }
 
 const SEGMENT: &str = "log-00000000000000000001-0000000000000002.seg";
@@ -200,7 +179,7 @@ fn only_the_full_style_shows_phases_and_successful_reads() {
         let styles = [Style::SINGLE, Style::CLUSTER, Style::FULL];
         assert_eq!(styles.map(|s| line(record, &s).is_some()), shown);
     };
-    let read = |outcome| op(1, OpKind::Read, SEGMENT, 0, outcome);
+    let read = |outcome| TraceEvent::Disk(op(1, OpKind::Read, SEGMENT, 0, outcome));
     check(read(OpOutcome::Ok), [false, false, true]);
     check(read(OpOutcome::Injected(FaultKind::Eio)), [true; 3]);
     check(read(OpOutcome::Crash(CrashPoint::Mid)), [true; 3]);
@@ -208,6 +187,7 @@ fn only_the_full_style_shows_phases_and_successful_reads() {
         TraceEvent::Engine(Event::Begin(Phase::Roll)),
         [false, false, true],
     );
-    check(op(1, OpKind::Write, SEGMENT, 0, OpOutcome::Ok), [true; 3]);
+    let write = op(1, OpKind::Write, SEGMENT, 0, OpOutcome::Ok);
+    check(TraceEvent::Disk(write), [true; 3]);
     check(TraceEvent::Killed, [true; 3]);
 }

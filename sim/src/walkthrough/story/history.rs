@@ -8,10 +8,11 @@ use afterimage_engine::{Event, Index, NodeId, Term};
 
 use super::log::Log;
 use crate::disk::{CrashReport, OpKind, OpOutcome, OpRecord};
+use crate::kv::Operation;
 use crate::member::Claim;
 use crate::plan::Plan;
 use crate::trace::names::EntryName;
-use crate::trace::{Contents, Operation, TraceEvent};
+use crate::trace::{Contents, TraceEvent};
 use crate::walkthrough::data::answered_value;
 use crate::walkthrough::{About, TraceLine};
 

@@ -7,9 +7,9 @@
 use super::work::{Effect, StoreGenerator};
 use crate::disk::{CrashPoint, DamageKind, FailTrigger, FaultKind, OpKind, Pattern};
 use crate::plan::StoreOp;
+use crate::plan::disk_fault_text::damage_in;
 use crate::plan::generate::aims::{ANY_OP, Aim, RECOVERY, aim, aims_in};
 use crate::plan::generate::ratio;
-use crate::plan::store_op_text::damage_in;
 
 /// The kinds of faults that a seed's plan may have. Each seed has about half of them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
