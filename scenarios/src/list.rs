@@ -5,10 +5,9 @@ use std::io::Write;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::wrapped;
-use afterimage_sim::explore;
 use afterimage_sim::mutants::catalogue;
+use afterimage_sim::plan::NamedPlan;
 use afterimage_sim::run::SCENARIOS;
-use afterimage_sim::stories;
 use afterimage_sim::verdict::Invariant;
 use anstyle::Style;
 use clap::ValueEnum;
@@ -65,11 +64,11 @@ fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
 }
 
 fn is_story(name: &str) -> bool {
-    stories::find(name).is_some()
+    NamedPlan::story(name).is_some()
 }
 
 fn is_workload(name: &str) -> bool {
-    explore::SCENARIOS.iter().any(|one| one.name == name)
+    NamedPlan::workload(name).is_some()
 }
 
 /// Prints a title, and rows of `[name, description, source]`. Only mutants have a source.

@@ -23,7 +23,6 @@ mod run_options;
 mod scenario;
 pub mod shrink;
 pub mod single;
-pub mod stories;
 pub mod trace;
 pub mod verdict;
 pub mod walkthrough;

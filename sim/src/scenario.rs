@@ -10,11 +10,10 @@ use std::sync::LazyLock;
 use afterimage_engine::sometimes::Spot;
 
 use crate::member::interned;
-use crate::plan::STORE;
 use crate::plan::generate::{STORM, SWARM};
-use crate::stories::STORIES;
+use crate::plan::{STORE, STORIES, WORKLOADS};
+use crate::protocol;
 use crate::trace::sometimes::LABELS;
-use crate::{explore, protocol};
 
 /// A scenario that can be run by name.
 #[derive(Debug, Clone)]
@@ -133,7 +132,7 @@ pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
             by_default,
         ),
     ];
-    let by_hand = STORIES.iter().chain(explore::SCENARIOS);
+    let by_hand = STORIES.iter().chain(WORKLOADS);
     scenarios.extend(by_hand.map(|plan| scenario(plan.name, &plan.about(), on_request)));
     scenarios
 });

@@ -1,9 +1,10 @@
-//! Cuts the power at every file operation of the workloads in `SCENARIOS`, also twice in a row and
+//! Cuts the power at every file operation of the workloads in `WORKLOADS`, also twice in a row and
 //! with torn writes. The engine must break no invariant, and planted bugs (mutants) must be found.
 
-use afterimage_sim::explore::{Bounds, Counts, Explored, Level, SCENARIOS, explore, find};
+use afterimage_sim::explore::{Bounds, Counts, Explored, Level, explore};
 use afterimage_sim::mutants;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
+use afterimage_sim::plan::{NamedPlan, WORKLOADS};
 use afterimage_sim::run::RunOptions;
 use afterimage_sim::single;
 use afterimage_sim::verdict::Verdict;
@@ -25,7 +26,7 @@ fn describe(explored: &Explored) -> String {
 
 /// Asserts that no workload fails at this level with `depth` crashes in a row. Returns the counts.
 fn survives(level: Level, depth: u32) -> Vec<(&'static str, Counts)> {
-    let survived = SCENARIOS.iter().map(|scenario| {
+    let survived = WORKLOADS.iter().map(|scenario| {
         let bounds = Bounds {
             level: level.min(scenario.level_max()),
             depth,
@@ -92,7 +93,7 @@ fn finds(scenario: &str, mutant: &str, depth: u32, invariant: &str) {
         violations: 1,
         ..Bounds::default()
     };
-    let plan = find(scenario).expect("a scenario").plan();
+    let plan = NamedPlan::workload(scenario).expect("a scenario").plan();
     let explored = explore(&plan, Some(mutant), bounds, &mut |_| true);
     let found = explored.violations.first().expect("it is found");
     let verdict = Verdict::Fail(found.violation.invariant);
@@ -168,7 +169,7 @@ fn a_recovery_that_trusts_the_cache_is_found() {
 
 #[test]
 fn an_exploration_does_not_depend_on_its_jobs() {
-    let plan = find("truncate").expect("a scenario").plan();
+    let plan = NamedPlan::workload("truncate").expect("a scenario").plan();
     let run = |mutant: Option<&str>, jobs| {
         let bounds = Bounds {
             jobs,
@@ -186,7 +187,7 @@ fn an_exploration_does_not_depend_on_its_jobs() {
 
 #[test]
 fn an_exploration_can_be_stopped() {
-    let plan = find("roll").expect("a scenario").plan();
+    let plan = NamedPlan::workload("roll").expect("a scenario").plan();
     let mut calls = 0;
     let explored = explore(&plan, None, Bounds::default(), &mut |_| {
         calls += 1;

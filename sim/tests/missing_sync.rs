@@ -2,12 +2,13 @@
 //! nothing. For a bug that leaves out a sync, it names the file or directory of that sync.
 
 use afterimage_disk::explain::Report;
-use afterimage_sim::explore::{Level, SCENARIOS, explained};
+use afterimage_sim::explore::{Level, explained};
+use afterimage_sim::plan::WORKLOADS;
 
 #[test]
 fn nothing_is_missing_in_the_engine() {
     let (mutant, jobs) = (None, 1);
-    for scenario in SCENARIOS {
+    for scenario in WORKLOADS {
         let plan = scenario.plan();
         let (recording, explained) = explained(&plan, mutant, Level::Prefixes, jobs).unwrap();
         let findings = &explained.findings;
@@ -24,15 +25,16 @@ fn nothing_is_missing_in_the_engine() {
 fn a_planted_bug_that_leaves_out_a_sync_is_explained_with_that_sync() {
     use afterimage_disk::explain::Kind;
     use afterimage_disk::recording::role;
-    use afterimage_sim::explore::{Bounds, explore, find};
+    use afterimage_sim::explore::{Bounds, explore};
     use afterimage_sim::mutants;
+    use afterimage_sim::plan::NamedPlan;
 
     /// With the bug `mutant` planted, the report must ask for a sync of the path `missing`, in
     /// which `*` replaces numbers. `raft` is the store's directory.
     #[track_caller]
     fn check(mutant: &str, workload: &str, missing: &str) {
         let planted = mutants::find(mutant).expect("a mutant");
-        let plan = find(workload).expect("a workload").plan();
+        let plan = NamedPlan::workload(workload).expect("a workload").plan();
         let bounds = Bounds {
             violations: 1,
             ..Bounds::default()

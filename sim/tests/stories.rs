@@ -1,13 +1,13 @@
-//! Tests the stories: plans for a cluster that are written by hand (`src/stories`).
+//! Tests the stories: plans for a cluster that are written by hand (`plans/stories`).
 //!
 //! With each of `SEEDS`, a story must pass, and its trace must have the expected lines in order
 //! (`n1` is a node, `s5` a step of the plan). A shortened trace of seed 1 is an insta snapshot.
 //! Each story must also fail with the planted bug (*mutant*) that it was written for.
 
 use afterimage_sim::mutants;
+use afterimage_sim::plan::NamedPlan;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions, run_fresh};
-use afterimage_sim::stories;
 use afterimage_sim::verdict::Verdict;
 
 /// The seed varies the latencies and the clients' operations, not the plan's steps.
@@ -32,7 +32,7 @@ fn words(line: &str) -> String {
 }
 
 fn run(name: &str, seed: u64, mutant: Option<&str>) -> RunReport {
-    let mut plan = stories::find(name).expect("a story").plan();
+    let mut plan = NamedPlan::story(name).expect("a story").plan();
     assert_eq!(plan.scenario, name);
     plan.seed = seed;
     let mutant = mutant.map(|name| mutants::find(name).expect("a mutant"));
@@ -379,7 +379,7 @@ fn each_kills_its_mutant() {
         ("late-answer", "old-answer-counts", &[StateMachineSafety]),
     ];
     let names: Vec<&str> = written_for.iter().map(|(story, ..)| *story).collect();
-    for story in stories::STORIES {
+    for story in afterimage_sim::plan::STORIES {
         assert!(names.contains(&story.name), "{} has no mutant", story.name);
     }
     for (story, mutant, invariants) in written_for {

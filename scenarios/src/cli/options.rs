@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
-use afterimage_sim::explore;
 use afterimage_sim::mutants::{self, MutantInfo};
+use afterimage_sim::plan::WORKLOADS;
 use afterimage_sim::run::SCENARIOS;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, RangedU64ValueParser, TypedValueParser};
@@ -54,7 +54,7 @@ pub fn runnable_names() -> PossibleValuesParser {
 
 /// Accepts the name of a workload, or the path of a recording (any text with a `/` or a `.`).
 pub fn workload_or_file(text: &str) -> Result<String, String> {
-    let names: Vec<&str> = explore::SCENARIOS.iter().map(|s| s.name).collect();
+    let names: Vec<&str> = WORKLOADS.iter().map(|s| s.name).collect();
     if text.contains(['/', '.']) || names.contains(&text) {
         Ok(text.to_owned())
     } else {

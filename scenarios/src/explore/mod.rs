@@ -1,5 +1,5 @@
 //! `afterimage explore`: cuts the power at every crash point of a workload, and checks every state
-//! that this may leave on the disk. A workload (`Scenario`) is a short built-in plan for the
+//! that this may leave on the disk. A workload is a short built-in plan for the
 //! engine's store, and a crash point is a place between or within its file operations. The search
 //! itself is in `afterimage_sim::explore`; this module runs it and reports.
 
@@ -11,8 +11,9 @@ use std::path::Path;
 use afterimage_disk::explain::Report;
 use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
-use afterimage_sim::explore::{self, Bounds, Counterexample, Level, SCENARIOS, Scenario};
+use afterimage_sim::explore::{self, Bounds, Counterexample, Level};
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
+use afterimage_sim::plan::{NamedPlan, WORKLOADS};
 use afterimage_sim::verdict::Verdict;
 
 use self::report::{Violation, WorkloadReport, print_total, status};
@@ -68,7 +69,7 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
     let mutant = args.planted.mutant;
     let profile = search.profile.unwrap_or_default();
     let level = search.level.unwrap_or(Level::Torn);
-    let chosen: Vec<&Scenario> = SCENARIOS
+    let chosen: Vec<&NamedPlan> = WORKLOADS
         .iter()
         .filter(|s| args.scenarios.is_empty() || args.scenarios.iter().any(|n| n == s.name))
         .collect();
@@ -150,7 +151,7 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
 /// Returns the violation as the report has it.
 fn save_violation(
     args: &ExploreArgs,
-    scenario: &Scenario,
+    scenario: &NamedPlan,
     number: usize,
     found: &Counterexample,
 ) -> Result<Violation, Error> {

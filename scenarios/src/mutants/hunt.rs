@@ -4,9 +4,10 @@
 use std::ops::ControlFlow;
 
 use afterimage_disk::shard::Shard;
-use afterimage_sim::explore::{self, Bounds, Counterexample, Level, explained, explore};
+use afterimage_sim::explore::{Bounds, Counterexample, Level, explained, explore};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::STORE;
+use afterimage_sim::plan::WORKLOADS;
 use afterimage_sim::run::SCENARIOS;
 use afterimage_sim::verdict::{Invariant, Verdict};
 
@@ -45,7 +46,7 @@ pub fn by_exploring(
     }
     let mut hunt = Hunt::default();
     for depth in 1..=DEPTH {
-        for scenario in explore::SCENARIOS {
+        for scenario in WORKLOADS {
             let bounds = Bounds {
                 level: Level::Torn.min(scenario.level_max()),
                 depth,

@@ -6,7 +6,6 @@
 mod explained;
 mod recovery_run;
 mod replay;
-mod scenarios;
 
 use std::sync::Arc;
 
@@ -22,7 +21,6 @@ pub use afterimage_disk::explore::{Bounds, Counts, End, Level, Op, Place};
 use afterimage_disk::explore::{FailedRecovery, Point, RecoveryRun, SystemUnderTest, search};
 pub use explained::explained;
 use recovery_run::{FoundViolation, Promised};
-pub use scenarios::{SCENARIOS, Scenario, find};
 
 /// The result of an exploration.
 #[derive(Debug)]

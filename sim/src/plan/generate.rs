@@ -26,11 +26,9 @@ pub use self::storm::STORM;
 use self::generator::Focus;
 use self::kind::Kind;
 use self::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
-use super::{Action, Heal, NamedPlan, Plan, STORE};
-use crate::explore;
+use super::{Action, Heal, NamedPlan, Plan, STORE, STORIES, WORKLOADS};
 use crate::protocol;
 use crate::rng::{Ratio, SimRng};
-use crate::stories::{self, STORIES};
 
 /// The scenario in which everything is drawn.
 pub const SWARM: &str = "swarm";
@@ -56,7 +54,7 @@ fn known_names() -> String {
     }
     let mut names = CLUSTERS.map(|(name, ..)| name).to_vec();
     names.extend([SWARM, STORM, STORE]);
-    let by_hand = STORIES.iter().chain(explore::SCENARIOS);
+    let by_hand = STORIES.iter().chain(WORKLOADS);
     names.extend(by_hand.map(|plan| plan.name));
     names.join(", ")
 }
@@ -81,10 +79,10 @@ fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, Unkn
         let members = protocol.members(scenario).ok_or_else(unknown)?;
         return Ok(generate_for(protocol.name, members, seed));
     }
-    if let Some(workload) = explore::find(scenario) {
+    if let Some(workload) = NamedPlan::workload(scenario) {
         return Ok(workload::draw(workload, seed));
     }
-    if let Some(story) = stories::find(scenario).map(NamedPlan::plan) {
+    if let Some(story) = NamedPlan::story(scenario).map(NamedPlan::plan) {
         return Ok(Plan { seed, ..story });
     }
     Ok(match scenario {

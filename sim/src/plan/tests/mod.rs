@@ -8,8 +8,7 @@ mod text;
 use proptest::prelude::*;
 use proptest::sample;
 
-use super::{Plan, generate as generate_plan};
-use crate::stories::STORIES;
+use super::{Plan, STORIES, generate as generate_plan};
 
 const SCENARIOS: [&str; 5] = ["raft-3", "raft-5", "membership-5", "swarm", "storm-5"];
 
