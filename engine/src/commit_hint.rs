@@ -66,20 +66,20 @@ impl CommitHint {
 }
 
 /// The open hint file, and the commit index in it.
-pub(crate) struct Found {
+pub(crate) struct HintFile {
     pub file: Handle,
     /// `None`: the hint is torn, or belongs to another log. It will be overwritten.
     pub hint: Option<Index>,
 }
 
 /// Reads the file, which must exist.
-pub(crate) async fn read(dir: &Dir, log_id: u64) -> Result<Found> {
+pub(crate) async fn read(dir: &Dir, log_id: u64) -> Result<HintFile> {
     let file = dir.open(NAME).await?;
     let mut sector = [0; SECTOR];
     file.read(&mut sector, 0).await?;
     let hint = CommitHint::decode(&sector).map_err(|found| file.too_new(found))?;
     let hint = hint.filter(|hint| hint.log_id == log_id);
-    Ok(Found {
+    Ok(HintFile {
         file,
         hint: hint.map(|hint| hint.index),
     })

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_sim::linear::{self, Explanation, History, Outcome};
+use afterimage_sim::linear::{self, Explanation, History, Judgement};
 use serde::Serialize;
 
 use crate::cli::CheckArgs;
@@ -25,9 +25,9 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     let outcome = linear::check(&history);
     let wall = clock.elapsed();
     let failure = match outcome {
-        Outcome::Linearizable => None,
-        Outcome::Fails(explanation) => Some(explanation),
-        Outcome::Undecided { configurations } => {
+        Judgement::Linearizable => None,
+        Judgement::Fails(explanation) => Some(explanation),
+        Judgement::Undecided { configurations } => {
             let what =
                 format!("not decided: gave up after {configurations} configurations of one key");
             return Err(Error::in_file(&args.file, what));

@@ -92,7 +92,8 @@ fn a_story_is_about_the_entry_that_the_checker_names() {
     assert!(stories > 3, "{stories} stories");
 }
 
-/// Other files are written at the same time, such as a segment that is filled with zeros in advance.
+/// Other files are written at the same time, such as a segment that is filled with zeros in
+/// advance.
 #[test]
 fn the_write_of_the_lost_data_is_blamed() {
     for (scenario, seed) in [("membership-5", 1), ("membership-5", 3), (STORE, 4)] {

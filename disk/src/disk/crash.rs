@@ -16,7 +16,7 @@ use super::operate::Draw;
 use super::pending::{Chain, FilePending, Pending};
 use super::profile::{FreshBlock, MetadataLog};
 use super::report::{CrashReport, ReportWriter, SectorFate};
-use super::resolve::{FileOutcome, Outcome};
+use super::resolve::{FileSurvivors, Survivors};
 use super::state::State;
 use super::tree::{Name, Node, Tree};
 use crate::rng::hash;
@@ -30,17 +30,17 @@ impl State {
         let fates = if self.read_only { &Fates::Lose } else { fates };
         let pending = Pending::of(self);
         let mut chooser = Chooser::new(fates, self.profile.fresh, || pending.latest());
-        let mut outcome = pending.undecided_outcome();
-        pending.resolve_names(&self.profile, &mut chooser, &mut outcome);
-        let names = self.names.outcome(&outcome.names);
+        let mut survivors = pending.undecided_outcome();
+        pending.resolve_names(&self.profile, &mut chooser, &mut survivors);
+        let names = self.names.outcome(&survivors.names);
         // The hash is an XOR. `apply` updates the files' shares, in `forget` and `store_after_cut`.
         self.durable_hash ^= names.delta.non_files;
         let new_paths = names.delta.paths(|inode| self.file(inode).paths);
-        for (file, outcome) in pending.files.iter().zip(&mut outcome.files) {
-            outcome.has_name = self.paths_left(file.inode, &new_paths).links > 0;
+        for (file, survivors) in pending.files.iter().zip(&mut survivors.files) {
+            survivors.has_name = self.paths_left(file.inode, &new_paths).links > 0;
         }
-        pending.resolve_files(&self.profile, &mut chooser, &mut outcome);
-        self.apply(&pending, &outcome, names.tree, &new_paths, with_report)
+        pending.resolve_files(&self.profile, &mut chooser, &mut survivors);
+        self.apply(&pending, &survivors, names.tree, &new_paths, with_report)
     }
 
     /// The paths that the file has after the power cut. `new_paths`: the files whose paths differ
@@ -52,19 +52,19 @@ impl State {
         }
     }
 
-    /// Makes durable the effects that `outcome` keeps, drops the others, and turns the power on
+    /// Makes durable the effects that `survivors` keeps, drops the others, and turns the power on
     /// again. `tree`: the directories after the cut.
     fn apply(
         &mut self,
         pending: &Pending,
-        outcome: &Outcome,
+        survivors: &Survivors,
         mut tree: Tree,
         new_paths: &[(u64, Paths)],
         with_report: bool,
     ) -> CrashReport {
         let mut report = ReportWriter::new(self.boot, with_report);
         let cached = self.names.cache.clone();
-        for (op, kept) in self.names.pending.iter().zip(&outcome.names) {
+        for (op, kept) in self.names.pending.iter().zip(&survivors.names) {
             report.add_name_op(&cached, op, *kept);
             if *kept {
                 report.add_kept_unit(op.unit());
@@ -76,7 +76,7 @@ impl State {
         // this cut are collected in a copy, so that one file's content can't depend on another's.
         let mut freed = self.freed.clone();
         // `pending.files` is a subset of `inodes`, in the same order.
-        let mut outcomes = pending.files.iter().zip(&outcome.files).peekable();
+        let mut outcomes = pending.files.iter().zip(&survivors.files).peekable();
         for id in inodes {
             let of_file = outcomes.next_if(|(file, _)| file.inode == id);
             let paths = self.paths_left(id, new_paths);
@@ -93,12 +93,12 @@ impl State {
             }
             let mut inode = self.inodes[&id].clone();
             let file = Arc::make_mut(&mut inode);
-            if let Some((pending, outcome)) = of_file {
+            if let Some((pending, survivors)) = of_file {
                 let cut = FileCut {
                     state: self,
                     name: &name,
                     pending,
-                    outcome,
+                    survivors,
                 };
                 cut.apply(file, &mut report);
             }
@@ -173,17 +173,17 @@ struct FileCut<'a> {
     /// The latest name of the file.
     name: &'a str,
     pending: &'a FilePending,
-    outcome: &'a FileOutcome,
+    survivors: &'a FileSurvivors,
 }
 
 impl FileCut<'_> {
     fn apply(&self, file: &mut Inode, report: &mut ReportWriter) {
         self.report_lengths(file, report);
-        file.disk_len = self.pending.len(self.outcome.length);
+        file.disk_len = self.pending.len(self.survivors.length);
         self.apply_frees(file);
         let versions = file.pending.take();
         let mut fates = Vec::with_capacity(versions.len());
-        for (chain, pick) in self.pending.chains.iter().zip(&self.outcome.picks) {
+        for (chain, pick) in self.pending.chains.iter().zip(&self.survivors.picks) {
             let note = self.apply_pick(file, *chain, *pick, &versions, report);
             for index in 0..chain.range().len() {
                 let version = &versions[self.pending.version_index(*chain, index)];
@@ -254,7 +254,7 @@ impl FileCut<'_> {
 
     /// The pending length that the file gets, and its number of bytes.
     fn chosen_length(&self) -> Option<(Unit, u64)> {
-        let (pending, index) = (self.pending, self.outcome.length?);
+        let (pending, index) = (self.pending, self.survivors.length?);
         Some((pending.lengths[index].unit, pending.stages[index].len))
     }
 

@@ -17,7 +17,7 @@ use super::inode::Inode;
 use super::keep::{Keep, Unit};
 use super::pending::{Chain, FilePending, Pending};
 use super::profile::Profile;
-use super::resolve::{FileOutcome, Outcome};
+use super::resolve::{FileSurvivors, Survivors};
 use super::slots::Slots;
 use super::state::State;
 use crate::rng::hash;
@@ -49,7 +49,7 @@ pub struct CrashPredictor {
     /// The files that a power cut may change, in the order that `names` has them.
     files: Vec<File>,
     /// A scratch buffer, reused by each prediction.
-    outcome: Outcome,
+    survivors: Survivors,
 }
 
 /// A file whose content or names depend on the power cut.
@@ -149,16 +149,16 @@ impl CrashPredictor {
     fn predict(&mut self, chooser: &mut Chooser<'_>) -> u64 {
         let profile = &self.profile;
         self.pending
-            .resolve_names(profile, chooser, &mut self.outcome);
+            .resolve_names(profile, chooser, &mut self.survivors);
         // The hash of everything except `self.files`. The call also computes `names.paths`.
-        let mut disk_hash = self.names.resolve(&self.outcome.names);
+        let mut disk_hash = self.names.resolve(&self.survivors.names);
         for (file_index, file) in self.files.iter().enumerate() {
             if let File::Pending { index, .. } = file {
-                self.outcome.files[*index].has_name = self.names.paths(file_index).links > 0;
+                self.survivors.files[*index].has_name = self.names.paths(file_index).links > 0;
             }
         }
         self.pending
-            .resolve_files(profile, chooser, &mut self.outcome);
+            .resolve_files(profile, chooser, &mut self.survivors);
         for (file_index, file) in self.files.iter().enumerate() {
             let paths = self.names.paths(file_index);
             if paths.links == 0 {
@@ -166,7 +166,7 @@ impl CrashPredictor {
             }
             let (len, content) = match file {
                 File::Synced { len, content_hash } => (*len, *content_hash),
-                File::Pending { index, hashes } => hashes.choose(&self.outcome.files[*index]),
+                File::Pending { index, hashes } => hashes.choose(&self.survivors.files[*index]),
             };
             disk_hash ^= file_share(paths.hash, len, content);
         }
@@ -177,11 +177,11 @@ impl CrashPredictor {
 
 impl FileHashes {
     /// The length and the hash of the content that the outcome leaves.
-    fn choose(&self, outcome: &FileOutcome) -> (u64, u64) {
-        debug_assert!(outcome.picks.len() == self.sectors.len());
-        let of_length = &self.by_length[outcome.length.map_or(0, |index| index + 1)];
+    fn choose(&self, survivors: &FileSurvivors) -> (u64, u64) {
+        debug_assert!(survivors.picks.len() == self.sectors.len());
+        let of_length = &self.by_length[survivors.length.map_or(0, |index| index + 1)];
         let mut content = of_length.unchanged;
-        for (index, pick) in outcome.picks.iter().enumerate() {
+        for (index, pick) in survivors.picks.iter().enumerate() {
             // The picks are sorted by sector, so all later ones are past the end, too.
             let Some(pick) = *pick else { break };
             content ^= match &of_length.last_sector {
@@ -225,7 +225,7 @@ impl CrashPredictor {
         CrashPredictor {
             profile: state.profile,
             files: files.collect(),
-            outcome: pending.undecided_outcome(),
+            survivors: pending.undecided_outcome(),
             units,
             names,
             pending,

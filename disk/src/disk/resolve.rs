@@ -18,16 +18,16 @@ use super::rules::{BlockChange, Decided, Frontier};
 
 /// What survives. Its lists are in the order of those in the [`Pending`] that it belongs to.
 #[derive(Debug, Default)]
-pub(super) struct Outcome {
+pub(super) struct Survivors {
     /// For each name operation, whether it persists.
     pub names: Vec<bool>,
     /// How far the log is durable, if there is one for the whole filesystem.
     pub frontier: Frontier,
-    pub files: Vec<FileOutcome>,
+    pub files: Vec<FileSurvivors>,
 }
 
 #[derive(Debug, Default, Clone)]
-pub(super) struct FileOutcome {
+pub(super) struct FileSurvivors {
     /// Whether the file keeps a name. If not, it is gone.
     pub has_name: bool,
     /// The index of the pending length that it gets. `None`: the durable one.
@@ -40,11 +40,11 @@ pub(super) struct FileOutcome {
 }
 
 impl Pending {
-    pub fn undecided_outcome(&self) -> Outcome {
-        Outcome {
+    pub fn undecided_outcome(&self) -> Survivors {
+        Survivors {
             names: Vec::with_capacity(self.names.len()),
             frontier: Frontier::default(),
-            files: vec![FileOutcome::default(); self.files.len()],
+            files: vec![FileSurvivors::default(); self.files.len()],
         }
     }
 
@@ -53,9 +53,9 @@ impl Pending {
         &self,
         profile: &Profile,
         chooser: &mut Chooser<'_>,
-        outcome: &mut Outcome,
+        survivors: &mut Survivors,
     ) {
-        let kept = &mut outcome.names;
+        let kept = &mut survivors.names;
         kept.clear();
         // A kept operation may build on a lost one. `repair` says whether to keep or to lose both.
         let repair = chooser.names(&self.names, kept);
@@ -68,7 +68,7 @@ impl Pending {
             }
         }
         if profile.log == MetadataLog::Whole {
-            self.resolve_log(profile, repair, chooser, outcome);
+            self.resolve_log(profile, repair, chooser, survivors);
         }
     }
 
@@ -79,13 +79,13 @@ impl Pending {
         profile: &Profile,
         repair: Repair,
         chooser: &mut Chooser<'_>,
-        outcome: &mut Outcome,
+        survivors: &mut Survivors,
     ) {
-        let Outcome {
+        let Survivors {
             names,
             frontier,
             files,
-        } = outcome;
+        } = survivors;
         *frontier = Frontier::default();
         for (name, kept) in self.names.iter().zip(&*names) {
             if *kept {
@@ -95,8 +95,8 @@ impl Pending {
                 frontier.first_lost.get_or_insert(name.unit.op);
             }
         }
-        for (file, outcome) in self.files.iter().zip(&mut *files) {
-            file.choose_with_log(profile, frontier, chooser, outcome);
+        for (file, survivors) in self.files.iter().zip(&mut *files) {
+            file.choose_with_log(profile, frontier, chooser, survivors);
         }
         if let Some(last) = frontier.last_kept
             && profile.tear == Tear::Journal
@@ -116,23 +116,23 @@ impl Pending {
         &self,
         profile: &Profile,
         chooser: &mut Chooser<'_>,
-        outcome: &mut Outcome,
+        survivors: &mut Survivors,
     ) {
-        let frontier = &mut outcome.frontier;
-        for (file, outcome) in self.files.iter().zip(&mut outcome.files) {
-            if !outcome.has_name {
+        let frontier = &mut survivors.frontier;
+        for (file, survivors) in self.files.iter().zip(&mut survivors.files) {
+            if !survivors.has_name {
                 continue;
             }
             if profile.log == MetadataLog::None {
-                file.choose_without_log(chooser, outcome);
+                file.choose_without_log(chooser, survivors);
                 continue;
             }
             if profile.log == MetadataLog::File {
                 *frontier = Frontier::default();
-                file.choose_with_log(profile, frontier, chooser, outcome);
+                file.choose_with_log(profile, frontier, chooser, survivors);
             }
             // With one log for all files, `resolve_log` has already made the choice.
-            file.apply_rules(profile, *frontier, outcome);
+            file.apply_rules(profile, *frontier, survivors);
         }
     }
 }
@@ -140,15 +140,15 @@ impl Pending {
 impl FilePending {
     /// Without a log, the length and each sector are chosen independently. So any choice is
     /// possible.
-    fn choose_without_log(&self, chooser: &mut Chooser<'_>, outcome: &mut FileOutcome) {
-        outcome.length = chooser.latest_kept(&self.lengths);
-        let len = self.len(outcome.length);
-        outcome.picks.clear();
+    fn choose_without_log(&self, chooser: &mut Chooser<'_>, survivors: &mut FileSurvivors) {
+        survivors.length = chooser.latest_kept(&self.lengths);
+        let len = self.len(survivors.length);
+        survivors.picks.clear();
         for chain in &self.chains {
             // A sector past the end is not part of the file: nothing to choose.
             let is_within = start_of(chain.sector) < len;
             let pick = is_within.then(|| chooser.sector(self.chain(*chain)));
-            outcome.picks.push(pick);
+            survivors.picks.push(pick);
         }
     }
 
@@ -160,7 +160,7 @@ impl FilePending {
         profile: &Profile,
         frontier: &mut Frontier,
         chooser: &mut Chooser<'_>,
-        outcome: &mut FileOutcome,
+        survivors: &mut FileSurvivors,
     ) {
         let mut length = chooser.latest_kept(&self.lengths);
         while let Some(index) = length
@@ -168,17 +168,17 @@ impl FilePending {
         {
             length = index.checked_sub(1);
         }
-        outcome.length = length;
+        survivors.length = length;
         if let Some(index) = length {
             frontier.extend_to(self.length_op(index));
         }
-        outcome.picks.clear();
+        survivors.picks.clear();
         for chain in &self.chains {
             let mut pick = chooser.sector(self.chain(*chain));
             if let Pick::Version(chosen) = pick {
                 pick = self.before_first_lost(profile, *frontier, *chain, chosen);
             }
-            outcome.picks.push(Some(pick));
+            survivors.picks.push(Some(pick));
             let Pick::Version(index) = pick else { continue };
             let version = chain.range().start + index;
             if self.is_logged(profile, version) && !frontier.loses(self.op(version)) {
@@ -219,7 +219,7 @@ impl FilePending {
 
     /// If the log also has the data, and ends with the write `last`: the last block of that write
     /// that was chosen. `None`: the write is complete, or is not of this file.
-    fn last_chosen_block(&self, last: OpId, chosen: &FileOutcome) -> Option<u32> {
+    fn last_chosen_block(&self, last: OpId, chosen: &FileSurvivors) -> Option<u32> {
         let mut last_written = None;
         let mut last_chosen = None;
         for (chain, pick) in self.chains.iter().zip(&chosen.picks) {
@@ -251,11 +251,16 @@ impl FilePending {
     }
 
     /// Turns the choice for the file into a possible one.
-    fn apply_rules(&self, profile: &Profile, mut frontier: Frontier, outcome: &mut FileOutcome) {
-        let mut length = outcome.length;
+    fn apply_rules(
+        &self,
+        profile: &Profile,
+        mut frontier: Frontier,
+        survivors: &mut FileSurvivors,
+    ) {
+        let mut length = survivors.length;
         if profile.log == MetadataLog::File {
             // A write that made the file longer persists only together with its length.
-            for (pick, chain) in outcome.picks.iter().zip(&self.chains) {
+            for (pick, chain) in survivors.picks.iter().zip(&self.chains) {
                 if let Some(Pick::Version(index)) = pick {
                     let op = self.chain(*chain)[*index].unit.op;
                     let mut lengths = self.lengths.iter();
@@ -273,7 +278,7 @@ impl FilePending {
             length_op,
         };
         // The rules work on *levels*: 0 is the durable content, n is version n - 1 of the chain.
-        let FileOutcome { picks, levels, .. } = outcome;
+        let FileSurvivors { picks, levels, .. } = survivors;
         levels.clear();
         levels.extend(picks.iter().map(|pick| match pick {
             Some(Pick::Version(index)) => index + 1,
@@ -292,7 +297,7 @@ impl FilePending {
                 (_, None) => Some(Pick::Durable),
             };
         }
-        outcome.length = length;
+        survivors.length = length;
     }
 
     /// The latest length that the durable part of the log has. The file gets this one or a later

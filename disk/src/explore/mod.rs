@@ -21,6 +21,6 @@ mod subset;
 
 pub use level::Level;
 pub use own::{Acks, Explore, Explored, Failure, Outcome};
-pub use point::{End, Op, Place, Point, RecoveryRun, Trail};
+pub use point::{CrashKind, Op, Place, Point, RecoveryRun, Trail};
 pub use search::{Bounds, Counts, FailedRecovery, SearchResult, SystemUnderTest, search};
 pub(crate) use subset::choices_of;

@@ -1,5 +1,5 @@
 //! The types with which an exploration describes crashes: where one comes (`Point`, `Place`), its
-//! kind (`End`), and the sequence of crashes that led to a state (`Trail`).
+//! kind (`CrashKind`), and the sequence of crashes that led to a state (`Trail`).
 //!
 //! A *run* is one process of the system under test, from its start to its crash. After the
 //! crash, the next run starts on what the disk kept.
@@ -94,18 +94,18 @@ impl fmt::Display for Place {
 
 /// How a run ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum End {
+pub enum CrashKind {
     /// The power is cut. These of the unsynced changes survive.
     Cut(Keep),
     /// The process dies; the cache survives.
     Kill,
 }
 
-impl fmt::Display for End {
+impl fmt::Display for CrashKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            End::Cut(keep) => write!(f, "power cut, keep={keep}"),
-            End::Kill => f.write_str("kill"),
+            CrashKind::Cut(keep) => write!(f, "power cut, keep={keep}"),
+            CrashKind::Kill => f.write_str("kill"),
         }
     }
 }
@@ -114,18 +114,18 @@ impl fmt::Display for End {
 #[derive(Debug)]
 pub struct Trail {
     pub place: Place,
-    pub end: End,
+    pub crash_kind: CrashKind,
     pub before: Option<Arc<Trail>>,
 }
 
 impl Trail {
     /// All crashes, in the order in which they came.
-    pub fn crashes(&self) -> Vec<(Place, End)> {
+    pub fn crashes(&self) -> Vec<(Place, CrashKind)> {
         let mut crashes = match &self.before {
             Some(before) => before.crashes(),
             None => Vec::new(),
         };
-        crashes.push((self.place.clone(), self.end.clone()));
+        crashes.push((self.place.clone(), self.crash_kind.clone()));
         crashes
     }
 }

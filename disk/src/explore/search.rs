@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::level::Level;
-use super::point::{End, Point, RecoveryRun, Trail};
+use super::point::{CrashKind, Point, RecoveryRun, Trail};
 use super::subset::choices;
 use crate::disk::{Fates, SimFs, Unit};
 use crate::parallel;
@@ -30,7 +30,7 @@ pub trait SystemUnderTest: Sync {
         &self,
         disk: &SimFs,
         promised: &Self::Promised,
-        end: &End,
+        crash_kind: &CrashKind,
         with_points: bool,
     ) -> RecoveryRun<Self::Promised, Self::Violation>;
 }
@@ -96,7 +96,7 @@ struct Task<P> {
     /// For a power cut: the hash of the image that it leaves.
     image: Option<u64>,
     point: Arc<Point<P>>,
-    end: End,
+    crash_kind: CrashKind,
     /// The earlier crashes that led to `point`. `None` for a crash point of the workload.
     trail: Option<Arc<Trail>>,
     /// How many more crashes may follow it.
@@ -233,16 +233,18 @@ impl<S: SystemUnderTest> Search<'_, S> {
         let mut result = TaskResult::default();
         result.counts.recoveries = 1;
         let disk = task.point.disk.fork();
-        match &task.end {
-            End::Cut(keep) => disk.power_cut_unreported(&Fates::Explicit(keep.clone())),
-            End::Kill => disk.kill(),
+        match &task.crash_kind {
+            CrashKind::Cut(keep) => disk.power_cut_unreported(&Fates::Explicit(keep.clone())),
+            CrashKind::Kill => disk.kill(),
         }
         let (promised, with_points) = (&task.point.promised, task.crashes_left > 0);
-        let run = self.system.recover(&disk, promised, &task.end, with_points);
+        let run = self
+            .system
+            .recover(&disk, promised, &task.crash_kind, with_points);
         let trail = || {
             Arc::new(Trail {
                 place: task.point.place.clone(),
-                end: task.end.clone(),
+                crash_kind: task.crash_kind.clone(),
                 before: task.trail.clone(),
             })
         };
@@ -273,7 +275,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
         let mut predictor = point.disk.predictor();
         result.counts.crash_points += 1;
         let mut added = BTreeSet::new();
-        let mut add = |key: u64, image: Option<u64>, end: &dyn Fn() -> End| {
+        let mut add = |key: u64, image: Option<u64>, crash_kind: &dyn Fn() -> CrashKind| {
             if self.is_known(key, crashes_left) || !added.insert(key) {
                 return;
             }
@@ -281,7 +283,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
                 key,
                 image,
                 point: point.clone(),
-                end: end(),
+                crash_kind: crash_kind(),
                 trail: trail.clone(),
                 crashes_left,
             });
@@ -292,8 +294,8 @@ impl<S: SystemUnderTest> Search<'_, S> {
         for choice in choices {
             choice.write(&mut kept);
             let image = predictor.hash(&kept);
-            let end = || End::Cut(predictor.keep(&kept));
-            add(hash(&[image, point.key]), Some(image), &end);
+            let crash_kind = || CrashKind::Cut(predictor.keep(&kept));
+            add(hash(&[image, point.key]), Some(image), &crash_kind);
         }
         let units = predictor.units();
         // If nothing is pending, a kill of the process leaves the same as a power cut.
@@ -304,7 +306,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
             let mut parts = vec![image, point.key];
             let op_hash = |unit: &Unit| hash(&[unit.op.boot.into(), unit.op.n.into()]);
             parts.extend(units.iter().map(op_hash));
-            add(hash(&parts), None, &|| End::Kill);
+            add(hash(&parts), None, &|| CrashKind::Kill);
         }
     }
 }

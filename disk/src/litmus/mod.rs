@@ -49,7 +49,7 @@ pub struct Row {
     /// [`REACHABLE_MAX`].
     pub reachable: Option<usize>,
     /// Outcomes that were observed, but that the profile can't leave.
-    pub missing: Vec<Outcome>,
+    pub missing: Vec<Observation>,
 }
 
 impl Row {
@@ -63,7 +63,7 @@ impl Row {
 
 /// What a power cut left during the step after `label`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Outcome {
+pub struct Observation {
     pub label: String,
     /// The content in the form of the test file.
     pub content: BTreeMap<String, String>,
@@ -131,7 +131,7 @@ impl PlayedTest {
                 let files = file::files(content).map_err(|what| test.error(what))?;
                 let can_leave = |moment: &SimFs| moment.can_leave(&files, &[OTHER]);
                 if !moments.iter().any(can_leave) {
-                    missing.push(Outcome {
+                    missing.push(Observation {
                         label: label.clone(),
                         content: content.clone(),
                     });

@@ -7,7 +7,7 @@
 //! first index. The `prev` of its header names the preceding record: the generation of that
 //! record's segment (0 if there is none), and the offset at which it ends there.
 
-use super::look::{Found, SegmentFile};
+use super::look::{Decoded, SegmentFile};
 use super::problem::{Effect, Problem, ProblemKind};
 use super::runs::{Part, Read};
 use super::verify::Examined;
@@ -282,7 +282,7 @@ fn classify_break(
 /// The first index of a segment: from its header or, if that is bad, from its name.
 pub(super) fn base_of(segment: &SegmentFile) -> Index {
     match &segment.header {
-        Found::Good(header) => header.base,
+        Decoded::Good(header) => header.base,
         _ => segment.base,
     }
 }

@@ -2,7 +2,7 @@
 //! parts are items like the others; `verify.rs` decides what they mean for the store.
 
 use super::walk::{Piece, Walk};
-use super::{Found, Inspector, SegmentFile, holds_state};
+use super::{Decoded, Inspector, SegmentFile, holds_state};
 use crate::error::{Error, Result};
 use crate::format::{Slot, SnapshotHeader};
 use crate::job::run_now;
@@ -16,7 +16,7 @@ pub enum Item<'a> {
     /// A slot of the hard state, 0 or 1. `counts`: it is the newest valid slot, the one in effect.
     Slot {
         number: usize,
-        slot: &'a Found<Slot>,
+        slot: &'a Decoded<Slot>,
         counts: bool,
     },
     /// `membership`: `None` if its bytes are bad.
@@ -26,7 +26,7 @@ pub enum Item<'a> {
         membership: Option<&'a Membership>,
     },
     /// A snapshot whose header cannot be read.
-    BadSnapshot(Found<()>),
+    BadSnapshot(Decoded<()>),
     /// A chunk of the snapshot. `is_good`: its CRC is right.
     Chunk {
         number: u64,
@@ -79,7 +79,7 @@ impl Inspector {
         let Some(slots) = self.slots()? else {
             return Ok(());
         };
-        let sequence = |slot: &Found<Slot>| slot.good().map(|slot| slot.sequence);
+        let sequence = |slot: &Decoded<Slot>| slot.good().map(|slot| slot.sequence);
         let newest = slots.iter().filter_map(sequence).max();
         for (number, slot) in slots.iter().enumerate() {
             visit(Item::Slot {
@@ -98,7 +98,7 @@ impl Inspector {
     ) -> Result<u64, E> {
         let snapshot = match self.snapshot()? {
             None => return Ok(0),
-            Some(Found::Good(snapshot)) => snapshot,
+            Some(Decoded::Good(snapshot)) => snapshot,
             Some(bad) => return visit(Item::BadSnapshot(bad.map(|_| ()))).map(|()| 0),
         };
         visit(Item::Snapshot {
@@ -134,7 +134,7 @@ impl Inspector {
             len: len.unwrap_or(0),
             segment,
         })?;
-        let (Ok(file), Found::Good(header)) = (file, &segment.header) else {
+        let (Ok(file), Decoded::Good(header)) = (file, &segment.header) else {
             return Ok(()); // `segment.header` has reported the error.
         };
         let mut walk = match Walk::new(&file, header) {

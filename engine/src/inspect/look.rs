@@ -1,5 +1,5 @@
 //! The first stage of an inspection: reads the two slots (copies) of the hard state, the snapshot,
-//! and the header of each log segment, but no log record. Bad data is a result here ([`Found`]),
+//! and the header of each log segment, but no log record. Bad data is a result here ([`Decoded`]),
 //! not an error, so that the [`Inspector`] can go on and report it.
 
 use super::{Inspector, is_read_error};
@@ -16,7 +16,7 @@ use crate::snapshot::{self, Header as SnapshotHeader};
 
 /// What was found at a fixed position in a file.
 #[derive(Debug, Clone)]
-pub enum Found<T> {
+pub enum Decoded<T> {
     Good(T),
     /// The bytes do not decode.
     Bad,
@@ -26,36 +26,36 @@ pub enum Found<T> {
     Failed(Error),
 }
 
-impl<T> Found<T> {
+impl<T> Decoded<T> {
     fn from_decoded(decoded: std::result::Result<Option<T>, u32>) -> Self {
         match decoded {
-            Ok(Some(good)) => Found::Good(good),
-            Ok(None) => Found::Bad,
-            Err(version) => Found::Newer(version),
+            Ok(Some(good)) => Decoded::Good(good),
+            Ok(None) => Decoded::Bad,
+            Err(version) => Decoded::Newer(version),
         }
     }
 
-    /// Turns an error that concerns only this file into `Found::Failed`. All other errors, such
+    /// Turns an error that concerns only this file into `Decoded::Failed`. All other errors, such
     /// as those of the directory, are returned.
-    pub(super) fn catch(read: Result<Found<T>>) -> Result<Self> {
+    pub(super) fn catch(read: Result<Decoded<T>>) -> Result<Self> {
         match read {
-            Err(e) if is_read_error(&e) => Ok(Found::Failed(e)),
+            Err(e) if is_read_error(&e) => Ok(Decoded::Failed(e)),
             other => other,
         }
     }
 
-    pub(super) fn map<U>(self, what: impl FnOnce(T) -> U) -> Found<U> {
+    pub(super) fn map<U>(self, what: impl FnOnce(T) -> U) -> Decoded<U> {
         match self {
-            Found::Good(good) => Found::Good(what(good)),
-            Found::Bad => Found::Bad,
-            Found::Newer(version) => Found::Newer(version),
-            Found::Failed(error) => Found::Failed(error),
+            Decoded::Good(good) => Decoded::Good(what(good)),
+            Decoded::Bad => Decoded::Bad,
+            Decoded::Newer(version) => Decoded::Newer(version),
+            Decoded::Failed(error) => Decoded::Failed(error),
         }
     }
 
     pub fn good(&self) -> Option<&T> {
         match self {
-            Found::Good(good) => Some(good),
+            Decoded::Good(good) => Some(good),
             _ => None,
         }
     }
@@ -69,7 +69,7 @@ pub struct SegmentFile {
     pub base: Index,
     /// Also from the file name. A newer segment has a higher generation.
     pub generation: u64,
-    pub header: Found<SegmentHeader>,
+    pub header: Decoded<SegmentHeader>,
     pub state: SegmentState,
 }
 
@@ -156,14 +156,14 @@ impl SnapshotFile {
 
 impl Inspector {
     /// Both slots; `None` if there is no file.
-    pub(super) fn slots(&self) -> Result<Option<[Found<Slot>; 2]>> {
+    pub(super) fn slots(&self) -> Result<Option<[Decoded<Slot>; 2]>> {
         if !self.has(hard_state::NAME) {
             return Ok(None);
         }
         let slot = |number: u64| {
             // If the file ends before the slot, the missing bytes are zeros, as in an open.
             let read = self.sector(hard_state::NAME, number);
-            Found::catch(read.map(|sector| Found::from_decoded(Slot::decode(&sector))))
+            Decoded::catch(read.map(|sector| Decoded::from_decoded(Slot::decode(&sector))))
         };
         Ok(Some([slot(0)?, slot(1)?]))
     }
@@ -171,25 +171,25 @@ impl Inspector {
     /// The directory's log ID, which is stored in the hard state.
     pub(super) fn log_id(&self) -> Result<Option<u64>> {
         let slots = self.slots()?;
-        let good = slots.iter().flatten().filter_map(Found::good);
+        let good = slots.iter().flatten().filter_map(Decoded::good);
         let current = good.max_by_key(|slot| slot.sequence);
         Ok(current.map(|slot| slot.log_id))
     }
 
     /// `None` if there is no file.
-    pub(super) fn snapshot(&self) -> Result<Option<Found<SnapshotFile>>> {
+    pub(super) fn snapshot(&self) -> Result<Option<Decoded<SnapshotFile>>> {
         if !self.has(snapshot::NAME) {
             return Ok(None);
         }
-        Found::catch(self.snapshot_file()).map(Some)
+        Decoded::catch(self.snapshot_file()).map(Some)
     }
 
-    fn snapshot_file(&self) -> Result<Found<SnapshotFile>> {
+    fn snapshot_file(&self) -> Result<Decoded<SnapshotFile>> {
         let sector = self.sector(snapshot::NAME, 0)?;
         let header = match SnapshotHeader::decode(&sector) {
             Ok(Some(header)) => header,
-            Ok(None) => return Ok(Found::Bad),
-            Err(version) => return Ok(Found::Newer(version)),
+            Ok(None) => return Ok(Decoded::Bad),
+            Err(version) => return Ok(Decoded::Newer(version)),
         };
         let file = run_now(self.dir.open(snapshot::NAME))?;
         let len = file.len_now()?;
@@ -200,7 +200,7 @@ impl Inspector {
             file.read_now(&mut bytes, SECTOR as u64)?;
             membership = header.membership(&bytes);
         }
-        Ok(Found::Good(SnapshotFile {
+        Ok(Decoded::Good(SnapshotFile {
             file,
             len,
             header,
@@ -217,10 +217,10 @@ impl Inspector {
             let Some((base, generation)) = segment::parse_name(name) else {
                 continue;
             };
-            let decode = |sector| Found::from_decoded(SegmentHeader::decode(&sector));
-            let header = Found::catch(self.sector(name, 0).map(decode))?;
+            let decode = |sector| Decoded::from_decoded(SegmentHeader::decode(&sector));
+            let header = Decoded::catch(self.sector(name, 0).map(decode))?;
             headers.push(match &header {
-                Found::Good(header) => *header,
+                Decoded::Good(header) => *header,
                 _ => header_from_name(base, generation),
             });
             segments.push(SegmentFile {

@@ -29,7 +29,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use dump::Item;
-pub use look::{Found, SegmentFile, SegmentState};
+pub use look::{Decoded, SegmentFile, SegmentState};
 pub use problem::{Effect, Problem, ProblemKind};
 pub use repair::{Action, Loss, Repair};
 pub use verify::Verified;

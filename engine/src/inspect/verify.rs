@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use super::look::{Chunk, Found, SegmentFile, SegmentState, SnapshotFile};
+use super::look::{Chunk, Decoded, SegmentFile, SegmentState, SnapshotFile};
 use super::problem::{Effect, Problem, ProblemKind};
 use super::runs::Part;
 use super::{Inspector, is_read_error, is_unfinished};
@@ -110,7 +110,7 @@ impl Inspector {
         let min_generation = snapshot.map_or(0, |header| header.min_generation);
         let mut segments = self.segments(min_generation)?;
         segments.sort_by_key(|segment| match &segment.header {
-            Found::Good(header) => (header.base, header.generation),
+            Decoded::Good(header) => (header.base, header.generation),
             _ => (segment.base, segment.generation),
         });
         let mut examined = Examined {
@@ -181,8 +181,8 @@ impl Inspector {
         };
         let opened = run_now(SnapshotReader::open(&self.dir));
         problems.extend(match (&opened, &found) {
-            (Err(error), _) | (_, Found::Failed(error)) => Some(self.refusal(error)),
-            (_, Found::Good(file)) if log_id.is_none_or(|id| id == file.header.log_id) => {
+            (Err(error), _) | (_, Decoded::Failed(error)) => Some(self.refusal(error)),
+            (_, Decoded::Good(file)) if log_id.is_none_or(|id| id == file.header.log_id) => {
                 self.check_chunks(file)
             }
             _ => {
@@ -252,23 +252,23 @@ impl Inspector {
         for segment in &examined.segments {
             let is_dead = segment.generation < examined.min_generation;
             let (offset, what) = match &segment.header {
-                Found::Bad if is_dead => continue,
-                Found::Bad => (0, ProblemKind::Corrupt(Corruption::SegmentHeader)),
-                Found::Newer(found) => (0, too_new(*found)),
-                Found::Failed(e) => (0, ProblemKind::Unreadable(e.clone())),
-                Found::Good(header) if examined.log_id.is_some_and(|id| id != header.log_id) => {
+                Decoded::Bad if is_dead => continue,
+                Decoded::Bad => (0, ProblemKind::Corrupt(Corruption::SegmentHeader)),
+                Decoded::Newer(found) => (0, too_new(*found)),
+                Decoded::Failed(e) => (0, ProblemKind::Unreadable(e.clone())),
+                Decoded::Good(header) if examined.log_id.is_some_and(|id| id != header.log_id) => {
                     (LOG_ID_AT, ProblemKind::Corrupt(Corruption::Foreign))
                 }
-                Found::Good(header) if header.file_name() != segment.name => {
+                Decoded::Good(header) if header.file_name() != segment.name => {
                     let truth = header.file_name();
                     (0, ProblemKind::Misnamed { truth })
                 }
                 // Each segment has its own generation. `repair.rs` knows this case by its offset.
-                Found::Good(header) if generations.contains(&header.generation) => (
+                Decoded::Good(header) if generations.contains(&header.generation) => (
                     GENERATION_AT,
                     ProblemKind::Corrupt(Corruption::SegmentHeader),
                 ),
-                Found::Good(header) => {
+                Decoded::Good(header) => {
                     generations.push(header.generation);
                     continue;
                 }

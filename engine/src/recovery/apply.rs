@@ -1,12 +1,12 @@
 //! The second half of opening a store. The first half has read the files and decided which of them
-//! count (`Found`). This half makes that state durable, and removes unneeded files.
+//! count (`Survey`). This half makes that state durable, and removes unneeded files.
 //!
 //! *Unfinished* files are the temporary ones that the last process left. The *cleaner* is the task
 //! that removes *garbage*, the unneeded files, once the store is open. A `rule!` is always true in
 //! production: see `rule.rs`.
 
 use super::notes::Notes;
-use super::{Found, copy};
+use super::{Survey, copy};
 use crate::dir::{FREE_AT_ONCE, Pool};
 use crate::error::Result;
 use crate::fs::Lock;
@@ -29,10 +29,10 @@ pub(super) async fn apply(
     files: Pool,
     lock: Box<dyn Lock>,
     options: Options,
-    found: Found,
+    found: Survey,
     mut notes: Notes,
 ) -> Result<(Shared, Report)> {
-    let Found { names, log, .. } = found;
+    let Survey { names, log, .. } = found;
     let snapshot = found.snapshot.as_ref().map(|s| s.meta().clone());
     let recovered = Recovered {
         hard_state_file: found.hard_state,

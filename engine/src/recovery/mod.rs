@@ -105,7 +105,7 @@ pub(crate) async fn survey(dir: &Dir, names: &[String]) -> Result<Report> {
 }
 
 /// What was found in a directory, and which of it counts. Nothing has been changed yet.
-struct Found {
+struct Survey {
     /// The names of all files.
     names: Vec<String>,
     hard_state: HardStateFile,
@@ -174,7 +174,7 @@ async fn scan_and_decide(
     names: Vec<String>,
     hard_state: HardStateFile,
     notes: &mut Notes,
-) -> Result<Found> {
+) -> Result<Survey> {
     let log_id = hard_state.current.log_id;
     let snapshot = scan::read_snapshot(files.dir(), &names, log_id, notes).await?;
     let snapshot_end = snapshot.as_ref().map_or(Index(0), |s| s.meta().last_index);
@@ -193,7 +193,7 @@ async fn scan_and_decide(
     if let Some(snapshot) = &snapshot {
         log.begin_after(snapshot.meta(), notes);
     }
-    Ok(Found {
+    Ok(Survey {
         names,
         hard_state,
         snapshot,

@@ -1,6 +1,6 @@
 //! Runs the single-store cases of OpenRaft's storage test suite by name, so that other tests can
-//! crash the disk during or after each. `Witness` is our log store, wrapped to track what it should
-//! contain; `Rig` is the simulated disk with the stores on it.
+//! crash the disk during or after each. `ModelledLog` is our log store, wrapped to track what it
+//! should contain; `Rig` is the simulated disk with the stores on it.
 
 use std::io;
 
@@ -8,10 +8,10 @@ use openraft::testing::log::Suite;
 
 use crate::Machine;
 use crate::Types;
+use crate::modelled_log::ModelledLog;
 use crate::reopen::Rig;
-use crate::witness::Witness;
 
-type All = Suite<Types, Witness, Machine, Rig, ()>;
+type All = Suite<Types, ModelledLog, Machine, Rig, ()>;
 
 macro_rules! cases {
     ($($name:ident)*) => {
@@ -19,7 +19,7 @@ macro_rules! cases {
         pub const NAMES: &[&str] = &[$(stringify!($name)),*];
 
         /// Runs the case with this name from `NAMES`.
-        pub async fn run(name: &str, log: Witness, machine: Machine) -> io::Result<()> {
+        pub async fn run(name: &str, log: ModelledLog, machine: Machine) -> io::Result<()> {
             match name {
                 $(stringify!($name) => All::$name(log, machine).await,)*
                 _ => panic!("no case {name}"),

@@ -8,11 +8,11 @@ mod committed;
 mod crash;
 mod failed_sync;
 mod full_disk;
+mod modelled_log;
 mod one_history;
 mod reopen;
 mod snapshots;
 mod tally;
-mod witness;
 
 use std::io;
 use std::ops::Range;

@@ -1,5 +1,6 @@
 //! Runs each case of OpenRaft's storage suite, kills the process or cuts the power, and reopens the
-//! stores. The log must hold exactly what was acknowledged, as tracked by its wrapper `Witness`.
+//! stores. The log must hold exactly what was acknowledged, as tracked by its wrapper
+//! `ModelledLog`.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -11,7 +12,7 @@ use openraft::alias::SnapshotMetaOf;
 use openraft::storage::RaftStateMachine;
 use openraft::testing::log::StoreBuilder;
 
-use crate::witness::{Expected, Model, Witness};
+use crate::modelled_log::{Expected, Model, ModelledLog};
 use crate::{Machine, Types, cases, open_log, open_machine, run, to_storage};
 
 const DIR: &str = "/";
@@ -33,10 +34,10 @@ impl Rig {
         }
     }
 
-    pub fn open(&self) -> std::io::Result<(Witness, Machine)> {
+    pub fn open(&self) -> std::io::Result<(ModelledLog, Machine)> {
         let log = open_log(&self.fs, Path::new(DIR))?;
         let machine = open_machine(&self.fs, Path::new(DIR))?;
-        Ok((Witness::new(log, self.expected.clone()), machine))
+        Ok((ModelledLog::new(log, self.expected.clone()), machine))
     }
 
     /// Reopens both stores in a new process. Returns the log's contents and the current snapshot.
@@ -53,8 +54,8 @@ impl Rig {
     }
 }
 
-impl StoreBuilder<Types, Witness, Machine> for Rig {
-    async fn build(&self) -> Result<((), Witness, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, ModelledLog, Machine> for Rig {
+    async fn build(&self) -> Result<((), ModelledLog, Machine), StorageError<Types>> {
         let (log, machine) = self.open().map_err(to_storage)?;
         Ok(((), log, machine))
     }

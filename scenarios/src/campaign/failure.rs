@@ -3,7 +3,7 @@
 
 use afterimage_disk::numbers::plural;
 use afterimage_sim::run::WATCHDOG;
-use afterimage_sim::shrink::End;
+use afterimage_sim::shrink::StopReason;
 use afterimage_sim::verdict::Invariant;
 use serde::{Deserialize, Serialize};
 
@@ -94,7 +94,7 @@ impl Failure {
             shrunk = Some(ShrunkFrom {
                 steps_before: run.report.resolved.steps.len(),
                 steps: report.resolved.steps.len(),
-                minimal: smallest.end == End::Minimum,
+                minimal: smallest.end == StopReason::Minimum,
                 original: path.display().to_string(),
             });
             path = seed::file::path_of_shrunk(&path);

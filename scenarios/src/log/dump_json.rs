@@ -4,7 +4,7 @@
 use std::fmt::Display;
 
 use afterimage_engine::format::{Slot, SnapshotHeader};
-use afterimage_engine::inspect::{Found, Item, Piece, SegmentFile, SegmentState};
+use afterimage_engine::inspect::{Decoded, Item, Piece, SegmentFile, SegmentState};
 use afterimage_engine::{Membership, NodeId};
 use serde::Serialize;
 use serde_json::json;
@@ -173,7 +173,7 @@ impl Fields {
 }
 
 /// One of the two slots of the hard state file. `counts`: it is the newest valid one.
-fn slot_fields(number: usize, slot: &Found<Slot>, counts: bool) -> Fields {
+fn slot_fields(number: usize, slot: &Decoded<Slot>, counts: bool) -> Fields {
     let good = slot.good();
     let vote = good.and_then(|slot| slot.hard_state.vote);
     Fields::default()

@@ -2,15 +2,15 @@
 
 use afterimage_engine::EntryKind;
 use afterimage_engine::format::RecordHeader;
-use afterimage_engine::inspect::{Found, SegmentState};
+use afterimage_engine::inspect::{Decoded, SegmentState};
 
 /// The result of reading a file header or a hard state slot: `ok`, or what is wrong.
-pub fn state<T>(found: &Found<T>) -> String {
+pub fn state<T>(found: &Decoded<T>) -> String {
     match found {
-        Found::Good(_) => "ok".to_owned(),
-        Found::Bad => "bad".to_owned(),
-        Found::Newer(version) => format!("format version {version}"),
-        Found::Failed(error) => error.to_string(),
+        Decoded::Good(_) => "ok".to_owned(),
+        Decoded::Bad => "bad".to_owned(),
+        Decoded::Newer(version) => format!("format version {version}"),
+        Decoded::Failed(error) => error.to_string(),
     }
 }
 

@@ -14,7 +14,7 @@ use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{RunOptions, run_fresh};
-use afterimage_sim::shrink::{End, Shrunk};
+use afterimage_sim::shrink::{Shrunk, StopReason};
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
@@ -65,7 +65,7 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
         nodes_before: before.cluster.nodes,
         nodes: after.cluster.nodes,
         candidates: shrunk.tried,
-        minimal: shrunk.end == End::Minimum,
+        minimal: shrunk.end == StopReason::Minimum,
         wall_s: json::seconds(wall),
     };
     json::write(json, &json_report)?;
@@ -208,9 +208,9 @@ fn print(
     let steps = from_to(before.steps.len(), after.steps.len());
     writeln!(out, "  shrunk    {steps}{members}")?;
     let end = match shrunk.end {
-        End::Minimum => "nothing that is left can be left out by itself",
-        End::Budget => "not the smallest, --budget is used up",
-        End::Stopped => "not the smallest, it was stopped",
+        StopReason::Minimum => "nothing that is left can be left out by itself",
+        StopReason::Budget => "not the smallest, --budget is used up",
+        StopReason::Stopped => "not the smallest, it was stopped",
     };
     let tried = plural(shrunk.tried, "candidate");
     writeln!(out, "  tried     {tried} in {}: {end}", seconds(wall))?;

@@ -1,7 +1,7 @@
 //! Checks the rule `linearizable`: each client operation appears to take effect at one instant
 //! between its request and its reply. The search for such an order is in `linear`.
 
-use crate::linear::{self, Outcome};
+use crate::linear::{self, Judgement};
 use crate::trace::{History, Record};
 
 use super::{CheckResult, Checker, ClusterModel, broken};
@@ -23,9 +23,9 @@ impl Checker for Linearizable {
     fn finish(&mut self, _: &ClusterModel) -> CheckResult {
         let history = std::mem::take(&mut self.history).finish();
         match linear::check(&history) {
-            Outcome::Linearizable => Ok(()),
-            Outcome::Fails(explanation) => broken(explanation.to_string()),
-            Outcome::Undecided { configurations } => {
+            Judgement::Linearizable => Ok(()),
+            Judgement::Fails(explanation) => broken(explanation.to_string()),
+            Judgement::Undecided { configurations } => {
                 broken(format!("not decided after {configurations} configurations"))
             }
         }

@@ -11,7 +11,7 @@ use super::recovery_run::{FoundViolation, Promised};
 use super::{StoreUnderTest, recovery_run};
 use crate::disk::{Keep, SimFs};
 use crate::explain::{CrashChecker, Explained, Options, explain};
-use crate::explore::{End, Level};
+use crate::explore::{CrashKind, Level};
 use crate::mutants::MutantInfo;
 use crate::plan::Plan;
 use crate::recording::{Event, Op, Recording};
@@ -114,10 +114,10 @@ impl<'a> Promises<'a> {
 impl CrashChecker for Promises<'_> {
     fn check(&self, disk: &SimFs, promise_index: usize) -> Result<(), String> {
         let promised = &self.promised[promise_index];
-        // `disk` has already crashed. `end` only tells the checkers of a power cut, and its `Keep`
+        // `disk` has already crashed. `crash_kind` only tells the checkers of a power cut, and its `Keep`
         // is not used. No crash points are collected, because the recovery is not crashed again.
-        let (end, with_points) = (End::Cut(Keep::default()), false);
-        let run = recovery_run::recover(self.store, disk, promised, &end, with_points);
+        let (crash_kind, with_points) = (CrashKind::Cut(Keep::default()), false);
+        let run = recovery_run::recover(self.store, disk, promised, &crash_kind, with_points);
         match run.violation {
             None => Ok(()),
             Some(FoundViolation { violation, .. }) => {

@@ -17,7 +17,7 @@ use crate::plan::{Plan, StoreEntry};
 use crate::run_options::RunOptions;
 use crate::single;
 use crate::verdict::{Verdict, Violation};
-pub use afterimage_disk::explore::{Bounds, Counts, End, Level, Op, Place};
+pub use afterimage_disk::explore::{Bounds, Counts, CrashKind, Level, Op, Place};
 use afterimage_disk::explore::{FailedRecovery, Point, RecoveryRun, SystemUnderTest, search};
 pub use explained::explained;
 use recovery_run::{FoundViolation, Promised};
@@ -36,7 +36,7 @@ pub struct Explored {
 pub struct Counterexample {
     pub violation: Violation,
     /// Where each crash came and whether it was a power cut or a kill, in order.
-    pub crashes: Vec<(Place, End)>,
+    pub crashes: Vec<(Place, CrashKind)>,
     pub plan: Plan,
     /// The verdict of a replay of `plan`. It should name the same invariant as `violation`.
     pub replayed: Verdict,
@@ -49,10 +49,10 @@ impl Counterexample {
     /// The crashes for human readers: `step 3: cut before sync log-…, then kill …`.
     pub fn crash_point(&self) -> String {
         let mut parts = Vec::new();
-        for (n, (place, end)) in self.crashes.iter().enumerate() {
-            let how = match end {
-                End::Cut(_) => "cut",
-                End::Kill => "kill",
+        for (n, (place, crash_kind)) in self.crashes.iter().enumerate() {
+            let how = match crash_kind {
+                CrashKind::Cut(_) => "cut",
+                CrashKind::Kill => "kill",
             };
             let part = match n {
                 0 => format!("step {}: {how} {place}", place.step),
@@ -83,10 +83,10 @@ impl SystemUnderTest for StoreUnderTest {
         &self,
         disk: &SimFs,
         promised: &Promised,
-        end: &End,
+        crash_kind: &CrashKind,
         with_points: bool,
     ) -> RecoveryRun<Promised, FoundViolation> {
-        recovery_run::recover(self, disk, promised, end, with_points)
+        recovery_run::recover(self, disk, promised, crash_kind, with_points)
     }
 }
 
@@ -166,14 +166,16 @@ fn counterexample(
     workload: &Plan,
     options: &RunOptions,
     violation: &Violation,
-    crashes: Vec<(Place, End)>,
+    crashes: Vec<(Place, CrashKind)>,
     appended: &[Option<StoreEntry>],
 ) -> Counterexample {
     let plan = replay::plan_of(workload, &crashes, appended);
     let report = single::run(&plan, options);
     let mut plan_before_crash = None;
     if let Some((_, before)) = crashes.split_last()
-        && before.iter().all(|(_, end)| *end == End::Kill)
+        && before
+            .iter()
+            .all(|(_, crash_kind)| *crash_kind == CrashKind::Kill)
     {
         plan_before_crash = Some(replay::plan_of(workload, before, &appended[..before.len()]));
     }

@@ -17,7 +17,7 @@ use crate::disk::{CrashReport, SimFs};
 use crate::driver::{Driver, Task};
 use crate::engine::DIR;
 use crate::env::SimEnv;
-use crate::explore::{End, Place, Point, RecoveryRun};
+use crate::explore::{CrashKind, Place, Point, RecoveryRun};
 use crate::mutants::wrap;
 use crate::panics;
 use crate::plan::{NODE, StoreEntry};
@@ -73,13 +73,13 @@ pub(super) struct FoundViolation {
     pub appended: Vec<Option<StoreEntry>>,
 }
 
-/// Runs the store once after a crash. `end` is how the run before it ended. `with_points`:
+/// Runs the store once after a crash. `crash_kind` is how the run before it ended. `with_points`:
 /// the search will go on from the crash points of this run.
 pub(super) fn recover(
     under_test: &StoreUnderTest,
     disk: &SimFs,
     promised: &Promised,
-    end: &End,
+    crash_kind: &CrashKind,
     with_points: bool,
 ) -> RecoveryRun<Promised, FoundViolation> {
     let _mutant_guard = under_test.mutant.and_then(|mutant| mutant.broken());
@@ -97,7 +97,7 @@ pub(super) fn recover(
         appended: Arc::new(appended),
         with_points,
     };
-    let checked = panics::caught(|| run.open_append_and_read(under_test, end));
+    let checked = panics::caught(|| run.open_append_and_read(under_test, crash_kind));
     let panicked = |detail: String| Err(Violation::new(Invariant::NoPanic, detail));
     let violation = checked.unwrap_or_else(panicked).err();
     let appended = run.appended.to_vec();
@@ -127,16 +127,20 @@ struct Run<'a> {
 type Checked<T = ()> = Result<T, Violation>;
 
 impl Run<'_> {
-    fn open_append_and_read(&mut self, under_test: &StoreUnderTest, end: &End) -> Checked {
-        self.record(match end {
-            End::Cut(_) => TraceEvent::PowerCut(CrashReport::default()),
-            End::Kill => TraceEvent::Killed,
+    fn open_append_and_read(
+        &mut self,
+        under_test: &StoreUnderTest,
+        crash_kind: &CrashKind,
+    ) -> Checked {
+        self.record(match crash_kind {
+            CrashKind::Cut(_) => TraceEvent::PowerCut(CrashReport::default()),
+            CrashKind::Kill => TraceEvent::Killed,
         })?;
         self.record(TraceEvent::Boot { incarnation: 1 })?;
         // If on, the disk copies itself before each mutating operation, for `take_points`.
         self.disk.capture(self.with_points);
         let fs = wrap(self.disk.boot(), under_test.mutant);
-        let (store, contents) = self.open(fs, under_test.options.clone(), end)?;
+        let (store, contents) = self.open(fs, under_test.options.clone(), crash_kind)?;
         self.append(&store, &contents)?;
         let contents = Contents::read(&store).map_err(|e| failed("reading back", &e))?;
         self.record(TraceEvent::Read(contents))?;
@@ -155,7 +159,12 @@ impl Run<'_> {
         }
     }
 
-    fn open(&mut self, fs: Arc<dyn Fs>, options: Options, end: &End) -> Checked<(Store, Contents)> {
+    fn open(
+        &mut self,
+        fs: Arc<dyn Fs>,
+        options: Options,
+        crash_kind: &CrashKind,
+    ) -> Checked<(Store, Contents)> {
         let env = self.env.clone();
         let mut job = Store::open(Host { fs, env }, Path::new(DIR), options);
         let opened = (0..STEPS_MAX).find_map(|_| job.step());
@@ -175,7 +184,7 @@ impl Run<'_> {
             // If the power is cut during this open, the next one must recover the same contents.
             // `Reopened` tells the checkers so. After a kill, that cut may still lose unsynced
             // data.
-            if matches!(end, End::Cut(_)) {
+            if matches!(crash_kind, CrashKind::Cut(_)) {
                 let contents = Ok(contents.clone());
                 checkers.record(&record_of(TraceEvent::Reopened { contents }));
             }
@@ -264,7 +273,7 @@ fn check_acknowledged(store: &Store, ticket: Ticket, index: Index) -> Checked {
         return Ok(());
     }
     let what = format!(
-        "the append of {index} came to its end, but batch {persisted} of {ticket} is persisted \
+        "the append of {index} came to its crash_kind, but batch {persisted} of {ticket} is persisted \
          and {durable} durable"
     );
     Err(Violation::new(Invariant::RecoveryAvailable, what))

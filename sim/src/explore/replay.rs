@@ -4,7 +4,7 @@
 //! from a crash, as in `recovery_run.rs`.
 
 use crate::disk::{CrashPoint, Pattern};
-use crate::explore::{End, Place};
+use crate::explore::{CrashKind, Place};
 use crate::plan::{Plan, StoreEntry, StoreOp};
 
 use super::recovery_run::{APPEND, OPEN};
@@ -12,11 +12,12 @@ use super::recovery_run::{APPEND, OPEN};
 /// The plan contains the workload up to the first crash, the runs up to the other crashes, and the
 /// run in which the rule was broken.
 ///
-/// Each crash has a `Place` (a step, and a file operation in it) and an `End` (power cut or kill).
-/// `appended` has, for each crash, the entry that the next run appended or was about to append.
+/// Each crash has a `Place` (a step, and a file operation in it) and a `CrashKind` (power cut or
+/// kill). `appended` has, for each crash, the entry that the next run appended or was about to
+/// append.
 pub(super) fn plan_of(
     workload: &Plan,
-    crashes: &[(Place, End)],
+    crashes: &[(Place, CrashKind)],
     appended: &[Option<StoreEntry>],
 ) -> Plan {
     let mut workload_ops: Vec<StoreOp> = workload.store_ops().cloned().collect();
@@ -37,8 +38,14 @@ pub(super) fn plan_of(
     if has_faults {
         ops.push(StoreOp::Heal);
     }
-    for ((place, end), entry) in later_crashes.iter().zip(appended) {
-        push_until_crash(&mut ops, &recovery_ops(*entry), place.step, place, end);
+    for ((place, crash_kind), entry) in later_crashes.iter().zip(appended) {
+        push_until_crash(
+            &mut ops,
+            &recovery_ops(*entry),
+            place.step,
+            place,
+            crash_kind,
+        );
     }
     ops.extend(recovery_ops(appended.last().copied().flatten()));
     ops.push(StoreOp::Check);
@@ -67,27 +74,27 @@ fn push_until_crash(
     run: &[StoreOp],
     part: usize,
     place: &Place,
-    end: &End,
+    crash_kind: &CrashKind,
 ) {
     let part = part.min(run.len());
     ops.extend(run[..part].iter().cloned());
     let during = run.get(part).filter(|_| !place.is_end());
     let pattern = Pattern::any();
-    match (end, during) {
-        (End::Cut(keep), Some(op)) => {
+    match (crash_kind, during) {
+        (CrashKind::Cut(keep), Some(op)) => {
             let keep = Some(keep.clone());
             ops.push(StoreOp::crash(pattern, place.nth, CrashPoint::Before, keep));
             ops.push(op.clone());
         }
-        (End::Cut(keep), None) => ops.push(StoreOp::Cut {
+        (CrashKind::Cut(keep), None) => ops.push(StoreOp::Cut {
             keep: Some(keep.clone()),
         }),
         // `KillAt` kills after its operation, but `place.nth` means before, so subtract one.
-        (End::Kill, Some(op)) if place.nth > 1 => {
+        (CrashKind::Kill, Some(op)) if place.nth > 1 => {
             let nth = place.nth - 1;
             ops.push(StoreOp::KillAt { pattern, nth });
             ops.push(op.clone());
         }
-        (End::Kill, _) => ops.push(StoreOp::Kill),
+        (CrashKind::Kill, _) => ops.push(StoreOp::Kill),
     }
 }

@@ -37,7 +37,7 @@ use search::Search;
 
 /// The result of checking a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum Judgement {
     Linearizable,
     /// Not linearizable. The explanation names a failing prefix, usually the shortest.
     Fails(Explanation),
@@ -53,11 +53,11 @@ pub const CONFIGURATIONS_MAX: u64 = 2_000_000;
 
 /// Decides `history`, key by key: it has a linearization exactly if each key
 /// has one (Herlihy and Wing, 1990: linearizability is local).
-pub fn check(history: &History) -> Outcome {
+pub fn check(history: &History) -> Judgement {
     match failing_key(history) {
-        Ok(None) => Outcome::Linearizable,
-        Ok(Some((indexes, end))) => Outcome::Fails(explain::explain(history, &indexes, end)),
-        Err(GaveUp { configurations }) => Outcome::Undecided { configurations },
+        Ok(None) => Judgement::Linearizable,
+        Ok(Some((indexes, end))) => Judgement::Fails(explain::explain(history, &indexes, end)),
+        Err(GaveUp { configurations }) => Judgement::Undecided { configurations },
     }
 }
 

@@ -53,7 +53,7 @@ impl Tried {
 
 /// Why the search ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum StopReason {
     /// A local minimum: a last round tried everything again, and no single part can be left out.
     Minimum,
     /// The allowed number of candidates was tried.
@@ -68,7 +68,7 @@ pub struct Shrunk {
     pub report: RunReport,
     /// The number of candidates that were run.
     pub tried: u64,
-    pub end: End,
+    pub end: StopReason,
 }
 
 /// Shrinks the plan of a failed run, with at most `budget` candidates.
@@ -83,7 +83,7 @@ pub fn shrink(failed: RunReport, budget: u64, run: &mut dyn FnMut(&[Plan]) -> Tr
         budget,
         run,
     };
-    let end = search.shrink().break_value().unwrap_or(End::Minimum);
+    let end = search.shrink().break_value().unwrap_or(StopReason::Minimum);
     Shrunk {
         report: search.report,
         tried: search.tried,
@@ -132,13 +132,13 @@ struct Search<'a> {
 
 impl Search<'_> {
     /// Goes on until no way finds a smaller plan. Here and below, `Break` ends the search early.
-    fn shrink(&mut self) -> ControlFlow<End> {
+    fn shrink(&mut self) -> ControlFlow<StopReason> {
         while self.follow_all(WAYS)? || self.follow_all(LAST_WAYS)? {}
         ControlFlow::Continue(())
     }
 
     /// Follows each of these ways as far as possible. Returns whether the plan became smaller.
-    fn follow_all(&mut self, ways: &[Way]) -> ControlFlow<End, bool> {
+    fn follow_all(&mut self, ways: &[Way]) -> ControlFlow<StopReason, bool> {
         let mut smaller = false;
         for way in ways {
             smaller |= self.follow(way)?;
@@ -146,7 +146,7 @@ impl Search<'_> {
         ControlFlow::Continue(smaller)
     }
 
-    fn follow(&mut self, way: &Way) -> ControlFlow<End, bool> {
+    fn follow(&mut self, way: &Way) -> ControlFlow<StopReason, bool> {
         match way {
             Way::Each(candidates) => self.sweep(candidates),
             Way::Chunks(candidates) => {
@@ -162,7 +162,10 @@ impl Search<'_> {
     }
 
     /// Goes through the candidates once, and takes each that still fails.
-    fn sweep(&mut self, candidates: impl Fn(&RunReport) -> Vec<Plan>) -> ControlFlow<End, bool> {
+    fn sweep(
+        &mut self,
+        candidates: impl Fn(&RunReport) -> Vec<Plan>,
+    ) -> ControlFlow<StopReason, bool> {
         let (mut from, mut smaller) = (0, false);
         while let Some(index) = self.replace_plan(&candidates(&self.report), from)? {
             (from, smaller) = (index, true);
@@ -176,7 +179,7 @@ impl Search<'_> {
         &mut self,
         candidates: &[Plan],
         from: usize,
-    ) -> ControlFlow<End, Option<usize>> {
+    ) -> ControlFlow<StopReason, Option<usize>> {
         let size = Size::of(&self.report.resolved);
         // Candidates that are worth a run, with their texts and their indexes in `candidates`.
         let (mut texts, mut plans, mut indexes) = (Vec::new(), Vec::new(), Vec::new());
@@ -195,11 +198,11 @@ impl Search<'_> {
         while next < plans.len() {
             let budget_left = usize::try_from(self.budget - self.tried).unwrap_or(usize::MAX);
             if budget_left == 0 {
-                return ControlFlow::Break(End::Budget);
+                return ControlFlow::Break(StopReason::Budget);
             }
             let end = plans.len().min(next.saturating_add(budget_left));
             match (self.run)(&plans[next..end]) {
-                Tried::Stopped => return ControlFlow::Break(End::Stopped),
+                Tried::Stopped => return ControlFlow::Break(StopReason::Stopped),
                 Tried::Passed => {
                     self.tried += (end - next) as u64;
                     self.rejected.extend(texts[next..end].iter().cloned());

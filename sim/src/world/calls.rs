@@ -6,7 +6,7 @@ use std::mem;
 use afterimage_engine::{NodeId, Term};
 
 use super::World;
-use super::process::{Command, Outcome};
+use super::process::{CallResult, Command};
 use crate::disk::{OpKind, OpRecord};
 use crate::member::{Input, Member, Output, Status};
 use crate::plan::CountFrom;
@@ -51,7 +51,7 @@ impl<M: Member> World<M> {
     }
 
     /// Calls the process under the watchdog. The outcome is not acted on here: see `after_call`.
-    pub(super) fn call(&mut self, node: NodeId, command: Command<M>) -> Outcome<M> {
+    pub(super) fn call(&mut self, node: NodeId, command: Command<M>) -> CallResult<M> {
         let now_us = self.now_us;
         let machine = self.machine(node);
         machine.env.set_now(now_us, machine.clock_ahead_ms);
@@ -65,7 +65,7 @@ impl<M: Member> World<M> {
 
     /// Acts on the outcome of a call: ends the process if it crashed, or else sends its outputs and
     /// schedules its tasks. `ran` is the background task that the call stepped, if any.
-    pub(super) fn after_call(&mut self, node: NodeId, outcome: Outcome<M>, ran: Option<usize>) {
+    pub(super) fn after_call(&mut self, node: NodeId, outcome: CallResult<M>, ran: Option<usize>) {
         let took_us = self.take_records(node);
         if self.machine(node).disk.crash_fired() {
             // What the process did and sent after the power cut is lost, including a panic.

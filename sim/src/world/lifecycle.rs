@@ -7,7 +7,7 @@ use afterimage_engine::{Host, NodeId};
 
 use super::calls::{ProcessEvent, WAKE_US};
 use super::machine::{Duty, ProcessState};
-use super::process::{Command, Outcome, Process};
+use super::process::{CallResult, Command, Process};
 use super::{SimEvent, World};
 use crate::blame::{self, Blame};
 use crate::member::{Error, Member, Start};
@@ -134,7 +134,7 @@ impl<M: Member> World<M> {
 
     /// Records the recovered log for the checkers, and schedules the first tick. `outcome` is that
     /// of the open's last step.
-    fn finish_boot(&mut self, node: NodeId, outcome: Outcome<M>) {
+    fn finish_boot(&mut self, node: NodeId, outcome: CallResult<M>) {
         let inspected = self.call(node, Command::Inspect);
         if inspected.panic.is_some() {
             self.after_call(node, inspected, None);

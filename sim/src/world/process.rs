@@ -46,7 +46,7 @@ impl<M: Member> Command<M> {
 }
 
 /// The result of one command.
-pub(super) struct Outcome<M: Member> {
+pub(super) struct CallResult<M: Member> {
     pub error: Option<Error>,
     pub panic: Option<String>,
     pub outputs: Vec<Output<M::Message>>,
@@ -60,10 +60,10 @@ pub(super) struct Outcome<M: Member> {
     pub has_work: [bool; TASKS_MAX],
 }
 
-impl<M: Member> Default for Outcome<M> {
+impl<M: Member> Default for CallResult<M> {
     fn default() -> Self {
         const { assert!(M::TASKS <= TASKS_MAX, "Member::TASKS must be at most 8") };
-        Outcome {
+        CallResult {
             error: None,
             panic: None,
             outputs: Vec::new(),
@@ -85,16 +85,16 @@ pub(super) enum Process<M> {
 
 impl<M: Member> Process<M> {
     /// Carries out a command. A panic is caught and reported in the outcome.
-    pub fn call(&mut self, command: Command<M>) -> Outcome<M> {
+    pub fn call(&mut self, command: Command<M>) -> CallResult<M> {
         let done = catch_unwind(AssertUnwindSafe(|| self.carry_out(command)));
-        done.unwrap_or_else(|panic| Outcome {
+        done.unwrap_or_else(|panic| CallResult {
             panic: Some(panics::text(&*panic)),
-            ..Outcome::default()
+            ..CallResult::default()
         })
     }
 
-    fn carry_out(&mut self, command: Command<M>) -> Outcome<M> {
-        let mut outcome = Outcome::default();
+    fn carry_out(&mut self, command: Command<M>) -> CallResult<M> {
+        let mut outcome = CallResult::default();
         let mut out = Out::default();
         let result = match (command, &mut *self) {
             (Command::Boot(start), _) => {

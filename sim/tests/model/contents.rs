@@ -7,13 +7,13 @@ use afterimage_engine::{Entry, EntryKind, Error, Index, SnapshotMeta, Term};
 use afterimage_sim::rng::hash;
 use afterimage_testing::{StoreExt, meta};
 
-use crate::expect::{Found, Item, List, Snapshot, Vote};
+use crate::expect::{Contents, Item, List, Snapshot, Vote};
 
 /// The model's number for a hard state without a vote.
 pub const NO_VOTE: u64 = 0;
 
 /// Reads the whole store into the model's types. Panics if any data differs from the derived bytes.
-pub fn read(store: &Store) -> Result<Found, Error> {
+pub fn read(store: &Store) -> Result<Contents, Error> {
     let mut items = Vec::new();
     for e in store.read_log(1000)? {
         let item = Item {
@@ -34,7 +34,7 @@ pub fn read(store: &Store) -> Result<Found, Error> {
         snapshot = Some(found);
     }
     let hard_state = store.hard_state();
-    Ok(Found {
+    Ok(Contents {
         log: List {
             base: store.first_index().0 - 1,
             items,

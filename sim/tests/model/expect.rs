@@ -54,7 +54,7 @@ pub struct Version {
 
 /// What the store was found to hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct Contents {
     pub log: List,
     pub vote: Vote,
     pub snapshot: Option<Snapshot>,
@@ -125,7 +125,7 @@ impl Expect {
     }
 
     /// Checks a running store: it must show the newest version, durable or not.
-    pub fn check_live(&self, found: &Found) -> Result<(), String> {
+    pub fn check_live(&self, found: &Contents) -> Result<(), String> {
         let newest = self.newest();
         if found.vote != newest.vote {
             return Err(format!("vote {:?}, not {:?}", found.vote, newest.vote));
@@ -140,7 +140,7 @@ impl Expect {
         check_is_part_of(&found.log, &newest.log)
     }
 
-    fn check_no_gap_after_snapshot(&self, found: &Found) -> Result<(), String> {
+    fn check_no_gap_after_snapshot(&self, found: &Contents) -> Result<(), String> {
         let covered = found.snapshot.map_or(0, |s| s.last);
         if found.log.base > covered {
             return Err(format!("the log begins after {}", found.log.base));
@@ -150,7 +150,7 @@ impl Expect {
 
     /// Checks that an open has found one of the states that a crash may leave. From here on that
     /// state is expected.
-    pub fn recovered(&mut self, found: &Found) -> Result<(), String> {
+    pub fn recovered(&mut self, found: &Contents) -> Result<(), String> {
         self.check_no_gap_after_snapshot(found)?;
         // The snapshot is the durable one, or a newer one that was being written.
         let was_in_progress = [self.save, self.install].contains(&found.snapshot);
@@ -192,7 +192,7 @@ impl Expect {
     }
 
     /// The first version of which the found log can be a prefix, cut to that prefix.
-    fn matching_version(&self, found: &Found) -> Result<Version, String> {
+    fn matching_version(&self, found: &Contents) -> Result<Version, String> {
         // Durable entries must survive up to here: no pending batch so far replaces them.
         let mut must_survive = self.versions[0].log.last();
         let mut why = String::new();

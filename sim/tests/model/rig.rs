@@ -15,7 +15,7 @@ use afterimage_sim::rng::hash;
 use afterimage_testing::{LAST_PIECE, MORE_PIECES};
 
 use crate::contents::{NO_VOTE, entry, read};
-use crate::expect::{Expect, Found, Item, Snapshot, Vote};
+use crate::expect::{Contents, Expect, Item, Snapshot, Vote};
 use crate::ops::{Cut, Op};
 
 const DIR: &str = "/store";
@@ -447,7 +447,7 @@ impl Rig {
 
     /// Checks that the same is found if a power cut interrupts the open. `copy` is the disk from
     /// before the open.
-    fn check_interrupted_open(&self, copy: &SimFs, found: &Found) -> Checked {
+    fn check_interrupted_open(&self, copy: &SimFs, found: &Contents) -> Checked {
         let draw = hash(&[self.fates, self.env.count()]);
         let mut job = open_job(copy, &self.env, &self.options);
         for _ in 0..draw % 40 {

@@ -14,7 +14,7 @@ use crate::rig::{Acked, Rig, check_works, drain, entry, reported_faults, submit,
 
 /// The state that an open recovered.
 #[derive(Debug, PartialEq)]
-struct Found {
+struct Recovered {
     terms: Vec<u64>,
     first_index: Index,
     snapshot: Option<SnapshotMeta>,
@@ -24,8 +24,8 @@ struct Found {
     bad_hard_state_slot: bool,
 }
 
-fn found((store, report): &(Store, Report)) -> Found {
-    Found {
+fn found((store, report): &(Store, Report)) -> Recovered {
+    Recovered {
         terms: terms(store),
         first_index: report.first_index,
         snapshot: report.snapshot.clone(),

@@ -148,8 +148,8 @@ impl Drop for Flusher {
 
 #[test]
 fn handles_of_an_older_incarnation_change_nothing() {
-    type End = fn(&SimFs);
-    let ends: [End; 4] = [
+    type EndProcess = fn(&SimFs);
+    let ends: [EndProcess; 4] = [
         |disk| disk.kill(),
         |disk| drop(disk.power_cut(&Fates::KeepAll)),
         |disk| drop(disk.boot()),

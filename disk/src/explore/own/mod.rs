@@ -3,7 +3,7 @@
 mod explored;
 mod store;
 mod story;
-mod subject;
+mod under_test;
 
 use std::error::Error;
 use std::fmt;
@@ -12,12 +12,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use afterimage_fs::Fs;
 
 use super::level::Level;
-use super::point::{End, Place};
+use super::point::{CrashKind, Place};
 use super::search::{Bounds, Counts, search};
 use crate::disk::Profile;
 pub use explored::{Explored, Failure};
 use store::{Closures, Recorders, Store};
-use subject::Subject;
+use under_test::StoreUnderTest;
 
 /// The result of a workload or a check.
 pub type Outcome = Result<(), Box<dyn Error + Send + Sync>>;
@@ -166,28 +166,28 @@ impl Explore {
 
     /// With `seeds`, tries that many random series of crashes instead of all.
     fn explore(&self, store: &dyn Store, seeds: Option<u64>) -> Explored {
-        let mut subject = Subject::new(*self, store);
-        if let Some(explored) = subject.replay() {
+        let mut under_test = StoreUnderTest::new(*self, store);
+        if let Some(explored) = under_test.replay() {
             return explored;
         }
-        let points = match subject.run_workload() {
+        let points = match under_test.run_workload() {
             Ok(points) => points,
             Err(failure) => return Explored::failed(Counts::default(), failure),
         };
         if let Some(seeds) = seeds {
-            return subject.try_seeds(&points, seeds);
+            return under_test.try_seeds(&points, seeds);
         }
-        let searched = search(&subject, points, self.bounds, &mut |_| true);
+        let searched = search(&under_test, points, self.bounds, &mut |_| true);
         let found = searched.found.iter().map(|found| found.trail.crashes());
         let simplest = found.min_by_key(|crashes| complexity(crashes));
-        let recording = subject.record_workload();
+        let recording = under_test.record_workload();
         let failure = simplest.map(|crashes| Failure {
             // The recording has only the workload, so it can't explain a crash in a check.
             explanation: match crashes.len() {
-                1 => subject.explain(&recording),
+                1 => under_test.explain(&recording),
                 _ => String::new(),
             },
-            ..subject.failure(crashes)
+            ..under_test.failure(crashes)
         });
         Explored {
             counts: searched.counts,
@@ -198,10 +198,10 @@ impl Explore {
 }
 
 /// The number of crashes, and of the changes that survived them. A failure with fewer is simpler.
-fn complexity(crashes: &[(Place, End)]) -> (usize, usize) {
-    let kept = crashes.iter().map(|(_, end)| match end {
-        End::Cut(keep) => keep.units().count(),
-        End::Kill => 0,
+fn complexity(crashes: &[(Place, CrashKind)]) -> (usize, usize) {
+    let kept = crashes.iter().map(|(_, crash_kind)| match crash_kind {
+        CrashKind::Cut(keep) => keep.units().count(),
+        CrashKind::Kill => 0,
     });
     (crashes.len(), kept.sum())
 }

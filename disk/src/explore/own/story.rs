@@ -1,4 +1,4 @@
-//! Helps `subject.rs` to report and replay a failure: the text form of a series of crashes, and
+//! Helps `under_test.rs` to report and replay a failure: the text form of a series of crashes, and
 //! `Story`, the readable trace of a run with these crashes.
 //!
 //! ```text
@@ -16,27 +16,27 @@ use std::sync::Arc;
 use afterimage_fs::Fs;
 
 use crate::disk::{CrashPoint, CrashReport, CrashTrigger, Fates, OpRecord, Pattern, SimFs};
-use crate::explore::point::{End, Place};
+use crate::explore::point::{CrashKind, Place};
 
-pub(super) fn format_crashes(crashes: &[(Place, End)]) -> String {
-    let crashes = crashes.iter().map(|(place, end)| {
+pub(super) fn format_crashes(crashes: &[(Place, CrashKind)]) -> String {
+    let crashes = crashes.iter().map(|(place, crash_kind)| {
         let place = if place.is_end() {
             "end".to_owned()
         } else {
             place.nth.to_string()
         };
-        match end {
-            End::Cut(keep) => format!("{place}:{keep}"),
-            End::Kill => format!("{place}:kill"),
+        match crash_kind {
+            CrashKind::Cut(keep) => format!("{place}:{keep}"),
+            CrashKind::Kill => format!("{place}:kill"),
         }
     });
     crashes.collect::<Vec<_>>().join(" ")
 }
 
 /// Parses the text form. The text has only operation numbers, so each `Place::op` is `None`.
-pub(super) fn parse_crashes(text: &str) -> Result<Vec<(Place, End)>, String> {
+pub(super) fn parse_crashes(text: &str) -> Result<Vec<(Place, CrashKind)>, String> {
     let crash = |word: &str| {
-        let (place, end) = word
+        let (place, crash_kind) = word
             .split_once(':')
             .ok_or_else(|| format!("{word:?} is not of the form `operation:keep`"))?;
         let place = match place {
@@ -46,17 +46,17 @@ pub(super) fn parse_crashes(text: &str) -> Result<Vec<(Place, End)>, String> {
                 _ => return Err(format!("{number:?} is not the number of an operation")),
             },
         };
-        let end = match end {
-            "kill" => End::Kill,
-            keep => End::Cut(keep.parse()?),
+        let crash_kind = match crash_kind {
+            "kill" => CrashKind::Kill,
+            keep => CrashKind::Cut(keep.parse()?),
         };
-        Ok((place, end))
+        Ok((place, crash_kind))
     };
     text.split_whitespace().map(crash).collect()
 }
 
 /// Starts a process that stops at the given crash.
-pub(super) fn boot(disk: &SimFs, crash: Option<&(Place, End)>) -> Arc<dyn Fs> {
+pub(super) fn boot(disk: &SimFs, crash: Option<&(Place, CrashKind)>) -> Arc<dyn Fs> {
     let fs = disk.boot();
     if let Some((place, _)) = crash
         && !place.is_end()
@@ -98,11 +98,11 @@ impl Story {
     }
 
     /// Ends the process by a power cut or a kill, and adds what was lost.
-    pub fn crash(&mut self, disk: &SimFs, end: &End) {
+    pub fn crash(&mut self, disk: &SimFs, crash_kind: &CrashKind) {
         self.add_operations(disk);
         disk.disarm_crash();
-        match end {
-            End::Cut(keep) => {
+        match crash_kind {
+            CrashKind::Cut(keep) => {
                 let report = disk.power_cut(&Fates::Explicit(keep.clone()));
                 let CrashReport { lost, kept, .. } = report;
                 self.add_line("CRASH", &format!("lost={lost} kept={kept}"));
@@ -110,7 +110,7 @@ impl Story {
                     self.text += &format!("       {fate}\n");
                 }
             }
-            End::Kill => {
+            CrashKind::Kill => {
                 disk.kill();
                 self.add_line("killed", "");
             }

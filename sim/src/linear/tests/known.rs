@@ -1,7 +1,7 @@
 //! Tests the linearizability check on handwritten histories whose verdict is obvious.
 
 use super::super::history::Model;
-use super::super::{Outcome, check};
+use super::super::{Judgement, check};
 use super::{history, linearizable};
 
 /// Makes JSON lines from events of the form `process type function [key] value`. The type is
@@ -153,7 +153,7 @@ fn the_explanation_names_the_prefix_and_the_operations_that_cannot_be_ordered() 
         "0 invoke read",
         "0 ok read 9",
     ]);
-    let Outcome::Fails(explanation) = check(&history(Model::Register, &text)) else {
+    let Judgement::Fails(explanation) = check(&history(Model::Register, &text)) else {
         panic!("it is not linearizable");
     };
     assert_eq!(explanation.line, 10);

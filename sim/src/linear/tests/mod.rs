@@ -8,7 +8,7 @@ mod parse;
 mod properties;
 mod scale;
 
-use super::{History, Model, Outcome};
+use super::{History, Judgement, Model};
 
 /// Parses a history that a test has as text.
 #[track_caller]
@@ -19,8 +19,8 @@ fn history(model: Model, text: &str) -> History {
 #[track_caller]
 fn linearizable(history: &History) -> bool {
     match super::check(history) {
-        Outcome::Linearizable => true,
-        Outcome::Fails(_) => false,
-        Outcome::Undecided { .. } => panic!("not decided"),
+        Judgement::Linearizable => true,
+        Judgement::Fails(_) => false,
+        Judgement::Undecided { .. } => panic!("not decided"),
     }
 }

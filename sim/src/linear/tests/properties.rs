@@ -1,7 +1,7 @@
 //! Compares the linearizability checker with brute force (trying every order) on small histories.
 
 use super::super::history::Model;
-use super::super::{Outcome, check};
+use super::super::{Judgement, check};
 use super::brute;
 use super::generate::{Shape, false_claim, linearizable, stale_read};
 use crate::rng::hash;
@@ -36,9 +36,9 @@ fn the_search_agrees_with_brute_force() {
         }
         let expected = (0..=history.lines).find(|end| !brute::linearizable(&history, *end));
         let got = match check(&history) {
-            Outcome::Linearizable => None,
-            Outcome::Fails(explanation) => Some(explanation.line),
-            Outcome::Undecided { .. } => panic!("seed {seed} is not decided"),
+            Judgement::Linearizable => None,
+            Judgement::Fails(explanation) => Some(explanation.line),
+            Judgement::Undecided { .. } => panic!("seed {seed} is not decided"),
         };
         assert_eq!(got, expected, "seed {seed}:\n{history}");
         match got {
@@ -58,7 +58,7 @@ fn an_explanation_names_a_minimal_set_of_operations() {
         let mut history = linearizable(&small(seed), seed);
         stale_read(&mut history, seed);
         false_claim(&mut history, seed);
-        let Outcome::Fails(explanation) = check(&history) else {
+        let Judgement::Fails(explanation) = check(&history) else {
             continue;
         };
         failed += 1;

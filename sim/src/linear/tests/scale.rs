@@ -1,7 +1,7 @@
 //! The linearizability checker on histories with thousands of concurrent operations, hundreds with
 //! an unknown outcome. There is no time assertion: without good pruning, these would not finish.
 
-use super::super::{Call, Done, Model, Operation, Outcome, check};
+use super::super::{Call, Done, Judgement, Model, Operation, check};
 use super::generate::{Shape, linearizable, stale_read};
 
 /// `reads` and `refused` are percentages, `unknown` is per 1,000. `special`: the percentage of
@@ -22,11 +22,11 @@ const MANY: Shape = Shape {
 #[track_caller]
 fn assert_both_verdicts(shape: &Shape) {
     let mut history = linearizable(shape, 1);
-    assert_eq!(check(&history), Outcome::Linearizable);
+    assert_eq!(check(&history), Judgement::Linearizable);
     for seed in 0..10 {
         stale_read(&mut history, seed);
     }
-    assert!(matches!(check(&history), Outcome::Fails(_)));
+    assert!(matches!(check(&history), Judgement::Fails(_)));
 }
 
 #[test]
@@ -72,7 +72,7 @@ fn few_values() {
         values: 5,
         ..MANY
     };
-    assert_eq!(check(&linearizable(&shape, 1)), Outcome::Linearizable);
+    assert_eq!(check(&linearizable(&shape, 1)), Judgement::Linearizable);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn nothing_but_unknown_operations() {
         reads: 0,
         ..MANY
     };
-    assert_eq!(check(&linearizable(&shape, 1)), Outcome::Linearizable);
+    assert_eq!(check(&linearizable(&shape, 1)), Judgement::Linearizable);
 }
 
 /// A read of a value that was never written is found without a search. Its line also bounds the
@@ -110,7 +110,7 @@ fn a_read_of_an_unwritten_value() {
             seen: Some("never written".to_owned()),
         };
         let line = ended(read);
-        let Outcome::Fails(why) = check(&history) else {
+        let Judgement::Fails(why) = check(&history) else {
             panic!("no operation wrote it");
         };
         assert_eq!((why.line, why.stuck.len()), (line, 1), "{why}");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{BROKEN, report, shrunk};
 use crate::plan::{Plan, StoreOp};
-use crate::shrink::{End, Tried, shrink};
+use crate::shrink::{StopReason, Tried, shrink};
 use crate::verdict::Verdict;
 
 /// Asserts that `plan` shrinks to the text `expected`, if `fails` decides which plans fail.
@@ -12,7 +12,7 @@ use crate::verdict::Verdict;
 fn check(plan: &Plan, fails: impl Fn(&Plan) -> bool, expected: &str) {
     let run = |plan: &Plan| report(plan, broken_if(fails(plan)));
     let smallest = shrunk(run(plan), 10_000, run);
-    assert_eq!(smallest.end, End::Minimum);
+    assert_eq!(smallest.end, StopReason::Minimum);
     assert_eq!(smallest.report.resolved.to_string(), expected);
 }
 
@@ -176,7 +176,7 @@ fn each_candidate_is_a_valid_plan_and_none_is_run_again_after_it_passed() {
             report(candidate, Verdict::Pass)
         }
     });
-    assert_eq!(smallest.end, End::Minimum);
+    assert_eq!(smallest.end, StopReason::Minimum);
     assert_eq!(smallest.report.resolved.steps.len(), 2);
 }
 
@@ -188,11 +188,11 @@ fn a_budget_or_a_stop_ends_the_search_with_the_smallest_plan_so_far() {
         runs += 1;
         report(candidate, broken_if(has_steps(candidate, &[3])))
     });
-    assert_eq!((short.end, short.tried, runs), (End::Budget, 9, 9));
+    assert_eq!((short.end, short.tried, runs), (StopReason::Budget, 9, 9));
     assert!(short.report.resolved.steps.len() < plan.steps.len());
     assert!(has_steps(&short.report.resolved, &[3]));
 
     let stopped = shrink(report(&plan, BROKEN), 9, &mut |_| Tried::Stopped);
-    assert_eq!((stopped.end, stopped.tried), (End::Stopped, 0));
+    assert_eq!((stopped.end, stopped.tried), (StopReason::Stopped, 0));
     assert_eq!(stopped.report.resolved, plan);
 }

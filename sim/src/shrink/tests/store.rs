@@ -5,7 +5,7 @@ use crate::mutants::{self, MutantInfo};
 use crate::plan::{Plan, generate};
 use crate::report::RunReport;
 use crate::run::{Detail, RunOptions};
-use crate::shrink::{End, Shrunk};
+use crate::shrink::{Shrunk, StopReason};
 use crate::verdict::Verdict;
 
 /// The number of candidate plans that the shrinker may try.
@@ -50,7 +50,7 @@ fn a_found_bug_shrinks_to_at_most_ten_steps_that_are_all_needed() {
         let smallest = smallest(mutant);
         let plan = &smallest.report.resolved;
         let name = mutant.name;
-        assert_eq!(smallest.end, End::Minimum, "{name}");
+        assert_eq!(smallest.end, StopReason::Minimum, "{name}");
         assert_eq!(smallest.report.verdict, verdict, "{name}");
         assert!(plan.steps.len() <= 10, "{name}: {plan}");
 

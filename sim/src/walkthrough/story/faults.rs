@@ -1,5 +1,6 @@
 //! Describes the faults that a failed run's plan injected into a cluster, and their effects. In a
-//! shrunk plan, all of them are needed for the failure. `store.rs` does the same for a single store.
+//! shrunk plan, all of them are needed for the failure. `store.rs` does the same for a single
+//! store.
 
 use afterimage_engine::NodeId;
 

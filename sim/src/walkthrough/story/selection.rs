@@ -29,7 +29,8 @@ enum Relevance {
     Symptom,
 }
 
-/// At most [`NOTES_MAX`] of the faults and of the explanation's notes, in the order of their events.
+/// At most [`NOTES_MAX`] of the faults and of the explanation's notes, in the order of their
+/// events.
 pub(super) fn select(run: &History, faults: Vec<Note>, explanation: &Explanation) -> Vec<Note> {
     let mut notes = one_per_event(faults.iter().chain(&explanation.notes));
     notes.retain(|note| note.at <= run.failed_at);

@@ -79,14 +79,14 @@ pub struct Expected {
 }
 
 /// A log store that updates [`Expected`] with each call.
-pub struct Witness {
+pub struct ModelledLog {
     log: LogStore<Types>,
     expected: Arc<Mutex<Expected>>,
 }
 
-impl Witness {
+impl ModelledLog {
     pub fn new(log: LogStore<Types>, expected: Arc<Mutex<Expected>>) -> Self {
-        Witness { log, expected }
+        ModelledLog { log, expected }
     }
 
     fn expected(&self) -> MutexGuard<'_, Expected> {
@@ -113,7 +113,7 @@ impl Witness {
     }
 }
 
-impl RaftLogStorage<Types> for Witness {
+impl RaftLogStorage<Types> for ModelledLog {
     type LogReader = LogReader<Types>;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {

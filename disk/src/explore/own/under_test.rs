@@ -2,7 +2,7 @@
 //! `run_workload` for the crash points. The search calls `recover` on each crash state. If that
 //! fails, `failure` shrinks the crashes and `explain` looks for the missing sync.
 //!
-//! A crash is a `(Place, End)`: where it happens, and whether it is a kill or a power cut.
+//! A crash is a `(Place, CrashKind)`: where it happens, and whether it is a kill or a power cut.
 
 use std::mem;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +12,7 @@ use super::story::{self, Story};
 use super::{Explore, Explored, Failure, REPLAY};
 use crate::disk::{Fates, SimFs};
 use crate::explain::{CrashChecker, Options, Report, explain};
-use crate::explore::point::{End, Place, Point, RecoveryRun};
+use crate::explore::point::{CrashKind, Place, Point, RecoveryRun};
 use crate::explore::search::{Counts, SystemUnderTest};
 use crate::recording::{Recording, Tape};
 use crate::rng::SimRng;
@@ -21,16 +21,16 @@ use crate::rng::SimRng;
 const FINDINGS_MAX: usize = 10;
 
 /// A store that is explored.
-pub(super) struct Subject<'a> {
+pub(super) struct StoreUnderTest<'a> {
     explore: Explore,
     store: &'a dyn Store,
     /// All that the workload acknowledged.
     acked: Acked,
 }
 
-impl<'a> Subject<'a> {
+impl<'a> StoreUnderTest<'a> {
     pub fn new(explore: Explore, store: &'a dyn Store) -> Self {
-        Subject {
+        StoreUnderTest {
             explore,
             store,
             acked: Acked::default(),
@@ -85,7 +85,7 @@ impl<'a> Subject<'a> {
         of_workload: &[Point<usize>],
         seed: u64,
         counts: &mut Counts,
-    ) -> Option<Vec<(Place, End)>> {
+    ) -> Option<Vec<(Place, CrashKind)>> {
         let mut rng = SimRng::new(seed, "explore");
         let mut crashes = Vec::new();
         let mut of_check: Option<Vec<Point<usize>>> = None;
@@ -97,17 +97,22 @@ impl<'a> Subject<'a> {
             let point = rng.pick(points);
             let disk = point.disk.fork();
             // One crash in eight is a kill.
-            let end = if rng.below(8) == 0 {
+            let crash_kind = if rng.below(8) == 0 {
                 disk.kill();
-                End::Kill
+                CrashKind::Kill
             } else {
-                End::Cut(disk.power_cut(&Fates::Random(rng.next_u64())).keep)
+                CrashKind::Cut(disk.power_cut(&Fates::Random(rng.next_u64())).keep)
             };
             counts.crash_points += 1;
             counts.states += 1;
             counts.recoveries += 1;
-            let run = self.recover(&disk, &point.promised, &end, /* with_points */ true);
-            crashes.push((point.place.clone(), end));
+            let run = self.recover(
+                &disk,
+                &point.promised,
+                &crash_kind,
+                /* with_points */ true,
+            );
+            crashes.push((point.place.clone(), crash_kind));
             if run.violation.is_some() {
                 return Some(crashes);
             }
@@ -118,19 +123,19 @@ impl<'a> Subject<'a> {
 
     /// Builds the report of a failure. First it shrinks the power cuts: each surviving unsynced
     /// change is dropped if the check still fails without it.
-    pub fn failure(&self, mut crashes: Vec<(Place, End)>) -> Failure {
+    pub fn failure(&self, mut crashes: Vec<(Place, CrashKind)>) -> Failure {
         for n in 0..crashes.len() {
-            let (place, End::Cut(mut keep)) = crashes[n].clone() else {
+            let (place, CrashKind::Cut(mut keep)) = crashes[n].clone() else {
                 continue;
             };
             for unit in keep.clone().units() {
                 keep.remove(unit);
-                crashes[n] = (place.clone(), End::Cut(keep.clone()));
+                crashes[n] = (place.clone(), CrashKind::Cut(keep.clone()));
                 if self.run_crashes(&crashes).failure.is_none() {
                     keep.insert(unit);
                 }
             }
-            crashes[n] = (place, End::Cut(keep));
+            crashes[n] = (place, CrashKind::Cut(keep));
         }
         let last_run = self.run_crashes(&crashes);
         Failure {
@@ -200,7 +205,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Runs the workload with these crashes, and the check after each of them.
-    fn run_crashes(&self, crashes: &[(Place, End)]) -> CrashedRun {
+    fn run_crashes(&self, crashes: &[(Place, CrashKind)]) -> CrashedRun {
         let disk = self.new_disk();
         disk.record_ops(true);
         let story = Arc::new(Mutex::new(Story::default()));
@@ -215,8 +220,8 @@ impl<'a> Subject<'a> {
         let fs = story::boot(&disk, crash);
         let (acked, mut result) = self.store.work(fs, recorders);
         let mut story = story.lock().unwrap_or_else(PoisonError::into_inner);
-        while let Some((_, end)) = crash {
-            story.crash(&disk, end);
+        while let Some((_, crash_kind)) = crash {
+            story.crash(&disk, crash_kind);
             crash = crashes.next();
             story.add_line("check", "");
             let fs = story::boot(&disk, crash);
@@ -233,7 +238,7 @@ impl<'a> Subject<'a> {
     }
 }
 
-impl CrashChecker for Subject<'_> {
+impl CrashChecker for StoreUnderTest<'_> {
     fn check(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
         self.store.check(disk.boot(), self.acked.first(promised))
     }
@@ -246,7 +251,7 @@ struct CrashedRun {
     trace: String,
 }
 
-impl SystemUnderTest for Subject<'_> {
+impl SystemUnderTest for StoreUnderTest<'_> {
     /// The number of acknowledgements.
     type Promised = usize;
     type Violation = String;
@@ -255,7 +260,7 @@ impl SystemUnderTest for Subject<'_> {
         &self,
         disk: &SimFs,
         promised: &usize,
-        _: &End,
+        _: &CrashKind,
         with_points: bool,
     ) -> RecoveryRun<usize, String> {
         disk.capture(with_points);
