@@ -32,48 +32,19 @@ fn the_engine_and_raft_rs_agree() {
     assert!(all.accepted > 30_000 && all.commits > 30_000, "{all:?}");
 }
 
-/// With `rule` broken in the engine, the two must diverge for one of the first `seeds` seeds.
-#[track_caller]
-fn assert_diverges(rule: Rule, seeds: u64) {
-    let _broken = rule.broken();
-    let diverged = (0..seeds).find_map(|seed| {
-        let run = std::panic::catch_unwind(|| run(seed, INPUTS_PER_SEED));
-        // A panic in either implementation counts as a divergence.
-        let what = run
-            .unwrap_or_else(|_| Err("an assertion".to_owned()))
-            .err()?;
-        Some((seed, what))
-    });
-    let (seed, what) = diverged.unwrap_or_else(|| panic!("{rule:?}: {seeds} seeds agree"));
-    println!("{rule:?}: seed {seed}: {what}");
-}
-
+/// Tests the comparison: with any of these rules broken in the engine, the two must diverge.
 #[test]
-fn a_second_vote_is_seen() {
-    assert_diverges(Rule::OneVoteATerm, 100);
-}
-
-#[test]
-fn a_vote_without_a_look_at_the_log_is_seen() {
-    assert_diverges(Rule::OnlyCompleteLogsAreElected, 100);
-}
-
-#[test]
-fn a_commit_of_an_old_term_is_seen() {
-    assert_diverges(Rule::OldTermsAreNotCommittedByCounting, 100);
-}
-
-#[test]
-fn a_commit_past_the_message_is_seen() {
-    assert_diverges(Rule::FollowersCommitWhatWasCompared, 100);
-}
-
-#[test]
-fn a_leader_that_misses_a_newer_term_is_seen() {
-    assert_diverges(Rule::LeadersStepDownForNewerTerms, 100);
-}
-
-#[test]
-fn a_forgotten_vote_is_seen() {
-    assert_diverges(Rule::VotesAreWritten, 100);
+fn a_broken_rule_is_detected() {
+    for rule in [
+        Rule::OneVoteATerm,
+        Rule::OnlyCompleteLogsAreElected,
+        Rule::OldTermsAreNotCommittedByCounting,
+        Rule::FollowersCommitWhatWasCompared,
+        Rule::LeadersStepDownForNewerTerms,
+        Rule::VotesAreWritten,
+    ] {
+        let _broken = rule.broken();
+        let diverges = (0..100).any(|seed| run(seed, INPUTS_PER_SEED).is_err());
+        assert!(diverges, "{rule:?}: 100 seeds agree");
+    }
 }
