@@ -16,7 +16,7 @@ pub struct Problem {
     pub effect: Effect,
 }
 
-/// What a problem means to a store.
+/// What a problem means to a store, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
     /// The store does not open.
@@ -40,7 +40,7 @@ impl Effect {
 /// What is wrong.
 #[derive(Debug, Clone)]
 pub enum ProblemKind {
-    /// Corruption for which an open returns an error.
+    /// Corruption, as the error of an open would name it.
     Corrupt(Corruption),
     /// A newer build wrote it.
     Version { found: u32, known: u32 },
@@ -52,10 +52,11 @@ pub enum ProblemKind {
     Misnamed { truth: String },
     /// One slot of the hard state is bad. `term` is from the other one.
     Slot { term: Term },
-    /// The log ends before this record, which was never proven durable.
+    /// A bad record at the end of the log, as a power cut leaves it: nothing on the disk states
+    /// that it was synced. If it was, and rotted later, an acknowledged entry is lost.
     TornTail { index: Index },
-    /// A bad record in the middle of the log. `covered`: the snapshot covers it, and everything
-    /// up to the next segment.
+    /// A bad record in the middle of the log. The rest of its segment can't be read either.
+    /// `covered`: the snapshot covers all of that, so nothing is lost.
     Record { index: Index, covered: bool },
     /// Chunks of the snapshot are bad: `bad` is how many, and `first` is the first of them.
     Chunks { first: u64, bad: u64 },
@@ -77,11 +78,11 @@ impl ProblemKind {
                  what the snapshot covers is nowhere else in this directory"
             }
             ProblemKind::Corrupt(Corruption::Foreign) => {
-                "move the file away, to where it belongs; `repair` does without it"
+                "the file is from another log: move it away; if it is a segment, `repair` removes it"
             }
             ProblemKind::Corrupt(_) | ProblemKind::Record { covered: false, .. } => {
-                "restore the file from a backup, or let `repair` end the log before it and the \
-                 leader send the rest again"
+                "restore the file from a backup, or let `repair` end the log before the damage; \
+                 the leader then sends the rest again"
             }
             ProblemKind::Version { .. } => "use a newer build",
             ProblemKind::Unreadable(_) => {
@@ -101,8 +102,8 @@ impl ProblemKind {
                 "let `repair` remove what the snapshot covers anyway"
             }
             ProblemKind::Chunks { .. } | ProblemKind::Sum => {
-                "let the node save a new snapshot, or get one from its leader, before it is \
-                 restarted"
+                "a restart needs the snapshot: if the node is still running, let it save a new one \
+                 or get one from its leader first"
             }
         }
     }
