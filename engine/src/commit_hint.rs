@@ -16,8 +16,8 @@
 //! correct as the newest one. A torn hint has a bad CRC and is ignored. Recovery never needs a
 //! hint.
 //!
-//! But a valid hint is proof: a log that ends before it has lost durable entries, even if it ends
-//! cleanly, and the open refuses it.
+//! But a valid hint is proof. If the log ends before the hint's index, even cleanly, it has lost
+//! durable entries, and the store refuses to open.
 
 use crate::bytes::{Put, SECTOR, Sector, fields, seal};
 use crate::dir::{Dir, Handle};

@@ -13,9 +13,6 @@
 //! | 48 | 4 | CRC of the other slot when this one was written |
 //! | 508 | 4 | CRC |
 //!
-//! Doubtful: the slot was written by a recovery that found the other slot bad, and nothing was
-//! written since. That recovery may have crashed before it reported the bad slot.
-//!
 //! A write never touches the current slot. So if a crash interrupts a write, the last acknowledged
 //! state is still there.
 //!
@@ -23,6 +20,9 @@
 //! bit rot. Only bit rot can destroy an acknowledged state. The CRC at the end distinguishes them:
 //! after an unfinished write it is still the CRC of the slot's previous content, which the current
 //! slot has recorded (offset 48).
+//!
+//! A recovery that accepts bit rot in a slot overwrites it, and may crash before it has reported
+//! that. So it marks the new slot *doubtful*, and each open reports it until the next `write`.
 
 use crate::bytes::{Put, SECTOR, Sector, fields, seal};
 use crate::dir::{Dir, Handle};
@@ -72,7 +72,7 @@ impl Slot {
         sector
     }
 
-    /// `Ok(None)`: not a slot. `Err(version)`: a slot of this newer version.
+    /// `Ok(None)`: a bad magic, CRC or sequence. `Err(version)`: a slot of this newer version.
     pub fn decode(sector: &Sector) -> std::result::Result<Option<Self>, u32> {
         let Some(mut get) = fields(sector, MAGIC)? else {
             return Ok(None);
@@ -118,7 +118,6 @@ fn stored_crc(sector: &Sector) -> u32 {
     u32::from_le_bytes([crc[0], crc[1], crc[2], crc[3]])
 }
 
-/// The open file.
 #[derive(Debug, Clone)]
 pub(crate) struct HardStateFile {
     file: Handle,
@@ -192,7 +191,8 @@ impl HardStateFile {
         self.write_slot(hard_state, /* doubtful */ false).await
     }
 
-    /// For recovery: writes the current state again. `doubtful`: a bad slot may have been newer.
+    /// Writes the current state again, because what recovery read may be only in the page cache.
+    /// `doubtful`: a bad slot may have been newer.
     pub async fn recover(&mut self, doubtful: bool) -> Result<()> {
         self.write_slot(self.current.hard_state, doubtful).await
     }

@@ -76,7 +76,8 @@ impl<T> fmt::Debug for Job<T> {
     }
 }
 
-/// Runs `work` to its end on this thread. Unlike [`Job::run`], it polls in a loop and never sleeps.
+/// Runs `work` to its end on this thread. Unlike a `Job`, it may borrow. This polls in a loop and
+/// never sleeps, so it is for work that does not wait for another job.
 pub(crate) fn run_now<T>(work: impl Future<Output = T>) -> T {
     let mut work = std::pin::pin!(work);
     loop {

@@ -3,7 +3,7 @@
 use crate::ids::NodeId;
 
 /// The members of a cluster. Learners receive the log but do not vote. Both lists must be sorted
-/// and without duplicates.
+/// and without duplicates: Raft checks that, the encoding does not.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     pub voters: Vec<NodeId>,
@@ -24,7 +24,7 @@ impl Membership {
 pub(crate) fn encode_membership(membership: &Membership) -> Vec<u8> {
     let mut out = Vec::new();
     for list in [&membership.voters, &membership.learners] {
-        let count = u32::try_from(list.len()).expect("checked by the caller: at most 1 MiB of ids");
+        let count = u32::try_from(list.len()).expect("a cluster has few members");
         out.extend(count.to_le_bytes());
         out.extend(list.iter().flat_map(|id| id.0.to_le_bytes()));
     }

@@ -6,7 +6,7 @@ pub struct Options {
     /// The size at which a segment (one file of the log) is closed, in bytes.
     pub segment_bytes: u64,
     /// How much data of the newest entries is cached in memory, in bytes. The cache holds at most
-    /// `max(1024, cache_bytes / 64)` entries. Another 2 MiB may wait to be freed.
+    /// `max(1024, cache_bytes / 64)` entries. Up to 2 MiB of evicted ones may wait to be freed.
     pub cache_bytes: usize,
     /// The data of one snapshot chunk on disk, in bytes.
     pub chunk_bytes: usize,
@@ -24,10 +24,10 @@ pub struct Options {
     /// from the other members whether it did.
     pub accept_bad_slot: bool,
     /// How much [`Store::submit_unsynced`](crate::store::Store::submit_unsynced) may leave
-    /// unsynced, in bytes on the disk. If there is more, or if there are more such segments than
-    /// [`Options::open_files`], the writer syncs all of it. The next open may write this much
-    /// again, which takes time and space. That happens even after a sync, if nothing was appended
-    /// after it.
+    /// unsynced, in bytes on the disk. If there is more, the writer syncs all of it.
+    ///
+    /// An open rewrites all entries that are not proven durable, so it may need the time and space
+    /// to write this much. A sync alone leaves no such proof on the disk: the next append does.
     pub unsynced_bytes: u64,
     /// How many of the log's files are open at once, not counting those that are written to. Other
     /// files are reopened when they are read. If more segments than this are unsynced, the writer
@@ -35,13 +35,12 @@ pub struct Options {
     pub open_files: usize,
     /// Space held back on the disk, in bytes, for a store that has filled its disk. Then a
     /// snapshot of up to half of this size can still be saved, the log is purged up to it, and
-    /// appends continue. The store can also always be opened. If less than four times this space
-    /// is available to the store, it holds back a quarter of what is available: see
-    /// [`Status::reserved_bytes`](crate::store::Status::reserved_bytes). With 0 nothing is held
-    /// back, and a full store can continue only if space is freed elsewhere.
+    /// appends continue. The store can also always be opened. It holds back at most a quarter of
+    /// its available space: see [`Status::reserved_bytes`](crate::store::Status::reserved_bytes).
+    /// With 0 nothing is held back, and a full store can continue only if space is freed elsewhere.
     ///
-    /// The next open writes the last batch again. So when the disk is nearly full, no batch may be
-    /// larger than `reserve_bytes / 32`.
+    /// An open rewrites the last batch, and needs a part of this space for it. So when the disk is
+    /// nearly full, no batch may be larger than `reserve_bytes / 32`.
     pub reserve_bytes: u64,
 }
 

@@ -9,7 +9,6 @@
 use std::cell::Cell;
 use std::marker::PhantomData;
 
-/// Whether a rule is kept.
 macro_rules! rule {
     ($rule:ident) => {
         $crate::rule::Rule::$rule.is_kept()
@@ -21,7 +20,7 @@ pub(crate) use rule;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     // --- the log
-    /// After a failed sync neither a second one nor a read proves anything.
+    /// A failed sync is not retried: a second one may succeed although the data is lost.
     FailedSyncsAreFinal,
     /// An append is synced even if the next one begins a new segment.
     LastAppendOfASegmentIsSynced,
@@ -37,14 +36,13 @@ pub enum Rule {
     EverySegmentHasItsOwnNonce,
     /// A segment's header is written before the file is renamed to its final name.
     SegmentsAreWrittenBeforeTheyAreNamed,
-    /// A segment links to the last record before it that was not cut.
+    /// A segment's header says where the previous one ends: after a truncation, that is the cut.
     SegmentsLinkToTheCut,
     /// Replaced entries no longer count as durable.
     TruncationsLowerTheDurableIndex,
     /// Truncated entries do not come back.
     TruncationsAreDurableWhenAcknowledged,
-    /// Entries that were appended without a sync are durable before the log after them is
-    /// truncated.
+    /// A truncation first syncs the earlier entries that were appended without a sync.
     TruncationsSyncWhatCameBefore,
     /// A truncation removes entries, but does not change the term.
     TermsNeverGoBack,
@@ -54,7 +52,7 @@ pub enum Rule {
     SyncsCoverAllSegments,
     /// A sync also covers the directory entries of new segments.
     SyncsCoverNames,
-    /// The records that a segment's header states to be durable are durable.
+    /// A segment's header has a *floor*, and all records up to that index are really durable.
     FloorsAreDurable,
     /// Written batches can be acknowledged while others wait for space.
     WrittenBatchesDoNotWaitForSpace,
@@ -64,7 +62,7 @@ pub enum Rule {
     HintsAreDurable,
 
     // --- recovery
-    /// A slot of the hard state counts if its checksum is right.
+    /// Each of the hard state's two slots counts only if its checksum is right.
     SlotsAreChecked,
     /// Data with a wrong checksum is not a record.
     RecordsAreChecked,
@@ -80,7 +78,7 @@ pub enum Rule {
     UnprovenRecordsAreWrittenAgain,
     /// The segment with those rewritten records gets its final name only when it is fully durable.
     TailsAreCopiedWhole,
-    /// A segment replaces the entries of older ones from its base on.
+    /// A segment replaces the entries of older ones from its base (its first index) on.
     NewerSegmentsHideOlderOnes,
     /// Segments may be missing if the snapshot covers their entries.
     SnapshotsBridgeGaps,

@@ -1,14 +1,11 @@
 //! Coverage counters for rare paths in the engine that emit no `Event`. The simulator collects them
 //! with `take`, so that a test campaign can report the paths that it never reached.
-//!
-//! Each place is marked in the code by `sometimes!`, and counted separately for each thread.
-//! Without the feature `sometimes` the mark does nothing.
 
 #[cfg(feature = "sometimes")]
 use std::cell::Cell;
 
-/// Counts that the engine has reached this place. With a condition, counts only if it is true.
-/// Without the feature the condition is not evaluated.
+/// Counts that this thread has reached this place. With a condition, counts only if it is true.
+/// Without the feature `sometimes` it does nothing, and the condition is not evaluated.
 macro_rules! sometimes {
     ($spot:ident) => {
         sometimes!($spot, true)
@@ -59,7 +56,7 @@ spots! {
     HiddenSegment "hidden-segment-found"
     /// A segment was found of a log that an installed snapshot has replaced.
     DeadSegment "dead-segment-found"
-    /// An open removed some of the segments that are no longer needed.
+    /// An open found too many segments that are no longer needed, and removed some.
     GarbageLimited "garbage-limited-by-open"
     /// Segments were missing between others, and the snapshot covers the gap.
     GapCovered "gap-covered-by-snapshot"
@@ -67,7 +64,7 @@ spots! {
     LogBegunAnew "log-begun-anew"
     /// A temporary file of the last process was removed.
     TemporaryRemoved "temporary-file-removed"
-    /// A write of the hard state had stopped in the middle of its slot, so the older slot counts.
+    /// The hard state has two slots. A write had stopped in the middle of one, so the other counts.
     HardStateTorn "hard-state-slot-torn"
     /// A slot of the hard state was bad, and the other one was accepted.
     HardStateFellBack "hard-state-fell-back"
@@ -100,7 +97,7 @@ spots! {
     ReserveHeld "reserve-held"
     /// A snapshot was given the reserve's space.
     ReserveLent "reserve-lent"
-    /// A segment was begun right after the snapshot, although the reserve was not complete.
+    /// The entry right after the snapshot was appended without a full reserve, to allow a purge.
     BegunAfterSnapshot "begun-behind-snapshot"
     /// A segment could not be finished, and its file was left to the cleaner.
     SegmentGivenUp "segment-given-up"
@@ -120,9 +117,9 @@ spots! {
     SaveOvertaken "save-overtaken"
     /// An install waited for the writer before it checked the log.
     InstallWaited "install-waited-for-writer"
-    /// A piece arrived that was not the next one.
+    /// A piece of the leader's snapshot arrived that was not the next one.
     PieceOutOfOrder "piece-out-of-order"
-    /// The entries arrived in the log before the snapshot that covers them.
+    /// A snapshot that had arrived in part was dropped: its entries were applied from the log.
     PiecesSuperfluous "pieces-superfluous"
     /// A leader no longer sends a snapshot that has arrived in part.
     PiecesAbandoned "pieces-abandoned"
@@ -169,7 +166,8 @@ impl Spot {
         )
     }
 
-    /// Whether this place can only be reached with Raft. Such places must come last in the list.
+    /// Whether this place can only be reached with Raft. Such places must come last in the list,
+    /// because the derived `Ord` compares by position.
     pub fn is_of_raft(self) -> bool {
         self >= Spot::PieceOutOfOrder
     }

@@ -29,7 +29,7 @@ pub(crate) fn spawn(
     std::thread::Builder::new().name(name.into()).spawn(work)
 }
 
-/// Runs a whole job on this thread.
+/// Runs a whole job on this thread. Shuttle's version lets other threads run between its steps.
 pub(crate) fn run<T>(job: Job<T>) -> T {
     job.run()
 }
@@ -47,7 +47,6 @@ pub(crate) fn wait_at_most<'a, T>(
         .0
 }
 
-/// A deadline.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deadline(Instant);
 

@@ -36,7 +36,8 @@ fn open(disk: &Memory) -> Result<Store, Error> {
         chunk_bytes: 512,
         ..Options::default()
     };
-    Ok(open_seeded(Arc::new(disk.clone()), 1 << 40, DIR, options)?.0)
+    let seed = 1 << 40;
+    Ok(open_seeded(Arc::new(disk.clone()), seed, DIR, options)?.0)
 }
 
 /// A directory with votes, several segments, a truncation and a snapshot.
@@ -86,7 +87,6 @@ fn allocation_limit(disk: &Memory) -> usize {
     2 * input + BUFFER_BYTES
 }
 
-/// The largest single allocation within `work`, in bytes.
 fn largest_allocation(work: impl FnOnce()) -> usize {
     heap_of(work).1.largest
 }
@@ -104,6 +104,12 @@ fn as_header(mut bytes: Vec<u8>, magic: &[u8; 8]) -> Sector {
     bytes[8..12].copy_from_slice(&1u32.to_le_bytes());
     seal(&mut bytes);
     bytes.try_into().expect("sized above")
+}
+
+/// Makes a valid header sector of the first 100 bytes, which span all fields. The rest follows it.
+fn with_header(mut bytes: Vec<u8>, magic: &[u8; 8]) -> Vec<u8> {
+    let rest = bytes.split_off(bytes.len().min(100));
+    [as_header(bytes, magic).to_vec(), rest].concat()
 }
 
 /// A way to damage a file at a random offset.
@@ -146,7 +152,7 @@ fn apply(bytes: &mut Vec<u8>, at: prop::sample::Index, how: &Damage) {
         Damage::Append(with) => bytes.extend(with),
         Damage::Insert(with) => drop(bytes.splice(at..at, with.iter().copied())),
         Damage::Field(with) => {
-            // A 4-aligned offset among the header's fields, after the magic and the version.
+            // One of 12, 16, ..., 88: the header's fields, after the magic and the version.
             let at = 12 + at % 80 / 4 * 4;
             if let Some(sector) = bytes.get_mut(..SECTOR) {
                 sector[at..at + with.len()].copy_from_slice(with);
@@ -199,9 +205,7 @@ proptest! {
         let disk = Memory::default();
         let mut hard_state = slots;
         if has_valid_headers {
-            let rest = hard_state.split_off(hard_state.len().min(100));
-            hard_state = as_header(hard_state, b"AFTIM-HS").to_vec();
-            hard_state.extend(rest);
+            hard_state = with_header(hard_state, b"AFTIM-HS");
         }
         disk.put("/log/hardstate", hard_state);
         let mut segment = as_header(header, b"AFTIMSEG").to_vec();
@@ -215,11 +219,8 @@ proptest! {
             seal(&mut segment[..SECTOR]);
         }
         disk.put("/log/log-00000000000000000001-0000000000000001.seg", segment);
-        if let Some(mut bytes) = snapshot {
-            let rest = bytes.split_off(bytes.len().min(100));
-            let mut file = as_header(bytes, b"AFTIMSNP").to_vec();
-            file.extend(rest);
-            disk.put("/log/snapshot", file);
+        if let Some(bytes) = snapshot {
+            disk.put("/log/snapshot", with_header(bytes, b"AFTIMSNP"));
         }
         check(&disk);
     }
@@ -279,11 +280,11 @@ fn a_forged_length_after_the_last_record_is_not_allocated() {
     let (name, bytes) = segments.max_by_key(|(name, _)| *name).expect("the newest");
     let mut bytes = bytes.clone();
     let nonce = u64::from_le_bytes(bytes[40..48].try_into().expect("8 bytes"));
-    let first = bytes[SECTOR..SECTOR + 40].to_vec();
+    let real_header = bytes[SECTOR..SECTOR + 40].to_vec();
     let end = bytes.len().next_multiple_of(8);
     bytes.resize(end + 20_000, 0);
     let record = &mut bytes[end + 800..end + 840];
-    record.copy_from_slice(&first);
+    record.copy_from_slice(&real_header);
     forge_length(record, 1 << 30, nonce);
     disk.put(name, bytes);
     let limit = allocation_limit(&disk);
@@ -346,13 +347,13 @@ fn the_numbers_of_a_header_have_limits() {
         let sector = with_number(header.encode(), at, number);
         SegmentHeader::decode(&sector).unwrap().is_some()
     };
-    let (base, generation, end) = (24, 32, 64); // offsets in the header
-    for (at, lowest) in [(base, 1), (generation, 1), (end, 0)] {
+    let (base, generation, prev_record_end) = (24, 32, 64); // offsets in the header
+    for (at, lowest) in [(base, 1), (generation, 1), (prev_record_end, 0)] {
         assert!(segment_ok(at, lowest) && segment_ok(at, MAX));
         assert!(lowest == 0 || !segment_ok(at, 0));
         assert!(!segment_ok(at, MAX + 1) && !segment_ok(at, u64::MAX));
     }
-    // Offset 76 counts the records before the base that were not known durable. Only two exist.
+    // Offset 76 counts the records before the base that were not known durable. Base 3 has two.
     let unproven_ok = |count: u64| segment_ok(76, count);
     assert!(
         unproven_ok(0) && unproven_ok(2) && !unproven_ok(3) && !unproven_ok(u64::from(u32::MAX))
@@ -373,7 +374,7 @@ fn the_numbers_of_a_header_have_limits() {
     assert!(hint_ok(0) && hint_ok(MAX) && !hint_ok(MAX + 1) && !hint_ok(u64::MAX));
     let snapshot_ok = |at: usize, number: u64| {
         let mut header = as_header(vec![0; SECTOR], b"AFTIMSNP");
-        header[12] = 1; // the size of a chunk
+        header[12] = 1; // the size of a chunk, which must not be 0
         let header = with_number(header, at, number);
         SnapshotHeader::decode(&header).unwrap().is_some()
     };

@@ -41,6 +41,7 @@ const DIRECTORIES: [(u32, &str); 11] = [
 ];
 
 const HARD_STATE: &str = "hardstate";
+const VERSION_IN_HEADER: std::ops::Range<usize> = 8..12;
 
 /// A fixed time and a counter for randomness, so that the same bytes are written each time.
 #[derive(Default)]
@@ -172,12 +173,12 @@ fn write(name: &str, dir: &Path) {
         let mut segments = segments(dir);
         assert!(segments.len() > 3, "{segments:?}");
         let third = segments.swap_remove(2);
-        fs::remove_file(third).unwrap();
+        fs::remove_file(third).unwrap(); // as if a crash had lost its unsynced name
     }
     if name == "torn" {
         let segment = segments(dir).pop().unwrap();
         let file = fs::OpenOptions::new().write(true).open(&segment).unwrap();
-        file.set_len(file.metadata().unwrap().len() - 60).unwrap();
+        file.set_len(file.metadata().unwrap().len() - 60).unwrap(); // part of the last record
     }
     fs::remove_file(dir.join("LOCK")).unwrap();
 }
@@ -226,6 +227,7 @@ fn directories_of_every_version_open_and_hold_what_they_did() {
         let torn = name.ends_with("torn");
         assert_eq!(verified.is_clean(), !torn, "v{version} {name}");
         let expected_lines = stable_lines(&expected);
+        // The first open changes the directory. A second one must still find the same.
         for _ in 0..2 {
             let found = listing(copy.path());
             assert_eq!(stable_lines(&found), expected_lines, "v{version} {name}");
@@ -238,7 +240,8 @@ fn directories_of_every_version_open_and_hold_what_they_did() {
     assert!(bytes < 100_000, "too large for the repository: {bytes}");
 }
 
-/// A listing without the lines that an open changes: it cuts a torn tail and syncs the rest.
+/// A listing without the lines that an open changes: it cuts a `torn` tail, and syncs the rest,
+/// which can raise the index that is `proven` to be durable.
 fn stable_lines(listing: &str) -> Vec<&str> {
     let is_stable = |line: &&str| !line.starts_with("proven") && !line.starts_with("torn");
     listing.lines().filter(is_stable).collect()
@@ -251,8 +254,8 @@ fn this_version_still_writes_what_its_directories_hold() {
         write(name, dir.path());
         let path = version_dir(version).join(format!("{name}.txt"));
         let expected = fs::read_to_string(path).unwrap();
-        // The files are compared byte by byte, except for the hard state: in the older directories
-        // a slot does not have the CRC of the other one.
+        // The files are compared byte by byte, except for the hard state. Each of its two slots now
+        // holds the CRC of the other, and the older directories were written without that field.
         let golden = version_dir(version).join(name);
         let (mut found, mut pinned) = (files(dir.path()), files(&golden));
         assert_ne!(found.remove(HARD_STATE), None);
@@ -275,7 +278,7 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
 
 /// The highest format version in the headers of these files.
 fn newest_version(files: &BTreeMap<String, Vec<u8>>) -> u32 {
-    let fields = files.values().filter_map(|bytes| bytes.get(8..12));
+    let fields = files.values().filter_map(|f| f.get(VERSION_IN_HEADER));
     let versions = fields.map(|bytes| u32::from_le_bytes(bytes.try_into().unwrap()));
     versions.max().unwrap_or(1)
 }
@@ -300,7 +303,7 @@ fn write_golden() {
 fn raise_version(file: &Path, sector: usize) {
     let mut bytes = fs::read(file).unwrap();
     let sector = &mut bytes[sector * SECTOR..][..SECTOR];
-    sector[8..12].copy_from_slice(&(VERSION + 1).to_le_bytes());
+    sector[VERSION_IN_HEADER].copy_from_slice(&(VERSION + 1).to_le_bytes());
     seal(sector);
     fs::write(file, bytes).unwrap();
 }

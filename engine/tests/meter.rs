@@ -139,6 +139,6 @@ fn a_metered_file_supports_what_its_inner_file_does() {
     file.advise(Advice::WillRead, 0, 1);
     assert_eq!(ops.try_iter().last(), Some(Op::Advise(Advice::WillRead)));
     assert!(matches!(file.write_through(&[1, 2, 3], 0), Some(Ok(()))));
-    let stats = meter.stats(&store);
+    let stats = meter.stats(&store); // The store is only there because `stats` needs one.
     assert_eq!((stats.written_bytes, stats.data_syncs.count()), (3, 1));
 }

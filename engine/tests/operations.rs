@@ -86,7 +86,7 @@ impl Rig {
     }
 }
 
-/// Entries of 1 KiB each.
+/// Entries of 1 KiB each: four of them fill a segment.
 fn entries(from: u64, count: u64) -> Vec<Entry> {
     (from..from + count).map(|i| entry(1, i, 1 << 10)).collect()
 }
@@ -125,7 +125,7 @@ fn an_append_is_one_operation_where_the_file_writes_through() {
 fn a_roll_costs_two_syncs_and_nothing_in_the_old_segment() {
     let rig = Rig::new();
     rig.prepare();
-    rig.append(1, 4); // fills the segment
+    rig.append(1, 4);
     for roll in 0..5 {
         rig.prepare();
         assert_eq!(rig.append(5 + roll * 4, 4), BEGIN_SEGMENT);
@@ -136,8 +136,8 @@ fn a_roll_costs_two_syncs_and_nothing_in_the_old_segment() {
     assert_eq!(rig.append(25, 4), created);
 }
 
-/// Each append is one write. A roll also creates a file, whose header is durable before it has its
-/// name. The sync at the end covers each segment and the names.
+/// Each append is one write. A roll also creates a file and allocates its space. Its header is
+/// durable before it has its name. The sync at the end covers the three segments and the names.
 #[test]
 fn unsynced_appends_defer_their_syncs_to_the_next_synced_batch() {
     let rig = Rig::new();
@@ -156,7 +156,7 @@ fn unsynced_appends_defer_their_syncs_to_the_next_synced_batch() {
     assert_eq!(rig.append_unsynced(10, 1), [Write]);
     assert_eq!(rig.append(11, 1), [Write, Sync]);
     assert_eq!(rig.store.durable_index(), Index(11));
-    // Before a truncation, the unsynced entries are synced.
+    // To append 12 again is a truncation: it syncs what is unsynced, then begins a segment.
     assert_eq!(rig.append_unsynced(12, 1), [Write]);
     let replaced = [Sync, Create, Write, Sync, Rename, SyncDir];
     assert_eq!(rig.append_unsynced(12, 1), replaced);
@@ -203,8 +203,8 @@ fn zeros_are_synced_piece_by_piece() {
     assert_eq!(rig.prepare(), [&[Create], &*pieces].concat());
 }
 
-/// Otherwise each direct write would drop its pages while a caller waits. Writes through the page
-/// cache are faster if the pages stay.
+/// A write-through bypasses the page cache, and would have to drop the pages while a caller waits.
+/// Other writes are faster if the pages stay. The last append tells which kind to expect.
 #[test]
 fn pages_of_zeros_are_dropped_where_the_last_append_was_written_through() {
     let rig = Rig::with_segments(3 << 20, WRITE_THROUGH);
@@ -213,7 +213,7 @@ fn pages_of_zeros_are_dropped_where_the_last_append_was_written_through() {
     assert_eq!(rig.append(2, 1), [WriteThrough]);
     assert_eq!(rig.prepare().pop(), Some(DROP_PAGES));
     rig.truncate(2);
-    rig.append(2, 600);
+    rig.append(2, 600); // too large to be written through
     assert_eq!(rig.prepare().pop(), Some(Sync));
 }
 

@@ -41,7 +41,7 @@ fn append(store: &Store, indexes: std::ops::RangeInclusive<u64>) {
 /// Checks that `entry`, `visit`, `term`, `scan` and `entries` return the entries 1 to `last`.
 fn check(store: &Store, last: u64) {
     for index in 1..=last {
-        let index = index * 7919 % last + 1; // in no order
+        let index = index * 7919 % last + 1; // 7919 is prime, so this shuffles the indexes
         assert_eq!(store.entry(Index(index)).unwrap(), entry(index));
         let len = store.visit(Index(index), |entry| entry.data.len()).unwrap();
         assert_eq!(len, entry(index).data.len());
@@ -138,10 +138,7 @@ fn a_bad_record_is_named_by_the_reads_that_reach_it() {
         }) => (named, found) == (path.clone(), offset),
         _ => false,
     };
-    // First with the store that wrote the records and knows their offsets, then after a reopen.
-    let mut first_store = Some(store);
-    for _ in 0..2 {
-        let store = first_store.take().unwrap_or_else(|| open(dir.path()));
+    let check_reads = |store: Store| {
         assert!(names_bad_record(store.entry(Index(bad)).map(|_| ())));
         let mut reader = store.scan(Index(bad - 100));
         for index in bad - 100..bad {
@@ -151,5 +148,7 @@ fn a_bad_record_is_named_by_the_reads_that_reach_it() {
         assert!(names_bad_record(reader.read_next().map(|_| ())));
         let mut reader = store.scan(Index(bad));
         assert!(names_bad_record(reader.read_next().map(|_| ())));
-    }
+    };
+    check_reads(store); // this one wrote the records and knows their offsets; it is dropped here
+    check_reads(open(dir.path()));
 }

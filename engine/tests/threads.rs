@@ -97,6 +97,7 @@ fn what_may_be_left_unsynced_has_a_limit() {
     threads.close().unwrap();
 }
 
+/// Unlike `OsBuffered`, `OsFs` appends with direct writes, which bypass the page cache.
 #[test]
 fn what_was_written_through_is_there_after_reopening() {
     check_reopening(OsFs);

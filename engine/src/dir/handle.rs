@@ -55,8 +55,8 @@ impl Handle {
         }
     }
 
-    /// Keeps the file open, because it will be written to, or will lose its name while it is
-    /// read.
+    /// Stops the pool from closing the file: it will be written to, or it will lose its name while
+    /// it is read, so that it could not be reopened.
     pub fn hold(&self) -> Result<()> {
         match &self.file {
             Source::AlwaysOpen(_) => Ok(()),
@@ -91,7 +91,6 @@ impl Handle {
         error(op, &*self.path, source)
     }
 
-    /// The error for wrong data at `offset`.
     pub fn corrupt(&self, offset: u64, what: Corruption) -> Error {
         Error::Corrupt {
             path: self.path.to_path_buf(),
@@ -113,7 +112,6 @@ impl Handle {
         &self.path
     }
 
-    /// The same file under its new name.
     pub fn renamed(self, path: PathBuf) -> Self {
         Handle {
             path: path.into(),
@@ -186,13 +184,11 @@ impl Handle {
         Ok(done)
     }
 
-    /// Cuts or extends the file: see [`File::set_len`].
     pub async fn set_len(&self, len: u64) -> Result<()> {
         let result = self.file()?.set_len(len);
         self.end_step(Op::SetLen, result).await
     }
 
-    /// Reserves space: see [`File::allocate`].
     pub async fn allocate(&self, offset: u64, len: u64) -> Result<()> {
         let result = self.file()?.allocate(offset, len);
         self.end_step(Op::Allocate, result).await

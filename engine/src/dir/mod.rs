@@ -54,12 +54,12 @@ impl Dir {
                 is_entered: true,
                 ..self
             }),
-            Ok(None) => Ok(self),
+            Ok(None) => Ok(self), // `fs` can't do that, and goes on with whole paths
             Err(e) => Err(error(Op::Open, &*self.path, e)),
         }
     }
 
-    /// Opens a file without yielding.
+    /// Opens a file without yielding. `Pool` reopens the files that it has closed with this.
     pub(super) fn open_now(&self, name: &str) -> io::Result<Box<dyn File>> {
         self.fs.open(&self.fs_path(name))
     }

@@ -35,8 +35,8 @@ pub(super) struct Pooled {
 }
 
 impl Pool {
-    /// `dir` must come from `Dir::enter`, so that files can be reopened after it was renamed. A
-    /// `max` of 0 counts as 1.
+    /// `dir` must come from `Dir::enter`, so that files can be reopened even if the directory is
+    /// renamed. A `max` of 0 counts as 1.
     pub fn new(dir: Dir, max: usize) -> Self {
         Pool {
             dir,
@@ -49,7 +49,6 @@ impl Pool {
         &self.dir
     }
 
-    /// How many of its files can be open at once, not counting those that are held.
     pub fn max(&self) -> usize {
         self.max
     }
@@ -70,7 +69,8 @@ impl Pool {
         let mut closed = Vec::new();
         let mut open = lock(&self.open);
         open.push_back(Arc::downgrade(new));
-        // Each file that was used lately gets a second chance, but only one.
+        // A file that was used lately gets a second chance: it goes to the back of the queue.
+        // `chances` ends the loop even if other threads keep using the files.
         let mut chances = open.len();
         while open.len() > self.max
             && let Some(next) = open.pop_front()
@@ -95,6 +95,7 @@ impl Pool {
 impl Pooled {
     /// Returns the file, and reopens it if the pool has closed it.
     pub fn get(self: &Arc<Self>) -> io::Result<Arc<dyn File>> {
+        // Stores only if needed, so that threads do not contend for the cache line.
         if !self.is_used.load(Ordering::Relaxed) {
             self.is_used.store(true, Ordering::Relaxed);
         }
@@ -105,7 +106,7 @@ impl Pooled {
         let file: Arc<dyn File> = {
             let mut file = lock(&self.file);
             if let Some(file) = &*file {
-                return Ok(file.clone()); // another thread was faster
+                return Ok(file.clone()); // another thread was faster: ignore `opened`
             }
             file.insert(opened?.into()).clone()
         };

@@ -4,8 +4,7 @@
 //!
 //! A *floor* is an index up to which a header or record states that the log was durable. *Torn*
 //! segments follow a break in the unsynced tail, so an open drops them. A segment's *base* is its
-//! first index. The `prev` of its header names the preceding record: the generation of that
-//! record's segment (0 if there is none), and the offset at which it ends there.
+//! first index. A *live* segment is one that is still part of the log.
 
 use super::look::{Decoded, SegmentFile};
 use super::problem::{Effect, Problem, ProblemKind};
@@ -65,6 +64,8 @@ impl Inspector {
         Ok(())
     }
 
+    /// Whether segment `before` has the record that the header of `at` names as its predecessor
+    /// (`prev`). `prev.end` is the offset at which that record ends.
     fn check_joint(&self, before: usize, at: usize, examined: &mut Examined) -> Result<Joint> {
         let (Some(&header), Some(&next)) = (examined.good_header(before), examined.good_header(at))
         else {
@@ -87,7 +88,8 @@ impl Inspector {
     }
 
     fn describe_missing(&self, missing: Missing, live: &[usize], examined: &Examined) -> Problem {
-        // After a snapshot that discarded the log, a segment continues no other one.
+        // Generation 0 means no predecessor: the segment was begun after a snapshot that discarded
+        // the log. So a gap before it means that this snapshot is missing, not a segment.
         let no_snapshot = |next: &SegmentHeader| {
             (next.prev.generation == 0).then(|| ProblemKind::NoSnapshot {
                 last: next.base.prev(),
@@ -123,7 +125,6 @@ impl Inspector {
         let durable = examined.floor.max(snapshot_end);
         // An open does not read the segments before this one.
         let first_unproven = decide::first_to_read(&bases, durable).unwrap_or(0);
-        // A torn tail removes the parts after it, so the length changes in the loop.
         let mut at = 0;
         while at < examined.parts.len() {
             let is_proven = at < first_unproven;
@@ -135,6 +136,7 @@ impl Inspector {
                     let covered = bases[at + 1] <= snapshot_end.next();
                     (ProblemKind::Record { index, covered }, Effect::FailsOnRead)
                 } else {
+                    // The log ends here. The later parts go to the front of the torn segments.
                     let torn = examined.parts.drain(at + 1..).map(|part| part.segment);
                     examined.torn.splice(..0, torn);
                     let torn_floor = self.floor_of_torn(examined)?;
@@ -194,13 +196,14 @@ impl Inspector {
             }
             Err(e) => return Err(e),
         };
+        // After a truncation, the next segment replaces the records from its base on.
         part.end = next.map_or(end.index, |next| end.index.min(next.base));
         let found = part.read.insert(Read {
             bytes: end.offset - FIRST_RECORD_AT,
             is_clean: false,
         });
-        // `decide` compares index, offset, CRC and term with `header.prev`. An open does that only
-        // for the segments that it reads. For the others it is enough that no index is missing.
+        // A segment that an open reads must end exactly as the next header says (index, offset, CRC
+        // and term). For others, or if the next is not linked, only the index is compared.
         let is_continued = match (next, next_header) {
             (Some(_), Some(header)) if !is_proven => decide::is_continued(end, header),
             (Some(next), _) => end.index >= next.base,

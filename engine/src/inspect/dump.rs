@@ -99,7 +99,10 @@ impl Inspector {
         let snapshot = match self.snapshot()? {
             None => return Ok(0),
             Some(Decoded::Good(snapshot)) => snapshot,
-            Some(bad) => return visit(Item::BadSnapshot(bad.map(|_| ()))).map(|()| 0),
+            Some(bad) => {
+                visit(Item::BadSnapshot(bad.map(|_| ())))?;
+                return Ok(0);
+            }
         };
         visit(Item::Snapshot {
             len: snapshot.len,
@@ -129,11 +132,8 @@ impl Inspector {
         visit: &mut impl FnMut(Item<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let file = run_now(self.dir.open(&segment.name));
-        let len = file.as_ref().map_or(Ok(0), |file| file.len_now());
-        visit(Item::Segment {
-            len: len.unwrap_or(0),
-            segment,
-        })?;
+        let len = file.as_ref().map_or(0, |file| file.len_now().unwrap_or(0));
+        visit(Item::Segment { len, segment })?;
         let (Ok(file), Decoded::Good(header)) = (file, &segment.header) else {
             return Ok(()); // `segment.header` has reported the error.
         };

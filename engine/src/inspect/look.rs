@@ -105,7 +105,6 @@ impl SegmentFile {
     }
 }
 
-/// The snapshot's file.
 #[derive(Debug, Clone)]
 pub(super) struct SnapshotFile {
     pub file: Handle,
@@ -115,7 +114,6 @@ pub(super) struct SnapshotFile {
     pub membership: Option<Membership>,
 }
 
-/// A chunk of the snapshot.
 pub(super) struct Chunk {
     pub number: u64,
     pub offset: u64,
@@ -208,8 +206,8 @@ impl Inspector {
         }))
     }
 
-    /// Every segment with its role, sorted by name. `min_generation` is from the snapshot's header.
-    /// If a segment's header is bad, its base and generation are taken from its name.
+    /// Every segment with its role, sorted by name. Those below `min_generation`, which is from the
+    /// snapshot's header, are dead.
     pub(super) fn segments(&self, min_generation: u64) -> Result<Vec<SegmentFile>> {
         let mut segments = Vec::new();
         let mut headers = Vec::new();
@@ -254,7 +252,7 @@ impl Inspector {
     }
 }
 
-/// A header made from a segment's name, for a segment whose own header is bad.
+/// Stands in for a bad header. The role of a segment depends only on its base and generation.
 fn header_from_name(base: Index, generation: u64) -> SegmentHeader {
     SegmentHeader {
         log_id: 0,

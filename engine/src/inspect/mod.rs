@@ -146,7 +146,7 @@ fn is_unfinished(name: &str) -> bool {
         && name.ends_with(".tmp")
 }
 
-/// Whether the error concerns one file, and not the directory.
+/// Whether the error concerns one file, and not the directory. The inspection can then go on.
 fn is_read_error(error: &Error) -> bool {
     matches!(error, Error::Io { op, .. } if matches!(op, Op::Open | Op::Read | Op::Len))
 }

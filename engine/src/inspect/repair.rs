@@ -1,11 +1,12 @@
 //! Proposes how to repair a directory, and reports what would be lost. `carry_out.rs` applies it.
 //!
-//! A segment of a new generation hides all older records from its first index (its *base*) on. So
-//! to end the log before an unreadable record, one new file is created by an atomic rename. No
-//! record is overwritten or cut off. Files that prevent an open are removed only after that, or the
-//! records that they had hidden would come back.
+//! A segment hides the records of older segments from its first index (its *base*) on. So to end
+//! the log before an unreadable record, one empty segment is added, with the highest serial number
+//! (*generation*). It appears by an atomic rename, and no record is overwritten or cut off. Files
+//! that prevent an open are removed only after that, or the records that they hid would come back.
 //!
-//! A *part* is a live segment, and a *run* is an unbroken sequence of parts (see `runs.rs`).
+//! A *part* is a segment that belongs to the log, and a *run* is an unbroken sequence of parts (see
+//! `runs.rs`). `Examined::torn` has the segments after a torn tail, which an open drops.
 
 use super::Inspector;
 use super::chain::base_of;
@@ -129,8 +130,8 @@ impl Inspector {
         }
     }
 
-    /// Proposes to end the log before the first record that can't be read, if there is one. Damaged
-    /// segments that the snapshot covers are removed.
+    /// Proposes to end the log before the first record that can't be read, if there is one. If the
+    /// snapshot covers the damage, the parts before the kept run are removed instead.
     fn propose_log_end(
         &self,
         examined: &Examined,
@@ -146,6 +147,7 @@ impl Inspector {
         let covered = kept.map_or(0, |run| run.first);
         let mut joints = examined.parts.windows(2).take(covered);
         let has_gap = joints.any(|pair| pair[0].end < pair[1].base);
+        // If the whole log ends before the snapshot does, an open drops these parts by itself.
         if has_gap && !examined.ends_before_snapshot() {
             for part in &examined.parts[..covered] {
                 let file = &examined.segments[part.segment].name;
@@ -157,7 +159,7 @@ impl Inspector {
                 }
             }
         }
-        // Only zeros follow the records of a clean part. `torn` has the segments after a torn tail.
+        // Only zeros follow the records of a clean part.
         let ends_well = |part: &Part| part.read.is_some_and(|read| read.is_clean);
         let is_last = |run: Run| run.last + 1 == examined.parts.len();
         let is_whole = kept.is_some_and(is_last) && examined.parts.last().is_some_and(ends_well);
@@ -226,7 +228,7 @@ impl Inspector {
         before: Index,
     ) -> Result<Link> {
         if before == header.base {
-            return Ok(header.prev);
+            return Ok(header.prev); // no record of this segment is kept
         }
         let file = run_now(self.dir.open(&segment.name))?;
         let end = Segment::new(*header, file).locate(before)?;
@@ -296,10 +298,8 @@ fn next_generation(examined: &Examined) -> Result<u64> {
     Ok(highest + 1)
 }
 
-/// Why the commit hint is removed if the log ends earlier than before.
 const STALE_HINT: &str = "it may refer to entries that are lost";
 
-/// How a problem is repaired.
 enum Remedy {
     Slot(u64),
     Remove(&'static str),
@@ -322,6 +322,7 @@ fn remedy_for(problem: &Problem) -> Remedy {
             Corruption::DurableRecord | Corruption::BrokenChain | Corruption::Gap { .. } => {
                 Remedy::Log
             }
+            // The commit hint is past the end of the log. The problem's file is the hint.
             Corruption::Committed { .. } => Remedy::Remove(STALE_HINT),
             Corruption::Foreign if is_segment => Remedy::Remove("it belongs to another log"),
             // Offset 0 means a bad header. Any other offset means that two segments have the same

@@ -21,7 +21,7 @@ pub(super) struct Part {
     pub read: Option<Read>,
 }
 
-/// What was found in a segment.
+/// What was found in a segment. Only `verify.rs` and `repair.rs` need it, not the runs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Read {
     /// The size of its records, in bytes.
@@ -71,7 +71,6 @@ pub(super) fn run_to_keep(runs: &[Run], snapshot_end: Index) -> Option<Run> {
 mod tests {
     use super::*;
 
-    /// Whether a segment continues the one before it.
     const LINKED: bool = true;
     const APART: bool = false;
 

@@ -156,6 +156,7 @@ impl Inspector {
     }
 
     /// Checks the hard state file: two *slots*, which take turns to store the term and vote.
+    /// One bad slot is a problem (`rotten_at`) only if it may have held a newer acknowledged state.
     fn check_slots(&self) -> Option<Problem> {
         if !self.has(hard_state::NAME) {
             let missing = ProblemKind::Corrupt(Corruption::NoHardState);
@@ -205,8 +206,8 @@ impl Inspector {
                     return Some(self.problem(snapshot::NAME, 0, what, Effect::FailsOnRead));
                 }
                 Ok(Chunk { crc: Some(crc), .. }) => sum.update(&crc.to_le_bytes()),
-                Ok(chunk) => {
-                    first_bad.get_or_insert((chunk.number, chunk.offset));
+                Ok(bad_chunk) => {
+                    first_bad.get_or_insert((bad_chunk.number, bad_chunk.offset));
                     bad += 1;
                 }
             }
@@ -263,7 +264,8 @@ impl Inspector {
                     let truth = header.file_name();
                     (0, ProblemKind::Misnamed { truth })
                 }
-                // Each segment has its own generation. `repair.rs` knows this case by its offset.
+                // A generation is a segment's serial number, so it must be unique. `repair.rs`
+                // tells this problem from a bad header by its offset.
                 Decoded::Good(header) if generations.contains(&header.generation) => (
                     GENERATION_AT,
                     ProblemKind::Corrupt(Corruption::SegmentHeader),
@@ -279,7 +281,7 @@ impl Inspector {
     }
 
     /// Checks that the log reaches the commit hint, a stored index that was committed and durable.
-    /// `examined.opens` may not show this, because an open checks it last.
+    /// An open checks this last and stops at its first error, so `examined.opens` may not show it.
     fn check_hint(&self, examined: &mut Examined) -> Result<()> {
         let Some(log_id) = examined.log_id.filter(|_| self.has(commit_hint::NAME)) else {
             return Ok(());

@@ -40,6 +40,7 @@ pub enum Piece {
 pub(super) struct Walk<'a> {
     file: &'a Handle,
     len: u64,
+    /// The initial state of the records' CRCs, made from the segment's nonce.
     seed: Seed,
     /// Where the next piece begins.
     position: u64,
@@ -67,7 +68,6 @@ impl<'a> Walk<'a> {
         })
     }
 
-    /// `None` at the end of the file.
     pub fn step(&mut self) -> Result<Option<Piece>> {
         let offset = self.position;
         if offset >= self.len {

@@ -1,6 +1,7 @@
 //! Reads the records of an open segment (one file of the log): in order with a [`Cursor`], or one
 //! by its index. A record's *place* is its offset in the file; places are remembered as records are
-//! written or read. The format is in `segment.rs`. A `rule!` is always true in production.
+//! written or read. A `Mark` is a place with the CRC and term of the record before it, which the
+//! next record must continue. The format is in `segment.rs`. `rule!` is always true in production.
 
 use std::sync::Arc;
 
@@ -86,26 +87,24 @@ impl Segment {
     /// A cursor at the record `from`, or at an earlier one whose place is known. It reads about
     /// `read_bytes` at once.
     pub fn cursor(&self, from: Index, read_bytes: usize) -> Cursor {
-        let (scan, known) = {
-            let places = self.places();
-            let end = places.end();
-            let scan = if from >= end.index {
-                Scan::at_mark(end, self.header.nonce)
-            } else {
-                // Not every place is kept. `around` gives the nearest record at or before `from`
-                // that has one, and the byte range from there to the next place.
-                match places.around(from) {
-                    (first, _) if first == self.header.base => Scan::new(&self.header),
-                    (first, bytes) => Scan::at_place(first, bytes.start, self.header.nonce),
-                }
-            };
-            (scan, end.index)
+        let places = self.places();
+        let end = places.end();
+        let scan = if from >= end.index {
+            Scan::at_mark(end, self.header.nonce)
+        } else {
+            // Not every place is kept. `around` gives the nearest record at or before `from` that
+            // has one, and the byte range from there to the next place. The header has the mark of
+            // the first record. At any other place, the link to the record before is not checked.
+            match places.around(from) {
+                (first, _) if first == self.header.base => Scan::new(&self.header),
+                (first, bytes) => Scan::at_place(first, bytes.start, self.header.nonce),
+            }
         };
         Cursor {
             scan,
             file_end: None,
             read_bytes: read_bytes.clamp(READ_MIN, READ_MAX),
-            known,
+            known: end.index,
         }
     }
 
@@ -126,8 +125,8 @@ impl Segment {
                     return Ok(header);
                 }
                 Scanned::Need(n) if n > cursor.read_bytes && cursor.file_end.is_none() => {
-                    // The length is checked before anything is allocated for a record whose
-                    // length field may be corrupt.
+                    // The record's length may be corrupt. `step` must compare it with the file's
+                    // length before a large buffer is allocated.
                     cursor.file_end = Some(self.file.len_now()?);
                 }
                 Scanned::Need(n) => {
@@ -220,20 +219,20 @@ impl Segment {
         first: Index,
         index: Index,
     ) -> std::result::Result<(RecordHeader, &'a [u8]), u64> {
-        let seed = Seed::new(self.header.nonce);
+        let crc_seed = Seed::new(self.header.nonce);
         let mut at = 0;
         let mut expected = first;
         loop {
             let rest = &bytes[at..];
             let header = rest
                 .first_chunk()
-                .and_then(|header| RecordHeader::decode_seeded(header, &seed))
+                .and_then(|header| RecordHeader::decode_seeded(header, &crc_seed))
                 .filter(|header| header.index == expected)
                 .ok_or(at as u64)?;
             let frame = rest.get(..header.frame_len()).ok_or(at as u64)?;
             if expected == index {
                 let checks = rule!(ReadersCheckRecords) && rule!(RecordsAreChecked);
-                let is_good = !checks || record::verify(frame, &seed).is_some();
+                let is_good = !checks || record::verify(frame, &crc_seed).is_some();
                 return is_good.then_some((header, frame)).ok_or(at as u64);
             }
             at += frame.len();
@@ -247,6 +246,7 @@ impl Segment {
         if index == self.header.base {
             return Ok(start_mark(&self.header));
         }
+        // The record before `index` must be read, because the mark has its CRC and term.
         let mut cursor = self.cursor(index.prev(), READ_MIN);
         while cursor.next() < index {
             self.advance(&mut cursor)?;

@@ -7,10 +7,10 @@ use super::record::ALIGN;
 use super::segment::Mark;
 use crate::ids::Index;
 
-/// There is at most one known place per this many bytes, so the places take at most 0.4 % of the
-/// log's size. A read by index reads everything between two places at once.
+/// On average, at most one place (4 bytes) is kept per this many bytes: 0.4 % of the log's size.
+/// Records of 300 bytes end up with a stride of 4. A read fetches all between two known places.
 const BYTES_PER_PLACE: u64 = 1 << 10;
-/// An allowance in bytes, so that short records at the start of a segment have places too.
+/// Allows 64 places more, so that a few short records at a segment's start don't raise the stride.
 const SLACK: u64 = 64 << 10;
 
 /// The offset of every record, or of every second, fourth, ... one if the records are short.
@@ -46,14 +46,15 @@ impl Places {
         }
         self.end = mark;
         let number = mark.index - self.base;
-        if number != self.known.len() as u64 * self.stride {
+        let next_to_keep = self.known.len() as u64 * self.stride;
+        if number != next_to_keep {
             return;
         }
         // An offset that is too large is left out: that record is found from the last known
         // place, in more steps.
         self.known.extend(u32::try_from(mark.offset / ALIGN));
         if self.known.len() as u64 * BYTES_PER_PLACE > mark.offset + SLACK {
-            // Keep every second place, beginning with the first.
+            // Too many places for these bytes: keep every second one, beginning with the first.
             let mut is_kept = false;
             self.known.retain(|_| {
                 is_kept = !is_kept;

@@ -19,7 +19,7 @@ pub(crate) struct Scan {
     pub next: Mark,
     /// Whether the CRC and the term of the previous record are known.
     knows_previous: bool,
-    /// Never shrinks, because filling it with zeros again would cost as much as a read.
+    /// Never shrinks: growing it again would fill it with zeros, which costs as much as a read.
     buf: Vec<u8>,
     /// How many bytes at the start of `buf` were read.
     filled: usize,
@@ -72,6 +72,7 @@ impl Scan {
     /// Looks for the next record. `file_end` is the file's length, as far as it is known.
     pub fn step(&mut self, file_end: u64) -> Scanned {
         let (bytes, available) = self.unparsed(file_end);
+        // The expected index only speeds up the parser. `follow` checks it.
         match record::parse_guessing(bytes, available, &self.seed, self.next.index) {
             Parsed::Record { header, crc } => self.follow(header, crc),
             Parsed::Need(n) => Scanned::Need(n),
@@ -130,12 +131,12 @@ impl Scan {
     /// least `n` bytes from the next record on are buffered. Earlier records are dropped.
     pub fn space(&mut self, n: usize) -> (u64, &mut [u8]) {
         let at = usize::try_from(self.next.offset - self.buf_offset).expect("within the buffer");
-        let used = at.min(self.filled);
-        self.buf.copy_within(used..self.filled, 0);
-        self.filled -= used;
+        let parsed = at.min(self.filled);
+        self.buf.copy_within(parsed..self.filled, 0);
+        self.filled -= parsed;
         self.buf_offset = self.next.offset;
         let have = self.filled;
-        let n = n.max(have + HEADER);
+        let n = n.max(have + HEADER); // the space is never empty, so each read makes progress
         if self.buf.len() < n {
             self.buf.resize(n, 0);
         }

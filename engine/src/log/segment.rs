@@ -14,14 +14,14 @@
 //! | 56 | 8 | generation of the segment that holds that record; 0: none |
 //! | 64 | 8 | where that record ends in its file |
 //! | 72 | 4 | CRC of that record |
-//! | 76 | 4 | records before the base that were not known to be durable when this was written |
+//! | 76 | 4 | unproven: how many records before the base were not yet known to be durable |
 //! | 80 | 8 | created at: ms since the epoch |
 //! | 508 | 4 | CRC |
 //!
 //! A segment's header completes the segment before it: it states where that one ends, and the CRC
 //! of its last record. So starting a new segment, also for a truncation, never writes to the old
 //! one. The header also states how far the log was durable at that time: normally up to its end.
-//! If a caller had appended without a sync, the field at 76 is not 0, and the version is 2.
+//! If a caller had appended without a sync, `unproven` is not 0, and the version is 2.
 
 use crate::bytes::{Put, SECTOR, Sector, fields, seal};
 use crate::ids::{Index, NUMBER_MAX, Term};
@@ -32,7 +32,6 @@ const VERSION: u32 = 1;
 /// The version of a segment that begins after records that may not be durable. Builds that know
 /// only the first version would treat those records as durable.
 const VERSION_UNPROVEN: u32 = 2;
-/// The offset of the first record.
 pub(crate) const FIRST_RECORD_AT: u64 = SECTOR as u64;
 /// The offset of the generation, for error messages.
 pub(crate) const GENERATION_AT: u64 = 32;
@@ -48,8 +47,8 @@ pub struct Link {
     pub end: u64,
     pub crc: u32,
     /// Recovery cut the log after this record as a torn write, but can't rule out that the data
-    /// was once durable. The flag lets the next recovery report the cut if this one crashes first:
-    /// it will not read the discarded bytes again.
+    /// was once durable. If it crashes before it has reported that, the next recovery reports it
+    /// from this flag, because the discarded bytes are never read again.
     pub doubtful: bool,
 }
 

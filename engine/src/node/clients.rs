@@ -12,7 +12,7 @@ use super::request::{Output, Reply, Request};
 
 /// The most commands and reads that wait at one node.
 const WAITING_MAX: usize = 4096;
-/// The most bytes in their bodies. A single body may be larger.
+/// The most bytes in their bodies. A larger body is taken only while no other request waits.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The requests that this node took and has not answered yet.
@@ -73,8 +73,8 @@ impl Clients {
         assert!(previous.is_none(), "an index is proposed once per term");
     }
 
-    /// The log from `from` on is replaced or discarded. It may never reach these indexes again, so
-    /// the clients that proposed entries there get `Reply::Unknown` now. That is not a refusal:
+    /// The log from `from` on is replaced or discarded. The clients that proposed entries there get
+    /// `Reply::Unknown` now, because the log may never grow that long again. That is not a refusal:
     /// another member may still have such an entry, and commit it.
     pub fn replaced(&mut self, from: Index, out: &mut Vec<Output>) {
         for command in self.commands.split_off(&(from, Term(0))).into_values() {
@@ -83,7 +83,6 @@ impl Clients {
         }
     }
 
-    /// The context for the next read.
     pub fn next_context(&mut self) -> u64 {
         self.last_context += 1;
         self.last_context

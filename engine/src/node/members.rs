@@ -17,7 +17,7 @@ impl<S: StateMachine> Node<S> {
     pub fn change_membership(&mut self, change: Change) -> Result<Result<(Index, Term), Refused>> {
         let now_ms = self.host.env.now_ms();
         let answer = self.raft.change_membership(change, now_ms, &self.store)?;
-        self.drain()?;
+        self.drain()?; // carries out what Raft has decided
         Ok(answer)
     }
 

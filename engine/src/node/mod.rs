@@ -188,6 +188,7 @@ impl<S: StateMachine> Node<S> {
             }
             Input::Request(request) => self.request(request)?,
         }
+        // Carries out what the core has decided: writes, messages, entries to apply.
         self.drain()
     }
 
@@ -216,9 +217,9 @@ impl<S: StateMachine> Node<S> {
                 Err(refused) => refuse(refused.leader(self.config.raft.id)),
             }
         } else {
-            let context = self.clients.next_context();
-            match self.raft.read_index(context, &self.store)? {
-                Ok(()) => self.clients.asked(context, request),
+            let read_id = self.clients.next_context();
+            match self.raft.read_index(read_id, &self.store)? {
+                Ok(()) => self.clients.asked(read_id, request),
                 Err(not_leader) => refuse(not_leader.leader),
             }
         }
@@ -276,8 +277,7 @@ impl<S: StateMachine> Node<S> {
             let meta = SnapshotMeta {
                 last_index,
                 last_term: self.replica.applied_term(),
-                // The newest membership in the log may be a later one, which may still be
-                // truncated.
+                // Not the newest membership in the log: that one may still be truncated.
                 membership: self.raft.membership_at(last_index).clone(),
             };
             self.store.save_snapshot(meta, self.replica.snapshot())

@@ -89,15 +89,15 @@ impl<S: StateMachine> Node<S> {
             self.clients
                 .refused(context, self.raft.leader(), &mut self.outputs);
         }
-        // This comes last because it calls the core, which expects its `Ready` to be handled by
-        // then.
+        // This comes last: it calls the core, which expects its `Ready` to be handled by then.
         if let Some(piece) = ready.snapshot_piece {
             self.take_piece(piece);
         }
         Ok(())
     }
 
-    /// Submits a batch to the store, or holds it back while a snapshot install is being finished.
+    /// Submits a batch to the store. From the last piece of a leader's snapshot until the end of
+    /// its install, the store accepts none: the batch is then held, and `receive.rs` submits it.
     fn persist(&mut self, next: Unsubmitted) -> Result<()> {
         if let Receiving::Finishing { held, .. } = &mut self.receiving {
             assert!(
@@ -114,6 +114,7 @@ impl<S: StateMachine> Node<S> {
         if let Some(first) = next.batch.entries.first()
             && first.index <= self.store.last_index()
         {
+            // Entries are overwritten. Clients that wait for them are told: outcome unknown.
             self.clients.replaced(first.index, &mut self.outputs);
         }
         let ticket = self.store.submit(next.batch)?;
@@ -149,6 +150,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Applies the entries that are committed and locally durable, then answers waiting reads.
     pub(super) fn apply_committed(&mut self) -> Result<()> {
+        // Not while a leader's snapshot is replacing the log or the state machine's state.
         if !self.receiving.may_apply() {
             return Ok(());
         }
@@ -166,7 +168,7 @@ impl<S: StateMachine> Node<S> {
                     .applied(entry.index, entry.term, answer, &mut self.outputs);
             }
         }
-        self.drop_useless_pieces();
+        self.drop_useless_pieces(); // of a snapshot: for example, if its entries are applied now
         let machine = self.replica.machine();
         self.clients.serve(
             self.replica.applied_index(),

@@ -2,7 +2,7 @@
 //! the store's current snapshot), then the state machine is restored from it.
 //!
 //! `ready.rs` passes in the pieces that the *core* (`self.raft`) has accepted. The disk work is
-//! done in `step_install`, when the host runs `Task::Install`.
+//! done in `step_install`, when the host runs `Task::Install`. `drain` does what the core asks for.
 
 use crate::error::Result;
 use crate::ids::{NodeId, Term};
@@ -56,7 +56,6 @@ impl Receiving {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Takes a piece that the core has accepted.
     pub(super) fn take_piece(&mut self, piece: SnapshotPiece) {
         match &self.receiving {
             // The core hands out no further piece until this node has answered the previous one.
@@ -71,7 +70,7 @@ impl<S: StateMachine> Node<S> {
             // The beginning of a snapshot. It may come again from another leader, where the same
             // state may have other bytes.
             Receiving::Nothing | Receiving::Pieces { .. } => {
-                self.receiving = Receiving::Nothing; // one install at a time
+                self.receiving = Receiving::Nothing; // drops the old install first
                 self.receiving = Receiving::Pieces {
                     install: self.store.install(piece.meta),
                     term: self.raft.term(),
@@ -120,10 +119,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Drops a partly received snapshot if its entries have been applied meanwhile, or if the
-    /// transfer was abandoned. That is certain in a new term, whose leader starts from the first
-    /// piece. But the same leader may also have switched to sending entries, which only a timeout
-    /// can detect. The timeout applies only on a full disk, where the log needs the pieces' space.
+    /// Drops a partly received snapshot in three cases:
+    /// - Its entries have been applied meanwhile.
+    /// - A new term has begun, whose leader starts from the first piece.
+    /// - The disk is full, so the log needs the pieces' space, and the next piece is long overdue.
+    ///   The leader may have switched to sending entries, which only a timeout can detect.
     pub(super) fn drop_useless_pieces(&mut self) {
         let Receiving::Pieces {
             install,
@@ -205,12 +205,13 @@ impl<S: StateMachine> Node<S> {
         // Held batches are submitted first, to keep the order in which the core numbered them.
         self.release_held()?;
         if !taken {
-            // This can't happen while saves contain only applied entries. The leader will send
-            // the snapshot again, and the core will compare it.
+            // Not expected: a saved snapshot covers only applied entries, and this one is newer.
+            // If it happens, the leader sends the snapshot again, and the core compares it.
             self.raft.snapshot_failed();
             return Ok(());
         }
         if !kept_suffix {
+            // Clients that wait for a discarded entry are told that its outcome is unknown.
             let discarded = meta.last_index.next();
             self.clients.replaced(discarded, &mut self.outputs);
         }
@@ -233,7 +234,8 @@ impl<S: StateMachine> Node<S> {
         Ok(())
     }
 
-    /// The state machine has the snapshot's state.
+    /// The state machine has the snapshot's state. Clients that still wait for an entry that it
+    /// covers are told that its outcome is unknown.
     fn restored(&mut self) -> Result<()> {
         self.receiving = Receiving::Nothing;
         let applied = self.replica.applied_index();

@@ -55,7 +55,8 @@ pub struct Raft {
     pub(super) timer: Timer,
     /// The content of the next `Ready`.
     pub(super) pending: Ready,
-    /// Messages that wait until a batch is durable, each with the number of that batch.
+    /// Messages that wait until a batch is durable, each with the number of that batch. `ready`
+    /// hands them out with their batch. If that was handed out before, `persisted` releases them.
     held: Vec<(u64, Message)>,
     events: Vec<Event>,
     /// The content of the last `RoleChanged`.
@@ -130,6 +131,7 @@ impl Raft {
             config,
         };
         if !rule!(ChangesCountAtOnce) {
+            // A planted bug: a membership takes effect only when `commit_to` reaches it.
             raft.members.delay_after(commit_index);
         }
         raft.reset_timer();
@@ -170,8 +172,9 @@ impl Raft {
             return Ok(());
         }
         if term > self.term() {
-            // In production, `ignores_newer_term` and `counts_old_answer` are always false. A
-            // pre-vote, or its grant, passes without changing this node's term.
+            // Only planted bugs make `ignores_newer_term` or `counts_old_answer` true.
+            // `enter_newer_term` keeps the term for a pre-vote or its grant. It returns false for a
+            // vote request that is ignored to protect a live leader.
             if self.ignores_newer_term(&body) || !self.enter_newer_term(from, term, &body) {
                 return Ok(());
             }
@@ -336,7 +339,7 @@ impl Raft {
         self.durability.hard_state_changed();
         // Beyond the commit index, no entry is known to match the new leader's log yet.
         self.verified_index = Index(0);
-        // The new leader has the committed entries anyway: acknowledge them only if it asks.
+        // Count the committed entries as acknowledged: the new leader has them anyway.
         self.acked_index = self.acknowledgeable_index();
     }
 

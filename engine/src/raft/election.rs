@@ -2,8 +2,7 @@
 //!
 //! A timeout leads to `start_pre_vote`, a majority of pre-votes to `start_election`, and a majority
 //! of votes to `become_leader`. `send` holds a message until the term and vote are durable;
-//! `send_now` does not. `rule!(..)` is true unless a test breaks that rule on purpose, and
-//! `sometimes!` only counts coverage.
+//! `send_now` does not, and is for messages that promise nothing.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -290,7 +289,7 @@ impl Raft {
     }
 
     /// The *lease*, during which candidates are ignored: whether this node heard from a leader
-    /// within the shortest election timeout. On a leader: whether its last quorum check passed.
+    /// within the shortest election timeout. Always true on a leader, until it steps down.
     fn is_in_lease(&self) -> bool {
         self.leader.is_some() && self.timer.elapsed_ticks < self.config.election_ticks
     }

@@ -22,7 +22,7 @@ impl Raft {
         log: &dyn LogView,
     ) -> Result<()> {
         self.follow(from);
-        // No entries may go to the store during an install. The leader retries after a heartbeat.
+        // The snapshot may replace the log at any moment. The leader retries after a heartbeat.
         if self.is_finishing_install() {
             sometimes!(AppendDuringInstall);
             return Ok(());
@@ -57,6 +57,7 @@ impl Raft {
     ) -> Result<()> {
         self.follow(from);
         // The leader caps `commit` at what this node has acknowledged, so the logs match up to it.
+        // The `min` keeps it within this log even if acknowledged entries were lost.
         self.commit_to(commit.min(self.durable_index()), log)?;
         self.send(from, Body::HeartbeatReply { round });
         Ok(())
@@ -77,12 +78,14 @@ impl Raft {
     fn skip_known<'a>(&self, entries: &'a [Entry], log: &dyn LogView) -> Result<&'a [Entry]> {
         let view = self.view(log);
         for (known, entry) in entries.iter().enumerate() {
-            // A snapshot covers it.
-            let covered = entry.index < view.first_index() && entry.index <= self.commit_index;
-            if covered && rule!(CoveredEntriesNeverConflict) {
-                continue;
-            }
-            if covered || view.term_if_present(entry.index)? != Some(entry.term) {
+            let in_snapshot = entry.index < view.first_index() && entry.index <= self.commit_index;
+            let differs = if in_snapshot {
+                // Committed, so it equals the leader's. Only a planted bug sees a conflict.
+                !rule!(CoveredEntriesNeverConflict)
+            } else {
+                view.term_if_present(entry.index)? != Some(entry.term)
+            };
+            if differs {
                 assert!(
                     entry.index > self.commit_index && entry.index > self.verified_index,
                     "entry {} of term {} contradicts what is committed or verified",
@@ -104,8 +107,8 @@ impl Raft {
     ) -> Result<()> {
         let view = self.view(log);
         let from = prev_index.min(view.last_index());
-        // Entries here with terms above `prev_term` can't be in the leader's log at or before
-        // `prev_index`.
+        // The hint tells the leader where to retry. It skips entries with terms above `prev_term`:
+        // the leader's log has no such terms up to `prev_index`.
         let hint_index = view.last_not_above(from, self.commit_index, prev_term)?;
         let hint_term = view.term(hint_index)?;
         let body = Body::AppendRejected {

@@ -13,7 +13,6 @@ use crate::ids::NodeId;
 use crate::rule::rule;
 use crate::sometimes::sometimes;
 
-/// A handover of the leadership that is in progress.
 #[derive(Debug)]
 pub(super) struct Handover {
     pub(super) to: NodeId,

@@ -1,8 +1,6 @@
 //! What a leader does: propose, replicate, commit, confirm reads, and step down once it has lost
 //! its quorum (Raft thesis, 3.5, 3.6, 6.2, 6.4). Nothing is sent here: messages are queued in
 //! `self.pending`. The outer `Result` of a method is an error, the inner one a refusal.
-//!
-//! `rule!(X)` is true unless a test breaks that rule on purpose. `sometimes!` counts test coverage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +29,6 @@ pub(super) struct Leader {
     /// The index of the leader's first entry. Once that is committed, the leader knows the commit
     /// index.
     pub(super) first_own_index: Index,
-    /// The handover of the leadership, if one is in progress.
     pub(super) handover: Option<Handover>,
     heartbeat_elapsed_ticks: u32,
     heartbeat_is_due: bool,
@@ -170,12 +167,13 @@ impl Raft {
         let State::Leader(leader) = &mut self.state else {
             return Ok(());
         };
+        // A leader's term and vote are durable, so its messages need not wait for the disk.
         assert!(self.durability.hard_state_waits_for().is_none());
         let view = View::new(log, &self.fresh);
         let last_index = view.last_index();
-        let mut heartbeat = std::mem::take(&mut leader.heartbeat_is_due);
-        // A read does not wait for the next heartbeat.
-        heartbeat |= leader.reads.start_round(heartbeat);
+        let heartbeat_is_due = std::mem::take(&mut leader.heartbeat_is_due);
+        // Reads are confirmed by a numbered round of heartbeats, which may begin before one is due.
+        let round_begins = leader.reads.start_round(heartbeat_is_due);
         for (&to, progress) in &mut leader.progress {
             let mut send = |body| {
                 self.pending.messages.push(Message {
@@ -185,7 +183,7 @@ impl Raft {
                     body,
                 });
             };
-            if heartbeat {
+            if heartbeat_is_due || round_begins {
                 send(Body::Heartbeat {
                     // A heartbeat has no log consistency check, so the follower may commit only as
                     // far as its log is known to match.
@@ -195,8 +193,8 @@ impl Raft {
             }
             while progress.append_is_due(last_index, self.config.inflight_max) {
                 let bytes_max = self.config.append_bytes_max;
-                // A probe (an append that looks for where the logs match) carries entries too,
-                // except when a test breaks this rule: that bug needs empty probes to show.
+                // Probes (appends that look for where the logs match) carry entries too. They are
+                // empty if a test breaks this rule of `follower.rs`, or that bug would not show.
                 let with_entries = progress.has_room(self.config.inflight_max)
                     && (rule!(FollowersCommitWhatWasCompared) || !progress.is_probe());
                 match next_append(progress, with_entries, bytes_max, self.commit_index, &view)? {
@@ -239,7 +237,7 @@ impl Raft {
         if progress.is_transfer() && view.term_if_kept(progress.match_index())?.is_some() {
             progress.replicate();
         } else if progress.transfer_is_superfluous() && rule!(OutdatedTransfersBeginAgain) {
-            // The log was purged past that snapshot while it was sent.
+            // The member has all that this snapshot covers, but the log was purged further since.
             sometimes!(TransferBegunAgain);
             progress.start_transfer();
         }

@@ -77,10 +77,10 @@ pub struct Ready {
     pub failed_reads: Vec<u64>,
 }
 
-/// Read the snapshot at `offset` (bytes) and send the piece to `to`, in `term`. If the snapshot
-/// that ends at `last_index` is no longer the current one and not held open for this peer, use
-/// the current one from offset 0. Do the same if `last_index` is 0, which no snapshot has: the
-/// core does not know yet which one is current.
+/// Read the snapshot that ends at `last_index`, at `offset` (bytes), and send the piece to `to`, in
+/// `term`. If a newer snapshot has replaced it, the host may have kept it open for this peer. If
+/// not, send the current one from offset 0. Do the same if `last_index` is 0, which no snapshot
+/// has: the core does not know yet which one is current.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotRead {
     pub to: NodeId,
@@ -92,8 +92,8 @@ pub struct SnapshotRead {
 /// A piece of a snapshot from the leader. The piece at offset 0 begins the install again,
 /// whatever was received before. The core hands out one piece at a time. Answer each piece with
 /// [`Raft::snapshot_stored`], or after the last one with [`Raft::snapshot_installed`], or with
-/// [`Raft::snapshot_failed`]. From `done` until that answer the core submits no entries, but it
-/// may submit a hard state.
+/// [`Raft::snapshot_failed`]. Between the last piece (`done`) and its answer, the install may
+/// replace the log. So no `Ready` has entries during that time, but one may have a hard state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotPiece {
     pub from: NodeId,

@@ -15,7 +15,7 @@ pub(super) struct Progress {
     mode: Mode,
     /// Whether the member was heard from since the last check of the quorum.
     pub(super) was_heard: bool,
-    /// The newest heartbeat round that the member answered.
+    /// The newest heartbeat round that the member answered. A quorum of answers confirms reads.
     pub(super) round: u64,
 }
 
@@ -65,7 +65,6 @@ impl Progress {
         self.match_index
     }
 
-    /// Whether it is not known yet up to where the member's log equals the leader's.
     pub(super) fn is_probe(&self) -> bool {
         matches!(self.mode, Mode::Probe { .. })
     }

@@ -27,7 +27,6 @@ pub(super) fn tally(membership: &Membership, votes: &BTreeMap<NodeId, bool>) -> 
     }
 }
 
-/// Whether the condition holds for a majority of the voters.
 pub(super) fn holds_for_majority(
     membership: &Membership,
     condition: impl Fn(NodeId) -> bool,

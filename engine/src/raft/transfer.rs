@@ -33,7 +33,7 @@ enum Storing {
 }
 
 impl Raft {
-    /// On the leader: a follower asks for the piece at `offset`. Either side may have restarted.
+    /// On the leader: a follower asks for the piece at `offset`, which need not be the next one.
     pub(super) fn on_snapshot_wanted(&mut self, from: NodeId, last_index: Index, offset: u64) {
         if let Some(progress) = self.state.heard_from(from) {
             progress.piece_wanted(last_index, offset);
@@ -129,6 +129,7 @@ impl Raft {
             was_finishing && received.is_some_and(|received| received.meta == *meta),
             "the last piece of this snapshot has not been delivered"
         );
+        // No entries wait for the host (`fresh`): none are accepted while the last piece is stored.
         assert!(!self.is_leader() && self.fresh.is_empty());
         let last = meta.last_index;
         if kept_suffix {
@@ -162,8 +163,7 @@ impl Raft {
 
     /// The install failed or was given up. The leader will send the snapshot again.
     pub fn snapshot_failed(&mut self) {
-        // Nothing is requested here: the leader tries again later, which gives a failing disk
-        // time.
+        // Nothing is requested: waiting for the leader's retry gives a failing disk time.
         self.receiving = None;
     }
 
@@ -181,8 +181,8 @@ impl Raft {
         if !has_last || !rule!(InstallsKeepALongerLog) {
             return Ok(false);
         }
-        // By log matching, this node's log equals the leader's up to there, and a snapshot covers
-        // only what is committed.
+        // By log matching, this node's log equals the leader's up to there, which is what
+        // `verified_index` records. And a snapshot covers only what is committed.
         self.verified_index = self.verified_index.max(meta.last_index);
         self.commit_to(meta.last_index, log)?;
         Ok(true)

@@ -29,7 +29,6 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Index and term of the last entry.
     pub(super) fn last(&self) -> Result<(Index, Term)> {
         let index = self.last_index();
         Ok((index, self.term(index)?))

@@ -2,8 +2,7 @@
 //! count (`Survey`). This half makes that state durable, and removes unneeded files.
 //!
 //! *Unfinished* files are the temporary ones that the last process left. The *cleaner* is the task
-//! that removes *garbage*, the unneeded files, once the store is open. A `rule!` is always true in
-//! production: see `rule.rs`.
+//! that removes *garbage*, the unneeded files, once the store is open.
 
 use super::notes::Notes;
 use super::{Survey, copy};
@@ -57,10 +56,12 @@ pub(super) async fn apply(
         sometimes!(TemporaryRemoved);
         remove(&shared, name).await?;
     }
+    // The cleaner gets `garbage`. The report also lists the files that this open removes itself.
     let mut garbage = notes.report.garbage.clone();
     let removed = limit_garbage(&shared, &garbage).await?;
     notes.report.garbage.extend(unfinished);
-    garbage.extend(copy::make_durable(&shared, &log, &mut notes).await?);
+    let hidden_by_tail_copy = copy::make_durable(&shared, &log, &mut notes).await?;
+    garbage.extend(hidden_by_tail_copy);
     garbage.retain(|name| !removed.contains(name));
     let had_file = names.iter().any(|name| name == hard_state::NAME);
     write_hard_state(&shared, had_file, notes.report.bad_hard_state_slot).await?;
@@ -83,7 +84,8 @@ pub(super) async fn apply(
 /// the *reserve* (the file that holds space back for a full disk) if the disk has little room: its
 /// space is needed again during this open.
 async fn remove(shared: &Shared, name: &str) -> Result<()> {
-    if shared.options.segment_bytes > FREE_AT_ONCE
+    let files_are_large = shared.options.segment_bytes > FREE_AT_ONCE;
+    if files_are_large
         && (name != reserve::NAME || reserve::has_spare(shared))
         && let Ok(file) = shared.dir.open(name).await
     {
@@ -94,7 +96,7 @@ async fn remove(shared: &Shared, name: &str) -> Result<()> {
 
 /// Each open may leave one more unneeded segment, because it replaces the log's tail by a copy. If
 /// the process keeps dying before the cleaner runs, the disk fills up. So an open that finds more
-/// than [`GARBAGE_MAX`] unneeded segments removes two of them. Returns their names.
+/// than [`GARBAGE_MAX`] such segments removes two, one more than it adds. Returns their names.
 async fn limit_garbage(shared: &Shared, garbage: &[String]) -> Result<Vec<String>> {
     let is_segment = |name: &&String| segment::parse_name(name).is_some();
     let segments = garbage.iter().filter(is_segment);
@@ -119,9 +121,8 @@ async fn write_hard_state(shared: &Shared, had_file: bool, doubtful: bool) -> Re
     let mut file = shared.state().hard_state_file.clone();
     if file.is_new() {
         sometimes!(BirthCutShort, had_file);
-        // The parent directory is synced even if the file was found: the open that created the
-        // directory may have crashed right before this sync. The write below proves that the sync
-        // was done.
+        // Needed even if the file was found: the open that created the directory may have crashed
+        // right before this sync. After the write below, `is_new` is false, so later opens skip it.
         shared.dir.sync_parent().await?;
     }
     file.recover(doubtful).await?;

@@ -3,8 +3,8 @@
 //!
 //! A record is *proven* durable if a later record, a segment's header or the snapshot says so. The
 //! others are copied into a new segment, which *hides* (replaces) the originals. A cut of the log's
-//! end is *doubtful* if it may have removed an acknowledged record. A `rule!` is always true in
-//! production: see `rule.rs`.
+//! end is *doubtful* if it may have removed an acknowledged record. The new segment's header says
+//! so, and each later open reports the cut again, until an entry is appended.
 
 use std::io;
 use std::sync::Arc;
@@ -46,12 +46,15 @@ pub(super) async fn make_durable(
         return Ok(Vec::new());
     }
     let to = log.end.index.prev();
-    // With nothing to copy, `from..=to` is empty, and the new segment only hides the torn ones.
-    let after_log = (!log.torn.is_empty()).then(|| to.next());
-    let first = log.unproven().or(after_log);
-    let Some(from) = first.filter(|_| rule!(UnprovenRecordsAreWrittenAgain)) else {
-        return Ok(Vec::new());
+    let from = match log.unproven() {
+        Some(first) => first,
+        // `from..=to` is empty: the new segment only hides the torn ones.
+        None if !log.torn.is_empty() => to.next(),
+        None => return Ok(Vec::new()),
     };
+    if !rule!(UnprovenRecordsAreWrittenAgain) {
+        return Ok(Vec::new());
+    }
     sometimes!(TailCopied, from <= to);
     if from == to {
         notes.say(format!("{from} is not proven durable: written again"));
@@ -101,7 +104,7 @@ fn make_room(shared: &Shared) -> bool {
 }
 
 /// Adds an empty segment, whose header states that all of the copy is durable. Otherwise the next
-/// open would write the same amount again.
+/// open would copy it again, which is expensive if it came from several segments.
 async fn prove_copy_durable(shared: &Shared, log: &Log, doubtful: bool) -> Result<()> {
     sometimes!(TailCopySealed);
     let base = log.end.index;
@@ -174,8 +177,8 @@ async fn copy(
     let (segment, end) = new.finish(/* durable_name */ true).await?;
     let hidden = publish_segment(shared, segment, end);
     if link.doubtful && from > to {
-        // The cut stays doubtful until a new entry is appended. In this segment, that entry would
-        // look like a copied record. So close the segment: the next append begins a new one.
+        // The next open could not tell the first entry that is appended here from a copied record,
+        // and would still report the cut. So close the segment: the next append begins a new one.
         let active = shared.state().active.take();
         if let Some(active) = active {
             active.segment.file.release();

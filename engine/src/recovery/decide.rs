@@ -1,8 +1,8 @@
 //! The middle step of recovery (scan, decide, apply): decides without I/O which segment files are
 //! part of the log (*live*), and where the log ends. `inspect` uses the same decisions.
 //!
-//! A segment's *base* is the index of its first entry. The *floor* is the highest index that any
-//! segment's header states to be durable.
+//! A segment's *base* is the index of its first entry. Its *floor* is the index up to which the log
+//! was durable when its header was written. So the log was durable up to the highest floor.
 //!
 //! `rule!(X)` is always true in production. The test harness breaks one rule at a time, and must
 //! notice: see `rule.rs`.
@@ -51,11 +51,11 @@ pub(crate) fn find_live(headers: &[SegmentHeader], min_generation: u64) -> Selec
 /// Whether a live segment continues the one before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Joint {
-    /// It was begun where the previous segment ends, or where that one was cut.
+    /// It was begun where the previous segment ends, or where a truncation cut that one.
     Whole,
     /// It was begun after a record that is missing.
     Broken,
-    /// Not checked, or one of the two headers is bad.
+    /// Not checked, or one of the two headers is bad. This is no proof that records are missing.
     Unknown,
 }
 
@@ -63,7 +63,7 @@ pub(crate) enum Joint {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Live {
     pub base: Index,
-    /// Everything up to here was durable when the header was written. `None`: the header is bad.
+    /// `None`: the header is bad.
     pub floor: Option<Index>,
     pub joint: Joint,
 }
@@ -103,7 +103,7 @@ pub(crate) fn find_unbroken(live: &[Live], snapshot_end: Index) -> Unbroken {
         if live[at].joint == Joint::Whole {
             continue;
         }
-        // The gap is between the segments `at - 1` and `at`, and ends at this index.
+        // The gap, if any, is between the segments `at - 1` and `at`, and ends at this index.
         let prev_index = live[at].base.prev();
         if prev_index <= snapshot_end && rule!(SnapshotsBridgeGaps) {
             first = at;
@@ -126,7 +126,7 @@ pub(crate) fn find_unbroken(live: &[Live], snapshot_end: Index) -> Unbroken {
     {
         let to = oldest.base.prev();
         // As above: if no header says that the missing records were synced, what follows them is
-        // torn off. If the oldest segment's header is bad, that is not known.
+        // torn off. A bad header might have said so, and then the gap counts as corruption.
         if oldest.floor.is_some() && to > floor {
             torn = first;
         } else {
@@ -153,7 +153,8 @@ pub(crate) fn first_to_read(bases: &[Index], durable: Index) -> Option<usize> {
     Some(ends.position(|end| end > durable).unwrap_or(last))
 }
 
-/// How far the log is known to be durable before any record is read.
+/// How far the log is known to be durable before any record is read. `durable` is the highest floor
+/// or the snapshot's end, if later. With the rule broken, all segments but the last are trusted.
 pub(crate) fn proven_before(bases: &[Index], durable: Index) -> Index {
     if rule!(RecoveryChecksWhatIsUnproven) {
         // The snapshot replaces the records before the first segment.

@@ -15,9 +15,9 @@
 //! bad or missing, that is corruption: the open refuses, names the file and the offset, and
 //! changes nothing.
 //!
-//! The *floor* is the highest index that any segment's header states to be durable. If a record
-//! up to the floor is missing or bad, that is corruption. Records that were never known to be
-//! synced may be lost in a power cut.
+//! Each header and each record has a *floor*: the index up to which the log was durable when it
+//! was written. The log is *proven* durable up to the highest floor. If a record up to there is
+//! missing or bad, that is corruption. A later one may be lost in a power cut: it is *torn* off.
 //!
 //! **Apply** writes again every record that was read but may not be durable. After a kill, the
 //! page cache may hold data that the disk does not have. After a failed sync the pages are marked
@@ -104,19 +104,17 @@ pub(crate) async fn survey(dir: &Dir, names: &[String]) -> Result<Report> {
     Ok(report)
 }
 
-/// What was found in a directory, and which of it counts. Nothing has been changed yet.
+/// What was found in a directory, and which of it counts.
 struct Survey {
-    /// The names of all files.
     names: Vec<String>,
     hard_state: HardStateFile,
     snapshot: Option<SnapshotReader>,
-    /// The highest generation found.
+    /// The highest generation found. A new segment must get a higher one.
     generation: u64,
     log: Log,
     hint_file: Option<Handle>,
 }
 
-/// The log that the segments hold.
 #[derive(Default)]
 struct Log {
     /// The segments that count, oldest first, up to the one in which the log ends.
@@ -203,7 +201,8 @@ async fn scan_and_decide(
     })
 }
 
-/// The segments that remain when newer ones hide older ones.
+/// The segments that are neither hidden nor *dead*. Those below the snapshot's `min_generation` are
+/// dead: the install of that snapshot discarded the whole log.
 fn without_hidden(
     segments: Vec<SharedSegment>,
     min_generation: u64,
@@ -227,10 +226,12 @@ struct Linked {
     live: Vec<SharedSegment>,
     /// Those after a break in the chain.
     torn: Vec<SharedSegment>,
+    /// The highest floor in their headers.
     floor: Index,
 }
 
-/// Checks the links between segments. Fails if durable entries are missing.
+/// Checks each *joint*: whether a segment has the record that the next one's header names as its
+/// predecessor. Fails if durable entries are missing.
 async fn check_links(
     files: &Pool,
     mut segments: Vec<SharedSegment>,
@@ -293,7 +294,6 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
     let records = loop {
         let next = live.get(at + 1).map(|next| next.header);
         let records = scan::read_records(&live[at], next.as_ref()).await?;
-        // Each record, too, states how far the log was durable when it was written.
         proven = proven.max(records.floor);
         match next {
             Some(next) if decide::is_continued(records.end, &next) => at += 1,
@@ -335,8 +335,8 @@ async fn find_end(linked: Linked, snapshot_end: Index, notes: &mut Notes) -> Res
 /// Reports again if an earlier recovery cut the tail, and nothing was appended since. That recovery
 /// may have crashed before it reported the cut.
 fn note_earlier_cut(log: &Log, notes: &mut Notes) {
-    // That recovery set `doubtful` in the segment that it began. The records that it copied there
-    // prove nothing from the base on, whereas any later append does.
+    // That recovery set `doubtful` in the segment that it began, and gave the records that it
+    // copied there a floor below the base. A later append has a higher floor, or hides the segment.
     let follows_cut = |s: &&SharedSegment| s.header.prev.doubtful && log.proven < s.header.base;
     if let Some(segment) = log.live.iter().find(follows_cut) {
         let name = segment.header.file_name();
@@ -348,7 +348,7 @@ fn note_earlier_cut(log: &Log, notes: &mut Notes) {
     }
 }
 
-/// The highest index that any valid record in these segments states to be durable.
+/// The highest floor of any valid record in these segments.
 async fn floor_in(segments: &[SharedSegment]) -> Result<Index> {
     let mut floor = Index(0);
     for segment in segments {

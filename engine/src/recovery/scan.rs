@@ -46,6 +46,7 @@ pub(super) async fn read_hard_state(
         return Ok(None);
     }
     let (file, bad_slot) = HardStateFile::open(dir).await?;
+    // `doubtful`: an earlier open found a bad slot, so a newer term or vote may have been lost.
     notes.report.bad_hard_state_slot = bad_slot.is_some() || file.current.doubtful;
     if let Some(offset) = bad_slot {
         if !accepts_bad_slot {
@@ -59,7 +60,6 @@ pub(super) async fn read_hard_state(
     Ok(Some(file))
 }
 
-/// The current snapshot, if there is one.
 pub(super) async fn read_snapshot(
     dir: &Dir,
     names: &[String],
@@ -116,7 +116,7 @@ pub(super) async fn read_segments(
                 return Err(file.corrupt(GENERATION_AT, Corruption::SegmentHeader));
             }
             let file = file.pooled(files);
-            file.release();
+            file.release(); // the pool may close it now, and reopens it when it is read
             segments.push(Arc::new(Segment::new(header, file)));
         }
     }
@@ -153,12 +153,12 @@ pub(super) async fn check_joints(
     at_once: usize,
 ) -> Result<Vec<Joint>> {
     let mut joints = vec![Joint::Unknown; live.len()];
-    // The disk was told to read ahead in the segments from here on.
-    let mut advised = live.len().saturating_sub(1);
+    // The CRCs that `check_joint` reads were prefetched in the segments from this one on.
+    let mut prefetched_from = live.len().saturating_sub(1);
     for at in (1..live.len()).rev() {
-        if at == advised {
-            advised = at.saturating_sub(at_once);
-            for pair in live[advised..=at].windows(2) {
+        if at == prefetched_from {
+            prefetched_from = at.saturating_sub(at_once);
+            for pair in live[prefetched_from..=at].windows(2) {
                 let crc_at = pair[1].header.prev.end.saturating_sub(4);
                 pair[0].file.advise(Advice::WillRead, crc_at, 4);
             }
@@ -213,7 +213,7 @@ pub(crate) async fn read_records(
         let end = scan.next;
         match scan.step(read_to) {
             Scanned::Record(header) => {
-                segment.remember_places(&[scan.next]);
+                segment.remember_places(&[scan.next]); // so that later reads can seek to it
                 floor = floor.max(header.sync_floor);
             }
             Scanned::Need(n) => {
@@ -285,7 +285,7 @@ pub(crate) async fn scan_past_end(segment: &Segment, end: Mark, len: u64) -> Res
                 }
             }
         }
-        // A header may begin in the last bytes of this piece, so they are read again.
+        // A header that begins in the last `HEADER - ALIGN` bytes was cut off. Read these again.
         let step = if (got as u64) < READ_BYTES {
             got
         } else {

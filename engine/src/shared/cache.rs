@@ -6,14 +6,12 @@ use std::collections::VecDeque;
 use crate::entry::Entry;
 use crate::ids::Index;
 
-/// Entries without data need memory too. So there is at most one entry for each 64 bytes of the
-/// cache's limit.
+/// Entries without data need memory too, so their number is capped at `limit / BYTES_PER_ENTRY`.
 const BYTES_PER_ENTRY: usize = 64;
 /// This many entries are allowed even if the limit is low.
 const ENTRIES_ALWAYS_ALLOWED: usize = 1 << 10;
-/// How much data of evicted entries may wait for [`Cache::take_evicted`], in bytes.
+/// How much may wait for [`Cache::take_evicted`]: bytes of data, and entries.
 const EVICTED_BYTES: usize = 2 << 20;
-/// How many evicted entries may wait.
 const EVICTED_ENTRIES: usize = 4 << 10;
 
 /// The newest entries, up to the last one of the log. It holds at least every entry that is not

@@ -8,7 +8,6 @@ use crate::error::{Error, Result};
 use crate::ids::{Index, Term};
 use crate::log::open_segment::SharedSegment;
 
-/// Where an entry is.
 pub(crate) enum Location {
     /// The cache, at this position.
     Cached(usize),
@@ -37,6 +36,7 @@ impl State {
         let Some((segment, end)) = self.segment_of(index) else {
             unreachable!("{index} is neither cached nor in a segment");
         };
+        // Beyond these limits, the file may still have entries that were replaced or truncated.
         let end = end.min(first_cached.prev()).min(self.last_index);
         Ok(Location::Segment(segment, end))
     }
@@ -104,8 +104,9 @@ impl Shared {
             };
             let part = segment.read(next, end, max_bytes.saturating_sub(bytes))?;
             bytes += part.iter().map(|e| e.data.len()).sum::<usize>();
+            // `read` returns one entry even if it does not fit. Keep it only if there is no other.
             if bytes > max_bytes && !entries.is_empty() {
-                return Ok(entries); // the first entry of this part did not fit
+                return Ok(entries);
             }
             next = next + part.len() as u64;
             entries.extend(part);

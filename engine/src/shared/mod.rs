@@ -83,8 +83,7 @@ impl Shared {
         }
     }
 
-    /// Passes on the result of work that an acknowledgement depends on: an error poisons the
-    /// store.
+    /// Passes on the result of work that an acknowledgement depends on: an error poisons the store.
     pub fn or_poison<T>(&self, result: Result<T>) -> Result<T> {
         result.inspect_err(|e| self.poison(e))
     }

@@ -8,15 +8,14 @@ use crate::ids::Index;
 #[derive(Debug, Default)]
 pub(crate) struct Pins {
     by_reader: BTreeMap<u64, Index>,
-    /// The ID of the next reader.
-    next: u64,
+    next_id: u64,
 }
 
 impl Pins {
     /// Adds a reader that begins at `from`, and returns its ID.
     pub fn add(&mut self, from: Index) -> u64 {
-        let id = self.next;
-        self.next += 1;
+        let id = self.next_id;
+        self.next_id += 1;
         self.by_reader.insert(id, from);
         id
     }

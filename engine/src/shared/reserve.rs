@@ -12,8 +12,8 @@
 //! 3. An open removes the file, as it does every unfinished one, and creates it again once the
 //!    last records are written.
 //!
-//! There is one exception to the first rule: an entry right after the snapshot. It begins a new
-//! segment, and the last segment before it can be purged only then.
+//! Rule 1 has one exception: the entry right after the snapshot, if it begins a new segment. The
+//! last segment is never purged, so only a new one lets the purge free the space of the old one.
 //!
 //! [`Options::reserve_bytes`]: crate::store::Options::reserve_bytes
 
@@ -38,7 +38,6 @@ const OPEN_DIVISOR: u64 = 4;
 /// because the next open writes the group again.
 const GROUP_DIVISOR: u64 = 32;
 
-/// The space that is held back, and whether a task is changing it.
 #[derive(Debug, Default)]
 pub(crate) struct Reserve {
     file: Option<Handle>,
@@ -238,8 +237,8 @@ impl Loan {
     }
 }
 
-/// Whether the disk has room for a second reserve, so that an open need not wait until the space
-/// of the first one is freed.
+/// Whether the free space alone is enough for `begin` to make a reserve of the full size. Then an
+/// open need not wait until the space of the old reserve is freed.
 pub(crate) fn has_spare(shared: &Shared) -> bool {
     let free = shared.dir.free_space();
     free.is_some_and(|free| free / DISK_DIVISOR >= shared.options.reserve_bytes)
@@ -254,10 +253,11 @@ pub(crate) fn update_is_nearly_full(shared: &Shared) -> bool {
         reserve_bytes,
         ..
     } = shared.options;
-    // What will be unsynced when the next segment is begun.
-    let unsynced = shared.state().unsynced.bytes() + segment_bytes;
-    let log_bytes = unsynced.min(unsynced_bytes) + 2 * segment_bytes;
-    let enough = log_bytes.saturating_add(reserve_bytes);
+    // The next call comes when the next segment is begun. Until then, a whole segment may be added
+    // to what is unsynced. The option `unsynced_bytes` is the upper limit.
+    let to_rewrite = (shared.state().unsynced.bytes() + segment_bytes).min(unsynced_bytes);
+    // Enough is room for that, for two more segments, and for a reserve.
+    let enough = (to_rewrite + 2 * segment_bytes).saturating_add(reserve_bytes);
     let is_nearly_full =
         reserve_bytes > 0 && shared.dir.free_space().is_some_and(|free| free < enough);
     shared.state().reserve.is_nearly_full = is_nearly_full;

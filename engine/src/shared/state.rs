@@ -63,7 +63,7 @@ pub(crate) struct State {
     pub cache: Cache,
     pub queue: VecDeque<QueuedBatch>,
     pub next_ticket: Ticket,
-    /// How often a part of the log was replaced, or the whole log discarded.
+    /// How often the log's end, or all of it, was replaced. Open readers notice that by this count.
     pub replacements: u64,
     /// Entries that open readers have yet to read are not purged.
     pub pins: Pins,
@@ -77,6 +77,7 @@ pub(crate) struct State {
     /// The last index in the segments.
     pub written_index: Index,
     /// Like `written_index`, but without entries that a submitted batch is about to replace.
+    /// The cache may drop entries up to here, and the next sync makes this the `durable_index`.
     pub settled_index: Index,
     /// The records between `durable_index` and `written_index`.
     pub unsynced: Unsynced,
@@ -84,7 +85,7 @@ pub(crate) struct State {
     pub live: Vec<SharedSegment>,
     /// `None`: the next append begins a new segment.
     pub active: Option<Active>,
-    /// The last group was written and made durable by a single operation (write-through).
+    /// The last group bypassed the page cache (write-through), so prepared files need not be in it.
     pub writes_through: bool,
     pub hard_state_file: HardStateFile,
     pub snapshot: Option<SnapshotReader>,

@@ -14,7 +14,8 @@ use crate::log::open_segment::SharedSegment;
 use crate::options::Options;
 
 /// The most records that may lie between the last durable one and the last written one. Records
-/// and segment headers store this distance in four bytes.
+/// and segment headers store this distance in four bytes. Half of that range is left for the
+/// append that crosses the limit, whose records are written before its sync.
 const RECORDS_MAX: u64 = u32::MAX as u64 / 2;
 
 /// What the next sync has to cover.
@@ -24,7 +25,6 @@ pub(crate) struct Unsynced {
     segments: Vec<SharedSegment>,
     /// The name of at least one of them is not durable.
     has_new_names: bool,
-    /// The size of all unsynced records, in bytes.
     bytes: u64,
 }
 

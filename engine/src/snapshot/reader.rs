@@ -56,7 +56,7 @@ impl SnapshotReader {
         Ok(SnapshotReader::new(file, header, meta))
     }
 
-    /// The file, if no other reader uses it.
+    /// The file, if no other reader uses it. The cleaner can then free its space piece by piece.
     pub(crate) fn into_file(self) -> Option<Handle> {
         Arc::into_inner(self.inner).map(|inner| inner.file)
     }
@@ -97,7 +97,7 @@ impl SnapshotReader {
         let len = chunk_bytes.min(header.data_len - start) as usize;
         let chunks = header.chunks();
         let corrupt = |at| file.corrupt(at, Corruption::SnapshotData);
-        let at = chunks.offset(number).ok_or_else(|| corrupt(u64::MAX))?;
+        let at = chunks.offset(number).ok_or_else(|| corrupt(u64::MAX))?; // the offset overflows
         let mut bytes = vec![0; len + CRC_BYTES];
         if file.read_now(&mut bytes, at)? < bytes.len() {
             return Err(corrupt(at));

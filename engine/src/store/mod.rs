@@ -96,8 +96,8 @@ impl Store {
     ///
     /// [`Error::Poisoned`] after a failed write or sync. [`Error::Misuse`] if the
     /// entries leave a gap, go back in term, or would replace what the snapshot
-    /// covers. [`Error::Io`] or [`Error::Corrupt`] if the term before entries
-    /// that replace others can't be read.
+    /// covers. [`Error::Io`] or [`Error::Corrupt`] if the entry before the batch
+    /// can't be read from its file, to compare the terms.
     pub fn submit(&self, batch: Batch) -> Result<Ticket> {
         self.enqueue(batch, /* needs_sync */ true)
     }
@@ -124,11 +124,12 @@ impl Store {
         if let Some(first) = batch.entries.first() {
             term_before = match self.term(first.index.prev()) {
                 Ok(term) => Some(term),
+                // `check_entries` refuses such a batch.
                 Err(Error::Unavailable { .. } | Error::Purged { .. }) => None,
                 Err(e) => return Err(e),
             };
         }
-        let wants_entries = self.shared.host.env.wants_entries();
+        let reports_appends = self.shared.host.env.wants_entries();
         let mut state = self.shared.state();
         state.check_not_poisoned()?;
         let mut truncate_from = None;
@@ -143,7 +144,7 @@ impl Store {
                 truncate_from = Some(first.index);
             }
         }
-        let ids: Vec<_> = if wants_entries {
+        let ids: Vec<_> = if reports_appends {
             batch.entries.iter().map(Entry::id).collect()
         } else {
             Vec::new()
@@ -153,7 +154,7 @@ impl Store {
         }
         if !needs_sync {
             // The writer does not trim the cache for unsynced batches, because that would slow it
-            // down. Entries up to `settled` can be read from the files, so they may be dropped.
+            // down. Entries up to `settled` are in the files, so the cache may drop them.
             let settled = state.settled_index;
             state.cache.trim(settled);
         }
@@ -204,6 +205,7 @@ impl Store {
         };
         let mut state = self.shared.state();
         state.check_not_poisoned()?;
+        // Again, because a snapshot may have been added while the lock was not held.
         if from <= state.snapshot_index() {
             return Err(Error::Misuse("the snapshot covers what would be truncated"));
         }
@@ -213,7 +215,7 @@ impl Store {
             state.last_index = from.prev();
             state.last_term = last_term;
         }
-        // Always `None`, unless a test has planted this bug: see `rule.rs`.
+        // Always `None`, unless a test has planted the bug that a truncation lowers the term.
         let older_state = (truncates && !rule!(TermsNeverGoBack)).then_some(HardState {
             term: last_term,
             vote: None,
@@ -332,7 +334,7 @@ impl Store {
         Writer::new(self.shared.clone())
     }
 
-    /// Removes segments that the snapshot covers, and garbage. One per store.
+    /// Removes segments that the snapshot covers, and other obsolete files. One per store.
     pub fn cleaner(&self) -> Cleaner {
         Cleaner::new(self.shared.clone())
     }

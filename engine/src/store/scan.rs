@@ -38,7 +38,6 @@ enum Source {
     },
     Cached {
         entries: Vec<Entry>,
-        /// How many of them were returned.
         returned: usize,
     },
 }
@@ -72,7 +71,7 @@ impl LogScan {
             Source::Segment {
                 segment, cursor, ..
             } => {
-                // At first the cursor may be at an earlier record.
+                // A new cursor may begin before `next`: a segment knows only some records' offsets.
                 let header = loop {
                     let header = segment.advance(cursor)?;
                     if header.index >= self.next {

@@ -1,7 +1,5 @@
 //! The background tasks of a store together, for a host that runs them on one thread.
-//!
-//! The *host* is the program or the simulator that runs the store. A *step* is at most one file
-//! operation.
+//! A *step* is at most one file operation.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
 //! The cleaner: the background task that deletes unneeded files (*garbage*), so that appends don't
-//! wait for that. A `rule!` is always true in production; `sometimes!` counts for tests.
+//! wait for that.
 //!
 //! It may remove these files, in any order and at any time:
 //!
@@ -110,22 +110,24 @@ fn purgeable(shared: &Shared, state: &State) -> usize {
     let mut end = state.snapshot_index();
     let options = &shared.options;
     if options.reserve_bytes > 0 && options.trailing_entries == 0 && end > Index(0) {
-        // Include the segment that ends where the snapshot does: it may take up the whole disk.
+        // Usually the snapshot's last entry stays. But a store with a reserve must get out of a
+        // full disk, and the segment that ends with this entry may take up all of it.
         end = end.next();
     }
     if !rule!(OnlyWhatIsCoveredIsCleaned) && end > Index(0) {
         end = end + 8; // a planted bug: a few entries too far
     }
-    // The first remaining segment must keep hiding the old records that the removed ones hid. So
-    // its name must be durable, which is certain once one of its records is durable.
+    // A purged segment may hide truncated records in an older file, whose unlink a crash may undo.
+    // Then the first remaining segment must hide them. So its name must be durable, which is
+    // certain once one of its records is durable.
     if rule!(PurgesStopAtTheDurableIndex) {
         end = end.min(state.durable_index);
     }
     end = trail_start(shared, end);
-    if let Some(next) = state.pins.lowest()
+    if let Some(next_to_read) = state.pins.lowest()
         && rule!(ReadersHoldTheCleanerBack)
     {
-        end = end.min(next);
+        end = end.min(next_to_read);
     }
     // Limit the number per round, because the files stay open until their space is freed.
     segments_below(state, end).min(shared.files.max())
@@ -187,6 +189,7 @@ async fn clean(shared: &Shared) -> Result<()> {
         if let Err(e) = shared.dir.unlink(name).await {
             let mut state = shared.state();
             sometimes!(CleanedInPart);
+            // `segments` is dropped: these files are then freed at once, not in pieces.
             state.garbage.names.extend_from_slice(&names[done..]);
             return Err(e);
         }

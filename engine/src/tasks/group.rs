@@ -1,5 +1,5 @@
 //! Combines the batches in a store's queue into a group, which `writer.rs` writes with at most one
-//! round of syncs. Nothing here touches the disk. `sometimes!` counts rare cases for tests.
+//! round of syncs. Nothing here touches the disk.
 
 use crate::entry::{Entry, HardState};
 use crate::ids::Index;
@@ -9,8 +9,9 @@ use crate::sometimes::sometimes;
 
 /// The most data in one group, in bytes. A group has at least one batch, even a larger one.
 const GROUP_BYTES: u64 = 4 << 20;
-/// The limit while the active segment has room. Larger groups need fewer syncs, but slow the next
-/// open down: no later record proves that the last group was synced, so the open writes it again.
+/// The limit rises up to this, as far as the active segment has room. Larger groups need fewer
+/// syncs, but slow down the next open. It can't tell whether the last group was synced, and so
+/// writes it again.
 const GROUP_BYTES_ROOMY: u64 = 8 << 20;
 
 /// Batches that are written to the disk together.
@@ -28,8 +29,9 @@ pub(super) struct Group {
     pub entries: Vec<Entry>,
     /// Whether to sync: for example, a caller asked for it, or the unsynced limit is reached.
     pub needs_sync: bool,
-    /// Everything up to here was durable when the group was taken. A truncation that is queued
-    /// meanwhile lowers the store's durable index, but not this one.
+    /// Everything up to here was durable when the group was taken. The records carry it, so that
+    /// recovery can tell damage from a torn write. It is a copy of the store's durable index,
+    /// which a truncation that is queued meanwhile would lower.
     pub floor: Index,
     /// The writer's buffer for the encoded records.
     pub frames: Vec<u8>,
@@ -47,7 +49,8 @@ impl Group {
             Some(active) => options.segment_bytes.saturating_sub(active.end.offset),
             None => 0,
         };
-        // On a nearly full disk, the space that the group takes is limited, not only its data.
+        // `Some` on a nearly full disk. The next open must have space to rewrite what may be
+        // unsynced. So a group is small then, its records' headers count, and it is always synced.
         let disk_limit = state.reserve.group_bytes();
         let bytes_max = disk_limit.unwrap_or(room.clamp(GROUP_BYTES, GROUP_BYTES_ROOMY));
         let mut bytes = 0;

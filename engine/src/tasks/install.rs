@@ -37,8 +37,7 @@ struct Inbox {
     /// The last piece was pushed.
     done: bool,
     waits_for_piece: bool,
-    /// The job waits for the log's writer, not for the `SnapshotWriter`.
-    waits_for_writer: bool,
+    waits_for_log_sync: bool,
 }
 
 /// How an install ended.
@@ -92,9 +91,9 @@ impl Install {
     /// for the log's writer to sync the batches that were submitted before.
     pub fn has_work(&self) -> bool {
         let inbox = lock(&self.inbox);
-        let needs_writer = inbox.waits_for_writer && matches!(is_drained(&self.shared), Ok(false));
+        let needs_sync = inbox.waits_for_log_sync && matches!(is_drained(&self.shared), Ok(false));
         let needs_piece = inbox.waits_for_piece && inbox.pieces.is_empty() && !inbox.done;
-        self.job.is_some() && !needs_writer && !needs_piece
+        self.job.is_some() && !needs_sync && !needs_piece
     }
 
     /// Runs at most one file operation.
@@ -155,6 +154,7 @@ async fn receive(
     shared.state().check_not_poisoned()?;
     shared.observe(Event::Begin(Phase::SnapshotInstall));
     let mut writer = SnapshotWriter::create(&shared, meta).await?;
+    // Has the temporary file deleted, unless it becomes the current snapshot.
     let mut tmp = TmpGuard::new(&shared, &writer);
     loop {
         let (piece, done) = {
@@ -191,10 +191,10 @@ async fn make_current(
     while !is_drained(shared)? {
         sometimes!(InstallWaited);
         ask_for_sync(shared);
-        lock(inbox).waits_for_writer = true;
+        lock(inbox).waits_for_log_sync = true;
         yield_now().await;
     }
-    lock(inbox).waits_for_writer = false;
+    lock(inbox).waits_for_log_sync = false;
     // A lock, held until the return: no save can replace the snapshot after the check below.
     let _publishing = Publishing::begin(shared).await;
     if !is_newer(shared, last_index) {
@@ -220,9 +220,10 @@ async fn make_current(
     };
     let finished = writer.finish(shared, min_generation).await?;
     if !kept_suffix {
-        let from = last_index.next();
+        // From the rename on, a crash may discard the entries after the snapshot. So they stop
+        // counting as durable now, as in a truncation.
         lower_durable(shared, last_index);
-        // After the rename a crash may leave either the old log or the new one.
+        let from = last_index.next();
         shared.observe(Event::TruncateRequested { from });
     }
     let reader = publish(shared, finished).await?;
@@ -257,7 +258,7 @@ fn ask_for_sync(shared: &Shared) {
     }
 }
 
-/// [`State::is_drained`]; an error if the store is poisoned, or the writer waits for space.
+/// Whether all that was submitted is durable. Fails if the store is poisoned or out of space.
 fn is_drained(shared: &Shared) -> Result<bool> {
     let state = shared.state();
     state.check_not_poisoned()?;
@@ -281,7 +282,7 @@ fn discard_log(state: &mut State, last_index: Index, last_term: Term) {
     let names = live.iter().map(|s| s.header.file_name());
     state.garbage.names.extend(names);
     state.garbage.segments.extend(live);
-    // Open readers notice the change by this count. Their *pins* would hold back later purges.
+    // Open readers notice the change by this count. Their positions must not block later purges.
     state.replacements += 1;
     state.pins.release_below(last_index.next());
     state.active = None;

@@ -30,7 +30,7 @@ pub(crate) struct NewSegment<'a> {
     /// The file's current name.
     tmp: String,
     file: Handle,
-    /// `Data` for a file that the preallocator prepared, `All` for a newly created one.
+    /// `Data` for a file from the preallocator, which has synced its metadata. Otherwise `All`.
     mode: SyncMode,
     /// Encodes and buffers the records. The header is the first thing in its buffer.
     frames: Frames<'a>,
@@ -74,6 +74,7 @@ impl<'a> NewSegment<'a> {
             // List the name as garbage only on failure: the cleaner may remove it at once.
             let created = shared.dir.create_new(&tmp).await;
             let file = created.inspect_err(|_| shared.state().garbage.names.push(tmp.clone()))?;
+            // The preallocator pauses while the log rolls without syncs, as in a bulk load.
             let continues_unsynced = floor < base.prev();
             if continues_unsynced {
                 let allocated = preallocate(shared, &file).await;
@@ -110,7 +111,6 @@ impl<'a> NewSegment<'a> {
         self.shared.state().garbage.names.push(self.tmp.clone());
     }
 
-    /// Appends these entries to the segment.
     pub async fn write(&mut self, entries: &[Entry]) -> Result<()> {
         let written = self.frames.encode(&self.file, entries).await;
         written.inspect_err(|_| self.give_up())?;
@@ -121,14 +121,13 @@ impl<'a> NewSegment<'a> {
     }
 
     /// Gives the segment its final name. Its content is durable on return. Its name is durable
-    /// too if `durable_name` is set.
+    /// too with `durable_name`, else after the log's next sync. Also returns where its records end.
     pub async fn finish(mut self, durable_name: bool) -> Result<(SharedSegment, Mark)> {
         let flushed = self.frames.flush(&self.file).await;
         flushed.inspect_err(|_| self.give_up())?;
         let (shared, header, tmp, file) = (self.shared, self.header, self.tmp, self.file);
         let end = self.frames.end;
-        let is_empty = end.index == header.base;
-        // Always true in production.
+        // Only with the rule broken: replaced entries count as durable, so the sync may be skipped.
         let needs_sync =
             rule!(TruncationsLowerTheDurableIndex) || end.index > shared.state().durable_index;
         if needs_sync {
@@ -139,6 +138,7 @@ impl<'a> NewSegment<'a> {
             shared.state().garbage.names.push(tmp);
             return Err(e);
         }
+        let is_empty = end.index == header.base; // as for a truncation without new entries
         let syncs_name =
             durable_name && (!is_empty || rule!(TruncationsAreDurableWhenAcknowledged));
         if syncs_name {

@@ -1,8 +1,7 @@
 //! Makes a new snapshot the current one, by a rename over the old one. Both a save of the local
 //! state and an install of the leader's snapshot end here.
 //!
-//! To *poison* the store means that it acknowledges nothing more until it is opened again. A
-//! `rule!` is always true in production: see `rule.rs`.
+//! To *poison* the store means that it acknowledges nothing more until it is opened again.
 
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
@@ -21,7 +20,7 @@ pub(super) fn is_newer(shared: &Shared, last_index: Index) -> bool {
     if rule!(SnapshotsAreOrderedByIndex) {
         last_index > current
     } else {
-        last_index.to_string() > current.to_string()
+        last_index.to_string() > current.to_string() // a planted bug: "9" > "10"
     }
 }
 
@@ -32,16 +31,17 @@ pub(super) async fn publish(shared: &Shared, finished: Finished) -> Result<Snaps
     shared.state().check_not_poisoned()?;
     let Finished { tmp, reader } = finished;
     if !rule!(CleaningWaitsForTheSnapshot) {
+        // A planted bug: the cleaner sees the snapshot, and purges the log, before it is durable.
         shared.state().snapshot = Some(reader.clone());
         yield_now().await;
     }
-    // From here on a crash may leave either snapshot. If the new one discards the log, entries
-    // acknowledged meanwhile would be lost. So every error poisons the store, even a full disk: by
-    // now an install has announced that the log will be discarded.
+    // After an error here, a crash may leave either snapshot. If the store went on, and the new one
+    // discards the log, it would lose the entries acknowledged since. Even a full disk poisons the
+    // store, because an install has already announced that the log will be discarded.
     let mut poison = PoisonOnDrop(Some(shared));
     shared.or_poison(shared.dir.rename(&tmp, snapshot::NAME).await)?;
     shared.or_poison(shared.dir.sync().await)?;
-    poison.0 = None;
+    poison.0 = None; // disarms it
     Ok(reader)
 }
 

@@ -1,8 +1,7 @@
 //! Saves a snapshot of the local state machine.
 //!
 //! The data is streamed into a temporary file, which then replaces the current snapshot, unless a
-//! newer one came meanwhile. In production `rule!` is `true` and `sometimes!` does nothing. The
-//! simulator uses the first to plant a bug, and the second to count a rare case.
+//! newer one came meanwhile.
 
 use std::sync::Arc;
 
@@ -27,7 +26,8 @@ pub(crate) fn save(
         {
             let state = shared.state();
             state.check_not_poisoned()?;
-            // A crash could leave a log that ends before the snapshot, and takes no more entries.
+            // An open trusts that the entries up to the snapshot's end are durable. And a running
+            // store whose log ended before the snapshot could append nothing more.
             if meta.last_index > state.durable_index {
                 return Err(Error::Misuse("the snapshot covers what is not durable"));
             }

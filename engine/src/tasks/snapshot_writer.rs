@@ -58,7 +58,7 @@ pub(crate) struct SnapshotWriter {
     /// Takes space from the store's emergency reserve if the disk is full.
     loan: Loan,
     data_len: u64,
-    data_crc: crc32fast::Hasher,
+    crc_of_chunk_crcs: crc32fast::Hasher,
 }
 
 impl SnapshotWriter {
@@ -80,6 +80,7 @@ impl SnapshotWriter {
             chunks: ChunkLayout {
                 start: chunks_start(membership.len()),
                 chunk_bytes: shared.options.chunk_bytes.clamp(1, 1 << 30) as u64,
+                // Seeds the CRCs, so that a chunk of another snapshot is not accepted.
                 nonce: shared.host.env.random(),
             },
             meta,
@@ -89,7 +90,7 @@ impl SnapshotWriter {
             writeback: EarlyWriteback::new(0, WRITE_BACK),
             loan,
             data_len: 0,
-            data_crc: crc32fast::Hasher::new(),
+            crc_of_chunk_crcs: crc32fast::Hasher::new(),
         })
     }
 
@@ -130,7 +131,7 @@ impl SnapshotWriter {
     async fn write_chunk(&mut self) -> Result<()> {
         let number = self.chunks_written;
         let crc = self.chunks.crc(number, &self.pending).to_le_bytes();
-        self.data_crc.update(&crc);
+        self.crc_of_chunk_crcs.update(&crc);
         self.pending.extend_from_slice(&crc);
         let Some(offset) = self.chunks.offset(number) else {
             return Err(Error::Misuse("the snapshot is longer than a file can be"));
@@ -144,7 +145,6 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Writes the remaining data.
     pub async fn finish_data(&mut self) -> Result<()> {
         if !self.pending.is_empty() {
             self.write_chunk().await?;
@@ -152,7 +152,8 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Writes the header. Everything except the name is durable on return.
+    /// Writes the header. Everything except the name is durable on return. Once it is renamed, this
+    /// snapshot discards the log's segments whose generation is below `min_generation`.
     pub async fn finish(mut self, shared: &Shared, min_generation: u64) -> Result<Finished> {
         assert!(self.pending.is_empty(), "finish_data comes first");
         let header = Header {
@@ -162,7 +163,7 @@ impl SnapshotWriter {
             last_term: self.meta.last_term,
             min_generation,
             data_len: self.data_len,
-            data_crc: self.data_crc.finalize(),
+            data_crc: self.crc_of_chunk_crcs.finalize(),
             membership_len: self.membership.len() as u32,
             membership_crc: crc32fast::hash(&self.membership),
             nonce: self.chunks.nonce,
@@ -174,6 +175,7 @@ impl SnapshotWriter {
         // Sync before the rename. Otherwise the rename may become durable first, and a crash
         // would leave a snapshot without its data.
         self.file.sync(SyncMode::All).await?;
+        // Only the handle gets the final path here. The file is renamed later.
         let file = self.file.renamed(shared.dir.join(snapshot::NAME));
         Ok(Finished {
             tmp: self.tmp,

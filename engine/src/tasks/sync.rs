@@ -1,6 +1,5 @@
 //! The syncs of the log's writer. A failed sync *poisons* the store: it acknowledges nothing until
-//! it is reopened. The kernel marks the unwritten pages clean, so a retry would prove nothing. A
-//! `rule!` is always true in production: see `rule.rs`.
+//! it is reopened. The kernel marks the unwritten pages clean, so a retry would prove nothing.
 
 use std::sync::Arc;
 

@@ -84,6 +84,7 @@ impl Writer {
             self.running = Some(Job::new(async move {
                 let mut result = write(&shared, &mut group).await;
                 if result.as_ref().is_err_and(Error::is_shortage) {
+                    // The result stays the shortage, unless this sync fails.
                     result = sync_earlier_groups(&shared, &mut group).await.and(result);
                 }
                 (group, result)
@@ -124,8 +125,8 @@ impl Writer {
     }
 }
 
-/// The group is written, and durable if it was synced. Raises the indexes up to which the
-/// segments can be read and batches are acknowledged.
+/// The group is written, and durable if it was synced. Advances the store's state: `written` and
+/// `settled_index` always, `persisted` and `durable_index` (the acknowledged part) after a sync.
 fn complete(shared: &Shared, group: &Group) {
     let (durable, has_risen) = {
         let mut state = shared.state();
@@ -133,7 +134,7 @@ fn complete(shared: &Shared, group: &Group) {
         state.is_writing = false;
         state.stalled = None;
         let mut settled = state.written_index;
-        // A batch queued after this group may have replaced some of it meanwhile.
+        // Written entries are *settled* unless a batch in the queue is about to replace them.
         for from in state.queue.iter().filter_map(|batch| batch.truncate_from) {
             settled = settled.min(from.prev());
         }
@@ -185,8 +186,8 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
     if let Some(hard_state) = group.hard_state {
         write_hard_state(shared, hard_state).await?;
     }
-    // The first index at which the log changes. `cut` is set if the group replaces entries that are
-    // already in the segments; `truncated` also if it replaces only its own.
+    // The first index at which the log changes: `cut` if the group replaces entries that are
+    // already in the segments, or else that of its first entry.
     let Some(base) = group.cut.or(group.entries.first().map(|e| e.index)) else {
         if group.needs_sync {
             sync_unsynced(shared).await?;
@@ -260,7 +261,7 @@ async fn begin_segment(shared: &Shared, base: Index, group: &mut Group) -> Resul
     } else {
         group.floor
     };
-    let link = link_before(shared, base)?;
+    let link = link_before(shared, base)?; // for the header: where the previous record ends
     let mut new = NewSegment::begin(shared, base, link, floor, &mut group.frames).await?;
     // Without a sync, only the header is written here, and the records are appended below.
     if needs_sync {
@@ -324,6 +325,7 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
             shared.state().unsynced.add(&segment, 0);
             sync_unsynced(shared).await?;
         } else if !rolls_next || rule!(LastAppendOfASegmentIsSynced) {
+            // Only a planted bug skips this sync, before a roll.
             sync_data(shared, &segment.file).await?;
         }
     }

@@ -40,7 +40,7 @@ pub(super) fn background_thread(shared: &Shared, store: &Store) -> Result<()> {
 
 /// Prepares the first segment before anything is written. Otherwise it would grow with each append,
 /// and each sync would also have to store the new file size. Stops early if the disk is full, if
-/// the threads must end, or if a batch arrives that asks for no sync.
+/// the threads must end, or if a batch asks for no sync: preparing only makes syncs cheaper.
 fn prepare_first(shared: &Shared, preallocator: &mut Preallocator) -> Result<()> {
     preallocator.begin();
     let is_wanted = || {

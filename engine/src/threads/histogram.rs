@@ -32,7 +32,7 @@ impl Histogram {
     }
 }
 
-/// The bucket for this duration: the first one whose end is not below it.
+/// The first bucket whose end is not below this duration: its base-2 logarithm, rounded up.
 fn bucket(us: u64) -> usize {
     let bits = u64::BITS - us.saturating_sub(1).leading_zeros();
     (bits as usize).min(BUCKETS - 1)

@@ -42,9 +42,8 @@ pub struct Meter {
     dir_syncs: Histogram,
     read_bytes: AtomicU64,
     written_bytes: AtomicU64,
-    /// The counts of events. They are rare: an ordinary append does not take this lock.
+    /// Only the fields that count events, which are rare: an ordinary append takes no lock here.
     events: Mutex<Stats>,
-    /// When the current recovery began.
     recovery_began: Mutex<Option<Instant>>,
 }
 

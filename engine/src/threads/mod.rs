@@ -80,7 +80,7 @@ use write_group::{log_thread, write_group};
 /// How much may be submitted but not durable yet, in bytes. [`Threads::append`] waits while there
 /// is more, so that a slow disk does not fill the memory.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
-/// The same limit for batches without a sync. It is lower, so that entries are still in the
+/// The limit that `append_unsynced` uses instead. It is lower, so that entries are still in the
 /// processor's cache when they are written.
 const UNWRITTEN_BYTES_MAX: usize = 2 << 20;
 /// The background thread is woken after this many bytes of data. Waking it for every batch would
@@ -109,6 +109,7 @@ impl Threads {
             handles: Vec::new(),
             store,
         };
+        // If the store is poisoned, it tells `shared`, which fails all waiting callers.
         let watcher: Weak<Shared> = Arc::downgrade(&threads.shared);
         threads.store.watch(watcher);
         {
@@ -285,10 +286,10 @@ impl Threads {
         sync::run(self.store.save_snapshot(meta, source))
     }
 
-    /// Finishes installing a leader's snapshot, on the caller's thread. All pieces must have been
-    /// pushed, none marked `done`. First waits until all submitted batches are durable, because the
-    /// log's content decides whether the log is kept. Nothing may be submitted meanwhile. Durable
-    /// on return. See [`Store::install`].
+    /// Finishes installing a leader's snapshot, on the caller's thread. Give all pieces to
+    /// `Install::push` before, with `done` false: this call marks the end. It first waits until all
+    /// submitted batches are durable, because the log's content decides whether the log is kept.
+    /// Nothing may be submitted meanwhile. Durable on return. See [`Store::install`].
     pub fn install(&self, install: Install) -> Result<Installed> {
         self.sync()?;
         let _wake = WakeBackground(&self.shared);

@@ -25,7 +25,7 @@ pub(super) struct Shared {
 pub(super) struct State {
     /// The last ticket that was given out.
     pub submitted: Ticket,
-    /// The last ticket whose batch asks for a sync.
+    /// The last ticket whose batch asks for a sync. To wait for a later one, `ask_for_sync` first.
     pub sync_asked: Ticket,
     /// The last ticket whose batch is durable.
     pub persisted: Ticket,
@@ -34,19 +34,18 @@ pub(super) struct State {
     pub idle_writer: Option<Writer>,
     /// There was no space for the group that the writer holds. Only the log thread tries again.
     pub is_stalled: bool,
-    /// Callers that wait for a ticket while another thread writes.
+    /// Callers that wait for a ticket while another thread writes. Each can be woken by itself.
     pub waiting: Vec<(Ticket, Arc<Condvar>)>,
-    /// How many callers wait until less data is in flight.
+    /// How many callers wait on `has_room`.
     pub waiting_for_room: usize,
-    /// Batches that are not durable yet, with their size in bytes. Batches without a sync stay
-    /// here only until they are written.
+    /// The size in bytes of each batch that is not written yet, or not synced if it asks for that.
     pub in_flight: VecDeque<(Ticket, usize)>,
     pub in_flight_bytes: usize,
-    /// Bytes submitted since the background thread was last woken.
+    /// Bytes submitted since the background thread was woken. Waking it for each batch is costly.
     pub bytes_since_wake: usize,
-    /// The newest segment's generation, when this was last checked.
+    /// The newest segment's generation after the last group. If it changes, a segment was begun,
+    /// and the background thread must prepare the next one.
     pub generation: u64,
-    /// The background thread must look for work.
     pub background_is_due: bool,
     pub is_closing: bool,
     /// Why nothing more becomes durable.

@@ -58,12 +58,13 @@ pub(super) fn write_group(shared: &Shared, store: &Store, mut writer: Writer, ow
     if let Ok(step) = last_step {
         release_writer(shared, store, writer, step, own);
     }
+    // Fails all waiting callers if this is an error. After a panic, the guard's `drop` does so.
     guard.disarm(last_step.map(drop));
 }
 
-/// Makes the writer available. The background thread calls this once, at its start.
+/// Makes the writer available. Called once by `background.rs`, when the first segment is prepared.
 pub(super) fn offer_writer(shared: &Shared, store: &Store, writer: Writer) {
-    // Ticket 0 is always durable, so this thread does not come back to write.
+    // Act like a caller whose ticket is durable, as 0 always is, and leave any work to others.
     release_writer(shared, store, writer, Step::Idle, Some(0));
 }
 
@@ -129,7 +130,7 @@ impl State {
     ) -> Vec<Arc<Condvar>> {
         assert!(persisted >= self.persisted, "tickets never go back");
         self.persisted = persisted;
-        // Batches that were submitted directly to the store are not counted in `submitted` yet.
+        // Batches that went directly to the store are not counted yet. `wait` would refuse them.
         self.submitted = self.submitted.max(written);
         while let Some((_, bytes)) = self
             .in_flight

@@ -18,6 +18,7 @@ pub fn inspect(disk: &Memory, dir: &str) {
             Ok::<_, Error>(())
         });
         dumped.expect("memory does not fail");
+        // A loose bound: a damaged file must not make the dump far larger than the files.
         let bytes: usize = before.values().map(Vec::len).sum();
         assert!(items <= 100 + 3 * bytes, "{items} items in {bytes} bytes");
         let is_clean = inspector.verify().expect("memory does not fail").is_clean();
@@ -26,7 +27,7 @@ pub fn inspect(disk: &Memory, dir: &str) {
                 let is_empty = repair.actions.is_empty() && repair.unmended.is_empty();
                 assert!(is_empty, "a repair of a clean directory: {repair:?}");
             }
-            // If the damage made a generation the highest possible one, there is no repair.
+            // `Misuse`: a repair needs a new segment generation, and the damage used the highest.
             Ok(_) | Err(Error::Misuse(_)) => {}
             Err(e) => panic!("memory does not fail: {e}"),
         }

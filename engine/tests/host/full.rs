@@ -85,7 +85,7 @@ fn a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on() {
         assert!(threads.close().unwrap_err().is_no_space());
         let threads = open(&meter, &log);
         assert_eq!(threads.store().durable_index().0, last);
-        fill(&meter, &threads);
+        fill(&meter, &threads); // so that a batch waits for space during the save
         let state = vec![round; MIB as usize];
         let saved = threads.save_snapshot(meta(1, last), source(state));
         assert!(saved.unwrap());

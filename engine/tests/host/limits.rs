@@ -32,7 +32,7 @@ fn a_start_that_can_spawn_only_one_thread_fails_cleanly() {
     let store = open(host(OsFs), dir.path());
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
     let pages: u64 = statm.split(' ').next().unwrap().parse().unwrap();
-    // Room for one stack, and for half of another.
+    // The address space in use (`pages`), and room for one and a half stacks.
     limit(Resource::As, 4096 * pages + STACK + STACK / 2);
     assert!(Threads::start(store).is_err());
     // This fails if a leftover thread still holds the store's lock.
@@ -92,7 +92,8 @@ fn a_log_may_have_more_segments_than_a_process_has_descriptors() {
 fn a_segment_that_is_purged_while_it_is_read_stays_readable() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options {
-        // More than is read at once, and not so much that its space is freed in pieces.
+        // More than a scan reads at once, so it needs the file again. Less than `FREE_AT_ONCE`,
+        // above which the cleaner would keep the file open anyway, to shrink it in steps.
         segment_bytes: 400 << 10,
         cache_bytes: 0,
         open_files: 1,

@@ -30,7 +30,7 @@ fn poisoned(dir: &Path, before_save: impl FnOnce(&Threads)) -> Threads {
 fn a_failed_snapshot_fails_the_close() {
     let dir = tempfile::tempdir().unwrap();
     let threads = poisoned(dir.path(), |threads| {
-        threads.queue(batch(2, 100)).unwrap();
+        threads.queue(batch(2, 100)).unwrap(); // unlike `append`, does not wake the log thread
     });
     let closed = threads.close().unwrap_err();
     assert!(closed.to_string().contains("injected"), "{closed}");
@@ -57,6 +57,7 @@ fn a_failed_snapshot_fails_a_caller_that_waits_for_a_ticket() {
     let is_slow = slow.clone();
     let fs = hooked(Arc::new(failing(Op::SyncDir, &fails)), move |call| {
         let is_log_thread = std::thread::current().name() == Some("afterimage-log");
+        // `set` returns the old value, so only one sync is blocked.
         if call.op == Op::Sync && is_log_thread && is_slow.set(false) {
             enter_sync.send(()).unwrap();
             gate.lock().unwrap().recv().unwrap();

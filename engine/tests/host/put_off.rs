@@ -59,6 +59,7 @@ fn check_is_retried(op: Op, name: &'static str) {
     let covered = threads.store().snapshot().map_or(0, |s| s.last_index.0);
     wait_until("the background work has caught up", || {
         let status = threads.store().status();
+        // Only whole segments are purged, and one holds fewer than 20 of these entries.
         let purged = covered == 0 || status.first_index.0 + 20 > covered;
         status.garbage == 0 && status.is_prepared && purged && retried.is_on()
     });
@@ -135,12 +136,11 @@ fn a_full_disk_is_not_written_to_in_vain() {
         if !call.name_starts_with("segment-") {
             return Ok(());
         }
-        let nth = match call.op {
-            Op::Create => segments.fetch_add(1, Ordering::SeqCst) + 1,
-            _ => segments.load(Ordering::SeqCst),
-        };
+        if call.op == Op::Create {
+            segments.fetch_add(1, Ordering::SeqCst);
+        }
         match call.op {
-            Op::Write | Op::Allocate if nth > 1 => {
+            Op::Write | Op::Allocate if segments.load(Ordering::SeqCst) > 1 => {
                 writes.fetch_add(u64::from(call.op == Op::Write), Ordering::SeqCst);
                 Err(ErrorKind::StorageFull.into())
             }
@@ -151,7 +151,7 @@ fn a_full_disk_is_not_written_to_in_vain() {
     let threads = start(meter.host(host(fs)), dir.path());
     // The entry goes into the first segment, and then a second one is to be prepared.
     append(&threads, 1..=1, 10);
-    // Of four attempts only the first may write. Retries must stop at the failed `Allocate`.
+    // The first attempt fails at its first write. A retry must allocate first, and stop there.
     let put_off = || meter.stats(threads.store()).put_off;
     wait_until("four attempts have failed", || put_off() >= 4);
     assert_eq!(written.load(Ordering::SeqCst), 1, "a retry wrote zeros");

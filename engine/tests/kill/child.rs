@@ -37,8 +37,8 @@ fn print_line(line: &str) {
         .expect("the parent reads to the end");
 }
 
-/// Works until it is killed. Prints `replace` before the new entries are submitted, and `ack` only
-/// after entries are durable.
+/// Works until it is killed. Prints `replace FROM TERM` before the new entries are submitted, and
+/// `ack FROM TERM COUNT` only after entries are durable.
 pub fn run(dir: &Path, seed: u64) {
     let (store, report) = open(dir).expect("it opens");
     print_line(&format!("open {}", report.last_index));

@@ -18,7 +18,6 @@ use super::child::{open, snapshot_data};
 use super::disk::Disk;
 use super::{draw, entry};
 
-/// What was promised so far, by all children.
 #[derive(Default)]
 struct Promises {
     /// Terms by index.
@@ -32,7 +31,8 @@ struct Promises {
 }
 
 impl Promises {
-    /// Records one line of a child's output. Returns how many entries the line acknowledges.
+    /// Records one line of a child's output: `open LAST`, `replace FROM TERM`, `snapshot INDEX` or
+    /// `ack FROM TERM COUNT`. Returns how many entries the line acknowledges.
     fn record(&mut self, line: &str) -> u64 {
         let words: Vec<&str> = line.split(' ').collect();
         let number = |at: usize| words[at].parse::<u64>().expect(line);
@@ -118,7 +118,8 @@ fn run_child(dir: &Path, round: u64, disk: Option<&Disk>, promises: &mut Promise
             break;
         }
         let whole = line.strip_suffix('\n').expect("a line is one write");
-        // During a shutdown a sync may falsely succeed, so ignore new promises.
+        // During a shutdown a sync may falsely succeed, so ignore new promises. A `replace` still
+        // counts: it withdraws promises, and the new entries may have reached the disk.
         if killed && disk.is_some() && !whole.starts_with("replace") {
             continue;
         }
@@ -147,6 +148,7 @@ fn check_is_locked(dir: &Path, pid: u32) {
 }
 
 fn check_dir(dir: &Path, round: u64, promises: &Promises) {
+    // The first open creates this file. The child may have died before that.
     if !dir.join("hardstate").exists() {
         assert!(promises.entries.is_empty(), "round {round}: all is gone");
         return;

@@ -2,7 +2,6 @@
 //! passes only in `round`. Messages arrive in order, unless either end is in `cut_off`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use afterimage_engine::fs::OsFs;
@@ -99,6 +98,7 @@ impl Cluster {
     fn open_all(&mut self) {
         for id in self.members.clone() {
             let env = Arc::new(TestEnv {
+                // Each node draws other numbers, so that their election timeouts differ.
                 random: CountingEnv::after(id.0 << 32),
                 events: Mutex::default(),
             });
@@ -126,7 +126,7 @@ impl Cluster {
                 },
                 snapshot_every: 50,
             };
-            let dir: PathBuf = self.dir.path().join(format!("n{id}"));
+            let dir = self.dir.path().join(format!("n{id}"));
             let (node, _) = Node::open(host, &dir, config, Chain::default())
                 .run()
                 .unwrap();

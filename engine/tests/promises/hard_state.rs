@@ -35,6 +35,8 @@ fn a_hard_state_never_overwrites_the_newest() {
 }
 
 /// Imitates a torn write: only the first `len` bytes of the slot for term 7 reach the disk.
+/// That never includes the CRC in its last four bytes. The newest slot has recorded the old CRC
+/// (`other_crc`), so the open can tell the torn write from damage.
 #[test]
 fn a_hard_state_write_that_stopped_anywhere_leaves_the_newest() {
     for len in [8, 24, 96, 504] {
@@ -43,10 +45,10 @@ fn a_hard_state_write_that_stopped_anywhere_leaves_the_newest() {
         rig.store.write(vote(6, 6));
         let slots = slots(&rig);
         let older = usize::from(slots[1].sequence < slots[0].sequence);
-        let newest = slots[1 - older].encode();
+        let newest = slots[1 - older];
         let next = Slot {
-            sequence: slots[1 - older].sequence + 1,
-            other_crc: u32::from_le_bytes(*newest.last_chunk().unwrap()),
+            sequence: newest.sequence + 1,
+            other_crc: u32::from_le_bytes(*newest.encode().last_chunk().unwrap()),
             hard_state: vote(7, 2),
             ..slots[older]
         };
@@ -74,7 +76,6 @@ fn a_damaged_slot_is_reported_until_the_next_hard_state() {
             ..
         })
     ));
-    // The open that finds the bad slot reports it, and so does the next one.
     let accepting = Options {
         accept_bad_slot: true,
         ..options()

@@ -86,7 +86,7 @@ fn cached_entries_never_come_from_the_disk() {
     assert_eq!(indexes(4, 4, 10_000), Some(vec![]));
     assert_eq!(indexes(11, 12, 10_000), Some(vec![]), "past the end");
     rig.store.write(entries(2, 11..=15));
-    assert_eq!(rig.store.status().cached_bytes, CACHE_BYTES);
+    assert_eq!(rig.store.status().cached_bytes, CACHE_BYTES); // the last ten entries
     assert_eq!(indexes(5, 16, 10_000), None, "on the disk");
     assert_eq!(indexes(6, 16, 10_000), Some((6..=15).collect()));
 }
@@ -155,7 +155,7 @@ fn a_reader_fails_after_an_install_discards_the_log() {
     let rig = Rig::with_ten_entries();
     let mut reader = rig.store.reader(Index(9)).unwrap();
     assert_eq!(reader.read(1000).unwrap().len(), 2);
-    let mut install = rig.store.receive(meta(9, 8), vec![1; 10]);
+    let mut install = rig.store.receive(meta(9, 8), vec![1; 10]); // ends in term 9, at index 8
     finish(&mut install);
     rig.store.write(entries(9, 9..=12));
     let replaced = reader.read(1000);

@@ -62,8 +62,7 @@ fn an_install_that_is_dropped_gives_its_space_back() {
     assert_eq!(rig.store.last_index(), Index(10));
 }
 
-/// A snapshot that is no newer than the current one is not taken, and its file is
-/// garbage.
+/// A snapshot that is no newer than the current one is not taken, and its file is garbage.
 #[test]
 fn only_a_newer_snapshot_is_taken() {
     let rig = Rig::with_ten_entries();
@@ -90,7 +89,8 @@ fn a_save_past_the_end_of_the_log_is_refused() {
     rig.store.save(meta(2, 11), vec![7; 10]);
 }
 
-/// A membership may take 1 MiB, at 8 bytes per voter. Any accepted size must survive a reopen.
+/// A membership may take 1 MiB: 8 bytes per voter, and a few for the counts. Any accepted size must
+/// survive a reopen.
 #[test]
 fn a_membership_beyond_the_limit_is_refused() {
     let members = |voters: u64| SnapshotMeta {

@@ -21,7 +21,7 @@ fn a_segment_is_prepared_to_its_end() {
         let prepared = rig.files("tmp").into_iter();
         let lens = prepared.map(|path| OsFs.open(&path).unwrap().len().unwrap());
         assert_eq!(lens.collect::<Vec<_>>(), [bytes]);
-        preallocator.begin();
+        preallocator.begin(); // asks for another file
         assert!(!preallocator.has_work(), "one is enough");
     }
 }
@@ -43,9 +43,10 @@ fn the_cleaner_gives_space_back() {
     rig.store.clean();
     let after = rig.store.status();
     assert_eq!(after.segments, 1, "of {segments}");
-    let cached = 60 - after.first_index.0 + 1;
-    assert_eq!(after.cached_bytes as u64, 100 * cached.min(10));
-    assert_eq!(rig.terms(after.first_index.0..=60).len() as u64, cached);
+    let in_log = 60 - after.first_index.0 + 1;
+    // An entry has 100 bytes, and the cache has room for 10.
+    assert_eq!(after.cached_bytes as u64, 100 * in_log.min(10));
+    assert_eq!(rig.terms(after.first_index.0..=60).len() as u64, in_log);
 }
 
 /// Evicted entries are deallocated by the cleaner, so that appends don't spend time on it.
@@ -70,7 +71,7 @@ fn the_cleaner_frees_what_left_the_cache() {
 }
 
 /// Each open copies the log's tail to a new segment. The replaced segments must not pile up, even
-/// if the store is always closed before its cleaner runs.
+/// if the store is always closed before its cleaner runs: an open removes two if it finds over 3.
 #[test]
 fn repeated_opens_without_cleaning_do_not_fill_the_disk() {
     let mut rig = Rig::with_ten_entries();

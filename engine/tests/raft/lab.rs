@@ -247,7 +247,6 @@ impl Lab {
         assert!(!self.core(id).change_is_pending(), "{change:?}");
     }
 
-    /// Asks the leader `id` to hand over.
     pub fn hand_over(&mut self, id: u64, to: u64) -> Result<(), Refused> {
         self.call(id, |raft, _| Ok(raft.transfer_leadership(NodeId(to))))
     }

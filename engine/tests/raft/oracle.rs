@@ -129,6 +129,7 @@ impl Oracle {
             self.handed_over.insert(message.term);
         }
         let durable = disk.hard_state;
+        // Once a later term is durable, the sender can't vote again in the message's term.
         let voted = |candidate| {
             message.term < durable.term
                 || (message.term == durable.term && durable.vote == Some(candidate))

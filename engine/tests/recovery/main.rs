@@ -57,7 +57,8 @@ fn log_with_snapshot(last: u64) -> tempfile::TempDir {
     dir
 }
 
-/// Removes the last segment, and each copy that an open made of it. Returns the new last index.
+/// Removes the last segment, and all with the same base: an open copies the last records into a new
+/// segment, and the old file may still be there. Returns the new last index.
 fn remove_last_segment(dir: &Path) -> Index {
     let base = header(&segments(dir).pop().unwrap()).base;
     for segment in segments(dir) {

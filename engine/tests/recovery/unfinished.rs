@@ -78,7 +78,7 @@ fn an_otherwise_idle_cleaner_frees_the_space() {
     let held = Arc::new(AtomicU64::new(0));
     let store = open(dir.path(), watched(&held, /* is_full */ false));
     assert_eq!(held.load(Ordering::SeqCst), SEGMENT_BYTES);
-    assert_eq!(store.status().garbage, 0);
+    assert_eq!(store.status().garbage, 0); // no name is left to unlink
     let mut cleaner = store.cleaner();
     assert!(cleaner.has_work());
     assert_eq!(cleaner.step().unwrap(), Step::Ran);

@@ -118,8 +118,8 @@ fn a_log_whose_durable_beginning_is_gone_is_refused() {
     }
 }
 
-/// A segment may hide the replaced entries of older ones. Once it is purged, only its successors
-/// hide them. So it is not purged until the names of its successors are durable.
+/// Replaced entries stay in old files, and count again if no newer segment overrides them. So the
+/// segment of entries 1 and 2, which the snapshot covers, is purged only once the next is durable.
 #[test]
 fn a_segment_is_purged_only_when_its_successors_are_durable() {
     let dir = tempfile::tempdir().unwrap();
@@ -127,13 +127,13 @@ fn a_segment_is_purged_only_when_its_successors_are_durable() {
     append(&store, 1..=2);
     store.save(meta(1, 2), vec![7; 1000]);
     append_unsynced(&store, 3..=7);
-    let clean = || {
+    let segments_after_cleaning = || {
         store.clean();
         segments(dir.path()).len()
     };
-    assert_eq!(clean(), 4);
+    assert_eq!(segments_after_cleaning(), 4);
     store.write(Batch::default());
-    assert_eq!(clean(), 3);
+    assert_eq!(segments_after_cleaning(), 3);
 }
 
 /// The snapshot proves that entries up to 5 were durable, so the log is not cut at bad record 3.

@@ -15,7 +15,6 @@ use rustix::io::retry_on_intr;
 use super::lock::OsLock;
 use crate::{File, Fs, Lock};
 
-/// The name of the directory itself.
 const ITSELF: &str = ".";
 
 /// Makes the filesystem's `File` from an open file.

@@ -172,7 +172,7 @@ impl File for DirectFile {
     }
     fn advise(&self, advice: Advice, offset: u64, len: u64) {
         match advice {
-            // Otherwise each direct write drops the pages that it replaces, one by one.
+            // Drop the cached pages at once. Otherwise each direct write has to drop its own.
             Advice::WillWriteThrough => self.file.fadvise(DontNeed, offset, len),
             other => self.file.advise(other, offset, len),
         }

@@ -42,7 +42,7 @@ impl OsLock {
         Ok(lock)
     }
 
-    /// An exclusive lock on a directory. No process ID is written.
+    /// An exclusive lock on a directory, in case its lock file is removed. Writes no process ID.
     pub fn of_dir(dir: fs::File) -> io::Result<Self> {
         take(&dir, FlockOperation::NonBlockingLockExclusive)?;
         Ok(OsLock { file: dir })

@@ -64,9 +64,9 @@ struct Workload {
 }
 
 impl Workload {
-    /// Appends the next entry and waits for it. `wakes`: whether submitting wakes the log's thread.
+    /// Appends the next entry, and waits. Without `wakes`, it may stay queued until the wait.
     fn append(&self, wakes: bool) {
-        // Shuttle can't see a std mutex, so blocking on it would hang the test.
+        // Gives up if the mutex is taken: shuttle can't see a std mutex, so blocking would hang.
         let submitted = {
             let Ok(mut last) = self.last.try_lock() else {
                 return thread::yield_now();
@@ -122,9 +122,10 @@ fn run_concurrently(work: &Arc<Workload>, tasks: &[fn(&Workload)]) {
 fn no_thread_hangs_and_nothing_acknowledged_is_lost() {
     try_interleavings(500, || {
         let disk = SimFs::new(SEED);
+        // The countdown is set after the open, so that the open succeeds.
         let ops_until_fault = Arc::new(AtomicU64::new(u64::MAX));
-        let is_full = thread_rng().gen_bool(0.5);
-        let (store, _) = open(disk::boot(&disk, ops_until_fault.clone(), is_full));
+        let is_enospc = thread_rng().gen_bool(0.5);
+        let (store, _) = open(disk::boot(&disk, ops_until_fault.clone(), is_enospc));
         ops_until_fault.store(thread_rng().gen_range(0..80), Ordering::SeqCst);
         let work = Arc::new(Workload {
             threads: Threads::start(store).unwrap(),

@@ -88,7 +88,7 @@ impl Decoder {
             if taken.len() < missing {
                 break;
             }
-            // If only a record's header was completed, the length has now grown by its answer.
+            // Once a record's header is complete, `item_len` grows by its answer, which comes next.
             if self.item_len()? == needed {
                 self.end_item()?;
             }

@@ -1,7 +1,8 @@
 //! Elections: pre-votes, votes, and what must be durable before a member answers.
 //!
 //! `elected(n)` is a cluster of n with leader 1. A `slow` member's batches wait for `persist_one`.
-//! `step` delivers one `message(from, to, term, body)`.
+//! `step` delivers one `message(from, to, term, body)`. `sent_by` lists undelivered ones. Also:
+//! `entry(index, term)`, `vote_request(index, term)`, `append((index, term), commit, entries)`.
 
 use afterimage_engine::raft::Body;
 use afterimage_engine::{Index, NodeId, Role, Term};
@@ -51,9 +52,8 @@ fn a_member_with_a_newer_term_is_let_in_again() {
     let mut lab = elected(3);
     // A forged vote request takes member 3 to term 8. Its reply is lost.
     lab.isolate(&[1, 2]);
-    let body = vote_request(0, 0);
     lab.tick(3, ELECTION_TICKS);
-    lab.step(message(2, 3, 8, body));
+    lab.step(message(2, 3, 8, vote_request(0, 0)));
     assert_eq!(lab.core(3).term(), Term(8));
     lab.deliver_all();
     lab.heal();
@@ -123,8 +123,7 @@ fn no_message_of_a_term_is_sent_before_the_term_is_durable() {
     lab.slow(3);
     lab.tick(3, 2 * ELECTION_TICKS);
     lab.wire.clear();
-    let granted = Body::PreVoteReply { granted: true };
-    lab.step(message(1, 3, 1, granted));
+    lab.step(message(1, 3, 1, Body::PreVoteReply { granted: true }));
     assert_eq!(
         (lab.core(3).role(), lab.sent_by(3)),
         (Role::Candidate, vec![])

@@ -1,5 +1,6 @@
 //! Linearizable reads: a leader grants one only after a quorum has answered later heartbeats.
 //! `elected(3)` is a cluster led by 1. `read(node, context)` requests a read with the ID `context`.
+//! `deliver` delivers only messages that are on the wire already, not the answers to them.
 
 use afterimage_engine::Index;
 use afterimage_engine::raft::{Body, Message};
@@ -13,7 +14,7 @@ fn a_read_at_a_deposed_leader_fails() {
     lab.read(1, 1);
     lab.deliver_all();
     lab.elect(2);
-    lab.propose(2, 8);
+    lab.propose(2, /* bytes */ 8); // entry 3, after the blank entries of both leaders
     lab.deliver_all();
     assert!(lab.granted.is_empty());
     for _ in 0..ELECTION_TICKS {
@@ -31,7 +32,7 @@ fn a_read_at_a_deposed_leader_fails() {
 #[test]
 fn a_read_waits_for_the_new_leaders_first_commit() {
     let mut lab = elected(3);
-    lab.propose(1, 8);
+    lab.propose(1, /* bytes */ 8);
     lab.deliver_all();
     lab.campaign_until_leader(2);
     // The new leader has entry 2, but does not know yet that it is committed.
@@ -39,7 +40,7 @@ fn a_read_waits_for_the_new_leaders_first_commit() {
     lab.read(2, 1);
     let heartbeats = |message: &Message| message.body.name().starts_with("heartbeat");
     lab.deliver(heartbeats);
-    lab.deliver(heartbeats);
+    lab.deliver(heartbeats); // the replies; the appends are still held back
     assert!(lab.granted.is_empty());
     lab.deliver_all();
     assert_eq!(lab.granted[0].index, Index(3)); // the new leader's blank entry

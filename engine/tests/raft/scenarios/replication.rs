@@ -15,7 +15,7 @@ fn a_cluster_of_one_leads_commits_and_reads() {
     let mut lab = elected(1);
     lab.propose(1, 8);
     assert_eq!(lab.core(1).commit_index(), Index(2));
-    lab.read(1, 7);
+    lab.read(1, /* context */ 7);
     assert_eq!(lab.granted[0].index, Index(2));
 }
 
@@ -50,8 +50,8 @@ fn a_deposed_leaders_tail_is_replaced() {
     // While its disk is slow, nothing that was replaced counts as durable.
     lab.slow(1);
     lab.heartbeat(2);
-    lab.persist(1);
-    lab.heartbeat(2);
+    lab.persist(1); // term 2 becomes durable, so member 1 may answer
+    lab.heartbeat(2); // the leader gets the answer, and sends its entries
     assert_eq!(lab.terms(1), [1, 2, 2]);
     assert_eq!(lab.core(1).durable_index(), Index(1));
     lab.persist(1);
@@ -75,7 +75,7 @@ fn entries_replaced_during_their_write_do_not_count_as_durable() {
     lab.wire.clear();
     lab.persist_one(3);
     assert_eq!(lab.core(3).durable_index(), Index(3));
-    // No reply is sent in term 2 before that term is durable.
+    // `accepted(3)` is due now, but is held back until term 2 is durable, with the next batch.
     assert_eq!(lab.sent_by(3), []);
     lab.persist_one(3);
     assert_eq!(lab.core(3).durable_index(), Index(4));
@@ -95,13 +95,13 @@ fn a_whole_conflicting_term_is_skipped_at_once() {
     }
     lab.deliver_all();
     // A new leader first assumes that each follower's log is as long as its own.
-    lab.crash(2);
+    lab.crash(2); // the restart ends its leadership
     lab.start(2);
     lab.elect(3);
     lab.heal();
     let mut rejections = 0;
     for _ in 0..3 {
-        lab.tick(3, 2);
+        lab.tick(3, 2); // two ticks make a heartbeat
         while !lab.wire.is_empty() {
             let sent = lab.sent_by(1);
             let rejected = |body: &&Body| matches!(body, Body::AppendRejected { .. });

@@ -1,7 +1,8 @@
 //! Tests the transfer of a snapshot to a *straggler*: a follower that needs purged entries.
 //!
 //! A `Lab` is a cluster driven by hand, whose oracle checks Raft's invariants. `heartbeat` also
-//! delivers all messages. `step` delivers one `message(from, to, term, body)`.
+//! delivers all messages. `step` delivers one `message(from, to, term, body)`. `propose(id, bytes)`
+//! adds one entry. `append` takes the previous (index, term), the commit index and the entries.
 
 use afterimage_engine::Role;
 use afterimage_engine::raft::Body;
@@ -157,12 +158,11 @@ fn late_snapshot() {
     lab.propose(1, 4);
     lab.deliver_all();
     assert!(lab.core(1).commit_index() > meta.last_index);
-    let (offset, done) = (0, true);
     let late = Body::Snapshot {
         meta,
-        offset,
+        offset: 0,
         data,
-        done,
+        done: true,
     };
     lab.crash(2);
     lab.start(2);
