@@ -28,7 +28,6 @@ struct Program {
     disk: SimFs,
     process: Process,
     rng: SimRng,
-    /// Whether it syncs what it writes.
     syncs: bool,
     operations: u32,
     fork_time: Duration,

@@ -47,7 +47,6 @@ pub struct Recording {
     /// All written bytes. Events refer to ranges of them.
     pub data: Vec<u8>,
     /// Where in the source an event came from: the innermost frame first.
-    /// [`Event::stack`] is an index into this list.
     pub stacks: Vec<Vec<Frame>>,
     /// The owners of files that do not belong to the recorder's own user and group, by each path
     /// that the file had. If the owner changed, the last one counts.
@@ -129,8 +128,8 @@ pub struct Event {
     /// The name of the program whose process did it, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<String>,
-    /// The kernel split one system call into several requests, and this is not the
-    /// first of them.
+    /// The kernel split one system call into several requests, and this is not the first of them.
+    /// Reports give it the same number as the first.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub continues: bool,
 }

@@ -3,6 +3,9 @@
 //! A reservation is durable at once. If it extends the file, the new length is *pending*: a power
 //! cut may lose it until it is synced. Removing bytes becomes durable as a truncation does: in the
 //! order of the filesystem's journal if it has one, otherwise sector by sector.
+//!
+//! A write makes a file longer block by block, so `grow` and `record_len` take the start and the
+//! end of the growth. Here a length changes at once, so they get the new length for both.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -63,6 +66,7 @@ impl State {
         }
         let op = attempt.op;
         // Collects the removed data, which a power cut may expose in newly allocated blocks.
+        // `freed` is taken out for the moment, because `file` borrows all of `self`.
         let mut freed = std::mem::take(&mut self.freed);
         let dropped = |sector, data| freed.push(sector, data);
         let file = self.touch(inode);
@@ -76,10 +80,7 @@ impl State {
             Allocate::Collapse => file.shift(op, offset, Shift::TowardsStart(len)),
             Allocate::Insert => file.shift(op, offset, Shift::AwayFromStart(len)),
         }
-        if matches!(
-            how,
-            Allocate::Extend | Allocate::ZeroRange { keep_len: false }
-        ) {
+        if let Allocate::Extend | Allocate::ZeroRange { keep_len: false } = how {
             file.grow(op, end, end);
         }
         self.freed = freed;
@@ -133,22 +134,23 @@ impl Inode {
 
     /// Makes a hole, and frees the blocks completely inside it. `dropped` gets their old sectors.
     fn punch(&mut self, op: OpId, range: Range<u64>, dropped: impl FnMut(u32, Arc<SectorData>)) {
-        let range = range.start..range.end.min(self.cache_len.next_multiple_of(BLOCK));
+        let end_of_last_block = self.cache_len.next_multiple_of(BLOCK);
+        let range = range.start..range.end.min(end_of_last_block);
         if range.is_empty() {
             return;
         }
-        let freed = range.start.div_ceil(BLOCK) as u32..(range.end / BLOCK) as u32;
-        if freed.is_empty() {
+        let whole_blocks = range.start.div_ceil(BLOCK) as u32..(range.end / BLOCK) as u32;
+        if whole_blocks.is_empty() {
             return self.write_zeros(op, range);
         }
         let versions_before = self.pending.len();
-        let was_reserved = self.reserved.overlaps(&sectors_of(&freed));
-        self.reserved.remove(sectors_of(&freed));
+        let was_reserved = self.reserved.overlaps(&sectors_of(&whole_blocks));
+        self.reserved.remove(sectors_of(&whole_blocks));
         self.erase(op, range, dropped);
         // `erase` adds a pending version for each sector that had data. Freed blocks are recorded
         // as part of a pending length, so one is needed although the length stays.
         if was_reserved || self.pending.len() > versions_before {
-            self.record_len(op, self.cache_len, self.cache_len, freed);
+            self.record_len(op, self.cache_len, self.cache_len, whole_blocks);
         }
     }
 
@@ -179,13 +181,15 @@ impl Inode {
             changed.extend(to.map(|to| (to, Some(data.clone()))));
         }
         for (sector, data) in changed {
-            self.replace(op, sector - first, sector, 0..SECTOR, data);
+            let index_in_op = sector - first;
+            self.replace(op, index_in_op, sector, 0..SECTOR, data);
         }
         let len = match shift {
             Shift::TowardsStart(len) => self.cache_len - len,
             Shift::AwayFromStart(len) => self.cache_len + len,
         };
-        self.record_len(op, len, len, block_of(first)..u32::MAX);
+        let exchanged_blocks = block_of(first)..u32::MAX;
+        self.record_len(op, len, len, exchanged_blocks);
         self.reserved.remove(first..u32::MAX);
     }
 }

@@ -54,8 +54,8 @@ impl State {
         }
         let needs_renames = needs_times || profile.data_sync_persists_rename;
         for name_op in &self.names.pending {
-            let change = &name_op.change;
-            if change.binds_file(inode) && (needs_renames || change.kind == OpKind::Create) {
+            let names_this_file = name_op.change.binds_file(inode);
+            if names_this_file && (needs_renames || name_op.change.kind == OpKind::Create) {
                 last = last.max(Some(name_op.op));
             }
         }
@@ -65,7 +65,7 @@ impl State {
     /// Applies the side effects of a sync, after the file itself was synced. `commit` comes from
     /// [`State::commit_of_sync`].
     pub fn commit(&mut self, commit: Commit, inode: u64) {
-        // On such a filesystem, a sync has no side effects at all.
+        // If a sync does not even persist the file's name (`posix-worst`), it has no side effects.
         if !self.profile.sync_persists_name {
             return;
         }
@@ -88,7 +88,8 @@ impl State {
     }
 
     /// Makes the chosen names durable, and what must persist with them. `dir`: the directory that
-    /// is being synced, if this is a directory sync.
+    /// is being synced, if any. Without a shared log, a file that was moved into it gets its new
+    /// name durably, while the removal of its old name may stay pending.
     pub fn persist_names(&mut self, dir: Option<u64>, mut chosen: impl FnMut(&NameOp) -> bool) {
         if self.profile.log != MetadataLog::Whole {
             return self.persist_only_names(dir, chosen);

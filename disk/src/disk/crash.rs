@@ -27,13 +27,14 @@ const NAMELESS: &str = "nameless";
 impl State {
     /// Cuts the power. The report is empty unless `with_report` is true.
     pub fn power_cut(&mut self, fates: &Fates, with_report: bool) -> CrashReport {
+        // After an error has made the filesystem read-only, nothing pending reaches the disk.
         let fates = if self.read_only { &Fates::Lose } else { fates };
         let pending = Pending::of(self);
         let mut chooser = Chooser::new(fates, self.profile.fresh, || pending.latest());
         let mut survivors = pending.undecided_outcome();
         pending.resolve_names(&self.profile, &mut chooser, &mut survivors);
         let names = self.names.outcome(&survivors.names);
-        // The hash is an XOR. `apply` updates the files' shares, in `forget` and `store_after_cut`.
+        // The disk's hash is the XOR of the hashes of its parts. `apply` updates those of files.
         self.durable_hash ^= names.delta.non_files;
         let new_paths = names.delta.paths(|inode| self.file(inode).paths);
         for (file, survivors) in pending.files.iter().zip(&mut survivors.files) {
@@ -202,12 +203,14 @@ impl FileCut<'_> {
         report.add_sectors(self.name, fates);
     }
 
-    /// Decides which blocks stay *reserved* (by `fallocate`). Each pending length lists the blocks
-    /// that its operation freed. They have left `reserved`, but are still in `reserved_on_disk`. If
-    /// the cut loses that operation, the file gets them back.
+    /// Decides which blocks stay *reserved* (by `fallocate`). A truncation, say, drops blocks from
+    /// `reserved` at once, and lists them in its pending `Length`. They leave `reserved_on_disk`
+    /// only if that length persists. If it is lost, the file gets them back.
     fn apply_frees(&self, file: &mut Inode) {
-        let last = self.chosen_length().map(|(unit, _)| unit.op);
-        let persists = |length: &Length| Some(length.unit().for_plans(self.state.boot).op) <= last;
+        let persists = |length: &Length| match self.chosen_length() {
+            Some((chosen, _)) => self.unit_of(length).op <= chosen.op,
+            None => false,
+        };
         let mut durable = file.lengths.take();
         let lost = durable.split_off(durable.partition_point(persists));
         file.free_reserved(&durable);
@@ -258,12 +261,16 @@ impl FileCut<'_> {
         Some((pending.lengths[index].unit, pending.stages[index].len))
     }
 
+    /// The unit of a length, numbered like that of `chosen_length`. Earlier units compare as less.
+    fn unit_of(&self, length: &Length) -> Unit {
+        length.unit().for_plans(self.state.boot)
+    }
+
     fn report_lengths(&self, file: &Inode, report: &mut ReportWriter) {
         let chosen = self.chosen_length();
         let mut before = file.disk_len;
         for length in file.lengths.iter() {
-            // Units are ordered by time. `for_plans` renumbers this one to compare with `chosen`.
-            let complete = length.unit().for_plans(self.state.boot);
+            let complete = self.unit_of(length);
             let (kept, note) = match chosen {
                 // The file got a length from the middle of this write.
                 Some((unit, len)) if unit.op == complete.op && unit.part != Part::Size => {

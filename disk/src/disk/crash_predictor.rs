@@ -45,10 +45,11 @@ pub struct CrashPredictor {
     profile: Profile,
     units: Vec<Unit>,
     pending: Pending,
+    /// Predicts the paths of `files`, and the hash of everything else on the disk.
     names: Slots,
     /// The files that a power cut may change, in the order that `names` has them.
     files: Vec<File>,
-    /// A scratch buffer, reused by each prediction.
+    /// What the power cut keeps. Each prediction overwrites it, to avoid allocations.
     survivors: Survivors,
 }
 
@@ -64,7 +65,7 @@ enum File {
 /// The hashes of all contents that a file may have after a power cut.
 #[derive(Debug)]
 struct FileHashes {
-    /// One for each possible length: the durable one, then the pending ones.
+    /// One for each possible length: the durable one at index 0, then the pending ones.
     by_length: Vec<LengthHashes>,
     /// One for each sector with pending versions.
     sectors: Vec<SectorHashes>,
@@ -91,7 +92,8 @@ struct SectorHashes {
 #[derive(Debug)]
 struct VersionHashes {
     data: u64,
-    /// The hash of what the sector shows if only its allocation persists.
+    /// The hash of the stale bytes that the sector shows if its new block persists without the
+    /// data. 0, and never picked, if that can't happen.
     garbage: u64,
 }
 
@@ -182,7 +184,7 @@ impl FileHashes {
         let of_length = &self.by_length[survivors.length.map_or(0, |index| index + 1)];
         let mut content = of_length.unchanged;
         for (index, pick) in survivors.picks.iter().enumerate() {
-            // The picks are sorted by sector, so all later ones are past the end, too.
+            // `None`: this sector is past the end of the file, and so are all later ones.
             let Some(pick) = *pick else { break };
             content ^= match &of_length.last_sector {
                 Some((last, hashes)) if *last == index => hashes.get(pick),
@@ -193,11 +195,10 @@ impl FileHashes {
     }
 }
 
-/// Preparation.
 impl CrashPredictor {
     pub(super) fn of(state: &State) -> Self {
         if state.read_only {
-            // All pending effects are lost, so there is nothing to choose.
+            // After an error has made the disk read-only, no pending effect can persist.
             let mut lost = state.fork();
             lost.power_cut(&Fates::Lose, /* with_report */ false);
             return CrashPredictor::of(&lost);
@@ -238,7 +239,7 @@ impl FileHashes {
         let chains = &pending.chains;
         let hashes = |chain: Chain, len: u64| sector_hashes(state, pending, file, chain, len);
         let chain_index = |sector| chains.binary_search_by_key(&sector, |chain| chain.sector);
-        // XOR over the durable sectors without pending versions.
+        // The hash of the whole durable file, with the sectors that have a chain XORed out again.
         let unchanged = chains.iter().fold(file.disk.hash(), |all, chain| {
             all ^ sector_share(file.disk.get(chain.sector), chain.sector)
         });

@@ -53,7 +53,6 @@ impl DamageKind {
     }
 }
 
-/// What was damaged, in words.
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let file = &self.file;
@@ -127,6 +126,7 @@ impl Inode {
 }
 
 impl Attempt {
+    /// The error for an operation that met an unreadable sector. It counts as an injected fault.
     pub fn unreadable(&mut self, offset: u64) -> io::Error {
         self.injected = Some(FaultKind::Eio);
         DiskError::Unreadable(offset).into()
@@ -148,7 +148,8 @@ fn drawn_bit(bytes: &[u8; SECTOR], draw: u64) -> u64 {
 }
 
 impl State {
-    /// Implements `SimFs::damage`. `draw` is a random number. `None`: no sector matches.
+    /// Implements `SimFs::damage`. `None`: no sector matches. `draw` is a random number. Hashed
+    /// with 0, 1 and 2, it gives independent numbers for the sector, the byte and the bit.
     pub fn damage(&mut self, damage: &Damage, draw: u64) -> Option<Damage> {
         let targets = self.possible_targets(&damage.file, damage.sector);
         let (name, inode, sector) = drawn(&targets, hash(&[draw, 0]))?.clone();
@@ -164,14 +165,13 @@ impl State {
         };
         // A fresh allocation: `is_unreadable` compares pointers to detect a later overwrite.
         let data = Some(SectorData::unshared(bytes));
-        // `boot` counts the processes that were started since the last power cut.
-        let may_be_cached = self.boot > 0;
+        let has_booted_since_cut = self.boot > 0;
         let file = self.touch(inode);
         file.decay_to(sector, data.clone());
         if damage.kind == DamageKind::Unreadable {
             file.unreadable.insert(sector, data);
         }
-        if !may_be_cached {
+        if !has_booted_since_cut {
             // Nothing was read since the power came back, so nothing is cached.
             file.show_decay();
         }
@@ -187,7 +187,7 @@ impl State {
     /// Every sector that a [`Damage`] with these fields may hit: path, inode, sector.
     fn possible_targets(&self, files: &str, wanted: Option<u32>) -> Vec<(String, u64, u32)> {
         let pattern = Pattern {
-            kind: None,
+            kind: None, // only the name counts, so the kind given to `matches` is arbitrary
             name: files.to_owned(),
         };
         let mut targets = Vec::new();
@@ -212,7 +212,8 @@ impl State {
     pub fn lose_sector(&mut self, attempt: &mut Attempt, inode: u64) {
         let file = self.file(inode);
         let mut to_write: Vec<usize> = file.latest_versions().into_values().collect();
-        // Pages whose sync had failed count as clean, so this sync does not write them.
+        // These are indexes into `pending`: the newest unsynced version of each sector. Pages whose
+        // sync had failed count as clean, so this sync does not write them.
         to_write.retain(|index| !file.pending[*index].sync_failed);
         let Some(index) = drawn(&to_write, self.draw(Draw::LostSector, attempt, 0)) else {
             return;
@@ -227,7 +228,7 @@ impl State {
         }
         let file = self.touch(inode);
         file.pending.retain(|version| version.sector != lost.sector);
-        file.hidden_damage.insert(lost.sector);
+        file.hidden_damage.insert(lost.sector); // the cache has the new data, the disk the old
         attempt.injected = attempt.fault;
     }
 

@@ -32,7 +32,7 @@ pub(super) enum Pick {
     /// Its durable content: all pending versions are lost.
     Durable,
     Version(usize),
-    /// The block that this version allocated, but without its data.
+    /// The block that this version allocated, but without its data: it may show an older file's.
     Garbage(usize),
 }
 
@@ -41,6 +41,7 @@ pub(super) enum Pick {
 #[derive(Debug)]
 pub(super) struct Chooser<'a> {
     policy: Policy<'a>,
+    /// What this filesystem shows in a new block whose data was lost. Only some show garbage.
     fresh_block: FreshBlock,
 }
 
@@ -51,7 +52,6 @@ enum Policy<'a> {
     Lose,
     KeepAll,
     Explicit(&'a Keep),
-    /// For each of [`Pending::units`](super::pending::Pending::units), whether it survives.
     ByIndex(&'a [bool]),
     Random {
         rng: SimRng,
@@ -84,7 +84,6 @@ enum Bias {
 
 #[derive(Debug)]
 enum Target {
-    /// A single effect.
     Unit(Unit),
     /// All effects of one operation.
     Op(OpId),
@@ -109,7 +108,6 @@ impl Target {
 }
 
 impl Bias {
-    /// `pending`: as in [`Chooser::new`].
     fn draw(rng: &mut SimRng, pending: &[Unit]) -> Self {
         let even = |eighths| Bias::Coins {
             names: eighths,
@@ -173,14 +171,13 @@ impl Bias {
 /// What to do if a kept name operation builds on a lost one, which is impossible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Repair {
-    /// Keep the earlier operation, too.
     KeepEarlier,
-    /// Lose the later operation, too.
     LoseLater,
 }
 
 impl<'a> Chooser<'a> {
-    /// `pending`: every name operation, and the latest version of each length and sector.
+    /// `pending` lists the effects that random fates can aim at: every name operation, and the
+    /// latest version of each length and sector.
     pub fn new(
         fates: &'a Fates,
         fresh_block: FreshBlock,
@@ -244,7 +241,7 @@ impl<'a> Chooser<'a> {
             Policy::ByIndex(kept) => {
                 allocating.rfind(|index| kept[versions[*index].garbage_index as usize])
             }
-            // Any of them would do. But another choice would change the meaning of every seed.
+            // The first, though the last would do too. A change would alter what every seed gives.
             Policy::Random { rng, garbage, .. } => {
                 allocating.next().filter(|_| rng.below(8) < *garbage)
             }
@@ -286,7 +283,9 @@ impl<'a> Chooser<'a> {
             return None;
         }
         // An older version, or the durable one: all are equally likely.
-        let older = rng.below(versions.len() as u64) as usize;
-        older.checked_sub(1)
+        match rng.below(versions.len() as u64) as usize {
+            0 => None,
+            drawn => Some(drawn - 1),
+        }
     }
 }

@@ -3,7 +3,8 @@
 //!
 //! Three things keep a file alive: its names in the cache (`links`), name operations that a power
 //! cut could undo (`pending_names`), and handles (`open`). A file that may have lost the last of
-//! them is queued in `maybe_unused` for `delete_unused`. One with only handles left is `nameless`.
+//! them is queued in `maybe_unused` for `delete_unused`. One with only handles left is listed in
+//! `nameless`, so that it can be deleted when the process ends.
 
 use std::sync::Arc;
 
@@ -62,7 +63,7 @@ impl State {
         self.touched.iter().map(|inode| (*inode, self.file(*inode)))
     }
 
-    /// Those with unsynced changes. The other touched files had a failed sync or hidden damage.
+    /// Those with unsynced changes. In the others, the cache may hide a failed sync or damage.
     pub fn pending_files(&self) -> impl Iterator<Item = (u64, &Inode)> {
         self.touched().filter(|(_, file)| file.has_pending())
     }
@@ -71,7 +72,7 @@ impl State {
         self.pending_files().map(|(inode, _)| inode).collect()
     }
 
-    /// Removes the inode, and its contribution to the hash of the durable state.
+    /// Removes the inode. Its `hash_share` was XORed into `durable_hash`: a second XOR removes it.
     pub fn forget(&mut self, inode: u64) {
         if let Some(file) = self.inodes.remove(&inode) {
             self.durable_hash ^= file.hash_share;
@@ -80,7 +81,7 @@ impl State {
         self.nameless.remove(&inode);
     }
 
-    /// Stores what a power cut left of the file.
+    /// Stores what a power cut left of the file, and replaces its share of `durable_hash`.
     pub fn store_after_cut(&mut self, inode: u64, mut file: Arc<Inode>) {
         let share = file.current_hash_share();
         self.durable_hash ^= share ^ file.hash_share;
@@ -133,8 +134,8 @@ impl State {
         self.names.change(self.profile.names, op, change);
     }
 
-    /// The file has lost its last name in the cache. Blocks that are allocated from now on may show
-    /// its old content.
+    /// The file has lost its last name in the cache, so its blocks can be reused. Its content goes
+    /// to `freed`: after a power cut, new blocks of other files may show it.
     fn unlinked(&mut self, inode: u64) {
         // With a journal, its blocks are free only once the unlink is durable: see `delete_unused`.
         if self.profile.log == MetadataLog::None {

@@ -39,9 +39,8 @@ impl Freed {
     }
 
     /// The content of a block that was allocated as this sector of a file, but never written. The
-    /// random number `draw` chooses it. Bytes that an older file had in the same sector are
-    /// preferred, because they look most like real data. The alternatives are any freed sector, or
-    /// noise.
+    /// random number `draw` chooses noise, any freed sector, or what an older file had in the same
+    /// sector. The last is preferred, because it looks most like real data.
     pub fn garbage(&self, sector: u32, draw: u64) -> Arc<SectorData> {
         match draw % 8 {
             0 => noise(draw),
@@ -56,7 +55,7 @@ impl Freed {
             .iter()
             .filter(|(index, _)| *index == sector)
             .collect();
-        // The low bits of `draw` choose the case, and the high ones the sector.
+        // The high bits of `draw` choose the sector, so that it is independent of `draw % 8`.
         let pick = (draw >> 8) as usize;
         let (_, data) = match draw % 8 {
             0..=4 if !same_place.is_empty() => same_place[pick % same_place.len()],

@@ -70,7 +70,7 @@ impl Paths {
 impl Delta {
     /// `(inode, new paths)` for each changed file, sorted by inode. `before` gives the old paths.
     pub fn paths(mut self, before: impl Fn(u64) -> Paths) -> Vec<(u64, Paths)> {
-        // The new paths of a file come first, so that its number of links never drops below 0.
+        // Gains (`lost` is false) sort first, so that the number of links never drops below 0.
         self.files
             .sort_unstable_by_key(|change| (change.inode, change.lost));
         let by_inode = self.files.chunk_by(|a, b| a.inode == b.inode);

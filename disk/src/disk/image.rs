@@ -53,7 +53,7 @@ impl SectorData {
         Arc::new(SectorData { hash, bytes })
     }
 
-    /// Like `new`, but never shared with another sector, not even if it has only zeros.
+    /// Like `new`, but even zeros get their own allocation: `decay.rs` compares sectors by address.
     pub fn unshared(bytes: [u8; SECTOR]) -> Arc<Self> {
         let hash = SectorData::new(bytes).hash;
         Arc::new(SectorData { hash, bytes })

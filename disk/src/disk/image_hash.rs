@@ -1,7 +1,7 @@
 //! Hashes a simulated disk, so that a search can recognise a state that it has already checked.
 //!
 //! The durable hash is an XOR with one *share* for each file, and is updated with each change.
-//! The hash of the page cache is derived from it, by replacing the shares of the changed files.
+//! A share covers the file's paths, length and content. A file without a path has no share.
 
 use super::hash::{Delta, file_share};
 use super::image::{SECTOR, sector_share, sector_share_within};
@@ -10,19 +10,20 @@ use super::state::State;
 use crate::rng::hash;
 
 impl State {
-    /// The hash of the disk and the cache.
+    /// The hash of the disk and the page cache. That of the cache is derived from the durable one,
+    /// by replacing the share of each file whose paths or content may differ in the cache.
     pub fn image_hash(&self) -> u64 {
         let mut cache_hash = self.durable_hash;
         let all_persist = vec![true; self.names.pending.len()];
-        let names = self.names.outcome(&all_persist);
-        cache_hash ^= names.delta.non_files;
-        let renamed = names.delta.paths(|inode| self.file(inode).paths);
-        let is_renamed = |id| renamed.binary_search_by_key(&id, |(id, _)| *id).is_ok();
+        let cached_names = self.names.outcome(&all_persist);
+        cache_hash ^= cached_names.delta.non_files; // directories and special files
+        let new_paths = cached_names.delta.paths(|inode| self.file(inode).paths);
+        let has_new_paths = |id| new_paths.binary_search_by_key(&id, |(id, _)| *id).is_ok();
         let touched = self.touched().map(|(inode, file)| (inode, file.paths));
-        let only_written = touched.filter(|(inode, _)| !is_renamed(*inode));
-        for (inode, paths) in renamed.iter().copied().chain(only_written) {
+        let only_written = touched.filter(|(inode, _)| !has_new_paths(*inode));
+        for (inode, paths) in new_paths.iter().copied().chain(only_written) {
             let file = self.file(inode);
-            cache_hash ^= file.hash_share;
+            cache_hash ^= file.hash_share; // takes the durable share out
             if paths.links > 0 {
                 cache_hash ^= file_share(paths.hash, file.cache_len, file.cache.hash());
             }
@@ -59,7 +60,7 @@ impl Inode {
         }
     }
 
-    /// The hash of the durable content.
+    /// The hash of the durable content up to `disk_len`. Data may be durable before its length is.
     pub fn disk_hash(&self) -> u64 {
         if self.has_sectors_past_end {
             self.disk.hash() ^ self.hash_past(self.disk_len, |_| true)
@@ -68,8 +69,8 @@ impl Inode {
         }
     }
 
-    /// What the durable bytes past `len` add to the hash of all durable sectors. Only those sectors
-    /// count for which `counted` returns true. Usually there are none.
+    /// The value to XOR into `disk.hash()` to leave out the bytes past `len`: it exchanges the
+    /// share of each `counted` sector for that of its part before `len`. Usually it is 0.
     pub fn hash_past(&self, len: u64, counted: impl Fn(u32) -> bool) -> u64 {
         let mut hash = 0;
         for (sector, data) in self.disk.range((len / SECTOR as u64) as u32..u32::MAX) {

@@ -77,18 +77,18 @@ pub(super) struct Inode {
     pub name: Name,
     /// The number of its names in the cache.
     pub links: u32,
-    /// Its paths on the disk.
+    /// The number and the hash of its durable paths.
     pub paths: Paths,
-    /// Its current share of [`State::durable_hash`](super::state::State::durable_hash).
+    /// What it last XORed into [`State::durable_hash`](super::state::State::durable_hash).
     pub hash_share: u64,
-    /// How often pending operations add or remove one of its names.
+    /// How often pending operations add or remove one of its names. Above 0, the file is kept.
     pub pending_names: u32,
     /// Whether the file was deleted, so that newly allocated blocks may show its content. On a
     /// journaling filesystem, that is only once the file has no durable name.
     pub blocks_freed: bool,
     pub disk: Image,
     pub disk_len: u64,
-    /// The disk may have sectors past `disk_len`, which `disk_hash` must then leave out.
+    /// The disk may have sectors past `disk_len`. The hash of the content must leave them out.
     pub has_sectors_past_end: bool,
     pub cache: Image,
     pub cache_len: u64,
@@ -98,7 +98,6 @@ pub(super) struct Inode {
     pub reserved: RangeSet<u32>,
     /// Like `reserved`, but still includes sectors whose release is not durable yet.
     pub reserved_on_disk: RangeSet<u32>,
-    /// Whether `sync_failed` is true for any pending version.
     pub has_failed_versions: bool,
     /// The number of failed syncs. Each open handle reports them once, as on Linux.
     pub failed_syncs: u64,
@@ -118,7 +117,8 @@ impl Inode {
         }
     }
 
-    /// Writes to the cache, skipping each sector for whose [`Version::index`] `lands` is false.
+    /// Writes to the cache. `lands` gets the [`Version::index`] of each sector, and says whether it
+    /// is written: a faulty write leaves some out.
     pub fn write(
         &mut self,
         op: OpId,
@@ -193,7 +193,7 @@ impl Inode {
 
     /// Makes the file shorter or longer. Each sector that is removed is a pending effect of its
     /// own: its removal may persist without the length, and the length without it. `dropped` gets
-    /// the old content of each sector that changes.
+    /// the old content of each sector that changes, which newly allocated blocks may show later.
     pub fn set_len(&mut self, op: OpId, len: u64, dropped: impl FnMut(u32, Arc<SectorData>)) {
         if len < self.cache_len {
             self.erase(op, len..u64::MAX, dropped);
@@ -245,7 +245,6 @@ impl Inode {
         });
     }
 
-    /// The blocks that pending operations freed.
     pub fn frees(&self) -> Frees {
         self.lengths
             .iter()
@@ -274,6 +273,7 @@ impl Inode {
         len
     }
 
+    /// `false` if a power cut may change what reads see, by replacing the cache with the disk.
     pub fn content_survives_power_cut(&self) -> bool {
         !self.has_pending() && self.failed_syncs == 0 && self.hidden_damage.is_empty()
     }
@@ -296,7 +296,6 @@ impl Inode {
     }
 }
 
-/// The sectors of these blocks.
 pub(super) fn sectors_of(blocks: &Range<u32>) -> Range<u32> {
     blocks.start * SECTORS..blocks.end.saturating_mul(SECTORS)
 }

@@ -45,8 +45,8 @@ impl Inode {
     }
 
     /// Writes the latest version of the sectors for which `chosen` returns true. If `with_len` is
-    /// true, it writes the length, too. Data and length may then disagree, so it sets
-    /// `has_sectors_past_end`, which makes the file's hash ignore bytes past `disk_len`.
+    /// true, it writes the length, too. An append may reach the disk without its length:
+    /// `has_sectors_past_end` makes the file's hash ignore such bytes.
     pub fn sync_some(&mut self, mut chosen: impl FnMut(&Version) -> bool, with_len: bool) {
         self.has_sectors_past_end = true;
         let mut written = Vec::new();
@@ -86,8 +86,9 @@ impl Inode {
         self.has_failed_versions = self.pending.iter().any(|version| version.sync_failed);
     }
 
-    /// Makes `lengths[index]` durable in a journal commit; only up to `len`, if its write was not
-    /// complete. The freeing of blocks by this or an earlier operation becomes durable with it.
+    /// Makes the length `len` durable in a journal commit. It is that of `lengths[index]`, or less
+    /// if the journal has only a part of that write: say 8192, of an append from 5000 to 10000.
+    /// The freeing of blocks by this or an earlier operation becomes durable with it.
     pub fn persist_len(&mut self, index: usize, len: u64) {
         let op = self.lengths[index].op;
         let frees = self.frees();

@@ -4,25 +4,15 @@
 //! file, or the data of one 512-byte sector. An *incarnation* is one run of the process.
 //!
 //! ```text
-//! keep    = "none" | item *("," item)
-//! item    = op *part
-//! op      = [boot "."] n
-//! part    = sectors | size | garbage        no part: the name operation itself
-//! sectors = "[" ranges "]"                  these sectors' data
-//! size    = "#" [index]                     the file's new length
-//! garbage = "g[" ranges "]"                 these sectors, new, without their data
-//! ranges  = range *("," range)
-//! range   = index ["-" index]
+//! none      nothing survives
+//! 5         the name operation (a rename, say) of the process's 5th mutating operation
+//! 7[0-3,6]  these sectors of write 7, counted from the first one that it touched
+//! 7#        the file's length after operation 7
+//! 7#0       a length in the middle of write 7: see `Part::PartialSize`
+//! 7g[1]     sector 1 of write 7 is in the file, but has the stale bytes of its new block
+//! 2.9[0]    operation 9 of the 2nd incarnation since the last power cut, which was killed
 //! ```
-//! `n` is the number of the mutating operation that caused the effect; `boot`
-//! is given for effects of an incarnation that was killed, and counts the
-//! incarnations since the last power cut from 1. A sector's index counts from
-//! the first sector that the operation touched. So `5,7[0-3]#,2.9g[1]` keeps
-//! the rename (say) of operation 5, four sectors and the new length of the
-//! write 7, and lets the second sector of the earlier incarnation's write 9
-//! show stale bytes. A write that fills several blocks makes the file longer
-//! block by block: `7#0` is the length at the end of the first block that it
-//! made longer.
+//! Commas join operations, and the parts of one follow each other: `5,7[0-3]#,2.9g[1]`.
 //!
 //! If a sector was written several times, only the newest surviving write is listed: it includes
 //! the older ones. The same goes for lengths. Each surviving name operation is listed. Unlisted
@@ -36,9 +26,8 @@ use std::str::FromStr;
 /// The operation that caused an effect. Ordered by time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct OpId {
-    /// 0: the incarnation that was running when the power was cut. Otherwise one that was killed,
-    /// counted from 1 since the last power cut. (Inside the simulated disk, the running one has a
-    /// number like all others.)
+    /// The incarnation, counted from 1 since the last power cut. In a [`Keep`], the one that the
+    /// power cut ended is 0 instead, so that most plans need not name it.
     pub boot: u32,
     /// The operation's number among the incarnation's mutating operations, from 1.
     pub n: u32,
@@ -46,7 +35,7 @@ pub struct OpId {
 
 impl Ord for OpId {
     fn cmp(&self, other: &Self) -> Ordering {
-        // The running incarnation has number 0, but is the latest.
+        // Number 0 is the latest incarnation: the subtraction turns it into `u32::MAX`.
         let time = |op: &OpId| (op.boot.wrapping_sub(1), op.n);
         time(self).cmp(&time(other))
     }
@@ -74,9 +63,8 @@ pub enum Part {
     Name,
     /// The data of one sector; the index counts from the operation's first.
     Sector(u32),
-    /// The length that the file had in the middle of a write: the end of one of the blocks of 4096
-    /// bytes that the write filled. The index counts from the block in which the file began to
-    /// grow.
+    /// The length that the file had in the middle of a write, always a multiple of 4096. If a write
+    /// extends a file from 5000 to 13000 bytes, index 0 is the length 8192, and 1 is 12288.
     PartialSize(u32),
     /// The new length of the file, after the whole operation.
     Size,
@@ -174,6 +162,7 @@ impl fmt::Display for Keep {
         let mut separator = "";
         for of_op in units.chunk_by(|a, b| a.op == b.op) {
             // A name change is written as a bare number, so it needs an item of its own: `7,7#`.
+            // It sorts first, because it is the first variant of `Part`.
             if of_op[0].part == Part::Name {
                 write!(f, "{separator}{}", of_op[0].op)?;
                 separator = ",";

@@ -68,7 +68,6 @@ impl<T> List<T> {
 }
 
 impl<T: Clone> List<T> {
-    /// Empties the list, and returns its items.
     pub fn take(&mut self) -> Vec<T> {
         let List { parts, mut last } = std::mem::take(self);
         if parts.is_empty() {

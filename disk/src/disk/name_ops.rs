@@ -37,6 +37,7 @@ impl State {
         self.open_created(attempt, inode)
     }
 
+    /// Only its handle keeps the file alive, until `link_file`. Such files are in `nameless`.
     pub fn create_unnamed(&mut self, attempt: &mut Attempt) -> io::Result<Opened> {
         self.check_room(attempt)?;
         let inode = self.add_file(Name {
@@ -93,7 +94,7 @@ impl State {
         Ok(())
     }
 
-    /// Gives an open file a name. This is not possible if the file was deleted.
+    /// Gives an open file a name. An `UNNAMED` file can get one, but a deleted file can't.
     pub fn link_file(&mut self, attempt: &Attempt, inode: u64, to: &str) -> io::Result<()> {
         let file = self.file(inode);
         if file.links == 0 && *file.name.entry != *UNNAMED {
@@ -135,7 +136,7 @@ impl State {
         match self.names.cache.find(path)? {
             Node::File(inode) => Ok(*inode),
             Node::Dir(_) => Err(ErrorKind::IsADirectory.into()),
-            // The kernel follows symbolic links, and handles fifos and sockets itself.
+            // Recordings never open these: the kernel handles symlinks, fifos and sockets itself.
             Node::Special(..) => Err(ErrorKind::Unsupported.into()),
         }
     }
@@ -157,7 +158,7 @@ impl State {
         if from.is_empty() || to.is_empty() {
             return Err(ErrorKind::ResourceBusy.into());
         }
-        // Both directories must exist before their entries are checked.
+        // An error about either parent directory takes precedence over one about the entries.
         self.names.cache.parent_and_name(from)?;
         let (dir, entry) = self.names.cache.parent_and_name(to)?;
         let (old_name, node) = self.existing_name(from)?;
@@ -263,14 +264,14 @@ impl State {
             // If the power is cut during this sync, a coin decides for each change.
             covered && (!attempt.torn || coins.below(2) == 1)
         });
-        self.delete_unused();
+        self.delete_unused(); // a deleted file is kept as long as a power cut could bring it back
         Ok(())
     }
 
     pub fn lock(&mut self, path: &str) -> io::Result<u64> {
         let inode = self.file_named(path)?;
         if !self.locks.insert(inode) {
-            // The holder can only be the current process: a boot releases all older locks.
+            // The holder is the current process, whose number is `boot`: older ones hold no locks.
             let by = format!("incarnation {}", self.boot);
             return Err(Held { by }.into());
         }

@@ -3,13 +3,13 @@
 //!
 //! These operations are *pending* until a sync makes them durable. A power cut keeps or loses each
 //! as a whole, but can keep one only together with those that it *builds on*. With
-//! [`NameOrder::Prefix`], an operation builds on all earlier ones, otherwise on
+//! [`NameOrder::Prefix`], an operation builds on all earlier ones. With `Free`, it builds on
 //! - the previous one on each of its names. So the entry that a rename removed can be created again
 //!   only after that rename;
 //! - if it removes a directory: what was done in that directory. Otherwise a file that was moved
 //!   out before would be lost;
 //! - if it moves something into another directory: the operations that gave names to that directory
-//!   and to those above it. So what was durable always has a path;
+//!   and to those above it. Otherwise a durable file could move into a directory that is lost;
 //! - if it moves a directory: the previous move of a directory. So no directory can end up inside
 //!   itself.
 
@@ -90,7 +90,7 @@ impl Change {
         self.second.is_some() && self.bindings().any(moved)
     }
 
-    /// The directory that lost its name.
+    /// The directory that lost its name and got no other: it was removed, or a rename replaced it.
     fn removed_dir(&self) -> Option<u64> {
         let mut old = self.bindings().filter_map(|binding| binding.old.as_ref());
         old.find(|node| !self.binds(node))?.dir()
@@ -116,7 +116,7 @@ impl Change {
 impl NameOp {
     /// Splits the rename of a file that came into `dir` from another directory. A sync of `dir`
     /// makes the first half durable: the new name. The second half stays pending: the removal of
-    /// the old name.
+    /// the old name. So a power cut may leave the file with both names.
     fn split_for_sync_of(&self, dir: u64) -> Option<(NameOp, NameOp)> {
         let (first, to) = (&self.change.first, self.change.second.as_ref()?);
         let moves_file = self.change.kind == OpKind::Rename && !self.change.moves_a_directory();
@@ -132,7 +132,7 @@ impl NameOp {
             },
             builds_on: self.builds_on.clone(),
         };
-        // `apply` and `persist` skip this binding, so the old name stays on the disk.
+        // A binding from `None` to `None` changes nothing, so the old name stays on the disk.
         let unchanged = Binding::new(first.name.clone(), None, None);
         Some((
             half(OpKind::Rename, unchanged, Some(to.clone())),
@@ -150,7 +150,7 @@ pub(super) struct Namespace {
     pub cache: Tree,
     /// The pending operations, in order.
     pub pending: Vector<Arc<NameOp>>,
-    /// The last pending operation on each name. Only used if names persist in any order.
+    /// The last pending operation on each name. Only used with `NameOrder::Free`.
     latest: OrdMap<Name, OpId>,
 }
 
@@ -281,7 +281,8 @@ impl Namespace {
         }
     }
 
-    /// Like [`keep_earlier`], but looks only at the kept operations: a sync may keep few of many.
+    /// Also keeps what the kept operations build on, directly or not. Unlike [`keep_earlier`], it
+    /// looks up the dependencies of the kept ones only: a sync may keep few of many.
     fn keep_needed(&self, kept: &mut [bool]) {
         for (index, op) in self.pending.iter().enumerate().rev() {
             if kept[index] {

@@ -1,6 +1,4 @@
 //! The kinds of file operations on the simulated disk, their trace records, and injectable faults.
-//!
-//! An *incarnation* is one run of the process that uses the disk.
 
 use std::fmt;
 use std::io;
@@ -95,8 +93,8 @@ impl OpKind {
 /// One file operation that was carried out (or failed).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct OpRecord {
-    /// Its number among this incarnation's mutating operations, from 1. An operation that does not
-    /// mutate has the number of the latest one that does.
+    /// Its number among the mutating operations since the process started, from 1. An operation
+    /// that does not mutate has the number of the latest one that does.
     pub n: u64,
     pub kind: OpKind,
     /// A path relative to the disk's root; the root itself is `.`. For an operation on an open
@@ -121,7 +119,7 @@ pub enum OpOutcome {
     Injected(FaultKind),
     /// The power was cut before, during or right after the operation.
     Crash(CrashPoint),
-    /// The operation was rejected, because its handle belongs to an incarnation that has ended.
+    /// The operation was rejected, because its handle belongs to a process that has ended.
     Fenced,
 }
 

@@ -15,9 +15,10 @@ use super::{Allocate, OpKind};
 #[derive(Debug)]
 pub struct OpenFile {
     pub(super) disk: SharedState,
-    /// The process that opened the file. After a crash, the handles of older processes fail.
+    /// The serial number of the opening process. Once that process has died, the handle fails.
     pub(super) epoch: u64,
     pub(super) inode: u64,
+    /// Names the file in an operation's record if the inode no longer exists.
     pub(super) opened_as: Arc<str>,
     /// The file's count of failed syncs when this handle was opened or last synced. As on Linux,
     /// each handle reports a newer failure once.
@@ -109,12 +110,11 @@ impl File for OpenFile {
     }
 
     fn write_through(&self, buf: &[u8], offset: u64) -> Option<io::Result<()>> {
-        // Only a write within the file's length: one that makes the file longer can't use
-        // `O_DIRECT`.
+        // Imitates `O_DIRECT`, but only within the file's length. With `None`, nothing is written.
         let direct = {
             let disk = self.disk.state();
             let fits = || offset + buf.len() as u64 <= disk.len(self.inode);
-            // The file of a dead handle may be gone. The write below returns the error.
+            // A dead process's file may be gone, so `fits` is skipped. The write below then fails.
             disk.direct_io && (!disk.is_live(self.epoch) || fits())
         };
         direct.then(|| {

@@ -56,11 +56,10 @@ pub(super) struct Attempt {
     pub op: OpId,
     /// Its number among all operations, which seeds its random choices.
     number: u64,
-    /// The fault that the operation meets.
     pub fault: Option<FaultKind>,
     /// The power is cut in the middle of the operation.
     pub torn: bool,
-    /// The length that will be recorded.
+    /// The length that will be recorded. A read or write sets it to the bytes that it handled.
     pub len: u64,
     /// The fault, once it has had an effect.
     pub injected: Option<FaultKind>,
@@ -86,6 +85,7 @@ impl State {
             self.record(call, None, call.len, OpOutcome::Fenced);
             return Err(DiskError::Fenced.into());
         }
+        // An armed power cut has fired at an earlier operation, and was not carried out yet.
         if self.power_lost {
             return Err(DiskError::PowerLost.into());
         }
@@ -117,7 +117,8 @@ impl State {
             _ => true,
         };
         let is_read_only = self.read_only && call.kind.mutates() && !self.exists_already(call);
-        // Looked up first, because an unlink removes the name by which the file is found.
+        // Looked up first, because an unlink removes the name by which the file is found. For a
+        // file that does not exist yet, `record` looks again.
         let file = if self.recording {
             self.file_of(call.on)
         } else {
@@ -163,6 +164,7 @@ impl State {
         if self.armed.is_empty() {
             return (None, None);
         }
+        // A pattern matches a rename or a link by its new name.
         let name = match call.to {
             Some(to) => to.to_owned(),
             None => self.name_of(call.on).into_owned(),
@@ -172,6 +174,7 @@ impl State {
         (crash, fault)
     }
 
+    /// Keeps a copy of the disk before this operation, so that a search can cut its power.
     fn capture(&mut self, call: Call<'_>) {
         let capture = Capture {
             disk: SimFs::of(self.fork()),

@@ -57,8 +57,8 @@ impl State {
                 return Err(error);
             }
         }
-        // With a log, the power cut itself decides which sectors of a torn write land, because it
-        // applies the rules of the profile.
+        // Without a log, a coin decides for each sector of a torn write whether it lands. With a
+        // log, all land here, and the power cut chooses among them by the rules of the profile.
         let is_torn = attempt.torn && self.profile.log == MetadataLog::None;
         let mut coins = is_torn.then(|| SimRng::new(self.draw(Draw::Torn, attempt, 0), "write"));
         let lands = |_| coins.as_mut().is_none_or(|coins| coins.below(2) == 1);
@@ -135,7 +135,7 @@ impl State {
 
     pub fn set_len(&mut self, attempt: &Attempt, inode: u64, len: u64) -> io::Result<()> {
         check_end(0, len)?;
-        let mut freed = std::mem::take(&mut self.freed);
+        let mut freed = std::mem::take(&mut self.freed); // `touch` borrows all of `self`
         let file = self.touch(inode);
         file.set_len(attempt.op, len, |sector, data| freed.push(sector, data));
         self.freed = freed;
@@ -173,7 +173,7 @@ impl State {
             return Err(attempt.inject(fault));
         }
         if attempt.fault.is_some_and(FaultKind::is_latent) {
-            self.lose_sector(attempt, inode);
+            self.lose_sector(attempt, inode); // a lost or misdirected write: it causes no error
         }
         let file = self.touch(inode);
         file.sync();
@@ -195,7 +195,7 @@ impl State {
             self.touch(inode).sync();
             self.after_sync(inode);
         }
-        self.persist_only_names(None, |_| true);
+        self.persist_only_names(/* dir */ None, |_| true); // the data is durable already
         self.delete_unused();
     }
 
@@ -209,11 +209,11 @@ impl State {
                 self.after_sync(inode);
             }
         }
-        self.persist_names(None, |_| coins.below(2) == 1);
+        self.persist_names(/* dir */ None, |_| coins.below(2) == 1);
         self.delete_unused();
     }
 
-    /// Implements `SimFs::evict`. Returns whether reads may now show other data.
+    /// Drops the clean pages from the cache. Returns whether reads may now show other data.
     pub fn evict(&mut self) -> bool {
         let inodes: Vec<u64> = self.touched.iter().copied().collect();
         let mut has_changed = false;

@@ -16,7 +16,7 @@ use super::state::State;
 /// One pending effect: a name operation, a length of a file, or a version of a sector.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Effect {
-    /// Its id in plans.
+    /// Its id in plans, which give the running incarnation the number 0 (`Unit::for_plans`).
     pub unit: Unit,
     /// Whether it allocates a block for its sector.
     pub allocates: bool,
@@ -110,19 +110,15 @@ impl Pending {
     pub fn of(state: &State) -> Self {
         let name_effect = |op: &NameOp| Effect::new(op.unit().for_plans(state.boot));
         let file_effects = |(inode, file)| FilePending::of(inode, file, state);
+        let name_ops = state.names.pending.iter();
         Pending {
-            names: state
-                .names
-                .pending
-                .iter()
-                .map(|op| name_effect(op))
-                .collect(),
+            names: name_ops.map(|op| name_effect(op)).collect(),
             builds_on: state.names.builds_on(state.profile.names),
             files: state.pending_files().map(file_effects).collect(),
         }
     }
 
-    /// Every name operation, and the latest version of each length and sector.
+    /// Every name operation, each file's latest length, and each sector's latest version.
     pub fn latest(&self) -> Vec<Unit> {
         let mut units: Vec<Unit> = self.names.iter().map(|name| name.unit).collect();
         for file in &self.files {
@@ -314,7 +310,9 @@ impl Length {
         }
     }
 
-    /// The lengths that a power cut may leave of this change, the shortest first.
+    /// The lengths that a power cut may leave of this change, the shortest first. On ext4, an
+    /// append from 5000 to 10000 gives 8192 (the old block's end, logged) and 10000 (not logged).
+    /// `frees`: the file's pending operations that freed blocks.
     pub fn stages(&self, file: &Inode, frees: &Frees, profile: &Profile) -> Vec<Stage> {
         let mut stages = Vec::new();
         let mut add = |part, len, is_logged| {
@@ -327,7 +325,8 @@ impl Length {
         // True for `set_len`, for example. A write extends the file from `grew_from` to `len`.
         let was_set_at_once = self.grew_from == self.len;
         match profile.growth {
-            // Only blocks were freed, and each persists by itself.
+            // The operation freed blocks and kept the length. Without a log, its sectors are its
+            // only effects.
             Growth::Free if !self.changes => (),
             Growth::Free | Growth::Journal => {
                 let is_logged = profile.growth == Growth::Journal;
@@ -347,7 +346,8 @@ impl Length {
                 let starts_in_block = !self.grew_from.is_multiple_of(BLOCK)
                     && file.was_mapped(old_block, self.op, frees);
                 let is_logged = profile.growth == Growth::InBlock && starts_in_block;
-                if starts_in_block && profile.tear == Tear::Block && block_end < self.len {
+                let may_tear = profile.tear == Tear::Block; // on btrfs, a write persists whole
+                if starts_in_block && may_tear && block_end < self.len {
                     add(Part::PartialSize(0), block_end, is_logged);
                 }
                 add(Part::Size, self.len, is_logged && self.len <= block_end);

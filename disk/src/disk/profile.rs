@@ -162,12 +162,12 @@ pub enum NameOrder {
 pub enum MetadataLog {
     /// None: each length and sector persists by itself.
     None,
-    /// Within each file, an explicit length change persists before data that is written after it.
+    /// Within each file, a `set_len` or the like persists before data that is written after it.
     /// btrfs inserts an extent when its data is written, after the earlier changes to the file.
     File,
-    /// Name operations, explicit length changes, and the freeing and adding of blocks all share one
-    /// log. Syncing a file that has such a change commits the log up to there, including other
-    /// files' names (recorded on ext4 and xfs: a sync of a file that grew commits earlier renames).
+    /// Name operations, `set_len` and the like, and the freeing and adding of blocks all share one
+    /// log. Syncing a file that has such a change persists all earlier ones too, even of other
+    /// files (recorded on ext4 and xfs: a sync of a file that grew persists earlier renames).
     Whole,
 }
 
@@ -193,11 +193,11 @@ pub enum Tear {
 pub enum Growth {
     /// At any time, block by block.
     Free,
-    /// Up to the end of the block that the file ended in, the length persists at once, with the
-    /// names, although the data is still in the cache. `ext4_da_do_write_end` updates the size on
-    /// disk if the block is already mapped, so zeros appear there (recorded). Beyond that block,
-    /// the length persists when the new blocks are allocated, which delayed allocation does at
-    /// write-back.
+    /// Growth within the file's last block is logged at once, like a name operation, while the data
+    /// is still in the cache. So if 50 bytes are appended to 100, a cut may leave 150, of which the
+    /// last 50 are zeros (recorded; `ext4_da_do_write_end` updates the size on disk if the block is
+    /// already mapped). Beyond that block, the length persists when the new blocks are allocated,
+    /// which delayed allocation does at write-back.
     InBlock,
     /// With the data: xfs and btrfs update the size on disk when the write has
     /// completed (recorded: no zeros in the tail).

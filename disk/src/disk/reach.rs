@@ -111,8 +111,8 @@ impl<'a> PowerCut<'a> {
         let mut next = Some(vec![false; needs.len()]);
         std::iter::from_fn(move || {
             let current = next.take()?;
-            // Counts upwards in binary, where the last operation is the lowest digit. Numbers in
-            // which an operation lacks one that it builds on are skipped.
+            // Counts in binary, one digit for each operation, and skips the subsets that lack a
+            // needed one. If the second of two operations needs the first: 00, 10, 11.
             let can_add = |op: &usize| !current[*op] && needs[*op].iter().all(|op| current[*op]);
             if let Some(op) = (0..current.len()).rfind(can_add) {
                 let following = next.insert(current.clone());
@@ -124,8 +124,8 @@ impl<'a> PowerCut<'a> {
     }
 
     /// Every place at which the durable log may end, if all files share one. Its entries are the
-    /// name operations, the lengths with `is_logged`, the freeing of blocks, and on ext4 with
-    /// `data=journal` all writes. A *chain* is the pending versions of one sector.
+    /// name operations, the freeing of blocks, the lengths that do not wait for their data
+    /// (`is_logged`), and on ext4 with `data=journal` all writes.
     fn frontiers(&self) -> Vec<Frontier> {
         let log_has_data = self.profile.tear == Tear::Journal;
         let mut logged_ops: BTreeSet<OpId> =
@@ -137,13 +137,14 @@ impl<'a> PowerCut<'a> {
                     logged_ops.insert(length.unit.op);
                 }
             }
+            // A *chain* is the pending versions of one sector.
             for chain in &file.chains {
                 for version in chain.range() {
                     let is_freed = file.facts[version].block == BlockChange::Freed;
                     if is_freed || log_has_data {
                         logged_ops.insert(file.op(version));
                     }
-                    // The log may end after any block of a write. Other operations are complete.
+                    // The log may end inside a write, after any block, but not inside a freeing.
                     if !is_freed && log_has_data {
                         written_blocks.insert((file.op(version), block_of(chain.sector)));
                     }
@@ -233,15 +234,16 @@ impl<'a> PowerCut<'a> {
         let Some(pending) = files.find(|file| file.inode == inode) else {
             return vec![with_length(None, file.disk_len)];
         };
-        // The index of the latest length in the durable log. The file can't have an older one.
+        // A length is an index into `pending.lengths`, or `None` for the durable one. `None` is the
+        // oldest, and compares lowest. The file can't have an older length than the durable log.
         let last_logged = pending.last_logged_length(&self.profile, metadata.frontier);
         let mut sized = Vec::new();
-        // `None` is the durable length.
         for length in std::iter::once(None).chain((0..pending.lengths.len()).map(Some)) {
             if length < last_logged {
                 continue;
             }
-            // A length after the end of the durable log persists only if it needs no entry there.
+            // A newer length is impossible if it is an entry that the durable log lacks, or if its
+            // operation is not before the first lost entry.
             if self.profile.log == MetadataLog::Whole
                 && length > last_logged
                 && let Some(index) = length

@@ -5,8 +5,8 @@
 //! 0 is its durable content. Trying all combinations of levels would take too long. So this is how
 //! it is decided whether a file can have given bytes:
 //! 1. Each sector starts at level 0.
-//! 2. Apply the rules of the filesystem. They raise some levels. If they lower one, there is no
-//!    solution.
+//! 2. Apply the rules of the filesystem. They raise some levels. If they lower one, the version
+//!    that the sector needs can't persist, and there is no solution.
 //! 3. Raise each sector that shows other bytes to its next level that shows the given ones. If it
 //!    has none, there is no solution.
 //! 4. Repeat from 2 until no level changes.
@@ -63,8 +63,7 @@ impl SizedFile<'_> {
             .is_ok()
     }
 
-    /// Whether there are possible levels at which each sector shows what is wanted: steps 2 to 4 at
-    /// the top of this file.
+    /// Whether there are possible levels at which each sector shows what is wanted: steps 1 to 4.
     fn has_levels_for(&self, wanted: &[Arc<SectorData>]) -> bool {
         let mut levels = vec![0; self.chains().len()];
         loop {
@@ -100,18 +99,19 @@ impl SizedFile<'_> {
         }
         pending.adjust_levels(self.profile, decided, &mut raised);
         let is_lowered = raised.iter().zip(levels).any(|(new, old)| new < old);
-        let fits_length = |(chain, level): (&Chain, &usize)| {
+        // With a log for each file (btrfs), a version can't persist if the log has lost its
+        // operation. And a write that made the file longer persists only with its length.
+        let can_persist = |(chain, level): (&Chain, &usize)| {
             let Some(index) = level.checked_sub(1) else {
-                return true;
+                return true; // The durable content.
             };
-            // With a log for each file, a write that made the file longer persists only with its
-            // length.
             let op = pending.chain(*chain)[index].unit.op;
-            let needs_longer = pending.growing_writes.contains(&op) && decided.length_op < Some(op);
-            !needs_longer && !decided.frontier.loses(op)
+            let length_is_older = decided.length_op.is_none_or(|length_op| length_op < op);
+            let lacks_its_length = pending.growing_writes.contains(&op) && length_is_older;
+            !lacks_its_length && !decided.frontier.loses(op)
         };
         let is_possible = self.profile.log != MetadataLog::File
-            || pending.chains.iter().zip(&raised).all(fits_length);
+            || pending.chains.iter().zip(&raised).all(can_persist);
         (!is_lowered && is_possible).then_some(raised)
     }
 
@@ -145,7 +145,8 @@ impl SizedFile<'_> {
         self.hash(data, sector) == sector_share(Some(wanted), sector)
     }
 
-    /// The hash of the part of the sector that is within the file.
+    /// The sector's *share* of a content's hash, which is the XOR of all shares. Bytes past the
+    /// file's end do not count.
     fn hash(&self, data: Option<&Arc<SectorData>>, sector: u32) -> u64 {
         sector_share_within(data, sector, self.len)
     }
@@ -166,13 +167,12 @@ impl SizedFile<'_> {
     }
 
     /// The hashes of the contents with the sectors at these levels. There are several if garbage
-    /// may show in a sector. Without a log, each sector has any level. `durable`: the hash of the
-    /// sectors without pending versions.
+    /// may show in a sector. `durable`: the hash of the sectors without pending versions.
     fn hashes_at(&self, levels: &[usize], durable: u64, limit: usize) -> Option<BTreeSet<u64>> {
         let mut hashes = BTreeSet::from([durable]);
         for (chain, level) in self.chains().iter().zip(levels) {
             let levels = if self.profile.log == MetadataLog::None {
-                0..=chain.range().len()
+                0..=chain.range().len() // No rule ties the sectors together.
             } else {
                 *level..=*level
             };

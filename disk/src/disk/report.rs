@@ -1,5 +1,5 @@
-//! The report on a power cut: which pending effects became durable, and which were lost. A pending
-//! effect is a change that no sync had made durable. `crash.rs` fills in the report.
+//! The report on a power cut: which pending (unsynced) effects became durable, and which were lost.
+//! `crash.rs` fills in the report.
 
 use super::OpKind;
 use super::image::start_of;
@@ -20,8 +20,8 @@ pub struct CrashReport {
     /// kept  .5    size          log-1 624 -> 1768
     /// lost  1.7   rename        snapshot.tmp -> snapshot
     /// ```
-    /// `.4` is operation 4 of the running process, `1.7` operation 7 of the first one that was
-    /// killed since the last power cut. `@624+400` is an offset and a length in bytes.
+    /// `.4` is operation 4 of the running process. `1.7` is operation 7 of process 1, which was
+    /// killed before the power cut. `@624+400` is an offset and a length in bytes.
     /// Sectors are counted from the start of the file. `zeroed`, `garbage`: what the sector shows
     /// instead of new data. `past the end`: beyond the length that the file got. `at 8192`: the
     /// length that the file got is one from the middle of a write. `nameless`: the file itself is
@@ -41,7 +41,8 @@ pub struct CrashReport {
 /// Collects a report while the power cut is carried out.
 #[derive(Debug)]
 pub(super) struct ReportWriter {
-    /// The number of the process that was running when the power was cut.
+    /// The number of the process that was running, counted from 1 since the last power cut.
+    /// `Unit::for_plans` replaces it by 0, which is left out in text: `.4` instead of `2.4`.
     boot: u32,
     /// If false, the report stays empty. Writing its lines takes longer than the power cut.
     is_wanted: bool,
@@ -49,7 +50,6 @@ pub(super) struct ReportWriter {
     report: CrashReport,
 }
 
-/// The fate of one version of a sector.
 #[derive(Debug)]
 pub(super) struct SectorFate<'a> {
     pub version: &'a Version,

@@ -2,8 +2,7 @@
 //! Callers run `resolve_names`, set `has_name` for each file, and then run `resolve_files`.
 //!
 //! `fates.rs` makes a choice, which may be impossible because a plan can list any effects. It is
-//! turned into a possible one here, with the rules of the filesystem in `rules.rs`. Then `crash.rs`
-//! carries it out, or `crash_predictor.rs` only computes its result.
+//! turned into a possible one here, with the rules of the filesystem in `rules.rs`.
 //!
 //! The *log* is the filesystem's journal, and the [`Frontier`] says how far it is durable. There is
 //! none, one for each file, or one for all. With `Tear::Journal` it also holds data.
@@ -72,8 +71,8 @@ impl Pending {
         }
     }
 
-    /// Decides how far the log is durable. That also depends on the choice for the files. So the
-    /// choice is made for all files, before it is known which of them keep a name.
+    /// Decides how far the log is durable. A kept length or sector may extend the log, which then
+    /// keeps more names. So these are chosen here, for all files, whether they keep a name or not.
     fn resolve_log(
         &self,
         profile: &Profile,
@@ -209,7 +208,8 @@ impl FilePending {
         }
     }
 
-    /// Whether the version at this index of `sectors` persists through the log.
+    /// Whether the version at this index of `sectors` persists through the log. With a log for each
+    /// file (btrfs), even an overwrite does, because its data goes to a new place.
     fn is_logged(&self, profile: &Profile, version: usize) -> bool {
         match (profile.tear, self.facts[version].block) {
             (Tear::Journal, _) | (_, BlockChange::Added | BlockChange::Freed) => true,
@@ -217,8 +217,8 @@ impl FilePending {
         }
     }
 
-    /// If the log also has the data, and ends with the write `last`: the last block of that write
-    /// that was chosen. `None`: the write is complete, or is not of this file.
+    /// A log that also has the data may end in the middle of its last write, `last`. Returns the
+    /// last block of that write that was chosen. `None`: the write is complete, or of another file.
     fn last_chosen_block(&self, last: OpId, chosen: &FileSurvivors) -> Option<u32> {
         let mut last_written = None;
         let mut last_chosen = None;
@@ -228,7 +228,7 @@ impl FilePending {
                 continue;
             };
             if self.facts[chain.range().start + index].block == BlockChange::Freed {
-                return None;
+                return None; // An operation that frees blocks is never cut in the middle.
             }
             let block = block_of(chain.sector);
             last_written = last_written.max(Some(block));
@@ -241,12 +241,13 @@ impl FilePending {
         {
             last_chosen = match self.lengths[index].unit.part {
                 Part::PartialSize(_) => {
-                    // Such a length is the end of a block.
+                    // A length from the middle of a write ends a block: 8192 ends block 1.
                     last_chosen.max(Some((self.stages[index].len / BLOCK) as u32 - 1))
                 }
                 _ => None, // The write is complete.
             };
         }
+        // If the write's last block was chosen, it is complete too.
         last_chosen.filter(|block| Some(*block) < last_written)
     }
 
@@ -308,8 +309,8 @@ impl FilePending {
             // If the log ends in the middle of a write, it has only the lengths up to there.
             let is_cut_off = match (profile.tear, frontier.last_block) {
                 (Tear::Journal, Some(last)) if frontier.last_kept == Some(unit.op) => {
-                    unit.part == Part::Size
-                        || self.stages[*index].len > (u64::from(last) + 1) * BLOCK
+                    let is_final_length = unit.part == Part::Size;
+                    is_final_length || self.len(Some(*index)) > (u64::from(last) + 1) * BLOCK
                 }
                 _ => false,
             };

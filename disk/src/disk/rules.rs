@@ -29,8 +29,9 @@ pub(super) enum BlockChange {
     Freed,
 }
 
-/// How far the log is durable. Of the operations between `last_kept` and `first_lost`, only writes
-/// can persist: the log gets their new blocks and lengths later, when the data is written.
+/// How far the log is durable. An operation between `last_kept` and `first_lost` is neither kept
+/// nor lost. If it frees a block, that does not persist. If it is a write, it may persist: the log
+/// gets its new blocks and its length only later, when the data is written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Frontier {
     /// The last operation that is in the durable log.
@@ -58,7 +59,7 @@ impl Frontier {
         self.first_lost.is_some_and(|first| op >= first)
     }
 
-    /// Must be called before `last_block` is known.
+    /// Makes the log durable at least up to `op`. Only for use before `last_block` is set.
     pub fn extend_to(&mut self, op: OpId) {
         self.last_kept = self.last_kept.max(Some(op));
     }
@@ -130,7 +131,7 @@ impl FilePending {
             // xfs and btrfs log a longer length only when the write that caused it has completed.
             // So with the length, its bytes past the old end and its new blocks are durable, too.
             // `WithData` and `Hidden` both select these two filesystems.
-            let length_includes_op = decided.length_op >= Some(op);
+            let length_includes_op = decided.length_op.is_some_and(|length_op| length_op >= op);
             let came_with_length = facts.past_old_end && profile.growth == Growth::WithData;
             let came_with_blocks = facts.block == BlockChange::Added
                 && profile.fresh == FreshBlock::Hidden
@@ -167,9 +168,10 @@ impl FilePending {
         }
     }
 
-    /// If a new block of the run shows data, all of them were marked as written. That was after the
-    /// first write to each block that shows data: `as_of` is the last of these writes. So every new
-    /// block has at least what was written to it until then.
+    /// A new block that shows data proves that the run was marked after the block's first write.
+    /// `as_of` is the latest such write. Every new block has at least what was written until then.
+    /// For example, write 1 adds block 0, and write 2 adds block 1. If block 1 shows data, so must
+    /// block 0. If only block 0 was chosen, block 1 stays without data.
     fn mark_run_written(
         &self,
         run: std::ops::Range<usize>,
@@ -219,7 +221,7 @@ impl FilePending {
     /// new.
     fn fill_blocks_from_start(&self, levels: &mut [usize]) {
         let mut block = None;
-        let mut as_of = None;
+        let mut as_of = None; // the newest operation that a later sector of this block shows
         for (chain, level) in self.chains.iter().zip(levels).rev() {
             if block != Some(block_of(chain.sector)) {
                 block = Some(block_of(chain.sector));
@@ -246,8 +248,8 @@ impl FilePending {
 
     /// The sector's level if it is written back right after `op`. Skips versions that free it.
     fn level_as_of(&self, chain: Chain, op: Option<OpId>) -> usize {
-        let is_written =
-            |version: &usize| !self.frees_block(*version) && Some(self.op(*version)) <= op;
+        let Some(op) = op else { return 0 };
+        let is_written = |version: &usize| !self.frees_block(*version) && self.op(*version) <= op;
         let last = chain.range().rfind(is_written);
         last.map_or(0, |version| version - chain.range().start + 1)
     }

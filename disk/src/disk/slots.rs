@@ -144,7 +144,6 @@ impl Slots {
     }
 }
 
-/// The slots while they are being built.
 struct Builder<'a> {
     state: &'a State,
     /// The indexes of files and directories, by their numbers on the disk.
@@ -190,6 +189,7 @@ impl<'a> Builder<'a> {
         }
         let disk = &self.state.names.disk;
         let hash = entry_hash(entry);
+        // The path on the disk. `None` if `dir` itself has no durable path.
         let path = disk.dir_path(dir).map(|path| path_hash(path, hash));
         let movable_dir = self.indexes.get(&dir).copied();
         let name = match movable_dir {

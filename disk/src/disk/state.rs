@@ -28,9 +28,9 @@ pub(super) struct State {
     pub inodes: OrdMap<u64, Arc<Inode>>,
     /// The number of the next file or directory.
     pub next_id: u64,
-    /// A superset of the files whose content a power cut may change.
+    /// A superset of the files whose content a power cut may change, so it need not visit all.
     pub touched: OrdSet<u64>,
-    /// Files that may have lost their last name or handle.
+    /// Files that may have lost their last name or handle: the candidates for `delete_unused`.
     pub maybe_unused: Vec<u64>,
     /// Open handles of the running incarnation, by file.
     pub open: BTreeMap<u64, u32>,
@@ -41,9 +41,10 @@ pub(super) struct State {
     /// The epoch of the running incarnation. Only its handles work.
     live_epoch: Option<u64>,
     last_epoch: u64,
-    /// The number of incarnations since the last power cut.
+    /// The number of incarnations since the last power cut. Unlike the epoch, it starts over.
     pub boot: u32,
-    /// The number of mutating operations of this incarnation.
+    /// The number of mutating operations of this incarnation. With `boot` it forms the `OpId` by
+    /// which a plan names a pending effect.
     pub mutations: u32,
     /// The number of all operations ever.
     pub calls: u64,

@@ -11,7 +11,7 @@ pub const VERB: usize = 11;
 
 impl OpRecord {
     /// Whether the operation belongs in a trace that omits reads: it may have changed something, or
-    /// it met a fault or a crash. Creating a directory that already exists does not count.
+    /// it met a fault or a crash. Neither a short read nor creating an existing directory counts.
     pub fn counts(&self) -> bool {
         let dir_existed = self.kind == OpKind::CreateDir
             && self.outcome == OpOutcome::Refused(ErrorKind::AlreadyExists);

@@ -88,7 +88,6 @@ struct Dir {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tree {
     dirs: OrdMap<u64, Dir>,
-    /// Whether to report changes of paths.
     tracks_paths: bool,
 }
 

@@ -16,10 +16,8 @@ use super::timeline::{Timeline, Timelines};
 use crate::disk::Part;
 use crate::recording::{Op, Scope};
 
-/// One failure, explained.
 #[derive(Debug, Clone)]
 pub(super) struct Cause {
-    /// The failure as it was found.
     pub found: Failure,
     /// The same failure with the smallest loss that does harm, at the first moment at which it
     /// does.
@@ -127,6 +125,8 @@ impl<'a> Search<'a> {
         let Some(fatal) = fatal else {
             return Reason::NothingLost;
         };
+        // A sync between the lost events and the fatal one may help. If there are none, only the
+        // fatal event can have lost a part, and no sync can come in the middle of an event.
         if !lost_before.is_empty() {
             return if self.is_torn_end(lost_before, fatal) {
                 Reason::Torn
@@ -143,8 +143,9 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Whether the loss is in the middle of a record at the end of a file: a later part of the
-    /// record persisted, an earlier one did not, and nothing was printed between the two writes.
+    /// Whether a record was appended in several writes, and only a later one persisted: say its
+    /// body, without its header. Writes count as one record if nothing was printed (promised)
+    /// between them. The program has to drop such an end when it reads the file.
     fn is_torn_end(&self, lost_before: &[Effect], fatal: usize) -> bool {
         let events = &self.recording.events;
         let Op::Write { file, offset, .. } = &events[fatal].op else {

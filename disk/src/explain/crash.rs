@@ -116,6 +116,7 @@ fn write_parts(f: &mut fmt::Formatter<'_>, parts: &[Part]) -> fmt::Result {
     if parts.contains(&Part::Size) {
         f.write_str("s")?;
     }
+    // What comes before the list, within a range, between ranges and at the end, as in `d0:3.5`.
     write_ranges(f, parts, Part::PartialSize, ["p", ":", ".", ""])?;
     write_ranges(f, parts, Part::Sector, ["d", ":", ".", ""])?;
     write_ranges(f, parts, Part::Garbage, ["g", ":", ".", ""])

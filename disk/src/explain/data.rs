@@ -75,7 +75,7 @@ impl<'a> ShownEvent<'a> {
         let file = match &event.op {
             Op::Print { line } => short(line),
             Op::Rename { from, .. } | Op::Exchange { a: from, .. } => from.clone(),
-            _ => named(&step.path).to_owned(),
+            _ => named(&step.path).to_owned(), // "." for the recorded directory
         };
         let to = match &event.op {
             Op::Rename { to, .. } | Op::Exchange { b: to, .. } => Some(&**to),
@@ -93,7 +93,7 @@ impl<'a> ShownEvent<'a> {
         ShownEvent {
             k: match &event.op {
                 Op::SyncFailed { .. } => "failed fsync",
-                op if op.page().is_some() => "store",
+                op if op.page().is_some() => "store", // a write through a memory map
                 op => op.kind(),
             },
             n: step.number,
@@ -168,8 +168,8 @@ impl<'a> ShownCrash<'a> {
 
 fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Value {
     let ShownCrash { crash, before, .. } = shown;
-    let (promise, story) = teller.story(found);
-    let story: Vec<usize> = promise.into_iter().chain(story).collect();
+    let (last_promise, relevant_events) = teller.story(found);
+    let story: Vec<usize> = last_promise.into_iter().chain(relevant_events).collect();
     let missing = found.missing.iter().map(|missing| {
         json!({
             "sync": named(&missing.path),
@@ -187,13 +187,13 @@ fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Valu
         "harm": teller.harm(found),
         "why": teller.why(found),
         "missing": missing.collect::<Vec<Value>>(),
-        // One of the missing syncs is enough.
         "any": found.one_is_enough,
         // In how many other places the same sync is missing.
         "again": found.places.len().saturating_sub(found.sync_count()),
         // The advice has line breaks for a terminal. A page does not need them.
         "advice": teller.advice(found).replace('\n', " "),
         "source": found.fatal.and_then(|fatal| teller.source(fatal)),
+        // The messages of the check, and whether killing the process is enough to cause them.
         "says": found.says,
         "also": found.also,
         "kill": found.kill,
@@ -215,11 +215,12 @@ fn fates(crash: &Crash, before: &ReplayedDisk) -> Vec<(usize, usize, &'static st
     for effect in before.pending() {
         let Effect { event, part } = effect;
         let is_kept = crash.keeps(effect);
+        // A *garbage* part makes a new sector show stale bytes. If the crash keeps it, the data of
+        // the sector is lost. If not, it says nothing about the event.
         let is_garbage = part.is_garbage();
         if is_garbage && !is_kept {
             continue;
         }
-        // If garbage is kept, the sector shows stale bytes: its data is lost.
         let parts = events.entry(event).or_default();
         parts.push((part, is_kept && !is_garbage));
     }

@@ -21,9 +21,10 @@ pub(super) struct StateKey {
 
 #[derive(Default)]
 pub(super) struct Excused {
+    /// These exact states are skipped, however few failures there were.
     pub states: BTreeSet<StateKey>,
-    /// The file of each failure so far: by the kind of its message, and by whether anything had
-    /// been promised.
+    /// The file of each failure so far, by `kind_of` its message and by whether anything had been
+    /// promised. So failures before the first promise do not excuse those that may break one.
     paths: BTreeMap<(String, bool), Vec<Arc<str>>>,
     pub kill_windows: Vec<KillWindow>,
 }
@@ -43,7 +44,7 @@ impl Excused {
         self.paths.entry(kind).or_default().push(path);
     }
 
-    /// Whether this failure is excused.
+    /// Whether to skip this failure: its state was added, or enough similar failures were.
     pub fn has(&self, state: StateKey, message: &str, path: &Arc<str>) -> bool {
         let paths = self.paths.get(&(kind_of(message), state.promised > 0));
         let is_repeated = paths.is_some_and(|paths| {

@@ -1,7 +1,7 @@
 //! The result of the search: one [`Finding`] for each cause of failures, with what the crash does
 //! to the files. `merge.rs` builds them with `Finding::of`, and `text.rs` prints them.
 //!
-//! Events are given by their number in the recording. The *fatal* event is the one that makes a
+//! Events are given by their index in the recording. The *fatal* event is the one that makes a
 //! loss harmful, for example a rename that persists without the content of the renamed file.
 
 use std::collections::BTreeMap;
@@ -118,9 +118,8 @@ impl Finding {
         }
     }
 
-    /// `all_syncs`: the missing syncs of all findings, each with the event that it precedes. In
-    /// `cause.syncs`, the event is instead the one that the sync makes durable. A *need* asks for a
-    /// sync between the events `after` and `before`; the search added it before `added_before`.
+    /// `all_syncs`: the missing syncs of all findings. A *need* of the cause asks for a sync after
+    /// the event `after` and before the deadline `before`. The search put it at `added_before`.
     pub(super) fn of(
         search: &Search<'_>,
         timelines: &Timelines<'_>,
@@ -128,20 +127,20 @@ impl Finding {
         all_syncs: &Syncs,
     ) -> io::Result<Self> {
         // A sync that was added for another cause may also meet a need of this one.
-        let meets_a_need = |(event, scope): &&(usize, Scope)| {
+        let meets_a_need = |(place, scope): &&(usize, Scope)| {
             let mut needs = cause.needs.iter().filter(|need| need.scope == *scope);
             needs.any(|need| {
-                need.added_before == *event || need.after < *event && *event <= need.before
+                need.added_before == *place || need.after < *place && *place <= need.before
             })
         };
         let mut missing = Vec::new();
         if let Some(fatal) = cause.fatal {
-            for (scope, event) in &cause.syncs {
+            for (scope, lost_event) in &cause.syncs {
                 // `refine.rs` may have moved the need's deadline to an event before the fatal one.
                 let mut needs = cause.needs.iter().filter(|need| need.before < fatal);
-                let need = needs.find(|need| (need.after..need.before).contains(event));
+                let need = needs.find(|need| (need.after..need.before).contains(lost_event));
                 let deadline = need.map_or(fatal, |need| need.before);
-                missing.push(missing_sync(search, scope, *event, deadline));
+                missing.push(missing_sync(search, scope, *lost_event, deadline));
             }
         }
         let too_late = match (cause.is_missing_sync(), cause.fatal) {
@@ -160,7 +159,7 @@ impl Finding {
             places: all_syncs
                 .iter()
                 .filter(meets_a_need)
-                .map(|(event, _)| *event)
+                .map(|(place, _)| *place)
                 .collect(),
             unexplained: cause.reason == Reason::Unknown,
             one_is_enough: cause.reason == Reason::OneSyncMissing,
@@ -170,6 +169,7 @@ impl Finding {
                 .syncs
                 .first()
                 .and_then(|sync| early_own_sync(search, sync)),
+            // `kill_window_end` counts the events before the first harmless kill; 0 for no kill.
             harmless_after: cause.kill_window_end.checked_sub(1),
             missing,
             smallest: cause.smallest.crash,
@@ -262,7 +262,7 @@ fn late_own_sync(
         if moment.pending().iter().any(|effect| lost.contains(effect)) {
             return ControlFlow::Continue(());
         }
-        late = Some(moment.at - 1);
+        late = Some(moment.at - 1); // the event that was just played
         ControlFlow::Break(())
     })?;
     Ok(late.filter(|late| *late > fatal))

@@ -3,6 +3,7 @@
 //!
 //! Events are indexes into the recording, and `refer` puts one into words. The *fatal* event makes
 //! the loss harmful: a printed promise, or an operation that persisted ahead of the lost one.
+//! A `Missing` sync belongs between the events `after`, whose effect is unsynced, and `before`.
 
 use super::finding::{Finding, Kind, Missing};
 use super::teller::Teller;
@@ -24,7 +25,7 @@ impl Teller<'_> {
     /// What the crash does to the files, as a part of a sentence.
     pub fn harm(&self, found: &Finding) -> String {
         if found.kill {
-            return format!("after a kill: {}", quoted(&found.says));
+            return format!("after a kill: {}", quoted(&found.says)); // the check's message
         }
         let states = self.damaged_files(found);
         let describe = |(path, state): &(&str, &str)| format!("`{path}` {state}");
@@ -46,6 +47,7 @@ impl Teller<'_> {
         let why = match (found.kind, found.missing.first(), found.fatal) {
             (Kind::MissingSync, Some(missing), Some(fatal)) => self.why_unsynced(missing, fatal),
             _ if found.kill => self.kill_sentence(found),
+            // The fatal event is itself the write that was torn.
             (Kind::Torn | Kind::InPlace, _, fatal) if is_lost(found, fatal) => {
                 let fatal = self.refer_to_fatal(found);
                 format!(
@@ -66,7 +68,7 @@ impl Teller<'_> {
     fn why_unsynced(&self, missing: &Missing, fatal: usize) -> String {
         let (opening, program) = if let Op::Print { line } = &self.recording.events[fatal].op {
             let line = quoted(line);
-            let promised = self.recording.promised();
+            let promised = self.recording.promised(); // "printed" or "acknowledged"
             let opening = format!("The program had already {promised} {line}. But");
             (opening, "it")
         } else {

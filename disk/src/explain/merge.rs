@@ -66,13 +66,13 @@ impl Search<'_> {
 
     /// Adds a cause to a known one with the same key. The better example of the two is kept.
     fn merge(&self, known: &mut Cause, mut cause: Cause) {
-        known.repeated += 1 + cause.repeated;
+        let repeated = known.repeated + 1 + cause.repeated;
         let is_on_chosen_profile =
             |cause: &Cause| cause.found.crash.profile == self.options.profile;
         if is_on_chosen_profile(&cause) && !is_on_chosen_profile(known) {
             std::mem::swap(known, &mut cause);
-            known.repeated = cause.repeated;
         }
+        known.repeated = repeated;
         // If no sync helps, show the simplest example. Prefer, in this order: the user's profile,
         // no garbage sectors, a crash after a promise, fewer lost effects.
         let rank = |cause: &Cause| {
@@ -92,8 +92,8 @@ impl Search<'_> {
             std::mem::swap(&mut known.kill_window_end, &mut cause.kill_window_end);
         }
         known.needs.extend(cause.needs);
-        // Keeps one message of each kind (its beginning, without digits). Adds none if the checker
-        // gives different kinds for the same state.
+        // `also` gets one message of each further kind (its beginning, without digits). With
+        // `messages_vary`, even one state gives different kinds, so a new kind means nothing.
         let messages = std::iter::once(&known.smallest.message).chain(&known.also);
         let mut kinds = messages.map(|message| kind_of(message));
         if !self.messages_vary && !kinds.any(|kind| kind == kind_of(&cause.smallest.message)) {
@@ -116,12 +116,14 @@ impl Search<'_> {
         };
         let fatal = cause.fatal.map_or(String::new(), describe);
         match cause.syncs.first() {
+            // An unsynced name is one finding, whichever event makes its loss harmful.
             Some((Scope::Dir(_), event)) => format!("name {}", describe(*event)),
             Some((Scope::File(_) | Scope::Pages { .. }, event)) => {
                 format!("data {} {fatal}", describe(*event))
             }
             None => {
                 let fatal = match cause.reason {
+                    // A half-changed file is one finding, whichever operation was interrupted.
                     Reason::Torn | Reason::InPlace => String::new(),
                     _ => fatal,
                 };

@@ -2,7 +2,8 @@
 //!
 //! `cause.rs` calls this with a shrunk failure. The *fatal* event makes the loss harmful (a rename
 //! of an unsynced file, for example), so the sync must come before it. A [`Need`] is a place in the
-//! recording where the sync is missing. A [`Scope`] is the file or directory to sync.
+//! recording where the sync is missing. A [`Scope`] is the file or directory to sync. Every search
+//! here also has the syncs that were found for earlier failures in place (`trial.known`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +15,7 @@ use super::places::{Need, syncs_for};
 use super::search::Search;
 use crate::recording::Scope;
 
-/// How many failures with other causes are set aside while a sync is tried.
+/// While a sync is tried, this many failures with other causes are ignored. One more rejects it.
 const OTHERS_MAX: usize = 20;
 
 /// A sync that may be the missing one.
@@ -92,7 +93,7 @@ impl<'a> Search<'a> {
                     continue;
                 }
                 let mut needs = self.needs_everywhere(*effect, scope_index, fatal);
-                // Earlier places have already passed the check without the sync.
+                // Of the places that do the same, earlier ones passed the check without the sync.
                 needs.retain(|need| need.before >= fatal);
                 self.retain_missing(trial, &mut needs)?;
                 candidates.push(Candidate {

@@ -1,7 +1,9 @@
 //! Finds a sync that is missing between two stores to a memory map.
 //!
 //! The kernel writes several pages of memory maps back together. The order in which the program
-//! stored to them is not known, so a power cut may keep any of them without the others.
+//! stored to them is not known, so a power cut may keep any of them without the others. For
+//! example, a new header may persist without the data page that it points to. The header is then
+//! the *harmful* page, and a sync is missing before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,6 +18,7 @@ use crate::recording::{FileId, Recording, Scope};
 impl<'a> Search<'a> {
     /// If the failure comes from one page persisting without another, tries a sync between them,
     /// and records it in `cause` if it helps. `cause.rs` calls this before it tries ordinary syncs.
+    /// `cause.smallest` is the shrunk failure, and `cause.fatal` the last event before its crash.
     pub fn look_for_sync_between_pages(
         &mut self,
         cause: &mut Cause,
@@ -34,15 +37,14 @@ impl<'a> Search<'a> {
         let Some((file, _)) = self.recording.events[first_lost].op.page() else {
             return Ok(());
         };
-        // A page does harm if the check no longer fails when this page is lost, too.
-        let moment = trial
-            .timeline
-            .moment(&syncs_for(trial.known), smallest.crash.at)?;
+        let known_syncs = syncs_for(trial.known);
+        let before_crash = trial.timeline.moment(&known_syncs, smallest.crash.at)?;
+        // A page is harmful if the check no longer fails when this page is lost, too.
         let mut harmful = BTreeMap::new();
         for event in pages.start..smallest.crash.at {
-            let mut without = smallest.crash.clone();
-            without.lost_events.insert(event);
-            let still_fails = self.fails_like(&moment, &without, &smallest).is_some();
+            let mut crash = smallest.crash.clone();
+            crash.lost_events.insert(event);
+            let still_fails = self.fails_like(&before_crash, &crash, &smallest).is_some();
             if !still_fails && let Some(page) = self.recording.events[event].op.page() {
                 harmful.insert(page, event);
             }
@@ -52,8 +54,9 @@ impl<'a> Search<'a> {
         };
         let harmful: BTreeSet<(FileId, u64)> = harmful.into_keys().collect();
         let mut needs = needs_between_pages(self.recording, file, &harmful);
-        // Earlier places have already passed the check without the sync.
+        // Earlier write-backs have already passed the check without the sync.
         needs.retain(|need| need.before > fatal);
+        // The sync must help at the crash point after each of these pages.
         let range = (pages.start + 1).max(self.options.safe_events)..pages.end + 1;
         if let Some(need) = needs.first()
             && self.prevents(trial, &needs, &lost, range, &smallest.message)? == Helps::Yes
@@ -67,8 +70,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// One `Need` (a place where a sync is missing) for each write-back that contains both one of the
-/// `last` pages and another page of `file`. The `last` pages must become durable after the others.
+/// One `Need` (a place where a sync is missing) for each write-back that has one of the `last`
+/// pages (given by file and offset) and another page of `file`, which must be durable first.
 fn needs_between_pages(
     recording: &Recording,
     file: FileId,

@@ -18,8 +18,8 @@ pub(super) struct Need {
     pub scope: Scope,
     pub after: usize,
     pub before: usize,
-    /// The sync is added right before this event, when all that it must cover is written. For pages
-    /// of a memory map, this is the first event of their write-back.
+    /// Where the search puts the sync: before this event, right after the last one that it covers.
+    /// For pages of a memory map, this is the first event of their write-back.
     pub added_before: usize,
 }
 
@@ -27,17 +27,16 @@ pub(super) struct Need {
 /// Each is a scope (what to sync) with the index of the event before which the sync is added.
 pub(super) fn syncs_for<'a>(needs: impl IntoIterator<Item = &'a Need>) -> Syncs {
     let mut needs: Vec<&Need> = needs.into_iter().collect();
+    // Earliest deadline first, so that a sync that was added is never too late for the next need.
     needs.sort_by_key(|need| need.before);
-    let mut latest = BTreeMap::new();
+    let mut last_sync = BTreeMap::new();
     let mut syncs = Syncs::new();
     for need in needs {
-        let is_met = latest
-            .get(&need.scope)
-            .is_some_and(|sync| *sync > need.after);
-        if is_met {
+        let synced_at = last_sync.get(&need.scope);
+        if synced_at.is_some_and(|at| *at > need.after) {
             continue;
         }
-        latest.insert(&need.scope, need.added_before);
+        last_sync.insert(&need.scope, need.added_before);
         syncs.insert((need.added_before, need.scope.clone()));
     }
     syncs
@@ -64,12 +63,13 @@ impl Search<'_> {
     ///
     /// The effect `lost` must be durable before event `fatal`, which makes its loss harmful. The
     /// same holds for each pair of events of the same *shapes*: the same operations on similar
-    /// files. `scope_index` selects one of `self.scopes(lost)`.
+    /// files. If one write of `note.tmp` needs a sync before its rename, each such write does.
+    /// `scope_index` selects one of `self.scopes(lost)`.
     pub fn needs_everywhere(&self, lost: Effect, scope_index: usize, fatal: usize) -> Vec<Need> {
         let shape = |event: usize| self.outline.steps[event].shape;
         let (lost_shape, fatal_shape) = (shape(lost.event), shape(fatal));
-        // The syncs that are needed before the next event like `fatal`: for each scope, the event
-        // that needs the sync, and the last event that the sync would cover.
+        // The syncs that are due before the next event like `fatal`. Each is `(after, last)`: the
+        // latest event like `lost` in its scope, and the last event of any shape that it covers.
         let mut waiting: BTreeMap<Scope, (usize, usize)> = BTreeMap::new();
         let mut needs = Vec::new();
         for event in 0..self.recording.events.len() {

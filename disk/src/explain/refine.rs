@@ -2,10 +2,12 @@
 //! and finds out how late the others may come.
 //!
 //! A *cause* is one explained failure. Its *needs* are the places in the recording where its sync
-//! is missing: after the event `need.after`, and before the *deadline* `need.before`. Events have
-//! the same *shape* if the program does the same thing in them. The *chosen* disk has the
-//! profile that the user asked for. A crash at *moment* `at` comes right after event `at - 1`. A
-//! cause's *fatal* event is the one that made the loss harmful in the explained failure.
+//! is missing: after the event `need.after`, and before the *deadline* `need.before`. A loop of
+//! "write, rename, print" has one cause, with a need between each write and its rename. The events
+//! that repeat one step of the loop have the same *shape*.
+//!
+//! The *chosen* disk has the profile that the user asked for. A crash at *moment* `at` comes right
+//! after event `at - 1`. The options allow none before the moment `safe_events`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,8 +21,10 @@ use super::{Pass, Strategy};
 use crate::disk::Profile;
 use crate::recording::{Scope, Step};
 
-/// How often the deadlines of a cause are moved at most, and how many of its needs are tried.
-const DEADLINES_MAX: usize = 8;
+/// How often the deadlines of a cause are moved at most.
+const MOVES_MAX: usize = 8;
+/// How many needs of a cause are tried with their sync right before the deadline.
+const TRIED_NEEDS_MAX: usize = 8;
 /// How many events past a deadline are searched for a failure.
 const HARM_EVENTS_MAX: usize = 32;
 /// With more needs than this, it is not checked whether each one does harm.
@@ -47,7 +51,6 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The syncs of the included causes, except for the cause with this index.
     fn syncs_of_others(&self, index: usize, is_included: impl Fn(&Cause) -> bool) -> Syncs {
         let others = self.causes[..index].iter().chain(&self.causes[index + 1..]);
         let included = others.filter(|cause| is_included(cause));
@@ -65,6 +68,7 @@ impl Run<'_> {
         let events = &self.search.recording.events;
         for index in 0..self.causes.len() {
             let cause = &self.causes[index];
+            // `fatal` made the loss harmful in the explained failure: it is that need's deadline.
             let is_promise = cause.fatal.is_some_and(|event| events[event].op.is_print());
             if !is_promise || !self.is_on_chosen(cause) {
                 continue;
@@ -77,14 +81,11 @@ impl Run<'_> {
                 let other_syncs = syncs_for(&self.needs());
                 let moments = (need.after + 1).max(first)..need.before + HARM_EVENTS_MAX;
                 let result = self.find_failure(&other_syncs, moments, Strategy::Likely)?;
-                let is_harmless = result.failure.is_none() && !result.is_stopped;
-                if is_harmless && !is_explained {
-                    continue;
-                }
-                if let Some(failure) = result.failure
-                    && !is_explained
-                {
-                    need.before = failure.crash.at - 1;
+                match result.failure {
+                    _ if is_explained => {}
+                    Some(failure) => need.before = failure.crash.at - 1,
+                    None if result.is_stopped => {} // An unfinished search proves nothing.
+                    None => continue,
                 }
                 self.causes[index].needs.insert(next, need);
                 next += 1;
@@ -94,8 +95,9 @@ impl Run<'_> {
     }
 
     /// Moves each deadline to the first event at which the sync would be too late. A report says
-    /// that the sync may come anywhere before it. The failure that was found often comes later: the
-    /// first time that the program does a step, there may be nothing to lose.
+    /// that the sync may come anywhere before it. The failure that was found often comes later. For
+    /// example, the first rename of a loop replaces nothing, so only the print after it does harm.
+    /// The second rename can already destroy the old content, so the renames are the deadlines.
     pub fn move_deadlines(&mut self) -> io::Result<()> {
         for index in 0..self.causes.len() {
             let needs = &self.causes[index].needs;
@@ -109,7 +111,7 @@ impl Run<'_> {
             for shape in shapes {
                 bring_forward(&mut self.causes[index].needs, steps, shape);
             }
-            for _ in 0..DEADLINES_MAX {
+            for _ in 0..MOVES_MAX {
                 if !self.move_deadline(index)? {
                     break;
                 }
@@ -133,7 +135,7 @@ impl Run<'_> {
         } else {
             &self.timelines.chosen
         };
-        let (tried, untried) = cause.needs.split_at(cause.needs.len().min(DEADLINES_MAX));
+        let (tried, untried) = cause.needs.split_at(cause.needs.len().min(TRIED_NEEDS_MAX));
         let (Some(first), Some(last)) = (tried.first(), tried.last()) else {
             return Ok(false);
         };
@@ -141,7 +143,7 @@ impl Run<'_> {
         let end = (last.before + HARM_EVENTS_MAX).min(event_count) + 1;
         let mut added =
             self.syncs_of_others(index, |cause| is_portable || self.is_on_chosen(cause));
-        // `syncs_for` would add these at `added_before`, which may be well before the deadline.
+        // `syncs_for` adds a sync as soon as its data is written. These must come at the deadline.
         added.extend(tried.iter().map(|need| (need.before, need.scope.clone())));
         added.extend(syncs_for(untried));
         for strategy in [Strategy::Likely, Strategy::Pairs] {

@@ -54,11 +54,10 @@ pub fn explain(
     let event_count = recording.events.len();
     let level = Strategy::Level(options.level);
     let mut complete = run.all_passes()?;
-    let is_level_finished = run
-        .passes
-        .iter()
-        .any(|pass| (pass.strategy, pass.events) == (level, event_count));
-    // Prove the syncs now: the time may be up during the two optional passes below.
+    let is_last_pass = |pass: &Pass| (pass.strategy, pass.events) == (level, event_count);
+    // Unlike `complete`, this also holds if the passes reached the end but left out some states.
+    let is_level_finished = run.passes.iter().any(is_last_pass);
+    // Prove the syncs now: the time may run out in the passes below (unordered disk, `Pairs`).
     let mut proof = None;
     if complete {
         proof = run.prove(&[Strategy::Likely, level])?;
@@ -81,6 +80,7 @@ pub fn explain(
             complete = proof.is_some() || run.needs().is_empty();
         }
     }
+    // For the report, find each sync's *deadline*: the first event at which it would be too late.
     run.move_deadlines()?;
     complete &= run.flaky.is_none();
     Ok(Explained {
@@ -94,7 +94,6 @@ pub fn explain(
     })
 }
 
-/// A search that is under way, with what it has found.
 pub(super) struct Run<'a> {
     pub search: Search<'a>,
     pub timelines: Timelines<'a>,
@@ -105,7 +104,6 @@ pub(super) struct Run<'a> {
 }
 
 enum PassResult {
-    /// The pass went over all its events.
     Finished {
         /// Every state of this kind was tried, at every crash point.
         complete: bool,
@@ -115,7 +113,7 @@ enum PassResult {
 }
 
 impl Run<'_> {
-    /// The needs of the chosen disk.
+    /// Where syncs are missing on the chosen disk.
     pub fn needs(&self) -> Vec<Need> {
         let causes = self.causes.iter().filter(|cause| self.is_on_chosen(cause));
         causes.flat_map(|cause| cause.needs.clone()).collect()
@@ -235,7 +233,7 @@ impl Run<'_> {
         }
     }
 
-    /// The moments between the promise that was made right before moment `at` and the one before.
+    /// The moments from the previous promise up to `at`, which itself comes right after a promise.
     fn since_last_promise(&self, at: usize) -> Range<usize> {
         let before = &self.search.recording.events[..at.saturating_sub(1)];
         let promise = before.iter().rposition(|event| event.op.is_print());
@@ -243,8 +241,8 @@ impl Run<'_> {
         start.max(self.search.options.safe_events)..at
     }
 
-    /// Explains a failure that was found with the syncs of `needs` in place. `None`: it only
-    /// repeats what a known kill does, and is ignored from now on.
+    /// Explains a failure that was found with the syncs of `needs` in place. `None`: the lost data
+    /// was written in a kill window, so this is the same bug again. It is ignored from now on.
     fn cause_of(
         &mut self,
         failure: Failure,
@@ -254,7 +252,8 @@ impl Run<'_> {
         let (search, timelines) = (&mut self.search, &self.timelines);
         let mut cause = search.explain(failure, timelines, needs, strategy)?;
         if cause.reason == Reason::NothingLost {
-            // A mere kill fails here. The search will skip the moments for which that lasts.
+            // The check fails even if the process is only killed here. The search will skip the
+            // *kill window*: the moments from here on at which a kill fails in the same way.
             let window =
                 search.kill_window(&timelines.chosen, &syncs_for(needs), &cause.smallest)?;
             cause.kill_window_end = window.moments.end;
@@ -283,7 +282,7 @@ impl Run<'_> {
             if is_on_chosen(cause) {
                 continue;
             }
-            let mut smallest = cause.smallest.clone();
+            let mut smallest = cause.smallest.clone(); // the smallest loss that fails the check
             smallest.crash.profile = profile;
             let moment = chosen.moment(&syncs, smallest.crash.at)?;
             let alike = self.search.fails_like(&moment, &smallest.crash, &smallest);

@@ -3,8 +3,9 @@
 //!
 //! *Moment* `at` is the time after the first `at` events. At each moment, the power is cut once for
 //! each *choice* of which unsynced effects persist. A *state* is the resulting disk image plus the
-//! number of *promises* (lines printed so far). It is checked once, and is *sound* if it passes.
-//! Failures that were already explained are *excused*: the search skips them.
+//! number of *promises* (lines printed so far, unless `CrashChecker::promise` counts otherwise). It
+//! is checked once, and is *sound* if it passes. Failures that were already explained are
+//! *excused*: the search skips them. A *kill* is a crash in which all effects persist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -35,9 +36,10 @@ pub(super) struct Search<'a> {
     results: BTreeMap<StateKey, Option<String>>,
     pub progress: Progress,
     pub excused: Excused,
-    /// Whether the checker's message varies between checks of the same state.
+    /// Whether the checker's message varies for the same state. Then all messages count as alike.
     pub messages_vary: bool,
-    /// Up to `options.sound_max` crashes that passed, each with its number of promises.
+    /// Up to `options.sound_max` crashes that passed, each with its number of promises. The caller
+    /// may cut the power a second time in the recovery from these.
     pub sound: Vec<(Crash, usize)>,
 }
 
@@ -132,7 +134,8 @@ impl<'a> Search<'a> {
             result.events = moment.at;
             self.progress.events = moment.at;
             if self.excused.is_in_kill_window(moment.at) {
-                // Even a kill is known to fail here. Try the new effects after the window instead.
+                // Even a kill is known to fail here, so a power cut would show nothing new.
+                // `last_at` stays behind, so the skipped events count as new after the window.
                 is_after_kill_window = true;
                 return ControlFlow::Continue(());
             }
@@ -173,8 +176,8 @@ impl<'a> Search<'a> {
         loop {
             if !self.checker.go_on(&self.progress) {
                 result.is_stopped = true;
-                if let Some(next) = left.next() {
-                    result.events = next.crash.at.saturating_sub(1);
+                if let Some(first_unchecked) = left.next() {
+                    result.events = first_unchecked.crash.at.saturating_sub(1);
                 }
                 return ControlFlow::Break(());
             }
@@ -209,8 +212,8 @@ impl<'a> Search<'a> {
     }
 
     /// For each effect, whether it is a memory-mapped page that was written back again later.
-    /// SQLite's shared memory is an example: it is written back before each operation, and means
-    /// nothing after a crash.
+    /// `Strategy::Level` always loses these, which leaves fewer choices. An example is SQLite's
+    /// shared memory: it is written back before each operation, and means nothing after a crash.
     fn superseded(&self, effects: &[Effect]) -> Vec<bool> {
         let page = |effect: &Effect| self.recording.events[effect.event].op.page();
         let latest: BTreeMap<_, usize> = effects
@@ -264,9 +267,10 @@ impl<'a> Search<'a> {
             }
             let mut crash = Crash::kill(timeline.profile, moment.at);
             for (effect, is_kept) in pending.effects.iter().zip(&kept) {
-                // A `Crash` starts with nothing lost, and lists what goes wrong: lost changes, and
-                // kept *garbage* (a new sector that shows the old bytes of its block).
-                if *is_kept == effect.part.is_garbage() {
+                // *Garbage* is a new sector that shows the old bytes of its block.
+                let is_garbage = effect.part.is_garbage();
+                let goes_wrong = if is_garbage { *is_kept } else { !*is_kept };
+                if goes_wrong {
                     crash.add(*effect);
                 }
             }
@@ -282,9 +286,8 @@ impl<'a> Search<'a> {
 
     /// Checks the states that have no cached result. Returns the first failure that is not excused.
     fn check_batch(&mut self, batch: Vec<Candidate>, like: Option<&str>) -> Option<Failure> {
-        let jobs = self.options.jobs;
         let (checker, results) = (self.checker, &self.results);
-        let checked = parallel::map(jobs, batch, |candidate| {
+        let checked = parallel::map(self.options.jobs, batch, |candidate| {
             let Candidate { key, disk, .. } = candidate;
             let message = if let Some(message) = results.get(&key) {
                 message.clone()

@@ -2,8 +2,8 @@
 //! first moment of the recording at which it does.
 //!
 //! The *loss* of a crash is the effects that did not persist. An *effect* is a part of what an
-//! event did to the disk: a name, a length, or one sector. A `ReplayedDisk` is the disk after some
-//! number of events. `cause.rs` calls `smallest` before it looks for the missing sync.
+//! event did to the disk: a name, a length, or one sector. The *moment* `at` is the disk after `at`
+//! events. `cause.rs` calls `smallest` before it looks for the missing sync.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -110,14 +110,14 @@ impl<'a> Search<'a> {
             return Ok(());
         };
         // The check fails at `high`. Before `low` it does not, or not everything in the loss had
-        // happened yet.
+        // happened yet, or the options allow no crash (`safe_events`).
         let mut low = (last.event + 1).max(self.options.safe_events);
         let mut high = failure.crash.at;
         while low < high {
             // A moment is reached only by a replay from the start. So each round replays once, and
             // bisects over copies of the disk. This assumes that a harmful loss stays harmful.
             let step = (high - low).div_ceil(COPIES_MAX);
-            // `next_moment` skips the moments within a write-back of mapped pages.
+            // `next_moment` skips to the end of a memory map's write-back: no crash comes within.
             let mut probes: Vec<usize> = (low..high)
                 .step_by(step)
                 .filter_map(|at| self.next_moment(at..high))
@@ -127,6 +127,7 @@ impl<'a> Search<'a> {
                 break;
             }
             let moments = timeline.moments(syncs, &probes)?;
+            // Each probe that fails replaces `failure`, and the last of them is the earliest.
             let first_failing = partition_point(&moments, |moment| {
                 let mut crash = failure.crash.clone();
                 crash.at = moment.at;

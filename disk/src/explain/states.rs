@@ -33,7 +33,8 @@ pub(super) struct Pending {
     pub effects: Vec<Effect>,
     /// The file whose content the unit belongs to.
     pub files: Vec<Option<FileId>>,
-    /// Whether it is of a mapped page that was written back again. `Strategy::Level` loses those.
+    /// Whether it is an older version of a memory-mapped page that was written back again later.
+    /// `Strategy::Level` always loses those, to have fewer choices.
     pub superseded: Vec<bool>,
 }
 
@@ -46,7 +47,6 @@ pub(super) struct SinceLast {
     pub first_event: usize,
 }
 
-/// The states to try at one crash point.
 pub(super) struct Choices {
     pub choices: Vec<Vec<bool>>,
     /// False if the list was cut off at `CHOICES_MAX`.
@@ -57,6 +57,7 @@ impl Choices {
     pub fn of(pending: &Pending, strategy: Strategy, since_last: SinceLast) -> Self {
         let choices = match strategy {
             Strategy::Whole => vec![pending.losing(|_| false)],
+            // These differ in their crash points: `Promised` has only those right after a promise.
             Strategy::Promised | Strategy::Likely => likely(pending, since_last),
             Strategy::Pairs => pairs(pending, since_last),
             Strategy::Level(level) => return Self::of_level(pending, level, since_last),
@@ -94,7 +95,7 @@ impl Choices {
 }
 
 impl Pending {
-    /// The choice that loses the units with these indexes. No sector shows stale bytes.
+    /// The choice that loses each unit whose index `is_lost` accepts. It keeps no garbage unit.
     fn losing(&self, is_lost: impl Fn(usize) -> bool) -> Vec<bool> {
         let is_kept = |index: usize| !self.units[index].part.is_garbage() && !is_lost(index);
         (0..self.units.len()).map(is_kept).collect()
@@ -163,7 +164,6 @@ fn losses(units: &[Unit], indexes: &[usize]) -> Vec<Vec<usize>> {
     losses
 }
 
-/// Those of the units that are sectors.
 fn sectors(units: &[Unit], indexes: &[usize]) -> Vec<usize> {
     let is_sector = |index: &usize| matches!(units[*index].part, Part::Sector(_));
     indexes.iter().copied().filter(is_sector).collect()

@@ -28,7 +28,7 @@ impl<'a> Teller<'a> {
         self.outline.refer(self.recording, event)
     }
 
-    /// Names the last event before the crash within a sentence.
+    /// Names the fatal event within a sentence.
     pub fn refer_to_fatal(&self, found: &Finding) -> String {
         let fatal = found.fatal.map(|fatal| self.refer(fatal));
         fatal.unwrap_or_else(|| "the start".to_owned())
@@ -65,7 +65,7 @@ impl<'a> Teller<'a> {
     /// The events to show: the last promise before the loss, and the relevant ones in order.
     pub fn story(&self, found: &Finding) -> (Option<usize>, Vec<usize>) {
         let events = &self.recording.events;
-        // If pages are written back together, the lost one may come last.
+        // A lost event may come after the fatal one: mapped pages are written back in any order.
         let reported = found.lost.iter().map(|loss| loss.event).chain(found.fatal);
         let end = reported.clone().max().map_or(0, |last| last + 1);
         let first = reported.min().unwrap_or(0);
@@ -87,7 +87,7 @@ impl<'a> Teller<'a> {
         let mut shown: Vec<usize> = (first..end).filter(|event| matters(*event)).collect();
         if found.missing.iter().any(|missing| missing.pages) {
             // The order of stores to mapped pages is unknown, so show the fatal page last.
-            shown.sort_by_key(|event| Some(*event) == found.fatal);
+            shown.sort_by_key(|event| Some(*event) == found.fatal); // `true` sorts last
         }
         (promise, shown)
     }
@@ -115,9 +115,9 @@ impl<'a> Teller<'a> {
         let fatal = self.refer_to_fatal(found);
         let dies =
             format!("Nothing is lost. It is enough that the process dies right after {fatal}");
-        // The event after which a kill is harmless again, or the number of events if there is none.
-        let end = found.harmless_after;
-        match end.filter(|end| found.fatal.is_none_or(|event| event + 1 < *end)) {
+        // A kill does harm until the event `end` is done; `events.len()` if it always does.
+        let harms_later_too = |end: &usize| found.fatal.is_none_or(|event| event + 1 < *end);
+        match found.harmless_after.filter(harms_later_too) {
             Some(end) if end < self.recording.events.len() => {
                 format!("{dies}, or later, before {} is done.", self.refer(end))
             }
@@ -195,7 +195,7 @@ impl<'a> Teller<'a> {
 }
 
 /// The frame to show for an operation: the innermost one of the program itself, or otherwise the
-/// innermost one that has a name.
+/// innermost one that names its function, as in `sqlite3_step in libsqlite3.so.0`.
 pub fn user_frame(frames: &[Frame]) -> Option<&Frame> {
     let own = frames.iter().find(|frame| !frame.library);
     own.or_else(|| frames.iter().find(|frame| frame.place.contains(" in ")))

@@ -32,6 +32,7 @@ impl fmt::Display for Report<'_> {
                 1 => "A SYNC IS MISSING".to_owned(),
                 _ => format!("{syncs} SYNCS ARE MISSING"),
             };
+            // One sync may be missing at many places of the recording, as in a loop.
             match places.saturating_sub(syncs) {
                 0 => writeln!(f, "{title}")?,
                 1 => writeln!(f, "{title} (and once more in this run)")?,
@@ -85,8 +86,8 @@ impl Teller<'_> {
         if let Some(place) = first.and_then(|first| self.source(first.after)) {
             writeln!(f, "   in:   {place}")?;
         }
-        for own in self.mistimed_syncs(found) {
-            wrapped(f, "   ", "   ", &own)?;
+        for sentence in self.mistimed_syncs(found) {
+            wrapped(f, "   ", "   ", &sentence)?;
         }
         writeln!(f)?;
         self.write_operations(f, found)
@@ -128,8 +129,8 @@ impl Teller<'_> {
             .map(|(path, state)| format!("{path} {state}"))
             .collect();
         if let Some(Op::Print { line }) = self.fatal_op(found) {
-            let promised = self.recording.promised();
-            words.push(format!("although {} was {promised}", quoted(line)));
+            let verb = self.recording.promised(); // "printed" or "acknowledged"
+            words.push(format!("although {} was {verb}", quoted(line)));
         }
         words.join(", ")
     }
@@ -186,6 +187,7 @@ impl Teller<'_> {
             Op::Exchange { a, b } => format!("{a} <-> {b}"),
             _ => named(&step.path).to_owned(),
         };
+        // A `page` was changed through a memory map. A library promises by a call, not a print.
         let kind = match op {
             op if op.page().is_some() => "store",
             Op::Print { .. } if self.recording.is_of_library() => "ack",
@@ -205,7 +207,6 @@ fn wrapped(f: &mut fmt::Formatter<'_>, first: &str, next: &str, text: &str) -> f
 }
 
 impl Missing {
-    /// What the program should call.
     fn call(&self) -> String {
         if self.dir {
             format!("fsync directory {}", named(&self.path))

@@ -1,8 +1,7 @@
 //! A recording, played on a simulated disk that can be looked at after any event.
 //!
-//! To find out whether a sync is missing, the recording can be played with additional syncs. An
-//! *event* is one operation of the recorded program, or one line that it printed. A printed line
-//! counts as a promise: after a crash, what it says must still hold.
+//! To find out whether a sync is missing, the recording can be played with additional syncs.
+//! Each printed line is a promise. *Moment* n is the point after n events, where a crash may come.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -25,24 +24,21 @@ pub(super) struct Timeline<'a> {
 
 /// The same recording on two filesystem profiles, for examining a failure.
 pub(super) struct Timelines<'a> {
-    /// A disk with the chosen profile.
     pub chosen: Timeline<'a>,
-    /// A disk without ordering guarantees, where losing one write does not force the loss of
-    /// others.
+    /// A disk without ordering guarantees: losing one write does not force the loss of others.
     pub unordered: Timeline<'a>,
 }
 
-/// The disk after the first `at` events were played. Only a [`WriteBack`] changes their order.
+/// The disk at the moment `at`. Events are played in order, except within a [`WriteBack`].
 pub(super) struct ReplayedDisk {
     pub at: usize,
     /// The number of lines that had been printed.
     pub promised: usize,
     pub disk: SimFs,
-    /// One for each operation that has changed the disk or synced it, in order.
+    /// Leads from the disk's operation n (a change or a sync) back to its event: `origins[n - 1]`.
     origins: Vec<Origin>,
 }
 
-/// Where an operation of the disk came from.
 #[derive(Clone, Copy)]
 struct Origin {
     event: usize,
@@ -93,13 +89,12 @@ impl<'a> Timeline<'a> {
                     _ => player.sync(scope)?,
                 }
             }
-            // Page syncs are listed at the first event of their write-back, so the previous
-            // write-back is finished by now.
+            // A page sync belongs between two pages of a memory map, so `write_back` places it. It
+            // is listed at the first event of its write-back, so the previous one is finished.
             if !page_syncs.is_empty() {
                 write_back = WriteBack::of(self.recording, at, page_syncs);
             }
-            // Usually this is event `at` itself. But pages of memory maps were written back in any
-            // order: those that a sync must separate are played before and after it.
+            // `played` is `at`, unless a page sync reorders the events of a write-back.
             let (syncs_before, played) = write_back.next(at);
             for scope in syncs_before {
                 player.sync(scope)?;
@@ -110,7 +105,7 @@ impl<'a> Timeline<'a> {
                 let what = format!("event {played}, {}: {error}", event.op.kind());
                 io::Error::new(error.kind(), what)
             })?;
-            // The disk numbers the added syncs too, and `effects` indexes `origins` by that number.
+            // The disk numbers the added syncs too, so they get an origin: the event after them.
             let ops = moment.disk.take_ops();
             let mutating = ops.iter().filter(|op| op.kind.mutates());
             moment.origins.extend(mutating.map(|op| Origin {

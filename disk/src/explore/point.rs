@@ -24,10 +24,10 @@ pub struct Point<P> {
 /// Where in a run the crash comes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// Which part of the run, from 0, if it is divided. In the first run, a part is a step of the
-    /// workload. In later ones, part 0 opens the store and part 1 uses it.
+    /// Only runs of the engine have steps; in others this is 0. The first run has the steps of its
+    /// workload. In later runs, step 0 opens the store and step 1 uses it.
     pub step: usize,
-    /// The crash comes right before this mutating operation of the part, counted from 1.
+    /// The crash comes right before this mutating operation of the step, counted from 1.
     /// 0: after the last one.
     pub nth: u64,
     /// That operation, if it is known.
@@ -56,7 +56,7 @@ impl Place {
         }
     }
 
-    /// Before the `nth` operation of a run that is not divided into parts.
+    /// Before the `nth` operation of a run that has no steps.
     pub fn before(nth: u64) -> Self {
         Place {
             step: 0,
@@ -65,7 +65,7 @@ impl Place {
         }
     }
 
-    /// After all operations. `step`: the number of parts, or 0 if the run is not divided.
+    /// After all operations. `step`: one more than the last step, or 0 if the run has no steps.
     pub fn end(step: usize) -> Self {
         Place {
             step,

@@ -302,7 +302,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
         if !units.is_empty() {
             result.counts.states += 1;
             let image = point.disk.image_hash();
-            // What is pending can still be lost later, so it is a part of the state.
+            // What is pending can still be lost later, so the IDs of its operations are in the key.
             let mut parts = vec![image, point.key];
             let op_hash = |unit: &Unit| hash(&[unit.op.boot.into(), unit.op.n.into()]);
             parts.extend(units.iter().map(op_hash));

@@ -123,8 +123,8 @@ impl Choices {
         }
     }
 
-    /// The order in which prefixes of these lengths are tried: shortest first, but longest first if
-    /// the number of choices is limited.
+    /// The order in which prefixes of these lengths are tried: shortest first. If `max` may cut the
+    /// list short, longest first, so that it has the choices in which most changes persist.
     fn order_of(&self, prefixes: RangeInclusive<usize>) -> Vec<usize> {
         match self.max {
             usize::MAX => prefixes.collect(),
@@ -137,7 +137,6 @@ impl Choices {
     }
 }
 
-/// All units of one kind that one operation left.
 struct Group {
     units: Subset,
     /// For a write, its sectors in order.
@@ -256,8 +255,8 @@ impl Pending {
             }
             for one in 0..count {
                 for other in one..count {
-                    let second = if other > one { 1 << other } else { 0 };
-                    let groups = prefix(len) ^ (1 << one) ^ second;
+                    let flipped: u128 = (1 << one) | (1 << other); // one group if they are equal
+                    let groups = prefix(len) ^ flipped;
                     if tried.insert(groups) {
                         self.add_with_garbage(self.subset(groups), chosen);
                     }
@@ -293,8 +292,8 @@ impl Pending {
             }
             // If the write made the file longer, the next group is the new length. Without it, the
             // sectors might not be part of the file.
-            let length = 1 << (n + 1).min(self.groups.len() - 1);
-            let before_and_length = (prefix(n) | length) & !(1 << n);
+            let next_group_if_any = all & (1 << (n + 1));
+            let before_and_length = prefix(n) | next_group_if_any;
             for other_groups in [before_and_length, prefix(n), all & !(1 << n)] {
                 let others = self.subset(other_groups);
                 for cut in 0..count {

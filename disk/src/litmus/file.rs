@@ -20,7 +20,6 @@ use super::Error;
 /// The maximum length of a file in a test, in bytes.
 pub(super) const LEN_MAX: u64 = 1 << 24;
 
-/// The label before the first step.
 pub(super) const START: &str = "start";
 
 #[derive(Debug, Clone, Deserialize)]

@@ -107,7 +107,8 @@ impl PlayedTest {
         let reachable = moments.values().try_fold(0, |sum: usize, moments| {
             let mut all = BTreeSet::new();
             for moment in moments {
-                // One hash for each possible content, ignoring the helper file `OTHER`.
+                // One hash for each possible content. `OTHER` is a scratch file for tests that need
+                // a write to an unrelated file. It is no part of a content.
                 all.extend(moment.outcomes(&[OTHER], REACHABLE_MAX)?);
             }
             Some(sum + all.len()).filter(|sum| *sum <= REACHABLE_MAX)

@@ -17,7 +17,7 @@ use super::{End, Event, Existing, Frame, Node, Op, Owner, Recording};
 pub const FORMAT: &str = "afterimage recording";
 const VERSION: u32 = 1;
 
-/// The recording without its events and written bytes: `events` and `bytes` are only their counts.
+/// The fields of a [`Recording`], except that `events` and `bytes` are only counts.
 #[derive(Serialize, Deserialize)]
 struct Head {
     command: Vec<String>,
@@ -37,7 +37,7 @@ pub enum ReadError {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("not a recording")]
-    Other,
+    NotARecording,
     #[error("a recording of version {0}; this afterimage reads version {VERSION}")]
     Version(u32),
     #[error("the recording is cut off or damaged: {0}")]
@@ -82,7 +82,7 @@ impl Recording {
         match version {
             Some(VERSION) => (),
             Some(other) => return Err(ReadError::Version(other)),
-            None => return Err(ReadError::Other),
+            None => return Err(ReadError::NotARecording),
         }
         let head: Head = read_line(&mut file, &mut line)?;
         let events = (0..head.events).map(|_| read_line(&mut file, &mut line));
@@ -92,7 +92,7 @@ impl Recording {
         if data.len() != head.bytes {
             let (found, bytes) = (data.len(), head.bytes);
             return Err(ReadError::Damaged(format!(
-                "{found} of {bytes} written bytes are there"
+                "it has {found} bytes of data instead of {bytes}"
             )));
         }
         let recording = Recording {
@@ -114,16 +114,18 @@ impl Recording {
 
     fn references_are_valid(&self) -> bool {
         let has_bytes = |range: &Range<usize>| self.data.get(range.clone()).is_some();
-        let has_files = self.before.iter().all(|existing| match &existing.node {
+        let files_are_valid = self.before.iter().all(|existing| match &existing.node {
             Node::File { extents, .. } => extents.iter().all(|(_, range)| has_bytes(range)),
             _ => true,
         });
-        let has_writes = self.events.iter().all(|event| match &event.op {
+        let writes_are_valid = self.events.iter().all(|event| match &event.op {
             Op::Write { data, .. } => has_bytes(data),
             _ => true,
         });
         let mut stacks = self.events.iter().filter_map(|event| event.stack);
-        has_files && has_writes && stacks.all(|stack| (stack as usize) < self.stacks.len())
+        files_are_valid
+            && writes_are_valid
+            && stacks.all(|stack| (stack as usize) < self.stacks.len())
     }
 }
 

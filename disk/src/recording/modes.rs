@@ -194,7 +194,7 @@ mod tests {
         );
     }
 
-    /// A crash may bring the old file back.
+    /// The link replaces `file`. That path keeps its bits: a crash may bring the old file back.
     #[test]
     fn a_symbolic_link_changes_no_permissions() {
         let symlink = Op::Symlink {

@@ -12,16 +12,13 @@ pub fn with_line(
     dir: Option<&str>,
     module: &str,
 ) -> Frame {
-    let short = if file.ends_with(".go") || file.ends_with(".s") {
-        short_go_name
-    } else {
-        short_name
-    };
+    let is_go = file.ends_with(".go") || file.ends_with(".s"); // Go's assembly files end in `.s`.
+    let shorten = if is_go { short_go_name } else { short_name };
     let (file, library) = match library_file(file) {
         Some(short) => (short, true),
         None => (own_file(file, dir), is_runtime(module)),
     };
-    let function = names.into_iter().flatten().find_map(short);
+    let function = names.into_iter().flatten().find_map(shorten);
     let function = function.map_or(String::new(), |name| format!(" in {name}"));
     Frame {
         place: format!("{file}:{line}{function}"),
@@ -53,12 +50,13 @@ pub fn interpreted(name: &str) -> Option<Frame> {
     } else {
         let (function, place) = name.strip_prefix("JS:")?.split_once(' ')?;
         let (place, _column) = place.rsplit_once(':')?;
+        // Node marks a name with how far the function was optimised.
         (function.trim_start_matches(['~', '^', '+', '*']), place)
     };
     let packages = ["/site-packages/", "/dist-packages/", "/node_modules/"];
     let package = packages.iter().find_map(|dir| after(file, dir));
     let library = package.is_some()
-        || file.starts_with('<')
+        || file.starts_with('<') // Python's `<frozen os>`, for example.
         || file.starts_with("node:")
         || file.contains("/lib/python3");
     let file = package.unwrap_or(file);
@@ -133,8 +131,8 @@ fn library_file(file: &str) -> Option<String> {
     header.map(str::to_owned)
 }
 
-/// The file of a Go standard package: `/usr/lib/go-1.19/src/os/file.go`, but not
-/// `/home/me/go/src/github.com/..`.
+/// The file of a Go standard package, below `go` or `go-1*`: `/usr/lib/go-1.19/src/os/file.go`.
+/// Other packages begin with a domain, which has a dot: `/home/me/go/src/github.com/..`.
 fn go_library(file: &str) -> Option<&str> {
     let (root, rest) = file.split_once("/src/")?;
     let package = rest.split('/').next()?;

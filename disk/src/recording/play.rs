@@ -13,7 +13,7 @@ use crate::disk::{FailTrigger, FaultKind, OpKind, OpenFile, Pattern, Process, Pr
 
 /// The disk as the program found it: everything on it is durable.
 pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
-    let disk = SimFs::with_profile(1, profile);
+    let disk = SimFs::with_profile(/* seed */ 1, profile);
     let process = disk.process();
     let mut files: BTreeMap<FileId, OpenFile> = BTreeMap::new();
     for existing in &recording.before {
@@ -62,8 +62,8 @@ pub struct Player<'a> {
 pub enum Scope {
     File(FileId),
     Dir(Arc<str>),
-    /// An `msync` that splits a write-back of several mapped pages. The pages in `last`, given by
-    /// file and offset, are written after the sync.
+    /// An `msync` between pages of a memory map that were written back together. The pages in
+    /// `last`, given by file and offset, are played after the sync, and the others before it.
     Pages {
         file: FileId,
         last: BTreeSet<(FileId, u64)>,

@@ -60,14 +60,14 @@ fn is_our_file(path: &str) -> bool {
         return false;
     };
     let is_crate = |name: &str| dir == name || dir.starts_with(&format!("afterimage-{name}-"));
+    // Of this crate, only these files can be between the user's file operation and `capture`.
     is_crate("fs")
         || is_crate("disk") && (file.starts_with("recording/") || file.starts_with("std_fs"))
 }
 
 /// The frames at an address, including inlined ones.
 fn frames(ip: usize) -> Vec<Frame> {
-    let dir = std::env::current_dir().unwrap_or_default();
-    let dir = dir.to_str();
+    let work_dir = std::env::current_dir().unwrap_or_default();
     let mut frames = Vec::new();
     // The address of the call, not of the instruction after it.
     backtrace::resolve((ip - 1) as *mut _, |symbol| {
@@ -76,7 +76,8 @@ fn frames(ip: usize) -> Vec<Frame> {
         };
         let name = symbol.name().map(|name| format!("{name:#}"));
         let file = file.to_string_lossy();
-        let mut frame = with_line(&file, line, [name.as_deref(), None], dir, "");
+        let (function_names, binary_name) = ([name.as_deref(), None], "");
+        let mut frame = with_line(&file, line, function_names, work_dir.to_str(), binary_name);
         frame.library |= is_our_file(&file) || name.is_some_and(|name| is_our_function(&name));
         frames.push(frame);
     });

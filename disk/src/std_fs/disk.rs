@@ -178,8 +178,6 @@ impl Disk {
         let (from, to) = (self.resolve(from)?, self.resolve(to)?);
         let mut state = self.state();
         self.fs.rename(&from, &to)?;
-        // Give `from` an id even if it was never opened: the rename must replace the id of `to`.
-        state.id(&from);
         let (from, to) = (relative(&from), relative(&to));
         state.names.follow(&Op::Rename { from, to });
         Ok(())
@@ -209,7 +207,7 @@ impl Disk {
 }
 
 impl State {
-    /// A new number that nothing else has.
+    /// An unused number, for a `FileId` or for a `handle`: an open file, which can hold a lock.
     pub fn new_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number

@@ -25,6 +25,7 @@ struct Handle {
     disk: Disk,
     node: Node,
     options: OpenOptions,
+    /// The file or directory, whatever it is called by now.
     file: FileId,
     /// Identifies this handle as the holder of an advisory lock.
     number: u64,
@@ -34,7 +35,8 @@ struct Handle {
 pub(super) enum Node {
     File(Box<dyn fs::File>),
     Dir {
-        /// Whether it was opened by an absolute path.
+        /// Whether it was opened by an absolute path. A sync passes the path on in the same form:
+        /// `/d` and `./d` are one directory on a simulated disk, but not on every `Fs`.
         absolute: bool,
     },
 }
@@ -84,7 +86,7 @@ impl File {
         self.0.sync(SyncMode::All)
     }
 
-    /// Makes the file's data and length durable, or the names in the directory.
+    /// Like [`File::sync_all`], but as `fdatasync`.
     pub fn sync_data(&self) -> io::Result<()> {
         self.0.sync(SyncMode::Data)
     }
@@ -200,10 +202,11 @@ impl Handle {
         taken.map_err(|_| TryLockError::WouldBlock)
     }
 
+    /// Waits for the lock. `state` is the disk's mutex, which is released during each wait.
     fn lock(&self, mut state: MutexGuard<'_, State>, kind: LockKind) -> io::Result<()> {
         let disk = &self.disk;
-        while let Err(holder) = disk.take_lock(&mut state, self.file, self.number, kind) {
-            if holder == std::thread::current().id() {
+        while let Err(holder_thread) = disk.take_lock(&mut state, self.file, self.number, kind) {
+            if holder_thread == std::thread::current().id() {
                 let what = "this thread holds the lock already, by another File";
                 return Err(io::Error::new(ErrorKind::Deadlock, what));
             }

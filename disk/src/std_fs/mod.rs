@@ -16,9 +16,9 @@
 //!
 //! # The current disk
 //!
-//! `File::open(path)` does not say on which disk, so each thread has a current one.
-//! [`Explore`] sets it for its closures, [`on`] for other code.
-//! Without one, a call panics. Unit tests that use the store in a real directory call it in
+//! `File::open(path)` does not say on which disk, so each thread has a current one. [`Explore`]
+//! sets it for its closures, [`on`] for other code. Without one, a call panics, and the message
+//! names the caller's line. Unit tests that use the store in a real directory call it in
 //! `on(Arc::new(OsFs), || ...)` (see [`OsFs`](crate::fs::OsFs)).
 //!
 //! An open [`File`] stays on its disk, whatever thread uses it. A new thread has a current

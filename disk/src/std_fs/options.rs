@@ -61,12 +61,12 @@ impl OpenOptions {
         let disk = current();
         self.check()?;
         let path = disk.resolve(path.as_ref())?;
-        // The state stays locked, so that no rename comes in between.
+        // The state stays locked, so that no rename comes between the open and `state.id`.
         let mut state = disk.state();
         let node = self.open_or_create(&disk, &path)?;
-        let (file, number) = (state.id(&path), state.new_number());
+        let (file_id, lock_holder) = (state.id(&path), state.new_number());
         drop(state);
-        Ok(File::new(disk, node, self.clone(), file, number))
+        Ok(File::new(disk, node, self.clone(), file_id, lock_holder))
     }
 
     pub(super) fn writes(&self) -> bool {
@@ -85,6 +85,7 @@ impl OpenOptions {
                 Ok(Node::File(file))
             }
             Err(error) if error.kind() == ErrorKind::IsADirectory && !self.writes() => {
+                // Opened to be synced. That sync must name it in the same form: `/d` or `./d`.
                 let absolute = path.is_absolute();
                 Ok(Node::Dir { absolute })
             }

@@ -146,6 +146,7 @@ fn roll_back(files: &Files) -> io::Result<()> {
     Ok(())
 }
 
+/// Each version goes to `copy`, and to `pages` before `copy` is overwritten. One is always intact.
 fn write_twice(files: &Files) -> io::Result<()> {
     files.write("copy", 0, &[])?;
     files.write("pages", 0, &[])?;
@@ -219,7 +220,7 @@ fn deliver(files: &Files) -> io::Result<()> {
         files.write(&new, 0, &page(n))?;
         files.sync(&new)?;
         files.tape.rename(Path::new(&new), Path::new(&done))?;
-        // A crash may leave both names. Syncing the source directory removes the old one for good.
+        // This persists the whole rename. After a sync of `done`, a crash could leave both names.
         files.sync_dir("new")?;
         files.promise();
     }

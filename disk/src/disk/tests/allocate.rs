@@ -73,6 +73,7 @@ fn moved_bytes_persist_at_once_where_there_is_a_log() {
     }
 }
 
+/// `keep_len` reserves space without changing the length. There is room for 512 + 8192 bytes.
 #[test]
 fn reserved_space_counts_once() {
     let mut rig = Rig::after("create f; write f A512");
@@ -84,8 +85,8 @@ fn reserved_space_counts_once() {
     rig.run("punch f @0 4096; write f @8704 C1");
 }
 
-/// On ext4, a data sync that only overwrites blocks does not write the journal. So an earlier
-/// rename of another file may still be lost.
+/// On ext4, a data sync after an overwrite does not write the journal, so the rename is lost. If
+/// the block counted as a new one, the sync would write the journal and make the rename durable.
 #[test]
 fn a_reserved_block_whose_data_survived_a_power_cut_is_overwritten_in_place() {
     let rig = Rig::after_on(
@@ -124,11 +125,12 @@ fn a_reserved_block_shows_old_bytes_only_after_it_was_freed() {
     for free in ["set_len f 0", "punch f @0 4096"] {
         assert!(leaks(&format!("{free}; write f @0 A4096")));
         assert!(leaks(&format!("{free}; sync f; write f @0 A4096")));
-        // It was written before it was freed.
+        // The only write came while the block was still reserved.
         assert!(!leaks(&format!("write f @0 A4096; {free}")));
         let after_cut = |cut: &str| format!("{free}; cut: {cut} all; write f @0 A4096");
         assert!(leaks(&after_cut("keep")));
         assert!(!leaks(&after_cut("lose")));
+        // The freed block is reserved again before the last write.
         for sync in ["", "sync f"] {
             let again = format!("{free}; {sync}; allocate f 4096; {sync}; write f @0 A4096");
             assert!(!leaks(&again));

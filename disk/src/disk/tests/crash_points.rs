@@ -154,6 +154,7 @@ fn handles_of_an_older_incarnation_change_nothing() {
         |disk| drop(disk.power_cut(&Fates::KeepAll)),
         |disk| drop(disk.boot()),
         |disk| {
+            // The power is cut while a crash is armed that has not fired.
             disk.arm_crash(crash("*", 1, CrashPoint::Before));
             disk.power_cut(&Fates::KeepAll);
             disk.disarm_crash();
@@ -191,6 +192,7 @@ fn handles_of_an_older_incarnation_change_nothing() {
     }
 }
 
+/// Each process numbers its mutating operations from 1. The others repeat the last number.
 #[test]
 fn operations_are_recorded_with_their_numbers() {
     let mut rig = Rig::new();

@@ -25,7 +25,8 @@ fn durable() -> Rig {
     Rig::after("create f; write f A1024; sync f; sync_dir")
 }
 
-/// `A` is 0x41 and `@` is 0x40: they differ in bit 0.
+/// Flipping this bit turns `A` (0x41) into `@` (0x40). So `@1` in a file's contents is one rotten
+/// byte. In a script, `@512` is an offset.
 const BIT_0: u32 = 0;
 
 #[test]
@@ -39,7 +40,7 @@ fn a_rotten_bit_shows_once_the_cache_is_gone() {
     check("", "f=A1024");
     check("kill; sync f", "f=A1024");
     check("evict", "f=A512 @1 A511");
-    // A write replaces the damage with the cached bytes.
+    // A write of any part replaces the whole damaged sector with the cached one.
     check("write f @512 B512; evict", "f=A512 B512");
     check("write f @600 B8; evict; sync f; evict", "f=A600 B8 A416");
     let rig = durable();
@@ -104,7 +105,7 @@ fn an_unreadable_sector_fails_until_it_is_overwritten() {
         assert_eq!(error.to_string(), "the sector at offset 512 is unreadable");
     };
     assert_eq!(read(&rig, 0).unwrap(), 100);
-    fails(read(&rig, 412 + 1));
+    fails(read(&rig, 412 + 1)); // only its last byte is in the bad sector
     fails(read(&rig, 900));
     assert_eq!(read(&rig, 1024).unwrap(), 0);
     // To change a part of the sector, the rest must be read first.
@@ -162,5 +163,5 @@ fn a_sync_with_nothing_to_write_loses_nothing() {
     rig.run("sync_dir; sync f");
     let ops = rig.disk.take_ops();
     assert!(ops.iter().all(|op| op.outcome == OpOutcome::Ok));
-    assert_eq!(rig.disk.disarm_fails(), 0);
+    assert_eq!(rig.disk.disarm_fails(), 0); // the fault has fired, but found no sector to lose
 }

@@ -1,6 +1,9 @@
 //! Tests of injected errors, and of the usual errors of a filesystem. `mod.rs` explains the
 //! scripts, and contents such as `f=A512 .512` (512 `A`, then 512 zeros). Its `check` takes a
 //! script, contents that a power cut may then leave, and contents that it must not leave.
+//!
+//! `fail(pattern, nth, fault)` hits the `nth` operation that matches `kind` or `kind:file`.
+//! `rig.fail(line, pattern, fault)` injects such a fault into one line of a script.
 
 use super::*;
 
@@ -54,7 +57,7 @@ fn after_a_failed_sync_only_pages_written_again_are_synced() {
         &["f=.600", "f=A600"],
     );
     let rig = Rig::after("create f; sync_dir; write f A600; fail_sync f; write f @0 B100; evict");
-    // Around the newer write, the page keeps its older bytes.
+    // The first sector was written again, so all of its 512 bytes stay. The other 88 are lost.
     assert_eq!(rig.cached(), "f=B100 A412 .88");
 }
 
@@ -111,7 +114,7 @@ fn an_error_may_make_the_filesystem_read_only_until_the_power_is_off() {
         let exists = rig.step("create h").unwrap_err();
         assert_eq!(exists.kind(), ErrorKind::AlreadyExists);
         assert_eq!(rig.fs.list(Path::new("")).unwrap().len(), 3);
-        rig.run("sync; evict");
+        rig.run("sync; evict"); // Even a sync of the whole disk changes nothing.
         assert_eq!(rig.cached(), cached);
     }
     // No unsynced change reaches the disk, even if the power cut is told to keep all.
@@ -132,27 +135,27 @@ fn a_directory_sync_may_turn_it_read_only_too() {
     rig.fail("sync_dir", "sync_dir", FaultKind::Erofs);
     assert!(rig.disk.fork().is_read_only());
     assert!(rig.can_leave("") && !rig.can_leave("f="));
-    assert_eq!(rig.disk.outcomes(&[], 9).unwrap().len(), 1);
+    assert_eq!(rig.disk.outcomes(&[], /* limit */ 9).unwrap().len(), 1);
     assert_eq!(rig.left_by(&Fates::KeepAll), "");
 }
 
 /// After an error, the caller does not know whether the operation was done.
 #[test]
 fn an_operation_may_be_done_and_report_an_error() {
-    let check = |line: &str, pattern: &str, not_done: &str, done: &str| {
+    let check_both = |line: &str, pattern: &str, not_done: &str, done: &str| {
         for (fault, expected) in [(FaultKind::Eio, not_done), (FaultKind::EioDone, done)] {
             let mut rig = Rig::after("create f; write f A9; sync f; create g; sync_dir");
             rig.fail(line, pattern, fault);
             assert_eq!(rig.cached(), expected, "{line}");
             rig.run("sync_dir");
-            assert!(rig.disk.disk.state().open.is_empty());
+            assert!(rig.disk.disk.state().open.is_empty()); // No handle has leaked.
         }
     };
-    check("rename f g", "rename:g", "f=A9; g=", "g=A9");
-    check("rename f h", "rename", "f=A9; g=", "g=; h=A9");
-    check("unlink f", "unlink", "f=A9; g=", "g=");
-    check("create h", "create", "f=A9; g=", "f=A9; g=; h=");
-    check("set_len f 3", "set_len", "f=A9; g=", "f=A3; g=");
+    check_both("rename f g", "rename:g", "f=A9; g=", "g=A9");
+    check_both("rename f h", "rename", "f=A9; g=", "g=; h=A9");
+    check_both("unlink f", "unlink", "f=A9; g=", "g=");
+    check_both("create h", "create", "f=A9; g=", "f=A9; g=; h=");
+    check_both("set_len f 3", "set_len", "f=A9; g=", "f=A3; g=");
     let mut rig = Rig::after("create f; write f A9");
     rig.fail("sync_dir", "sync_dir", FaultKind::EioDone);
     assert_eq!(rig.left_by(&Fates::Lose), "f=");
@@ -207,7 +210,7 @@ fn failures_hit_the_operation_they_wait_for_and_change_nothing() {
     let mut read = [0; 20];
     assert_eq!(file.read_at(&mut read, 0).unwrap(), 9);
     assert!(is_injected(&file.read_at(&mut read, 0).unwrap_err()));
-    assert_eq!(rig.disk.disarm_fails(), 1);
+    assert_eq!(rig.disk.disarm_fails(), 1); // Only `read:g` has not fired.
 }
 
 #[test]

@@ -234,12 +234,10 @@ fn distance(a: &Files, b: &Files) -> usize {
         .sum()
 }
 
-/// The files that a power cut with these fates would leave.
 fn files_after(disk: &SimFs, fates: &Fates) -> Files {
     after_cut(disk, fates).durable_files()
 }
 
-/// A copy of the disk whose power was cut.
 fn after_cut(disk: &SimFs, fates: &Fates) -> SimFs {
     let fork = disk.fork();
     fork.power_cut_unreported(fates);
@@ -271,7 +269,7 @@ fn fates_leaving(disk: &SimFs, wanted: &Files) -> Option<Keep> {
             |keep: &Keep| distance(&files_after(disk, &Fates::Explicit(keep.clone())), wanted);
         let mut best = distance_of(&keep);
         if best >= LENGTH_WEIGHT {
-            continue;
+            continue; // a name or a length is wrong, which no sector can change
         }
         for unit in &sectors {
             keep.insert(*unit);
@@ -287,8 +285,7 @@ fn fates_leaving(disk: &SimFs, wanted: &Files) -> Option<Keep> {
     None
 }
 
-/// After the script, a power cut may leave each content of `possible`, and none
-/// of `impossible`.
+/// After the script, a power cut may leave each content of `possible`, and none of `impossible`.
 fn check(script: &str, possible: &[&str], impossible: &[&str]) {
     let rig = Rig::after(script);
     for content in possible {

@@ -1,5 +1,6 @@
 //! Tests of which names survive a power cut: moved directories, hard links, unnamed files. `mod.rs`
-//! explains the scripts; a bare `sync` makes everything before it durable.
+//! explains the scripts; a bare `sync` makes everything before it durable. `f=B4 C5` is a file of
+//! four `B`s and five `C`s.
 
 use super::*;
 

@@ -134,7 +134,8 @@ proptest! {
         }
     }
 
-    /// `can_leave` and `outcomes` both include the files that an actual power cut leaves.
+    /// `can_leave` and `outcomes` (a hash of each possible content, up to a limit) both include the
+    /// files that an actual power cut leaves. Their argument `&[]` says that no path is ignored.
     #[test]
     fn a_content_that_was_left_can_be_left(
         profile in profile(),
@@ -149,8 +150,9 @@ proptest! {
         let left = fork.durable_files();
         prop_assert!(disk.can_leave(&left, &[]), "{}", show(&left));
         if let Some(outcomes) = disk.outcomes(&[], 5000) {
-            let settled = fork.outcomes(&[], 1).unwrap();
-            prop_assert!(outcomes.is_superset(&settled), "{} is not counted", show(&left));
+            // Nothing is pending after the cut, so its only outcome is the hash of `left`.
+            let hash_of_left = fork.outcomes(&[], 1).unwrap();
+            prop_assert!(outcomes.is_superset(&hash_of_left), "{} is not counted", show(&left));
         }
     }
 
@@ -171,7 +173,6 @@ proptest! {
         }
     }
 
-    /// Synced data survives, whatever else is pending.
     #[test]
     fn synced_data_survives(
         profile in profile(),
@@ -204,7 +205,6 @@ proptest! {
         }
     }
 
-    /// A fork and its original are independent.
     #[test]
     fn a_fork_is_independent(steps in script(0..30), more in script(1..20), seed in any::<u64>()) {
         let rig = run_steps(Profile::POSIX_WORST, &steps);
@@ -305,7 +305,8 @@ fn copied_to_new_disk(disk: &SimFs) -> SimFs {
             Kind::File { len, .. } => {
                 let file = process.create_file(path).unwrap();
                 file.set_len(len).unwrap();
-                let done = disk.extents(entry.id, 700, |offset, bytes| {
+                let piece_max = 700;
+                let done = disk.extents(entry.id, piece_max, |offset, bytes| {
                     match file.write_all_at(bytes, offset) {
                         Ok(()) => ControlFlow::Continue(()),
                         Err(error) => ControlFlow::Break(error),

@@ -6,8 +6,10 @@
 
 use super::*;
 
-/// Chooses what survives a power cut, in the syntax of `disk/keep.rs`: `3[1]#` keeps sector 1 and
-/// the new length of operation 3, and `2.1` is operation 1 of the second killed process.
+/// Chooses what survives a power cut, in the syntax of `disk/keep.rs`. `3` is the script's third
+/// operation (`.3` in a report), and `2.1` the first of the second killed process. After it, `[1]`
+/// keeps its sector 1, `g[0]` leaves garbage in its sector 0, `#` keeps the new length, and `#0`
+/// the length up to the first 4096-byte boundary in the write.
 fn keeping(keep: &str) -> Fates {
     Fates::Explicit(keep.parse().unwrap())
 }
@@ -339,6 +341,7 @@ fn effects_name_the_incarnation_they_come_from() {
 #[test]
 fn a_report_says_why_bytes_are_gone() {
     let rig = Rig::after("create f; sync_dir; write f A1100; create g; write g B9; rename f h");
+    // Operation 2 is the `sync_dir`, which has nothing to keep. So everything is lost.
     let report = rig.disk.fork().power_cut(&keeping("2[1]g[0]"));
     assert_eq!(
         report.fates,

@@ -75,8 +75,9 @@ pub struct Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let test = std::thread::current();
-        let test = test.name().filter(|name| *name != "main").unwrap_or("");
+        // The test harness names each thread after its test.
+        let thread = std::thread::current();
+        let test = thread.name().filter(|name| *name != "main").unwrap_or("");
         writeln!(f, "{}", self.what)?;
         if !self.explanation.is_empty() {
             writeln!(f, "\n{}", self.explanation)?;

@@ -40,7 +40,6 @@ impl Acked {
     }
 }
 
-/// The workload and the check of a store.
 pub struct Closures<A, W, C> {
     workload: W,
     check: C,
@@ -110,7 +109,6 @@ pub struct Recorders {
 }
 
 impl Recorders {
-    /// Records neither a trace nor a tape.
     pub fn only_mark(disk: &SimFs) -> Self {
         Recorders {
             disk: disk.clone(),
@@ -119,7 +117,7 @@ impl Recorders {
         }
     }
 
-    /// Records the acknowledgement with this number.
+    /// Records acknowledgement `number`. The mark tells later crash points how many came before.
     pub fn ack(&self, number: usize, what: &dyn fmt::Debug) {
         if let Some(story) = &self.story {
             let mut story = story.lock().unwrap_or_else(PoisonError::into_inner);

@@ -9,7 +9,8 @@
 //! The crash comes right before the mutating file operation with this number. Each process
 //! counts from 1. `keep` lists the unsynced changes that survive; its syntax is in
 //! `disk/keep.rs`. So `4:2#,3 1:none` cuts the power before the workload's fourth operation, and
-//! again before the first operation of the recovery.
+//! keeps the file length from operation 2 and the name from operation 3. It cuts again before the
+//! first operation of the recovery, and keeps nothing.
 
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ pub(super) fn format_crashes(crashes: &[(Place, CrashKind)]) -> String {
     crashes.collect::<Vec<_>>().join(" ")
 }
 
-/// Parses the text form. The text has only operation numbers, so each `Place::op` is `None`.
+/// Parses the text form. It has only operation numbers, so each `Place` has `step` 0 and no `op`.
 pub(super) fn parse_crashes(text: &str) -> Result<Vec<(Place, CrashKind)>, String> {
     let crash = |word: &str| {
         let (place, crash_kind) = word
@@ -91,8 +92,8 @@ impl Story {
                 String::new()
             };
             self.text += &format!("  {number:<4} ");
-            let written = op.write(&mut self.text, |path| path.into());
-            written.expect("a String can't fail");
+            let formatted = op.write(&mut self.text, |path| path.into());
+            formatted.expect("a String can't fail");
             self.text.push('\n');
         }
     }

@@ -19,8 +19,9 @@ use crate::rng::SimRng;
 
 /// At most this many causes are put into one message.
 const FINDINGS_MAX: usize = 10;
+/// The step of every `Place`: only the engine's workloads are divided into steps.
+const ONLY_STEP: usize = 0;
 
-/// A store that is explored.
 pub(super) struct StoreUnderTest<'a> {
     explore: Explore,
     store: &'a dyn Store,
@@ -51,13 +52,13 @@ impl<'a> StoreUnderTest<'a> {
         let (acked, result) = self.store.work(disk.boot(), Recorders::only_mark(&disk));
         self.acked = acked;
         if let Err(what) = result {
-            let mut failure = self.failure(Vec::new());
+            let mut failure = self.failure(/* crashes */ Vec::new());
             failure.what = format!("the workload failed before any crash: {what}");
             return Err(failure);
         }
         let mut points = captured_points(&disk, |mark| mark as usize);
         points.push(Point {
-            place: Place::end(0),
+            place: Place::end(ONLY_STEP),
             disk: disk.fork(),
             promised: acked.count,
             key: acked.count as u64,
@@ -65,7 +66,8 @@ impl<'a> StoreUnderTest<'a> {
         Ok(points)
     }
 
-    /// Tries a random series of crashes for each seed, until the check fails.
+    /// Tries a random series of crashes for each seed, until the check fails. If it never does, the
+    /// result names the common operations, such as a rename, that the workload does not make.
     pub fn try_seeds(&self, points: &[Point<usize>], seeds: u64) -> Explored {
         let mut counts = Counts::default();
         match (0..seeds).find_map(|seed| self.try_random_crashes(points, seed, &mut counts)) {
@@ -244,7 +246,6 @@ impl CrashChecker for StoreUnderTest<'_> {
     }
 }
 
-/// The result of a workload with a series of crashes.
 struct CrashedRun {
     /// What the last check said, if it failed.
     failure: Option<String>,
@@ -274,13 +275,14 @@ impl SystemUnderTest for StoreUnderTest<'_> {
 }
 
 /// The crash points that the disk has captured. `promised` maps the mark that the disk had at a
-/// capture to the number of acknowledgements.
+/// capture to the number of acknowledgements. That number is also the point's `key`: the search
+/// skips a disk state that it has already checked with the same key.
 fn captured_points(disk: &SimFs, promised: impl Fn(u64) -> usize) -> Vec<Point<usize>> {
     let captures = disk.take_captures();
     let points = (1..).zip(captures).map(|(nth, capture)| {
         let promised = promised(capture.mark);
         Point {
-            place: Place::of(0, nth, &capture),
+            place: Place::of(ONLY_STEP, nth, &capture),
             disk: capture.disk,
             promised,
             key: promised as u64,
