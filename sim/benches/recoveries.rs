@@ -28,7 +28,7 @@ const ROUNDS: usize = 60;
 /// The number of images drawn at each crash point.
 const IMAGES_PER_POINT: u64 = 30;
 
-/// Gives each open other random numbers, so that its temporary files have new names.
+/// Gives each open its own 1000 random numbers, so that its temporary files have new names.
 static OPENS: AtomicU64 = AtomicU64::new(1);
 
 fn open(disk: &SimFs) -> Store {

@@ -213,7 +213,6 @@ impl Runner {
         Some(first_difference(&one, &other).unwrap_or(not_shown))
     }
 
-    /// Finds the smallest plan that breaks the same rule.
     fn shrink(&self, failed: RunReport) -> Failure {
         let (seed, verdict) = (failed.resolved.seed, failed.verdict);
         let steps = failed.resolved.steps.len();

@@ -7,7 +7,6 @@ use afterimage_engine::{Entry, Error, Index};
 
 use crate::trace::{Complaint, Contents};
 
-/// The number of bytes that are read at once.
 const READ_BYTES: usize = 1 << 20;
 
 impl Contents {

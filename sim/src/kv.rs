@@ -33,8 +33,7 @@ pub enum Operation {
     },
 }
 
-/// The answer to an [`Operation`]. The version of a value is the log index of its put, and 0 for a
-/// key that was never written.
+/// The answer to an [`Operation`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answer {
     Put { version: u64 },
@@ -290,7 +289,7 @@ impl SnapshotSource for Frozen {
                 break;
             }
         }
-        self.digest.is_some()
+        self.digest.is_some() // there is more until the digest is written
     }
 }
 

@@ -23,8 +23,8 @@ pub(crate) struct RecoveryProbe {
     /// The copy, from before the open.
     pub disk: SimFs,
     pub mutant: Option<&'static MutantInfo>,
-    /// Whether the disk has no unsynced writes. Otherwise a cut during recovery could lose some,
-    /// and the results would rightly differ.
+    /// Whether the disk has no unsynced writes. Only then is the recovery interrupted: the cut
+    /// could lose such writes, and the result would rightly differ from the real recovery's.
     pub settled: bool,
     /// A random number that decides where the power is cut, and what the cut leaves.
     pub draw: u64,
@@ -32,8 +32,8 @@ pub(crate) struct RecoveryProbe {
 
 impl RecoveryProbe {
     /// Recovers on the copy, and cuts its power: in the middle if the disk was settled, and at the
-    /// end if not. Then recovers again, and returns the event with that result. The caller records
-    /// it next: `recorder` only gets the file operations that led to it.
+    /// end if not. Then recovers again, and returns the event with that result. `recorder` gets the
+    /// copy's file operations for the walkthrough. The caller must record the returned event next.
     pub fn reopen(
         self,
         recorder: &mut Recorder,
@@ -54,12 +54,14 @@ impl RecoveryProbe {
         recover: impl AsyncFn(Host) -> Result<Contents, Error>,
     ) -> Result<Contents, Complaint> {
         let RecoveryProbe { disk, draw, .. } = self;
+        // The faults that are planned for the node's disk must not hit the copy.
         disk.disarm_crash();
         disk.disarm_fails();
         disk.limit_space(None);
         disk.short_io(Ratio::NEVER);
         let start_recovery = |attempt: u64| {
-            let env = Arc::new(SimEnv::new(*draw, &format!("twin {attempt}")));
+            let rng_stream = format!("twin {attempt}");
+            let env = Arc::new(SimEnv::new(*draw, &rng_stream));
             let host = Host {
                 fs: wrap(disk.boot(), self.mutant),
                 env: env.clone(),

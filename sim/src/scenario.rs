@@ -74,7 +74,6 @@ const SPOTS_OF_STORES: [Spot; 6] = [
     Spot::SyncedForRoom,
 ];
 
-/// The labels and spots that a campaign of this scenario must reach.
 fn required(name: &str) -> Vec<&'static str> {
     let labels = LABELS.into_iter();
     let cluster_spots = SPOTS_OF_CLUSTERS.map(Spot::name);

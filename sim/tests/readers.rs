@@ -27,7 +27,6 @@ fn snapshot_data(term: u64, last: u64) -> Vec<u8> {
     [term, last].map(u64::to_le_bytes).concat().repeat(30)
 }
 
-/// An open reader, and what it has returned.
 struct Reading {
     reader: LogReader,
     from: u64,
@@ -144,6 +143,7 @@ impl Workload<'_> {
         let last = self.log.len() as u64 + self.rng.between(1, 5);
         let data = snapshot_data(self.term, last);
         finish(&mut self.driver.store.receive(meta(self.term, last), data));
+        // Stands for the entries that the snapshot covers. It equals none that a reader has read.
         let placeholder = EntryId {
             index: Index(0),
             term: Term(self.term),
@@ -317,11 +317,10 @@ fn a_purge_leaves_the_trail() {
     assert!((44..=50).contains(&none), "{none}");
     for trail in [1, 10, 30] {
         let first = first_after_purge(trail);
-        let most = 50 - trail;
-        assert!(
-            first <= most && first + 7 > most,
-            "{trail} entries: {first}"
-        );
+        // The segment in which the trail begins is kept whole.
+        let start = 50 - trail;
+        assert!(first <= start, "{trail} entries: {first}");
+        assert!(first + 7 > start, "{trail} entries: {first}");
     }
     assert_eq!(first_after_purge(50), 1);
     assert_eq!(first_after_purge(u64::MAX), 1);

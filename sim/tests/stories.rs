@@ -13,7 +13,7 @@ use afterimage_sim::verdict::Verdict;
 /// The seed varies the latencies and the clients' operations, not the plan's steps.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=12;
 
-/// An expectation of the trace. Its text matches the beginning of a line, after `words`.
+/// An expectation of the trace. A line matches if `words(line)` begins with its text.
 enum Expected {
     Then(&'static str),
     /// No such line comes between the `Then` before this and the one after it.
@@ -115,7 +115,7 @@ fn shorten(trace: &str, members: &[&str], files: Option<&str>) -> String {
     let mut kept = String::new();
     let mut shows = false;
     for line in trace.lines() {
-        // These lines say what a power cut kept and lost. They are shown if the cut is.
+        // The indented lines below a power cut say what it kept and lost. They are shown if it is.
         let is_fate = line.starts_with("                  ");
         if !is_fate {
             shows = is_shown(line, members, files);
@@ -344,7 +344,6 @@ fn corrupt_follower() {
     check("corrupt-follower", &expected, &["n3"], None);
 }
 
-/// Each story fails with the bug that it was written for.
 #[cfg(feature = "mutants")]
 #[test]
 fn each_kills_its_mutant() {

@@ -53,7 +53,7 @@ macro_rules! traces {
             #[test]
             fn $test() {
                 let mutant: Option<&str> = None;
-                $(let mutant = Some($mutant).or(mutant);)?
+                $(let mutant = Some($mutant).or(mutant);)? // `or` uses the shadowed variable
                 check($name, include_str!(concat!("plans/", $name, ".plan")), mutant, $verdict);
             }
         )*

@@ -9,11 +9,11 @@ use super::{CheckResult, Checker, ClusterModel, NodeState, broken};
 use crate::member::Status;
 use crate::trace::{Record, TraceEvent};
 
-/// Applies only to runs whose faults ended (were *healed*), and to the nodes that are members at
-/// the end. A member with a damaged disk is exempt. If a run heals only some members, its *core*,
-/// then only those must converge. *Healthy* is not healed: it means that a node's disk was never
-/// damaged. Without a quorum of such nodes (`has_healthy_quorum(None)`, where `None` leaves no node
-/// out), a committed entry may be gone, so the cluster need not converge.
+/// Applies only to runs whose faults ended (`Healed`), and to the nodes that are members at the
+/// end. If the faults end only for some members, the *core*, then only those must converge.
+///
+/// A node is *healthy* if its disk was never damaged. Other nodes need not converge. Without a
+/// quorum of healthy nodes a committed entry may be gone, so no node has to.
 #[derive(Default, Clone)]
 pub struct Converges {
     have_faults_ended: bool,
@@ -38,7 +38,7 @@ impl Checker for Converges {
                 // This checks the simulation's choice of the core, not the protocol.
                 if let Some(core) = core
                     && !model.is_quorum(|id| core.contains(&id) && model.is_healthy(id))
-                    && model.has_healthy_quorum(None)
+                    && model.has_healthy_quorum(/* except */ None)
                 {
                     return broken("the healed members are not a quorum");
                 }
@@ -46,7 +46,7 @@ impl Checker for Converges {
             }
             // The time limit has passed without convergence.
             TraceEvent::Converged { within_us: None } => {
-                if !model.has_healthy_quorum(None) {
+                if !model.has_healthy_quorum(/* except */ None) {
                     return Ok(());
                 }
                 let down = self.nodes_down(model);
@@ -70,7 +70,7 @@ impl Checker for Converges {
 
     fn finish(&mut self, model: &ClusterModel) -> CheckResult {
         let applies = self.have_faults_ended || self.has_converged;
-        if !applies || !model.has_healthy_quorum(None) {
+        if !applies || !model.has_healthy_quorum(/* except */ None) {
             return Ok(());
         }
         self.check_finals(model)

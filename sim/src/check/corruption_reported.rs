@@ -26,7 +26,6 @@ pub struct CorruptionReported {
     nodes: BTreeMap<NodeId, Tracked>,
 }
 
-/// What is remembered of one node.
 #[derive(Default, Clone)]
 struct Tracked {
     reported: Reported,

@@ -17,7 +17,8 @@ pub struct FollowerCommit {
     /// By recipient and term, the highest index that a sent append reached. The recipient can't
     /// have matched its log against the leader's beyond that.
     shown: BTreeMap<(NodeId, Term), Index>,
-    /// For each node that does not lead, the lowest term that it can be in.
+    /// For each node that does not lead, the term of its last `RoleChanged`. That is only a lower
+    /// bound of its current term, so appends of later terms count too.
     followers: BTreeMap<NodeId, Term>,
 }
 

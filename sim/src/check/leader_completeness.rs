@@ -44,8 +44,9 @@ fn check_commit(node: &NodeModel, index: Index, term: Term) -> CheckResult {
 }
 
 fn check_entries(model: &ClusterModel, node: &NodeModel, term: Term) -> CheckResult {
-    let uncovered = node.store.snapshot_index().next();
-    for (index, committed) in model.committed.iter_from(uncovered) {
+    let after_snapshot = node.store.snapshot_index().next();
+    for (index, committed) in model.committed.iter_from(after_snapshot) {
+        // `committed.term` is the term in which it was committed, not the entry's own.
         if committed.term >= term {
             continue;
         }

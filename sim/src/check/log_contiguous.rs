@@ -92,7 +92,7 @@ mod tests {
     fn appends_continue_the_log() {
         let start = new_store().append(1, "1/1 2/2");
         start.append(1, "2/3 3/4").passes();
-        start.append(1, "1/2").passes();
+        start.append(1, "1/2").passes(); // replaces 2/2
         start.append(1, "2/4").breaks(RULE);
         start.append(1, "1/3").breaks(RULE);
         start.append(1, "3/3 2/4").breaks(RULE);

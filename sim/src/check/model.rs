@@ -1,5 +1,4 @@
 //! The state of the cluster, rebuilt from the trace records of a run. All checkers read it.
-//! `check/mod.rs` calls `apply` with a record after the checkers have seen that record.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +9,8 @@ use super::store_model::StoreModel;
 use crate::disk::{DamageKind, OpOutcome};
 use crate::trace::{Record, TraceEvent};
 
-/// The cluster as its events describe it. A checker sees it as it was *before*
-/// the record at hand.
+/// The cluster as its events describe it. A checker sees it as it was *before* the record at hand:
+/// `check/mod.rs` calls `apply` afterwards.
 #[derive(Debug, Default, Clone)]
 pub struct ClusterModel {
     pub nodes: BTreeMap<NodeId, NodeModel>,
@@ -223,7 +222,7 @@ impl NodeModel {
         self.state = NodeState::Opening;
         self.leader_term = None;
         self.commit = Index(0);
-        // Index 0 marks the initial membership, which must not replace a reported one.
+        // Remember the last reported membership. One at index 0 is only the initial one, set below.
         let reported = self.membership.take().filter(|(at, _)| *at > Index(0));
         self.membership_before_boot = reported.or(self.membership_before_boot.take());
         // Until the node reports the membership in its log, assume the initial one. A node that
@@ -236,13 +235,11 @@ impl NodeModel {
     }
 }
 
-/// Whether `belongs` holds for more than half of the voters.
 pub(super) fn is_majority(membership: &Membership, belongs: impl Fn(NodeId) -> bool) -> bool {
     let voters = &membership.voters;
     voters.iter().filter(|id| belongs(**id)).count() * 2 > voters.len()
 }
 
-/// Whether the node is a voter or a learner.
 fn takes_part(membership: &Membership, id: NodeId) -> bool {
     membership.voters.contains(&id) || membership.learners.contains(&id)
 }

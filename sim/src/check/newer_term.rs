@@ -56,7 +56,7 @@ impl Checker for NewerTerm {
 fn answer_term(claim: Claim, id: NodeId) -> Option<Term> {
     match claim {
         Claim::Answers(term) | Claim::Accepts(term, _) => Some(term),
-        Claim::Votes(term, candidate) if candidate == id => Some(term),
+        Claim::Votes(term, candidate) if candidate == id => Some(term), // else it asks for a vote
         _ => None,
     }
 }

@@ -50,9 +50,10 @@ pub(super) fn check(store: &StoreModel, contents: &Contents) -> CheckResult {
 
 fn check_nothing_discarded(store: &StoreModel, contents: &Contents) -> CheckResult {
     // An *install* stores a leader's snapshot, and discards the log unless that has the snapshot's
-    // last entry. `discarded_by`: such an install took effect, but was interrupted before it
-    // reported that, so the model's own bound is out of date.
-    let discarded_below = if store.discarded_by(contents) {
+    // last entry. If a crash came before the install reported that, the model's bound is out of
+    // date, and only the recovered snapshot shows the discard.
+    let has_unreported_discard = store.discarded_by(contents);
+    let discarded_below = if has_unreported_discard {
         contents.snapshot_index().next()
     } else {
         store.discarded_below()
@@ -62,10 +63,8 @@ fn check_nothing_discarded(store: &StoreModel, contents: &Contents) -> CheckResu
             format!("came back, although an install discarded the log before {discarded_below}");
         return wrong_entry(entry, &text);
     }
-    // An install that discarded the log leaves no entries after the snapshot's end.
-    if store.discarded_by(contents)
-        && let Some(entry) = contents.entries.first()
-    {
+    // Nothing was appended since that install, so any entry is one of the discarded log.
+    if has_unreported_discard && let Some(entry) = contents.entries.first() {
         let text = "came back after a snapshot that it does not continue";
         return wrong_entry(entry, text);
     }
@@ -112,8 +111,7 @@ fn wrong_entry(entry: &EntryId, what: &str) -> CheckResult {
 
 /// The first recovered entry that is not in this log. Missing entries are left to `acked-durable`.
 fn first_unexpected<'c>(log: &Span<EntryId>, contents: &'c Contents) -> Option<&'c EntryId> {
-    // The model no longer knows the entries below its first index, which two snapshots have
-    // covered.
+    // The model forgets old entries, for example those before the previous snapshot's end.
     let mut known = contents.entries.iter().filter(|e| e.index >= log.first());
     known.find(|entry| log.get(entry.index) != Some(entry))
 }
@@ -133,6 +131,7 @@ fn check_kept_suffix(store: &StoreModel, meta: &SnapshotMeta) -> CheckResult {
 
 #[cfg(test)]
 mod tests {
+    // The first argument of a `Stream` method is the node. The last one of `snapshot` is a CRC.
     use super::super::testing::*;
     use crate::verdict::Invariant;
     use crate::verdict::Invariant::NoResurrection as RULE;

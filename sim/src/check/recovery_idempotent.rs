@@ -23,8 +23,8 @@ pub struct RecoveryIdempotent {
 
 #[derive(Default, Clone, Hash)]
 struct Boot {
-    /// The disk may have changed since the last power cut: the node was up, or the disk was
-    /// damaged.
+    /// The node was up, or its disk was damaged, since the last power cut. An open that is
+    /// interrupted does not count: it must not change what the next open finds.
     is_changed: bool,
     /// This boot began with no unsynced data, and the disk was not damaged since.
     opens_must_agree: bool,
@@ -45,7 +45,7 @@ impl Checker for RecoveryIdempotent {
             boot.opens_must_agree = false;
             boot.first_open = None;
         }
-        let bad_disk = node.disk_damage != DiskDamage::None;
+        let was_ever_damaged = node.disk_damage != DiskDamage::None;
         match what {
             TraceEvent::Boot { .. } => {
                 boot.opens_must_agree = !boot.is_changed;
@@ -56,10 +56,10 @@ impl Checker for RecoveryIdempotent {
                 boot.first_open = None;
                 boot.is_changed = false;
             }
-            // Not judged: a damaged copy may refuse to open. It has also lost its cache in a power
-            // cut, so it may show damage that the cache still hides from the node.
+            // With damage, the copy may refuse to open. It may also lack promised data: its power
+            // cut reveals damage that the node's cache still hides. Neither is a violation.
             TraceEvent::Reopened { contents }
-                if bad_disk && (!boot.opens_must_agree || contents.is_err()) => {}
+                if was_ever_damaged && (!boot.opens_must_agree || contents.is_err()) => {}
             TraceEvent::Reopened { contents } => boot.reopened(contents)?,
             TraceEvent::Up(contents) => {
                 boot.is_changed = true;

@@ -70,8 +70,9 @@ impl StateMachineSafety {
         }
         *position = entry.index;
         let committed = model.committed.get(entry.index).map(|c| c.entry);
-        let agreed = *self.applied.entry(entry.index).or_insert(entry);
-        if let Some(other) = committed.into_iter().chain([agreed]).find(|e| *e != entry) {
+        let first_applied = *self.applied.entry(entry.index).or_insert(entry);
+        let mut expected = committed.into_iter().chain([first_applied]);
+        if let Some(other) = expected.find(|e| *e != entry) {
             let others = name_beside(other, entry);
             return broken(format!("applied {}, others {others}", name(entry)));
         }

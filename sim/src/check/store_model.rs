@@ -33,9 +33,9 @@ pub struct StoreModel {
     snapshots_given: BTreeSet<(Index, Term, u32)>,
     /// Entries below this index were discarded by an install, and must not reappear.
     discarded_below: Index,
-    /// The index of the last `TruncateRequested`, until the next append, install or open. Before an
-    /// install discards the log, it emits that event with the index after its snapshot. So after a
-    /// crash, the log may restart here. A plain truncation sets this too: see `discarded_by`.
+    /// Where the log may restart if a crash interrupts an install that discards it. The install
+    /// announces this index with `TruncateRequested`. So does a plain truncation: `discarded_by`
+    /// tells the two apart. Cleared by the next append, finished install or open.
     discarding: Option<Index>,
 }
 

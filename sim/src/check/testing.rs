@@ -307,6 +307,7 @@ impl Stream {
         };
         self.event(node, Event::Recovered(Box::new(report)))
     }
+    /// The result of a trial recovery on a copy of the node's disk.
     pub fn reopened(&self, node: u64, contents: Contents) -> Self {
         let contents = Ok(contents);
         self.push(Some(node), TraceEvent::Reopened { contents })
@@ -410,7 +411,7 @@ impl Stream {
             from: NodeId(from),
             kind,
             claim: match kind {
-                "pre-vote-reply" => Claim::Nothing,
+                "pre-vote-reply" => Claim::Nothing, // A pre-vote promises nothing.
                 _ => Claim::Answers(Term(term)),
             },
         };
@@ -437,6 +438,7 @@ impl Stream {
         };
         self.push(None, event)
     }
+    /// The answer to a `put`; `read` answers a `get`. `version` is the log index of the put.
     pub fn wrote(&self, client: u64, sequence: u64, version: u64) -> Self {
         self.answer(client, sequence, version.to_le_bytes().to_vec())
     }
@@ -460,7 +462,7 @@ impl Stream {
     pub fn healed(&self) -> Self {
         self.push(None, TraceEvent::Healed { core: None })
     }
-    /// Only these are healed.
+    /// The faults end only for the nodes in `core`. `healed` ends them for all.
     pub fn healed_core(&self, core: &[u64]) -> Self {
         let core = core.iter().copied().map(NodeId).collect();
         self.push(None, TraceEvent::Healed { core: Some(core) })
@@ -472,7 +474,7 @@ impl Stream {
     pub fn timed_out(&self) -> Self {
         self.push(None, TraceEvent::Converged { within_us: None })
     }
-    /// The node's state at the end of the run.
+    /// The node at the end of the run. `state` is the digest of its state machine.
     pub fn ends_as(&self, node: u64, role: Role, term: u64, applied: u64, state: u64) -> Self {
         let status = Status {
             leader: role == Role::Leader,

@@ -86,16 +86,16 @@ impl<'a> Promises<'a> {
                 process: None,
                 continues: false,
             }));
-            // The promises of this checkpoint count only after the last of their lines. Until then
-            // the previous ones apply. If no event was added, `resize` drops the last item, and the
-            // `push` below replaces it.
-            promised_after.resize(events.len(), promised.len().saturating_sub(1));
-            // The empty list: no earlier recovery has appended an entry.
-            let now = Promised::new(checkpoint.checkers, Arc::default());
+            let previous = promised.len().saturating_sub(1);
+            let now = Promised::new(checkpoint.checkers, /* appended */ Arc::default());
+            // Equal promises share an index, so that the search checks each disk state only once.
             let last_fingerprint = promised.last().map(|last| last.fingerprint);
             if last_fingerprint != Some(now.fingerprint) {
                 promised.push(now);
             }
+            // Sets `promised_after[events.len()]` to the new promises, and fills the gap before it
+            // with the previous ones: a promise counts only once all its lines are printed.
+            promised_after.resize(events.len(), previous);
             promised_after.push(promised.len() - 1);
         }
         let recording = Recording {
@@ -114,8 +114,8 @@ impl<'a> Promises<'a> {
 impl CrashChecker for Promises<'_> {
     fn check(&self, disk: &SimFs, promise_index: usize) -> Result<(), String> {
         let promised = &self.promised[promise_index];
-        // `disk` has already crashed. `crash_kind` only tells the checkers of a power cut, and its `Keep`
-        // is not used. No crash points are collected, because the recovery is not crashed again.
+        // `disk` has already crashed: `crash_kind` only tells the checkers so, and its `Keep` is
+        // not used. No crash points are collected, because the recovery is not crashed again.
         let (crash_kind, with_points) = (CrashKind::Cut(Keep::default()), false);
         let run = recovery_run::recover(self.store, disk, promised, &crash_kind, with_points);
         match run.violation {

@@ -27,10 +27,10 @@ use crate::trace::{Contents, Record, TraceEvent};
 use crate::verdict::{Invariant, Violation};
 
 /// The size of the entry that is appended after a recovery. It is shorter than most entries of a
-/// workload, so that it ends in the middle of older data.
+/// workload: if a store writes it over a discarded entry, the rest of that one still follows it.
 const ENTRY_BYTES: u64 = 8;
 
-/// The two parts of the run, as numbered in the `Place` of a crash.
+/// The two parts of the run, as `Place::step` numbers them. The run's end is step `APPEND + 1`.
 pub(super) const OPEN: usize = 0;
 pub(super) const APPEND: usize = 1;
 
@@ -89,7 +89,7 @@ pub(super) fn recover(
     appended.push(None);
     let mut run = Run {
         disk,
-        env: Arc::new(SimEnv::new(draw, "life")),
+        env: Arc::new(SimEnv::new(draw, /* rng_stream */ "life")),
         checkers: (*promised.checkers).clone(),
         points: Vec::new(),
         part: OPEN,
@@ -100,12 +100,11 @@ pub(super) fn recover(
     let checked = panics::caught(|| run.open_append_and_read(under_test, crash_kind));
     let panicked = |detail: String| Err(Violation::new(Invariant::NoPanic, detail));
     let violation = checked.unwrap_or_else(panicked).err();
-    let appended = run.appended.to_vec();
     RecoveryRun {
         points: run.points,
         violation: violation.map(|violation| FoundViolation {
             violation,
-            appended,
+            appended: run.appended.to_vec(),
         }),
     }
 }
@@ -119,7 +118,7 @@ struct Run<'a> {
     part: usize,
     /// The number of mutating operations in this part so far.
     nth: u64,
-    /// The last one is that of this run.
+    /// The last element belongs to this run.
     appended: Appended,
     with_points: bool,
 }
@@ -176,14 +175,14 @@ impl Run<'_> {
             }
         };
         let contents = Contents::read(&store).map_err(|e| failed("reading back", &e))?;
+        // The open's events are dropped: the checkers judge it by `Up`, the contents that it found.
         self.env.take_events();
         // A crash during the open comes before `Up`, so its points need the checkers from before.
         let before_open = self.with_points.then(|| self.checkers.clone());
         self.record(TraceEvent::Up(contents.clone()))?;
         if let Some(mut checkers) = before_open {
-            // If the power is cut during this open, the next one must recover the same contents.
-            // `Reopened` tells the checkers so. After a kill, that cut may still lose unsynced
-            // data.
+            // `Reopened`: if the power is cut during this open, the next must find these contents.
+            // Not after a kill: this open saw unsynced data, which such a cut may still lose.
             if matches!(crash_kind, CrashKind::Cut(_)) {
                 let contents = Ok(contents.clone());
                 checkers.record(&record_of(TraceEvent::Reopened { contents }));
@@ -217,7 +216,7 @@ impl Run<'_> {
             let step = driver
                 .step(Task::Writer)
                 .map_err(|e| failed("appending to it", &e))?;
-            // A step ends with its file operation, so its events count for that crash point.
+            // A step's events precede its file operation, so they are promised at its crash point.
             let events = self.env.take_events();
             let has_events = !events.is_empty();
             for event in events {
@@ -273,7 +272,7 @@ fn check_acknowledged(store: &Store, ticket: Ticket, index: Index) -> Checked {
         return Ok(());
     }
     let what = format!(
-        "the append of {index} came to its crash_kind, but batch {persisted} of {ticket} is persisted \
+        "the append of {index} came to its end, but batch {persisted} of {ticket} is persisted \
          and {durable} durable"
     );
     Err(Violation::new(Invariant::RecoveryAvailable, what))

@@ -21,35 +21,33 @@ pub(super) fn plan_of(
     appended: &[Option<StoreEntry>],
 ) -> Plan {
     let mut workload_ops: Vec<StoreOp> = workload.store_ops().cloned().collect();
-    let [(first_place, first_end), later_crashes @ ..] = crashes else {
+    let [(first_place, first_kind), later_crashes @ ..] = crashes else {
         return workload.clone().with_store_ops(workload_ops);
     };
     let is_fault = |op: &StoreOp| matches!(op, StoreOp::Fail(_) | StoreOp::Full { .. });
     let has_faults = workload_ops.iter().any(is_fault);
-    // `Place::step` counts the listed steps from 1. Step 0 is the implicit open, if there is one.
+    // A workload that does not begin with `Restart` opens the store implicitly, as its step 0. The
+    // listed steps count from 1. `part` is the index in `workload_ops` of the step that crashes.
     let opens_implicitly = !matches!(workload_ops.first(), Some(StoreOp::Restart));
-    if opens_implicitly {
+    let part = if opens_implicitly {
         workload_ops.insert(0, StoreOp::Restart);
-    }
+        first_place.step
+    } else {
+        first_place.step - 1
+    };
     let mut ops = Vec::new();
-    let part = first_place.step - usize::from(!opens_implicitly);
-    push_until_crash(&mut ops, &workload_ops, part, first_place, first_end);
+    push_until_crash(&mut ops, &workload_ops, part, first_place, first_kind);
     // Disk faults that the workload set up must not affect the recoveries.
     if has_faults {
         ops.push(StoreOp::Heal);
     }
     for ((place, crash_kind), entry) in later_crashes.iter().zip(appended) {
-        push_until_crash(
-            &mut ops,
-            &recovery_ops(*entry),
-            place.step,
-            place,
-            crash_kind,
-        );
+        let recovery = recovery_ops(*entry);
+        push_until_crash(&mut ops, &recovery, place.step, place, crash_kind);
     }
     ops.extend(recovery_ops(appended.last().copied().flatten()));
     ops.push(StoreOp::Check);
-    // A first open that succeeds needs no step.
+    // The inserted `Restart` is needed only if a crash comes before or during it.
     if opens_implicitly && matches!(ops.first(), Some(StoreOp::Restart)) {
         ops.remove(0);
     }
@@ -68,7 +66,8 @@ fn recovery_ops(appended: Option<StoreEntry>) -> Vec<StoreOp> {
 }
 
 /// Adds the operations of a run up to its crash, and the crash. The crash comes during
-/// `run[part]`.
+/// `run[part]`, or after the whole run if `place.is_end()`. A step that arms a crash comes before
+/// the step that it hits.
 fn push_until_crash(
     ops: &mut Vec<StoreOp>,
     run: &[StoreOp],

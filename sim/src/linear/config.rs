@@ -2,7 +2,8 @@
 //! operations *placed* in the linear order so far, and the key's value after them.
 //!
 //! In each *round* of the search, one operation returns. An *open* operation has begun but not
-//! returned, and has a small number, its *slot*. An *unknown* one never returns (`problem.rs`).
+//! returned, and has a small number, its *slot*. An *unknown* one never returns, and may take
+//! effect at any later time, or not at all. Unknown ones that do the same form a *group*.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,7 @@ pub(super) struct Config {
     pub fixed: Bits,
     /// For each group of unknown operations, how many took effect.
     pub spent: BTreeMap<usize, usize>,
-    /// How many *spare* writes took effect: unknown writes whose exact value no longer matters.
+    /// How many *spare* writes took effect: unknown writes of values that nothing can tell apart.
     pub spare: usize,
 }
 
@@ -29,7 +30,8 @@ impl Config {
         self.spent.get(&group).copied().unwrap_or(0)
     }
 
-    /// Whether every continuation of `other` is also possible from `self`.
+    /// Whether every continuation of `other` is also possible from `self`. That is so if `self` has
+    /// used up no more unknown operations, has no more left to place, and can still move as many.
     fn covers(&self, other: &Config) -> bool {
         let spent_no_more = |(&group, &count)| count <= other.spent(group);
         self.state == other.state
@@ -70,8 +72,8 @@ const COMPARED_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Visited(BTreeMap<Point, VisitedAtPoint>);
 
-/// `(round, is_new_round, is_unseen, state)` of a `Node` of the search. Only configurations at the
-/// same point are compared.
+/// `(round, is_new_round, is_unseen, state)` of a `Node` in `search.rs`. The two flags limit what
+/// the search tries next from it. So only configurations at the same point are compared.
 pub(super) type Point = (usize, bool, bool, State);
 
 #[derive(Debug, Default)]

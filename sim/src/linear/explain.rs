@@ -59,6 +59,7 @@ pub(super) fn smallest_prefix(
     ends.sort_unstable();
     let fails = |line: &usize| matches!(part(*line).linearizable(QUICK_SEARCH_MAX), Ok(false));
     let at = ends.partition_point(|line| !fails(line));
+    // If no quick search found a failure, take the whole history up to `end`, which does fail.
     Ok(ends.get(at).or(ends.last()).copied())
 }
 

@@ -1,5 +1,5 @@
-//! Pruning for the linearizability search (`search.rs`): looks at the remaining operations to find
-//! pointless choices: a value can't be produced again or no write would be noticed.
+//! Pruning for the linearizability search (`search.rs`), by looking at the remaining operations.
+//! For example, 1 must not be overwritten if a later read returns 1 and nothing writes it again.
 //!
 //! Terms from `problem.rs` and `config.rs`: in each *round* one operation returns; until then it is
 //! *open*. An *unknown* operation never returns. A *state* is a numbered value, and `OTHER` any
@@ -49,13 +49,15 @@ impl Problem {
         avoided(config.state) || reachable.any(avoided)
     }
 
-    /// Whether only open reads still have to see `value`, so that no other operation could notice.
+    /// Whether only open reads still have to see `value`. Then a write of it and those reads can go
+    /// directly before any other write, where no other operation notices them.
     pub fn only_open_reads_need(&self, value: State, config: &Config, round: usize) -> bool {
         let Some(need) = self.need(value) else {
             return false;
         };
         // Before `source_until`, an unknown compare-and-set can turn `value` into a wanted state.
-        if need.source_until > round || self.last_failed_cas >= Some(round) {
+        // And a failed one may need any value but the one that it expected.
+        if need.source_until > round || self.last_failed_cas.is_some_and(|last| last >= round) {
             return false;
         }
         let waiting = self.count_open(round, |action, slot| {
@@ -101,8 +103,8 @@ impl Problem {
             .count()
     }
 
-    /// For histories with appends: whether the current value is not a prefix of some remaining
-    /// read, although no put is left that could replace it.
+    /// For histories with appends: whether a remaining read has become impossible. For example, the
+    /// value is "a", a read must see "bc", and no put is left that could replace "a".
     pub fn is_dead_end(&self, config: &Config, round: usize) -> bool {
         let Needs::Prefixes(prefixes) = &self.needs else {
             return false;
@@ -110,8 +112,8 @@ impl Problem {
         if self.can_put(prefixes, config, round) {
             return false;
         }
-        // Values are numbered depth-first in a trie. A state's range starts at its own number and
-        // covers all values that begin with it. `OTHER` has no range.
+        // A state's range covers the values that begin with it, numbered depth-first in a trie.
+        // With "a" = 1, "ab" = 2 and "b" = 3, the range of "a" is `1..3`. `OTHER` has no range.
         let extensions = prefixes.ranges.get(config.state as usize);
         let continues_value = |start: u32| extensions.is_some_and(|range| range.contains(&start));
         // The lowest and highest number that later reads see: if both are in range, all are.
@@ -134,7 +136,7 @@ impl Problem {
             action.is_write() && !config.fixed.has(slot)
         });
         open > 0
-            || prefixes.last_put > Some(round)
+            || prefixes.last_put.is_some_and(|begins| begins > round)
             || self.unknown.iter().enumerate().any(|(group, unknown)| {
                 let live = match unknown.action {
                     Action::Write(to) => self.space.as_of(to, round) != OTHER,
@@ -144,7 +146,7 @@ impl Problem {
             })
     }
 
-    /// Whether an operation could continue from this state, other than by overwriting it.
+    /// Whether a compare-and-set or an append could come next, and make use of the current value.
     pub fn can_be_built_on(&self, config: &Config, round: usize) -> bool {
         let builds_on_it = |action: &Action| {
             let to = self.apply(action, config.state, round);

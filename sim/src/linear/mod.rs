@@ -61,7 +61,6 @@ pub fn check(history: &History) -> Judgement {
     }
 }
 
-/// The search was given up because it would have taken too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct GaveUp {
     configurations: u64,
@@ -78,8 +77,9 @@ fn failing_key(history: &History) -> Result<Option<(Vec<usize>, usize)>, GaveUp>
     let mut first: Option<(Vec<usize>, usize)> = None;
     let mut gave_up = None;
     for operations in keys.into_values() {
-        let end = first.as_ref().map_or(usize::MAX, |(_, end)| *end);
-        match explain::smallest_prefix(history, &operations, end) {
+        // Lines after the earliest failure so far need no search.
+        let last_line = first.as_ref().map_or(usize::MAX, |(_, end)| *end);
+        match explain::smallest_prefix(history, &operations, last_line) {
             Ok(None) => {}
             Ok(Some(end)) => first = Some((operations, end)),
             Err(error) => gave_up = Some(error),

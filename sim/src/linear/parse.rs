@@ -99,6 +99,7 @@ impl Reader {
             "invoke" => self.invoke(process, &event),
             "ok" => self.end(process, &event, Done::Ok),
             "fail" => self.end(process, &event, Done::Fail),
+            // The outcome is unknown, as after a timeout.
             "info" => self.end(process, &event, Done::Info),
             _ => Err(bad_field("type", &event["type"], types)),
         }

@@ -1,10 +1,11 @@
 //! Precomputes tables from one key's history, for the search for a linearization.
 //!
-//! Time is counted in **rounds**: in each, one operation returns. An operation is open from the
-//! first return after its beginning to its own. An **unknown** operation never returns, and may
-//! take effect at any time after its beginning, or never. Values are numbered: a number is a
-//! **state** (`space.rs`), and `OTHER` stands for all values that no later operation can
-//! distinguish. A **configuration** is a partial linearization, which the search extends.
+//! Time is counted in **rounds**: in each, one operation returns. If A and B begin, B returns, C
+//! begins, and A and C return, then B is **open** in round 0, A in 0 and 1, and C in 1 and 2.
+//! An **unknown** operation never returns, and may take effect at any time after its beginning, or
+//! never. Values are numbered: a number is a **state** (`space.rs`), and `OTHER` stands for all
+//! values that no later operation can distinguish. A **configuration** is a partial linearization,
+//! which the search extends.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,11 +17,8 @@ use super::space::{OTHER, Space, State};
 #[derive(Debug)]
 pub(super) struct Problem {
     pub space: Space,
-    /// Operations that returned, in the order of their returns: operation `n`
-    /// returns in round `n`.
+    /// Operations that returned, in that order: operation `n` returns in round `n`.
     pub operations: Vec<Required>,
-    /// Operations whose outcome is unknown. Those with the same effect are kept together: any of
-    /// them can take the place of any other that has begun.
     pub unknown: Vec<UnknownGroup>,
     /// For each round, the indexes into `unknown` of the groups that have begun and still matter
     /// individually, unlike those counted in `spare`.
@@ -43,11 +41,11 @@ pub(super) struct Required {
     pub action: Action,
     /// The round in which it becomes open.
     pub since: usize,
-    /// Its number among the open operations. It is free again after the return.
+    /// Its bit in a configuration's sets of open operations. It is reused after the return.
     pub slot: usize,
 }
 
-/// Operations with the same effect that may have taken effect.
+/// Unknown operations with the same action. Any that has begun can take the place of any other.
 #[derive(Debug)]
 pub(super) struct UnknownGroup {
     pub action: Action,
@@ -58,7 +56,7 @@ pub(super) struct UnknownGroup {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
     Read(State),
-    /// A failed compare-and-set: it saw another value.
+    /// A compare-and-set that expected this state, and saw another.
     FailedCas(State),
     Write(State),
     Cas(State, State),
@@ -94,12 +92,13 @@ pub(super) struct Need {
 
 #[derive(Debug)]
 pub(super) struct Prefixes {
-    /// A range for each state. A value is a prefix of another if its range contains the other's.
+    /// For each state, the depth-first trie positions of the values that begin with it, its own
+    /// first. If "a" is at 1, "ab" at 2 and "b" at 3, then "a" has the range `1..3`.
     pub ranges: Vec<Range<u32>>,
-    /// For each round, the lowest and the highest start in `ranges` among the reads that begin
-    /// after it.
+    /// For each round, the lowest and the highest position among the reads that begin after it.
+    /// A state whose range contains both is a prefix of all that these reads see.
     pub later: Vec<Option<(u32, u32)>>,
-    /// The round in which the last put begins.
+    /// The round in which the last `Action::Write` begins. Only a write can undo appends.
     pub last_put: Option<usize>,
 }
 
@@ -122,7 +121,7 @@ impl Action {
     pub fn always_applies(&self) -> bool {
         matches!(self, Action::Write(_) | Action::Append(_))
     }
-    /// The state that it leaves, if that does not depend on the state before.
+    /// The state that a write or a compare-and-set leaves, unless no operation sees that value.
     pub fn produces(&self) -> Option<State> {
         match self {
             Action::Write(to) | Action::Cas(_, to) if *to != OTHER => Some(*to),
@@ -230,7 +229,7 @@ fn operations_to_place<'a>(part: &Part<'a>) -> Vec<Timed<'a>> {
             (Call::Cas { .. }, Some((line, Done::Fail))) => (true, Some(line)),
             // It took no effect, or cannot have one, so there is nothing to place.
             (_, Some((_, Done::Fail))) | (Call::Read { .. }, _) => continue,
-            (_, Some((_, Done::Info)) | None) => (false, None),
+            (_, Some((_, Done::Info)) | None) => (false, None), // it timed out, or has not ended
         };
         timed.push(Timed {
             call: &operation.call,
@@ -246,7 +245,7 @@ fn new_space(model: Model, timed: &[Timed], round: &impl Fn(usize) -> usize) -> 
     let appends = timed.iter().any(|t| matches!(t.call, Call::Append { .. }));
     let seen = timed.iter().filter_map(|t| match t.call {
         Call::Read { seen: Some(value) } | Call::Cas { from: value, .. } => {
-            // The use of unknown operations is found out later, in `needs_by_state`.
+            // An unknown one gets round 0. `needs_by_state` raises that if its result is wanted.
             Some((value.as_str(), t.returned.map_or(0, round)))
         }
         _ => None,
@@ -351,7 +350,7 @@ fn live_and_spare(
             let dead = |state| space.as_of(state, round) == OTHER;
             match unknown.action {
                 Action::Write(to) if dead(to) => spare[round] += unknown.begun(round),
-                Action::Cas(from, _) if dead(from) => {}
+                Action::Cas(from, _) if dead(from) => {} // its result is not wanted either
                 _ => live[round].push(group),
             }
         }
@@ -370,8 +369,9 @@ fn needed_prefixes(ranges: Vec<Range<u32>>, operations: &[Required]) -> Prefixes
     for operation in operations {
         match operation.action {
             Action::Read(state) if operation.since > 0 => {
-                let start = ranges[state as usize].start;
-                widen(&mut later[operation.since - 1], start, start);
+                let position = ranges[state as usize].start;
+                let begins_after = operation.since - 1;
+                widen(&mut later[begins_after], position, position);
             }
             Action::Write(_) => last_put = last_put.max(Some(operation.since)),
             _ => {}

@@ -12,11 +12,12 @@
 //!    linearization).
 //!
 //! For example, `write 1` and `write 2` are open when a read returns 1. The read can't be placed on
-//! the initial value, so `write 1` goes before it. `write 2` is left for the round of its own return.
+//! the initial value, so `write 1` goes before it. `write 2` is left for a later round.
 //!
 //! A `Config` marks open operations by their *slot*: `placed` if they have a place, and also
 //! `fixed` if they can't move any more. Unknown operations with the same action form a *group*;
-//! `spent` counts how many of each took effect. Operation number `round` is the returning one.
+//! `spent` counts how many of each took effect, and `live` lists the groups that have begun and
+//! still matter. Operation number `round` is the returning one.
 //!
 //! Visited configurations are not expanded again. Four more rules prune the search; their
 //! conditions are computed in `lookahead.rs`.
@@ -127,10 +128,12 @@ impl<'a> Search<'a> {
             self.end_round(*round, config.clone());
             return;
         }
-        // Placed but not fixed: it can stay where it made no difference, or take effect now.
+        // Placed but not fixed: it can stay where it made no difference, or take effect now. The
+        // latter is tried only if another operation could notice.
         let unnoticed = node.is_new_round && placed;
         if !unnoticed || self.problem.may_matter(&returning.action, config, *round) {
             self.try_others(&node);
+            // An operation that only reads is placed by `place_satisfied`, once the state fits.
             if returning.action.changes() {
                 self.try_returning(&node);
             }
@@ -189,10 +192,11 @@ impl<'a> Search<'a> {
         if is_same && !self.others_got_a_place(config, &next, candidate) {
             return;
         }
-        // A compare-and-set that returns can't be placed just anywhere.
-        let is_required =
+        // A compare-and-set that returns must be placed while the state is the one it expects. So
+        // placing it here is not pointless, even if a write follows at once.
+        let is_required_cas =
             matches!(candidate, Candidate::Required(_)) && matches!(action, Action::Cas(..));
-        let is_unseen = !is_seen && !is_required && !is_same;
+        let is_unseen = !is_seen && !is_required_cas && !is_same;
         if is_unseen && !problem.can_be_built_on(&next, round) {
             return;
         }
@@ -234,8 +238,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The returning operation was placed where it made no difference, and will not take effect any
-    /// more.
+    /// The returning operation stays where it made no difference: it can't take effect any more.
     fn end_round_unnoticed(&mut self, round: usize, config: &Config) {
         let returning = &self.problem.operations[round];
         let mut next = config.clone();
@@ -281,8 +284,7 @@ impl<'a> Search<'a> {
         (!lost).then_some((next, seen))
     }
 
-    /// Places every open operation that changes nothing in this state. Returns whether there was
-    /// one.
+    /// Places every open operation that changes nothing in this state. Returns whether any was.
     fn place_satisfied(&self, config: &mut Config, round: usize) -> bool {
         let mut has_placed = false;
         for operation in self.problem.open_in(round) {
@@ -350,7 +352,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Ends the round: its operation has returned.
+    /// The round's operation has returned, so its slot is free for another one.
     fn end_round(&mut self, round: usize, mut config: Config) {
         let slot = self.problem.operations[round].slot;
         config.placed.clear(slot);

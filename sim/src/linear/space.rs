@@ -45,7 +45,7 @@ impl Space {
             for (value, last_round) in seen {
                 extend_to(&mut matters_until, trie.insert(value), last_round);
             }
-            // An operation that sees a value also sees all of its prefixes.
+            // Seeing a value also needs its prefixes. A parent has a lower number than its child.
             for node in (1..trie.len()).rev() {
                 let parent = trie.parent(node as u32) as usize;
                 matters_until[parent] = matters_until[parent].max(matters_until[node]);
@@ -110,7 +110,6 @@ impl Space {
     }
 }
 
-/// Lets the state matter up to `last_round` at least.
 fn extend_to(matters_until: &mut Vec<usize>, state: State, last_round: usize) {
     let at = state as usize;
     matters_until.resize(matters_until.len().max(at + 1), 0);

@@ -1,5 +1,6 @@
-//! Numbers every prefix of the values that clients read. With appends, these numbers are the states
-//! of the linearizability search: only such a prefix can grow into a value that is read.
+//! Numbers every prefix of the values that clients read: for "ab", these are "", "a" and "ab". If
+//! clients append, the linearizability search keeps a key's value as such a number. Other values
+//! need not be told apart, because no append can turn them into one that is read.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -47,20 +48,19 @@ impl Trie {
     }
 
     /// For each node, its subtree as a half-open range of depth-first numbers. So `a` is a prefix
-    /// of `b` if `a.contains(&b.start)`.
+    /// of `b` if `a.contains(&b.start)`. For example: "" 0..4, "a" 1..3, "ab" 2..3, "b" 3..4.
     pub fn ranges(&self) -> Vec<Range<u32>> {
         let mut size = vec![1u32; self.len()];
         for node in (1..self.len()).rev() {
             size[self.parents[node] as usize] += size[node];
         }
-        // Where the next child of a node begins.
-        let mut next = vec![1u32; self.len()];
+        let mut next_child_at = vec![1u32; self.len()];
         let mut ranges = vec![0..size[0]; self.len()];
         for node in 1..self.len() {
             let parent = self.parents[node] as usize;
-            let begin = next[parent];
-            next[parent] += size[node];
-            next[node] = begin + 1;
+            let begin = next_child_at[parent];
+            next_child_at[parent] += size[node];
+            next_child_at[node] = begin + 1;
             ranges[node] = begin..begin + size[node];
         }
         ranges

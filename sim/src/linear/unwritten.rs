@@ -9,17 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Part;
 use super::history::{Call, Done};
 
-/// The first line at which it is certain that an operation saw a value that was never written.
+/// The first line at which it is certain that an operation saw a value that was never written. A
+/// compare-and-swap that succeeded has seen its `from`. `part` has the operations to consider.
 pub(super) fn first_line(part: &Part) -> Option<usize> {
     let writers = Writers::of(part);
     let initial = part.history.model.initial();
     let lines = part.with_ends().filter_map(|(operation, ended)| {
-        let (line, _) = ended.filter(|(_, done)| *done == Done::Ok)?;
+        let (end_line, _) = ended.filter(|(_, done)| *done == Done::Ok)?;
         match &operation.call {
             Call::Read { seen: Some(value) } | Call::Cas { from: value, .. }
                 if value != initial =>
             {
-                writers.unwritten_at(value, line)
+                writers.unwritten_at(value, end_line)
             }
             _ => None,
         }
@@ -71,12 +72,13 @@ impl<'a> Writers<'a> {
     /// The line at which it becomes certain that no operation begun before `line` wrote `value`:
     /// `line`, or the later one at which the last candidate fails. `None`: a candidate never fails.
     fn unwritten_at(&self, value: &str, line: usize) -> Option<usize> {
+        // The candidates: writes of the whole value, and appends of a piece with which it ends.
         let pieces = self.lengths.iter().filter_map(|length| {
             let start = value.len().checked_sub(*length)?;
             self.suffixes.get(value.get(start..)?)
         });
         let writers = self.whole.get(value).into_iter().chain(pieces).flatten();
         let mut begun = writers.filter(|writer| writer.invoked < line);
-        begun.try_fold(line, |known, writer| Some(known.max(writer.failed?)))
+        begun.try_fold(line, |latest, writer| Some(latest.max(writer.failed?)))
     }
 }

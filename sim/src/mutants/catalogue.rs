@@ -2,7 +2,7 @@
 //! They are in the order in which the command line lists them. The less obvious fields:
 //!
 //! - `rows`: the bug's numbers in `docs/mutants.md`.
-//! - `cause`: a part of the trace line that the explanation of the failure should blame.
+//! - `cause`: a substring of the trace line that the explanation of the failure should blame.
 //! - `plant`: the engine rule to switch off, or the bug of the file layer or of the operator.
 //! - `seeds`: seeds 1 to this number of `scenario` find the bug; 0 if no such number is known.
 

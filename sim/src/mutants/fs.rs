@@ -15,7 +15,8 @@ use afterimage_engine::fs::{File, Fs, Lock, SyncMode};
 use super::FsBug;
 use crate::disk::{OpKind, Pattern};
 
-/// A file with this name marks the file next to it as unfinished ([`FsBug::Marker`]).
+/// With [`FsBug::Marker`], a file with this name exists from before a rename until the directory is
+/// synced. A recovery that finds it takes the renamed file for unfinished, and deletes it.
 const MARKER: &str = "unfinished";
 /// The beginning of the names of files that wait to be reused ([`FsBug::Recycle`]).
 const POOL: &str = "recycled-";
@@ -59,7 +60,6 @@ impl Buggy {
         })
     }
 
-    /// Keeps the names of open files up to date after a rename.
     fn follow_rename(&self, from: &Path, to: &Path) {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(name) = names.remove(from) {
@@ -115,7 +115,6 @@ impl Buggy {
     }
 }
 
-/// Treats a missing file as removed.
 fn accept_missing(unlinked: io::Result<()>) -> io::Result<()> {
     match unlinked {
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),

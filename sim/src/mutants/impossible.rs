@@ -38,6 +38,8 @@ pub(super) const IMPOSSIBLE: &[Impossible] = &[
         why: "the hard state is a term and a vote; it has no commit index and names no snapshot or \
               entry, so whichever of the two a crash leaves alone is complete without the other",
     },
+    // An install that discards the log marks the old segments *dead*, by a number in its snapshot.
+    // Each later save repeats that number. `docs/mutants.md` has the argument step by step.
     Impossible {
         name: "save-forgets-generation",
         rows: &[],

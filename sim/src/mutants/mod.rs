@@ -60,8 +60,7 @@ pub enum OperatorBug {
     ReusesIdentity,
 }
 
-/// What the wrapper does wrong. The strings are names of files, in which `*` matches any
-/// characters.
+/// What the wrapper does wrong. The strings are file names, in which `*` matches any characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FsBug {
     /// The next `sync_dir` after a rename to such a name does nothing.

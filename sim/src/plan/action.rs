@@ -20,14 +20,13 @@ pub enum Action {
         /// The links are restored after this time, then cut again, and so on; 0: they stay cut.
         flap_ms: u64,
     },
-    /// Cuts the power at a file operation: the `nth` that matches from now on, or at once if `nth`
-    /// is 0. The name `?` stands for one kind of file that the members have used so far, drawn by
-    /// hash(seed, step id). With `during`, the crash waits for that moment.
+    /// Cuts the power at the `nth` file operation that matches `pattern`, or at once if `nth` is 0.
+    /// Counting begins now, or at the moment `during`. In a pattern such as `sync:?`, the `?` is
+    /// one kind of file that the members have used so far, drawn by hash(seed, step id).
     ///
-    /// Crashes with `CountFrom::Recovery` queue up at their node, and each boot takes the oldest, so
-    /// the second one interrupts the recovery from the first. Apart from those, a node holds at
-    /// most one crash that waits for a moment and one that counts operations; a newer one replaces
-    /// it.
+    /// Crashes with `CountFrom::Recovery` queue up, and each boot of the node takes the oldest. Of
+    /// the others, a node holds one that still waits for its moment and one that is counting. A new
+    /// crash replaces the one in its place.
     Crash {
         target: Target,
         pattern: Pattern,
@@ -196,8 +195,8 @@ pub enum CountFrom {
     Recovery,
     /// The target's term rises, for example when a leader that was cut off hears of its successor.
     NewTerm,
-    /// From the second operation of this phase of the engine on. If the phase ends before the
-    /// crash, counting starts again in the next such phase.
+    /// From the second operation of this phase of the engine on: its beginning is seen only after
+    /// the first. If the phase ends before the crash, counting starts again in the next such phase.
     Phase(Phase),
 }
 

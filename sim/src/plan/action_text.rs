@@ -165,7 +165,7 @@ impl Line for Action {
                 v.word("side", side);
                 v.flag("one_way", one_way);
                 v.number("for", for_ms, 0..=HOUR_MS);
-                // Written only if it is not 0: `has_key` can be true only while parsing.
+                // Printing leaves out `flap=0`, the usual case. `has_key` is for parsing.
                 if *flap_ms > 0 || v.has_key("flap") {
                     v.number("flap", flap_ms, 0..=HOUR_MS);
                 }
@@ -181,7 +181,7 @@ impl Line for Action {
             } => {
                 v.option("during", during);
                 if v.has_key("op") {
-                    // If an operation is named, the default is its first occurrence, not "at once".
+                    // With `op=`, `nth` defaults to the first match. Otherwise it is 0: at once.
                     *nth = 1;
                 }
                 v.key("op", pattern);

@@ -33,6 +33,7 @@ impl Line for Damage {
     }
 }
 
+/// The value that parsing a `fail` line starts from.
 pub(super) fn next_sync_fails() -> FailTrigger {
     FailTrigger {
         pattern: Pattern {

@@ -155,12 +155,10 @@ impl<'a> Reader<'a> {
         self.problem.get_or_insert(problem);
     }
 
-    /// Takes the first token that is `wanted`.
     fn take(&mut self, wanted: impl Fn(&str) -> bool) -> Option<&'a str> {
         self.tokens.extract_if(.., |token| wanted(token)).next()
     }
 
-    /// Takes the value of `key`, if the line has it.
     fn take_value(&mut self, key: &'static str) -> Option<&'a str> {
         self.known.push(key);
         let token = self.take(|token| value_of(token, key).is_some())?;

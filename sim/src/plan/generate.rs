@@ -70,11 +70,11 @@ pub fn generate_unbounded(scenario: &str, seed: u64) -> Result<Plan, UnknownScen
     draw_by_name(scenario, seed, /* unbounded */ true)
 }
 
-/// `unbounded`: as for [`generate_unbounded`].
 fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, UnknownScenario> {
     let unknown = || UnknownScenario {
         name: scenario.to_string(),
     };
+    // A program that tests a user's protocol has only scenarios of that protocol.
     if let Some(protocol) = protocol::custom() {
         let members = protocol.members(scenario).ok_or_else(unknown)?;
         return Ok(generate_for(protocol.name, members, seed));
@@ -104,7 +104,7 @@ pub fn generate_for(protocol: &str, members: u32, seed: u64) -> Plan {
     let mut plan = draw_plan(&scenario, seed, members, &[], /* unbounded */ false);
     plan.steps.retain(|step| match &step.action {
         Action::Damage { .. } => false,
-        Action::Fail { trigger, .. } => !trigger.fault.is_latent(),
+        Action::Fail { trigger, .. } => !trigger.fault.is_latent(), // latent: silent data loss
         _ => true,
     });
     plan
@@ -121,16 +121,18 @@ fn draw_plan(scenario: &str, seed: u64, nodes: u32, more_kinds: &[Kind], unbound
     let mut kinds = kind::kinds(seed, nodes, more_kinds);
     if unbounded {
         cluster.heal = Heal::Nobody;
+        // `Decay` is always on, and must not be listed twice.
         kinds.retain(|kind| *kind != Kind::Decay);
         kinds.push(Kind::Decay);
     }
+    let gap_factor = ratio(1, 1); // the usual time between faults
     Plan {
         scenario: scenario.to_string(),
         seed,
         net: draw_net(&mut stream("net")),
         disk: draw_disk(seed, &mut stream("disk")),
         workload: draw_workload(&mut stream("workload")),
-        steps: faults::draw(seed, &cluster, &kinds, ratio(1, 1), Focus::None),
+        steps: faults::draw(seed, &cluster, &kinds, gap_factor, Focus::None),
         cluster,
     }
 }

@@ -112,8 +112,8 @@ impl Plan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
     pub id: u32,
-    /// When it begins; the time spent in earlier `await` steps is added. Without those, 0 is before
-    /// the first boot. Always 0 in a plan for one store, whose steps follow one another.
+    /// When it begins, not counting the time that earlier `await` steps waited. At time 0, steps
+    /// come before the first boot. Always 0 in a plan for one store, whose steps run in sequence.
     pub at_ms: u64,
     pub action: Action,
 }

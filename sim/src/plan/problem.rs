@@ -32,6 +32,7 @@ pub enum Problem {
         found: String,
         allowed: String,
     },
+    /// A key without its value, a flag with a value, or a repeated flag.
     #[error("{found} is either a word of its own or KEY=VALUE, once")]
     Misshapen { found: String },
     #[error("{what} was given before")]

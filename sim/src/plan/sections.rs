@@ -32,7 +32,7 @@ pub struct Cluster {
     pub trailing_entries: u64,
     /// Entries between two commit hints; 0: none.
     pub commit_hint_every: u64,
-    /// Data that one store may leave unsynced, in bytes. Replicas sync all they write.
+    /// Bytes that may be left unsynced. Only for the scenario `store`: replicas sync every write.
     pub unsynced_bytes: u64,
     /// The space held back to recover from a full disk, in bytes; 0: none.
     pub reserve_bytes: u64,

@@ -18,7 +18,6 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::ops::Range;
 use std::str::FromStr;
 
 use serde::Deserialize;
@@ -132,16 +131,14 @@ fn read_expectations(
     text: &str,
     raw: &Spanned<Vec<Spanned<RawExpectation>>>,
 ) -> Result<Vec<Expectation>, SeedFileError> {
-    let line = |span: Range<usize>| line_of(text, span.start);
     if raw.get_ref().is_empty() {
-        return Err(SeedFileError::ExpectsNothing {
-            line: line(raw.span()),
-        });
+        let line = line_of(text, raw.span().start);
+        return Err(SeedFileError::ExpectsNothing { line });
     }
     let mut seen = BTreeSet::new();
     let mut expect = Vec::new();
     for item in raw.get_ref() {
-        let line = line(item.span());
+        let line = line_of(text, item.span().start);
         let RawExpectation { mutant, verdict } = item.get_ref();
         if !seen.insert(mutant) {
             let who = match mutant {

@@ -9,8 +9,8 @@ use crate::disk::{CrashPoint, CrashTrigger, Damage, FailTrigger, Keep, Pattern};
 /// that is down) is skipped, so the shrinker may delete any step. With `background`, an operation
 /// is only started, and advances piece by piece during later steps.
 ///
-/// The store is opened before the first step, unless the plan begins with a `restart`. Faults may
-/// come before that `restart`, and then hit the first open.
+/// The store is opened before the first step. But if the first step that is not a fault is a
+/// `restart`, that step opens it. So the faults before it can hit the very first open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreOp {
     /// Submits one batch, and waits for it. If its first index is at or below the last one, the
@@ -29,7 +29,7 @@ pub enum StoreOp {
         term: Term,
         vote: Option<NodeId>,
     },
-    /// Reads the log from `from` to its end. Entries that are still to be read are not purged.
+    /// Reads the log from `from` to its end. Meanwhile, the store does not purge the unread part.
     Read {
         from: Index,
         background: bool,
@@ -95,7 +95,7 @@ pub enum StoreOp {
     Space,
     /// Removes all armed failures and gives the disk space.
     Heal,
-    /// Drops the cached pages that count as clean but differ from the disk.
+    /// Drops the cached pages that count as clean but differ from the disk, as after a failed sync.
     Evict,
     /// Corrupts a durable sector. Details that the plan leaves open are chosen by hash(seed, step
     /// id), and saved in the resolved plan for replay.

@@ -6,7 +6,7 @@ use crate::disk::CrashPoint;
 use crate::plan::{Action, Plan, StoreOp};
 use crate::report::RunReport;
 
-/// Candidates in which one detail of one step is lower.
+/// Candidates in which one detail of one step is lower. A flag is a quantity, too: 1 if it is set.
 pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut candidates = Vec::new();
@@ -15,10 +15,11 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
             candidates.push(edited(plan, |plan| edit(&mut plan.steps[position].action)));
         };
         for (field_index, quantity) in step.action.quantities().into_iter().enumerate() {
-            for lower in lower_values(quantity.value, quantity.min) {
-                propose(&|action| action.lower(field_index, lower));
+            for value in lower_values(quantity.value, quantity.min) {
+                propose(&|action| action.lower(field_index, value));
             }
         }
+        // This may change nothing, or be a later point. The shrinker skips what is not smaller.
         for point in [CrashPoint::Before, CrashPoint::Mid] {
             propose(&|action| {
                 if let Some(current) = point_mut(action) {

@@ -29,7 +29,8 @@ pub(super) fn fewer_kept(failed: &RunReport) -> Vec<Plan> {
     candidates
 }
 
-/// The plan without its `keep` lists, so that the next run chooses the survivors again.
+/// The plan without its `keep` lists, which may no longer fit once steps were removed. The next run
+/// then chooses the survivors again.
 pub(super) fn without_fates(plan: &Plan) -> Plan {
     let mut other = plan.clone();
     for step in &mut other.steps {

@@ -59,9 +59,10 @@ pub(super) fn lower(failed: &RunReport) -> Vec<Plan> {
 }
 
 /// The plan without the append or install at `position`; the next append moves down into the gap.
+/// For example, without the append of entries 3 to 5, a later entry 6 becomes 3, and 7 becomes 4.
 /// `None` for other steps, or if there is no such append.
 fn without_step(plan: &Plan, position: usize) -> Option<Plan> {
-    let first = match &plan.steps[position].action {
+    let first_added = match &plan.steps[position].action {
         Action::Store(StoreOp::Append { entries, .. }) => entries.first()?.index.0,
         Action::Store(StoreOp::Install { .. }) => end_of_log(&plan.steps[..position]) + 1,
         _ => return None,
@@ -70,8 +71,8 @@ fn without_step(plan: &Plan, position: usize) -> Option<Plan> {
     let next = next_append.first()?.index.0;
     let mut fewer = plan.clone();
     fewer.steps.remove(position);
-    let gap = next.checked_sub(first)?;
-    lower_indexes(&mut fewer.steps[position..], first, gap);
+    let gap = next.checked_sub(first_added)?;
+    lower_indexes(&mut fewer.steps[position..], first_added, gap);
     Some(fewer)
 }
 
@@ -126,11 +127,11 @@ fn with_ranked_terms(plan: &Plan) -> Plan {
     fewer
 }
 
-/// Subtracts `by` from every index above `first`, but not below `first`.
-fn lower_indexes(steps: &mut [Step], first: u64, by: u64) {
+/// Subtracts `by` from every index above `floor`. No result is less than `floor`.
+fn lower_indexes(steps: &mut [Step], floor: u64, by: u64) {
     for index in steps.iter_mut().flat_map(step_indexes) {
-        if index.0 > first {
-            *index = Index(index.0.saturating_sub(by).max(first));
+        if index.0 > floor {
+            *index = Index(index.0.saturating_sub(by).max(floor));
         }
     }
 }

@@ -7,8 +7,7 @@
 //! then of changed settings, and last a sum of the plan's numbers.
 //!
 //! The caller decides how a plan is run, and what counts as the same failure: see [`shrink`].
-//! Nothing here draws random numbers or reads the time, so the result depends only on the plan and
-//! on the caller's answers.
+//! The result depends only on the plan and on the caller's answers.
 
 mod candidate;
 mod details;

@@ -6,7 +6,7 @@ use crate::plan::{Plan, STORE};
 use crate::report::RunReport;
 
 /// Candidates that reset all settings, then one section, then one setting. Other strategies lower
-/// the `COUNTED` ones. The disk's profile stays, because the user chose that filesystem.
+/// the `COUNTED` ones, such as `nodes`. The disk's profile stays: the user chose that filesystem.
 pub(super) fn default_settings(failed: &RunReport) -> Vec<Plan> {
     let plan = &failed.resolved;
     let mut except = super::size::COUNTED.to_vec();

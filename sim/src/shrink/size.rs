@@ -41,7 +41,9 @@ fn weight(action: &Action) -> u64 {
         Action::Store(StoreOp::Append { entries, .. }) => entries.iter().map(entry_weight).sum(),
         _ => 0,
     };
-    numbers + entries + super::fates::weight(action) + super::details::weight(action)
+    let kept_effects = super::fates::weight(action);
+    let crash_point = super::details::weight(action); // before < mid < after
+    numbers + entries + kept_effects + crash_point
 }
 
 fn entry_weight(entry: &StoreEntry) -> u64 {

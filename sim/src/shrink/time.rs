@@ -1,13 +1,11 @@
 //! Proposes variants of a failing cluster plan with earlier steps, or with a shorter fault phase
-//! (`duration_ms`). `mod.rs` runs these *candidates*, and keeps one that still fails.
-//! `failed.simulated_us` is the time of the violation. Plans for one store have no times.
+//! (`duration_ms`). `failed.simulated_us` is the time of the violation. Store plans have no times.
 
 use super::candidate::edited;
 use crate::plan::{Plan, STORE};
 use crate::report::RunReport;
 
-/// When a step is removed, the same failure may come later. So `with_slack` multiplies the time
-/// of the violation by this factor, and adds `SLACK_MS`.
+/// When a step is removed, the same failure may come later. `with_slack` leaves time for that.
 const SLACK_FACTOR: u64 = 2;
 const SLACK_MS: u64 = 1000;
 /// A gap between two steps that is no longer than this is not worth halving.
@@ -48,6 +46,7 @@ pub(super) fn sooner(failed: &RunReport) -> Vec<Plan> {
     for (position, step) in plan.steps.iter().enumerate() {
         let gap = step.at_ms.saturating_sub(previous_ms);
         previous_ms = step.at_ms.max(previous_ms);
+        // For a short gap the two candidates are equal. `mod.rs` skips duplicates.
         let half = if gap > GAP_MS_MIN { gap / 2 } else { gap };
         for less in [gap, half] {
             candidates.push(earlier(plan, position, less));

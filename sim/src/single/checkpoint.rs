@@ -24,21 +24,20 @@ pub(crate) struct Checkpoint {
     pub promises: Vec<String>,
 }
 
-/// Carries out a plan and returns each checkpoint at which a crash could come.
 pub(crate) fn checkpoints(plan: &Plan, options: &RunOptions) -> (Vec<Checkpoint>, RunReport) {
     let mut single = Single::new(plan, options);
     let checkpoints = single.collect_checkpoints();
     (checkpoints, single.report())
 }
 
-/// Like [`checkpoints`], with a recording of the file operations. Each capture is marked with the
-/// number of recorded events up to then.
+/// Like [`checkpoints`], with a recording of the file operations. The `mark` of a checkpoint's
+/// `capture` is the number of recorded events before it.
 pub(crate) fn recorded_checkpoints(
     plan: &Plan,
     options: &RunOptions,
 ) -> (Vec<Checkpoint>, Recording) {
     let mut single = Single::new(plan, options);
-    single.tape = TapeState::BeginsWithOpen;
+    single.tape = TapeState::BeginsWithOpen; // the first boot starts the recording
     let checkpoints = single.collect_checkpoints();
     let recording = match &single.tape {
         TapeState::On(tape) => tape.take(),
@@ -49,10 +48,10 @@ pub(crate) fn recorded_checkpoints(
 
 impl Single {
     fn collect_checkpoints(&mut self) -> Vec<Checkpoint> {
+        // The disk now *captures* a copy of itself before each mutating operation.
         self.disk.capture(true);
         self.checkpoints = Some(Vec::new());
         self.run_plan();
-        self.disk.take_captures();
         let mut checkpoints = self.checkpoints.take().unwrap_or_default();
         checkpoints.push(Checkpoint {
             step: self.plan.steps.len(),

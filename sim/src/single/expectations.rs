@@ -83,7 +83,8 @@ impl Single {
     }
 
     /// Called when the disk becomes full. Only a store that holds back its whole reserve at this
-    /// time must be able to go on. An open, new space or an armed failure clears `reserved` again.
+    /// time must be able to go on: `reserved` turns on the checks for that. They end with an open,
+    /// with new space, or when the plan arms an I/O error.
     pub(super) fn note_reserve(&mut self) {
         let status = self.up.as_ref().map(|up| up.store().status());
         let held = status.map_or(0, |status| status.reserved_bytes);
@@ -100,7 +101,8 @@ impl Single {
         let held = up.store().status().reserved_bytes;
         let snapshot_index = up.store().snapshot().map_or(Index(0), |s| s.last_index);
         let may_take = held == all || first.prev() <= snapshot_index;
-        if !up.is_stalled() && !may_take {
+        let has_taken = !up.is_stalled();
+        if has_taken && !may_take {
             self.expectation_failed(format!(
                 "the disk is full, and the log took entry {first}: it must refuse while less than \
                  {all} bytes are reserved for a snapshot, and only {held} are"
@@ -108,7 +110,6 @@ impl Single {
         }
     }
 
-    /// Checks what a step of a task returned.
     pub(super) fn expect_done(&mut self, task: Task, step: Step) {
         let Some(up) = &mut self.up else { return };
         let problem = match (task, step) {
@@ -158,8 +159,8 @@ impl Single {
     }
 
     /// Whether this error only says that the log changed under a reader, which then just stops.
-    /// That is legal if its last entry was replaced, or a leader's snapshot replaced the whole log.
-    /// An ordinary purge must wait for the reader, so that is also reported as a problem.
+    /// That is legal if its last entry was replaced, or a leader's snapshot discarded the log below
+    /// `discarded_below`. A purge beyond that should have waited for the reader, and fails the run.
     pub(super) fn ends_reader(&mut self, error: &Error) -> bool {
         let discarded_below = self.recorder.model().node(NODE).store.discarded_below();
         match error {
@@ -221,9 +222,9 @@ impl Single {
         self.recorder.fail_expectation(NODE, problem);
     }
 
-    /// On a full disk a task must wait for space, not fail. It may fail only after a sync or a
-    /// rename, because then it is unknown what the disk has. A snapshot may be given up, unless the
-    /// reserve has space for it.
+    /// On a full disk a task must wait for space, not fail. It may fail only if it is unknown what
+    /// the failed operation left on the disk, as with a sync or a rename. A snapshot may be given
+    /// up, unless the reserve has space for it.
     pub(super) fn expect_to_wait(&mut self, task: Task, error: &Error) {
         let Error::Io { op, path, .. } = error else {
             return;

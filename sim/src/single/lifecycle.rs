@@ -36,7 +36,7 @@ impl ArmedKill {
 
 impl Single {
     /// The first open, of an empty directory. The trace has only one line for it, because it is
-    /// always the same.
+    /// always the same. That line has the numbers of its file operations, such as ".1 to .11".
     pub(super) fn open_new(&mut self) {
         let mark = self.recorder.text_len();
         self.recorder.add_line("open");
@@ -48,19 +48,20 @@ impl Single {
     }
 
     /// Starts a process, which opens the store and reads it back. A probe then repeats the recovery
-    /// on a copy of the disk, with a power cut. If the open fails or crashes, `up` stays `None`.
+    /// on a copy of the disk from before the open, with a power cut: a checker compares the two
+    /// results. If the open fails or crashes, `up` stays `None`.
     pub(super) fn open(&mut self) {
         self.incarnation += 1;
         self.found_disk_full = false;
         self.had_io_error = false;
         self.gave_up = false;
-        // `Some` if the store held its whole reserve when the disk filled up: then it must open.
-        let reserved = self.reserved.take();
+        // If the store had all its reserved space when the disk filled up, it must be able to open.
+        let had_reserve = self.reserved.take().is_some();
         let incarnation = self.incarnation;
         let mutant = self.options.mutant;
         let options = store_options(&self.plan);
-        // `settled`: the disk has no unsynced writes. Only then does the probe cut the power in
-        // mid-recovery; otherwise the cut could lose some, and the results would rightly differ.
+        // `settled`: the disk has no unsynced writes, which ends with this open. Only then may the
+        // probe interrupt its recovery: a cut that loses such writes rightly changes the result.
         let probe = RecoveryProbe {
             disk: self.disk.fork(),
             mutant,
@@ -78,7 +79,7 @@ impl Single {
         let (store, hint) = match opened {
             Ok((store, report)) => (store, report.commit_hint),
             Err(e) => {
-                if reserved.is_some() && e.is_no_space() {
+                if had_reserve && e.is_no_space() {
                     self.expectation_failed(format!(
                         "a store that held space back does not open: {e}"
                     ));

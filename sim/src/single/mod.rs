@@ -59,6 +59,7 @@ pub(crate) fn store_options(plan: &Plan) -> Options {
 }
 
 /// Whether the plan opens the store itself: its first step that is not a fault is a `restart`.
+/// That lets a plan aim faults at the very first open.
 fn begins_with_restart(plan: &Plan) -> bool {
     use StoreOp::{Crash, Fail, Full, KillAt, Restart};
     let is_fault =
@@ -66,7 +67,6 @@ fn begins_with_restart(plan: &Plan) -> bool {
     plan.store_ops().find(|op| !is_fault(op)) == Some(&Restart)
 }
 
-/// The state of one run.
 struct Single {
     /// The plan. Choices that it leaves open are made during the run, and stored here for replays.
     plan: Plan,
@@ -77,20 +77,20 @@ struct Single {
     incarnation: u64,
     /// `None` while the process is down.
     up: Option<OpenStore>,
-    /// The highest committed index that the store was told.
+    /// The highest committed index that the store was told. Its commit hint must not be higher.
     committed: Index,
-    /// The disk has no pending writes: it is new, or the power was cut since the last open.
+    /// The disk has no pending writes: it is new, or the power was cut since the last open. Only
+    /// then can an open that a power cut interrupts be compared with the real one.
     settled: bool,
-    /// Whether an operation found the disk full since the last open.
+    /// An operation found the disk full since the last open. Only then may the writer stall.
     found_disk_full: bool,
-    /// Whether the plan made any operation fail since the last open, a full disk included.
+    /// Like `found_disk_full`, but for any injected fault. Only then may any task stall.
     had_io_error: bool,
     /// Whether a task gave up since the last open. It may have left work undone.
     gave_up: bool,
     /// The space that the store held back when its disk became full. With it, the store must be
     /// able to save a snapshot and go on.
     reserved: Option<u64>,
-    /// The id of the current step.
     step_id: u32,
     /// The place of the current step in the plan, counted from 1; 0 before the first.
     step_number: usize,
@@ -278,6 +278,7 @@ impl Single {
             }
             None => self.recorder.add_line("PASS"),
         }
-        self.recorder.into_report(self.plan, self.ops, 0)
+        let simulated_us = 0;
+        self.recorder.into_report(self.plan, self.ops, simulated_us)
     }
 }

@@ -16,7 +16,7 @@ pub(super) struct OpenStore {
     pub save_fits_reserve: bool,
     /// The index that the reader must return next.
     pub next_read: Index,
-    /// Tasks that each take one step after every step of the task in the foreground.
+    /// Tasks that the plan left running. Each takes a step after every step of a later task.
     pub background: BTreeSet<Task>,
     /// Entries up to here are committed, and never replaced.
     pub applied: Index,

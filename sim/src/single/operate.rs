@@ -2,7 +2,8 @@
 //! A step that does not apply in the current state, such as an append after a gap, is skipped.
 //!
 //! `self.up` is the open store, if its process is running. The *reserve* is the disk space that the
-//! store holds back, so that it can still save a snapshot when the disk is full.
+//! store holds back, so that it can still save a snapshot when the disk is full. `self.reserved` is
+//! its size, if the store held all of it when the disk became full. Only then must the store go on.
 
 use std::io::Cursor;
 
@@ -105,7 +106,7 @@ impl Single {
             }
             StoreOp::Space => {
                 self.give_space();
-                self.run_to_end(Task::Writer);
+                self.run_to_end(Task::Writer); // Writes the batches that waited for space.
             }
             StoreOp::Evict => {
                 self.disk.evict();
@@ -232,6 +233,7 @@ impl Single {
         if up.driver.save.is_some() {
             return Err("a save is under way");
         }
+        // The save counts `upto` as applied, and the installed snapshot might contradict that.
         let is_not_newer = |install: &Install| install.meta().last_index <= upto;
         if up.driver.install.as_ref().is_some_and(is_not_newer) {
             return Err("it would overtake an install");
@@ -249,8 +251,7 @@ impl Single {
         };
         up.applied = up.applied.max(upto);
         up.save_upto = Some(upto);
-        // The store promises space for a snapshot of up to half the reserve. `reserved` is the
-        // whole reserve, if the store held it when the disk became full. It must still hold it.
+        // While the store holds its whole reserve, it promises space for a snapshot of half of it.
         let held = up.store().status().reserved_bytes;
         up.save_fits_reserve = reserved == Some(held) && bytes <= held / 2;
         let (data, trace_event) = snapshot(upto, last_term, bytes);

@@ -96,7 +96,8 @@ impl Single {
         // Fails the run if the disk is full and the task should have waited for space.
         self.expect_to_wait(task, &error);
         let is_poisoned = self.up.as_ref().is_some_and(|up| up.store().is_poisoned());
-        if is_poisoned || Blame::of(&error) != Blame::Fault {
+        let is_injected = Blame::of(&error) == Blame::Fault;
+        if is_poisoned || !is_injected {
             self.died(&error);
             return None;
         }

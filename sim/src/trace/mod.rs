@@ -152,8 +152,8 @@ pub enum TraceEvent {
     Fault {
         kind: &'static str,
     },
-    /// The faults have ended, and the cluster must converge from here on. If there is a `core`, the
-    /// faults have ended only for its members.
+    /// The faults have ended, and the cluster must converge from here on. If there is a `core` (a
+    /// minimal quorum), they have ended only for its members, which must converge on their own.
     Healed {
         core: Option<Vec<NodeId>>,
     },

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use afterimage_engine::sometimes::{Spot, take};
+use afterimage_engine::sometimes::{Spot, take as take_spot_counts};
 use afterimage_engine::{Event, Index, NodeId, Phase, Role};
 
 use super::changes::Changes;
@@ -64,7 +64,7 @@ struct Node {
     since_power_cut: SincePowerCut,
 }
 
-/// What happened to the node's process since its last power cut.
+/// Tracks the sequence for `kill-then-power-cut`: a kill, a restart, and then a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum SincePowerCut {
     #[default]
@@ -84,7 +84,7 @@ struct Temporary {
 impl Sometimes {
     pub fn new() -> Self {
         // Discards what was counted on this thread before this run.
-        take().for_each(drop);
+        take_spot_counts().for_each(drop);
         Sometimes::default()
     }
 
@@ -104,7 +104,7 @@ impl Sometimes {
         } else {
             Spot::is_of_a_store_alone
         };
-        let reachable = take().filter(|(spot, _)| !is_unreachable(*spot));
+        let reachable = take_spot_counts().filter(|(spot, _)| !is_unreachable(*spot));
         let spots = reachable.map(|(spot, count)| (spot.name(), count));
         self.counts().into_iter().chain(spots).collect()
     }
@@ -116,7 +116,7 @@ impl Sometimes {
         let mut reached = self.changes.record(record);
         let Some(id) = record.node else { return };
         if let TraceEvent::Sent(_) | TraceEvent::Delivered { .. } = record.event {
-            return;
+            return; // Messages reach no label.
         }
         let node = self.nodes.entry(id).or_default();
         match &record.event {
@@ -154,7 +154,7 @@ impl Sometimes {
 }
 
 impl Node {
-    /// The process has ended, and with it all work that was under way.
+    /// The process has ended, and with it all work that was under way. Its snapshot stays on disk.
     fn stop(&mut self, since_power_cut: SincePowerCut) {
         *self = Node {
             has_snapshot: self.has_snapshot,
@@ -248,7 +248,8 @@ impl Node {
         None
     }
 
-    /// The labels that a power cut reaches in the node's current state.
+    /// The labels that a power cut reaches in the node's current state. `short` strips a path to a
+    /// name such as `segment.tmp`, which is a segment before its rename to `log-..`.
     fn crash(&self, report: &CrashReport) -> Vec<&'static str> {
         let torn = |kinds: &[&str]| {
             let is_of_kind = |name: &String| kinds.iter().any(|kind| short(name).starts_with(kind));

@@ -7,6 +7,7 @@
 //! A line has the time in simulated milliseconds, the node, the number of the file operation since
 //! the node's last start, a verb, and details. Entries are named `term/index`. There are no
 //! checksums, random numbers or addresses in it, so that tests can compare it with a stored trace.
+//! `short` and `short_all` abbreviate the store's file names, for example to `log-1.2`.
 //!
 //! With a single node its name is left out, and events that are not file operations begin further
 //! to the left:
@@ -98,6 +99,7 @@ fn write_line(out: &mut String, record: &Record, style: &Style) -> fmt::Result {
 
 fn is_hidden(what: &TraceEvent, style: &Style) -> bool {
     match what {
+        // An operation `counts` if it may have changed something, or met a fault or a crash.
         TraceEvent::Disk(op) => !style.reads && !op.counts(),
         // With a single node, this repeats what `up` says, unless it is a failure.
         TraceEvent::Reopened { contents } => !style.node && contents.is_ok(),

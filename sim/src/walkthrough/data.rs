@@ -107,8 +107,7 @@ impl Links {
             let message = event.message();
             match event.record.event {
                 TraceEvent::Sent(_) => links.sent.extend(message.map(|number| (number, at))),
-                // If one copy of a duplicated message arrives and another is lost, show the
-                // arrival.
+                // For a duplicated message, an arrival takes precedence over a loss.
                 TraceEvent::Delivered { .. } => {
                     let arrival = MessageEnd { at, why_lost: None };
                     links.ended.extend(message.map(|number| (number, arrival)));
@@ -222,6 +221,7 @@ fn event_json(line: &TraceLine, links: &Links) -> Value {
         "n": record.node.map(|node| node.0),
     });
     let mut event = without_nulls(merged(of_every_kind, of_its_kind));
+    // This happened on a copy of the disk, where recovery was tried again.
     if line.about == Some(About::Copy) {
         event["k"] = json!("copy");
     }

@@ -15,6 +15,7 @@ pub(super) struct Fate {
     pub to: Option<String>,
     /// The offset and the length of the written bytes.
     pub span: Option<(u64, u64)>,
+    /// The sectors read as zeros instead of the lost data.
     pub zeroed: bool,
 }
 

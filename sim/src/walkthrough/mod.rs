@@ -40,7 +40,6 @@ pub struct TraceLine {
 }
 
 impl TraceLine {
-    /// The number of the message that was sent, received or lost.
     fn message(&self) -> Option<u64> {
         match self.about? {
             About::Message(number) => Some(number),
@@ -153,7 +152,7 @@ fn line_of_copy(reopened: &Record, event: TraceEvent) -> Option<TraceLine> {
 /// The first line, with single spaces, without time and node.
 fn without_margin(line: &str, record: &Record) -> String {
     let first = line.lines().next().unwrap_or_default();
-    let skipped = 1 + usize::from(record.node.is_some());
-    let words: Vec<&str> = first.split_whitespace().skip(skipped).collect();
+    let margin_words = if record.node.is_some() { 2 } else { 1 };
+    let words: Vec<&str> = first.split_whitespace().skip(margin_words).collect();
     words.join(" ")
 }

@@ -8,6 +8,7 @@ use crate::plan::{Action, Plan, Side, Step, Target};
 use crate::trace::TraceEvent;
 
 /// One span per fault and affected node. A `mend` step or the final healing may end it early.
+/// `plan` is the resolved plan, in which a target such as the leader is replaced by its node.
 pub(super) fn spans(events: &[TraceLine], plan: &Plan) -> Vec<Value> {
     let last_us = events.last().map_or(0, |event| event.record.time_us);
     let is_healing = |line: &&TraceLine| matches!(line.record.event, TraceEvent::Healed { .. });

@@ -119,7 +119,8 @@ impl<M: Member> World<M> {
 
     fn update_status(&mut self, node: NodeId, status: Status) {
         let before = mem::replace(&mut self.machine(node).status, status);
-        // A rise from 0 is not a new term: after a boot, the member only restores its old one.
+        // A planned power cut may wait for a new term. A rise from 0 is not one: after a boot, the
+        // member only restores its old term.
         if status.term > before.term && before.term > Term(0) {
             self.arm_waiting_crash(node, CountFrom::NewTerm);
         }

@@ -185,7 +185,7 @@ impl<M: Member> World<M> {
         }
     }
 
-    /// A member answers a client.
+    /// A member answers a client. `client` is its id, which counts from 1.
     pub(super) fn send_reply(&mut self, node: NodeId, client: u64, sequence: u64, reply: Reply) {
         let event = ClientEvent::Reply {
             node,

@@ -22,7 +22,6 @@ use crate::plan::Heal;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
 
-/// The time between two checks of the cluster.
 const CHECK_EVERY_US: u64 = 20_000;
 
 impl<M: Member> World<M> {
@@ -42,7 +41,7 @@ impl<M: Member> World<M> {
         let in_core = |id: &NodeId| core.as_ref().is_none_or(|core| core.contains(id));
         // The closure selects the cut links that stay cut.
         self.net.heal(|(from, to)| !in_core(from) || !in_core(to));
-        // This comes after `net.heal`, which makes flapping cuts outside the core permanent.
+        // After `net.heal`, so that a link that a partition cuts only on and off counts as cut.
         if let Some(core) = &core {
             self.net.sever(self.links_to_sever(core));
         }
@@ -69,7 +68,7 @@ impl<M: Member> World<M> {
         // One more client writes, to show that the cluster makes progress.
         let (id, is_reader) = (self.clients.len() as u64 + 1, false);
         let mut client = Client::new(self.plan.seed, id, is_reader);
-        let (operation, padding) = (client.put(0), 0);
+        let (operation, padding) = (client.put(/* key */ 0), 0);
         self.clients.push(client);
         self.invoke(self.clients.len() - 1, operation, padding);
         self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);

@@ -54,20 +54,21 @@ impl<M: Member> World<M> {
         let draw = hash(&[seed, node.0, incarnation, now_us]);
         let is_probed =
             incarnation > 1 && draw.is_multiple_of(PROBE_EVERY) && !machine.disk.is_read_only();
-        // `settled`: the disk has no unsynced writes. Only then may the probe cut the power in the
-        // middle of its recovery and still expect the same result.
+        // `settled`: the disk has no unsynced writes, until this boot makes some. Only then may the
+        // probe cut the power in the middle of its recovery and still expect the same result.
         let settled = std::mem::take(&mut machine.settled);
         let probe = is_probed.then(|| RecoveryProbe {
             disk: machine.disk.fork(),
             mutant,
             settled,
-            draw: draw / PROBE_EVERY,
+            draw: draw / PROBE_EVERY, // the part of the hash that `is_probed` has not used
         });
         let host = Host {
             fs: crate::mutants::wrap(machine.disk.boot(), mutant),
             env: machine.env.clone(),
         };
         let start = self.start_parameters(node, host);
+        // Until the faults end, each boot arms the next power cut that the plan aims at a recovery.
         if !self.is_healed()
             && let Some(step_index) = self.machine(node).recovery_crashes.pop_front()
         {
@@ -124,7 +125,7 @@ impl<M: Member> World<M> {
             return;
         }
         if outcome.status.is_none() {
-            // The open is not done yet.
+            // The open is not done yet. `take_records` puts its file operations into the trace.
             let took_us = self.take_records(node);
             self.queue_for(node, took_us, ProcessEvent::BootStep);
             return;
@@ -173,7 +174,7 @@ impl<M: Member> World<M> {
     fn open_failed(&mut self, node: NodeId, error: &Error) {
         self.take_records(node);
         let blame = match Blame::of(&**error) {
-            // Not the member's fault: it may have read cached data that never reached the disk.
+            // Not the member's fault: it may have read cached data that was then evicted unwritten.
             Blame::Member if self.machine(node).cache_misled_open => Blame::Fault,
             blame => blame,
         };
@@ -194,7 +195,6 @@ impl<M: Member> World<M> {
         self.boot_in(node, RESTART_US);
     }
 
-    /// Stops the process, and records why.
     pub(super) fn end_process(&mut self, node: NodeId, why: TraceEvent) {
         self.stop_process(node);
         self.record(Some(node), why);

@@ -22,6 +22,7 @@ pub(super) struct Machine<M> {
     /// Counts the boots. Queued events of an earlier boot are ignored.
     pub incarnation: u64,
     /// For each other member, the incarnation that sent the last message received from it.
+    /// `Safeguard::NoOldAnswers` drops the messages to a member that has restarted since.
     pub known_incarnations: BTreeMap<NodeId, u64>,
     pub state: ProcessState,
     pub duty: Duty,
@@ -42,7 +43,7 @@ pub(super) struct Machine<M> {
     pub slow_steps: BTreeMap<u32, u64>,
     /// The machine is paused until this time, in microseconds.
     pub paused_until_us: u64,
-    /// Whether the trace already has the current pause.
+    /// False until the current pause first delays an event. Only then is it recorded as a fault.
     pub pause_recorded: bool,
     /// A member without background tasks waits for its disk until this time.
     pub busy_until_us: u64,
@@ -55,7 +56,8 @@ pub(super) struct Machine<M> {
     /// Since the boot, cached data was evicted that differed from the disk. The open may have read
     /// it, so a failure of the open is not blamed on the member.
     pub cache_misled_open: bool,
-    /// The disk has no pending writes: it is new, or its power was cut since the last boot.
+    /// The disk has no pending writes: it is new, or its power was cut since the last boot. Only
+    /// then can `recovery_probe` cut the power during a recovery, and expect the same result.
     pub settled: bool,
 }
 

@@ -60,7 +60,7 @@ impl<M: Member> World<M> {
             self.recorder.fault("net-reorder");
         }
         let Some(delay) = fate.delay_us else {
-            return;
+            return; // dropped
         };
         let sender = self.machine(from);
         let from_incarnation = sender.incarnation;
@@ -82,7 +82,8 @@ impl<M: Member> World<M> {
         let (from, to, message) = (mail.from, mail.to, mail.message);
         let kind = message.kind();
         let incarnation = self.machine(to).incarnation;
-        // The receiver has restarted since the sender last heard from it.
+        // The receiver has restarted since the sender last heard from it. A campaign retries a
+        // failure without such messages (`NoOldAnswers`), to see whether they are its cause.
         let is_stale = mail
             .to_incarnation
             .is_some_and(|known| known != incarnation);

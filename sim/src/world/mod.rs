@@ -49,7 +49,6 @@ use crate::trace::{Record, Style, TraceEvent};
 
 /// After this many events, a run must be in an endless loop, and is stopped.
 const EVENTS_MAX: u64 = 20_000_000;
-/// When the clients send their first requests.
 const CLIENTS_START_US: u64 = 100_000;
 
 /// An event in the queue. `W` is the type of the members' messages.
@@ -79,6 +78,7 @@ impl<W> SimEvent<W> {
     fn machine(&self) -> Option<NodeId> {
         match self {
             SimEvent::Deliver(mail) => Some(mail.to),
+            // The call that made these outputs is over, so they leave without a further delay.
             SimEvent::Process(.., ProcessEvent::SendOutputs(_)) => None,
             SimEvent::Process(node, ..)
             | SimEvent::Client {
@@ -116,7 +116,7 @@ pub(super) struct World<M: Member> {
     /// When the faults ended.
     healed_us: Option<u64>,
     queue_len_max: u64,
-    /// The members that are healed at the end of the faults; `None`: all.
+    /// With `Heal::Core`, the minimal quorum that is healed and must converge alone. `None`: all.
     core: Option<Vec<NodeId>>,
     is_finished: bool,
     /// Empty buffers for what a member records. They are reused.
@@ -150,7 +150,7 @@ impl<M: Member> World<M> {
         };
         world.record(None, TraceEvent::Members(world.initial_members()));
         // Steps are queued before the boots, so that a step at time 0 precedes them.
-        world.queue_steps(0);
+        world.queue_steps(/* from */ 0);
         for node in world.initial_members().voters {
             world.boot_in(node, 0);
         }
@@ -238,7 +238,6 @@ impl<M: Member> World<M> {
         self.queue_in(after_us, SimEvent::Process(node, incarnation, event));
     }
 
-    /// The members at the beginning.
     fn initial_members(&self) -> Membership {
         Membership::of((1..=u64::from(self.plan.cluster.nodes)).map(NodeId))
     }
@@ -261,7 +260,7 @@ impl<M: Member> World<M> {
     }
 
     fn record(&mut self, node: Option<NodeId>, event: TraceEvent) {
-        self.watch_milestone(node, &event);
+        self.watch_milestone(node, &event); // an `await` step of the plan may be waiting for it
         self.recorder.record(&Record {
             time_us: self.now_us,
             node,
@@ -270,7 +269,7 @@ impl<M: Member> World<M> {
     }
 
     fn report(mut self) -> RunReport {
-        self.recorder.raise("queue", self.queue_len_max);
+        self.recorder.raise("queue", self.queue_len_max); // one of the maxima in the report
         self.recorder
             .into_report(self.plan, self.fs_ops, self.now_us)
     }

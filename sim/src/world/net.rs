@@ -83,7 +83,7 @@ impl SimNet {
         self.settings.reorder = Ratio::NEVER;
         self.losses.clear();
         self.settings.corrupt = Ratio::NEVER;
-        self.settings.bandwidth = 0;
+        self.settings.bandwidth = 0; // unlimited
         // `uneven` is the largest factor by which a link is slowed down. It is reset too: no member
         // can lead over links that take longer than an election timeout.
         self.settings.uneven = 1;

@@ -12,6 +12,7 @@ const DRAWN: &str = "?";
 const NTH_MAX: u64 = 8;
 
 /// The counts, by whether the member was opening its store, the operation, and the kind of file.
+/// A fault that is planned for a recovery must aim at an operation that occurs in one.
 #[derive(Debug, Default)]
 pub(super) struct OpStats(BTreeMap<(bool, OpKind, FileKind), Seen>);
 
@@ -24,8 +25,8 @@ struct Seen {
 
 /// `log-1` and `log-2` are of the same kind, and `log-a` and `log-b` are of two others.
 ///
-/// The order of the kinds decides which one is drawn, so another order would change the runs of
-/// known seeds.
+/// It holds hashes, so that counting needs no string. The derived order decides which kind is
+/// drawn: another hash or order of fields would change the runs of known seeds.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct FileKind {
     leading_letters_hash: u64,
@@ -35,7 +36,6 @@ struct FileKind {
 }
 
 impl OpStats {
-    /// `opening`: the member is still opening its store.
     pub fn count(&mut self, opening: bool, op: &OpRecord) {
         let path = op.to.as_ref().unwrap_or(&op.path);
         let name = path.rsplit('/').next().unwrap_or(path);
@@ -48,8 +48,8 @@ impl OpStats {
     }
 
     /// Replaces `?` with a kind of file, by the random number `draw`, and chooses the operation if
-    /// the plan left it open. Caps `nth` at about the rate of such operations per second, so that
-    /// the fault does not wait long for a rare one. `observed_seconds` is summed over all members.
+    /// the plan left it open. Limits `nth` to about the rate of such operations per second, so
+    /// that the fault does not wait long for a rare one. `observed_seconds` is summed over members.
     pub fn choose(
         &self,
         opening: bool,
@@ -79,6 +79,7 @@ impl OpStats {
         pattern.kind = Some(kind);
         pattern.name.clone_from(&seen.pattern);
         let per_second = 1 + seen.count / observed_seconds.max(1);
+        // Wraps around: with a limit of 3, the values 1 to 5 become 1, 2, 3, 1, 2.
         *nth = 1 + nth.saturating_sub(1) % per_second.min(NTH_MAX);
     }
 }
@@ -99,8 +100,8 @@ fn fnv_1a(bytes: impl Iterator<Item = u8>) -> u64 {
     })
 }
 
-/// A pattern that matches all files of the same kind as this one. A name without a digit matches
-/// only itself.
+/// A pattern that matches all files of this one's kind: `log-*` for `log-17.seg`, `*.sst` for
+/// `012.sst`. A name without a digit matches only itself.
 fn pattern(name: &str) -> String {
     if !name.bytes().any(|byte| byte.is_ascii_digit()) {
         return name.to_owned();

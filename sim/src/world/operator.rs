@@ -52,7 +52,6 @@ enum Attempt {
 }
 
 impl<M: Member> World<M> {
-    /// Begins an [`Action::Ask`].
     pub(super) fn begin_ask(&mut self, step_index: usize, ask: Ask, node: NodeId) -> String {
         let Action::Ask { for_ms, stop, .. } = self.plan.steps[step_index].action else {
             unreachable!("the step is an `Ask`");
@@ -88,6 +87,7 @@ impl<M: Member> World<M> {
 
     /// Makes one attempt, and queues the next one if it is needed.
     pub(super) fn attempt_ask(&mut self, mut pending: PendingAsk) {
+        // The operator stops when the plan's faults have ended.
         if self.is_healed() {
             return;
         }
@@ -166,7 +166,6 @@ impl<M: Member> World<M> {
         }
     }
 
-    /// Whether `node` is a voter of the membership that `leader` has.
     fn has_as_voter(&self, leader: NodeId, node: NodeId) -> bool {
         let own = self.recorder.model().node(leader).membership.as_ref();
         own.is_some_and(|(_, membership)| membership.voters.contains(&node))
@@ -235,7 +234,6 @@ impl<M: Member> World<M> {
     }
 }
 
-/// The leader says that the change has already been made.
 fn already_done(leader: NodeId) -> Attempt {
     Attempt::Over(format!("n{leader} says that it is done"))
 }

@@ -60,6 +60,7 @@ impl<M: Member> World<M> {
         }
         let leader = self.leader().filter(|id| nodes.contains(id));
         if leader.is_some() && nodes.len() <= self.minority() {
+            // `trace/sometimes.rs` counts how often runs reach this situation.
             let kind = "leader-in-minority";
             self.record(leader, TraceEvent::Fault { kind });
         }

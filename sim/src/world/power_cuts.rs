@@ -66,7 +66,7 @@ impl<M: Member> World<M> {
         };
         let trigger = CrashTrigger {
             pattern: pattern.clone(),
-            nth: (*nth).max(1),
+            nth: (*nth).max(1), // 0 comes here only with `during`, and means the first operation
             point: *point,
         };
         let machine = self.machine(node);
@@ -120,7 +120,7 @@ impl<M: Member> World<M> {
         machine
             .waiting_crash
             .take_if(|(waiting, _)| Some(*waiting) == step_index);
-        machine.settled = true; // the disk has no unsynced writes now
+        machine.settled = true; // no unsynced writes: the next boot's recovery probe needs to know
         let action = step_index.map(|index| &mut self.plan.steps[index].action);
         let down_ms = if let Some(Action::Crash { keep, down_ms, .. }) = action {
             // Write the outcome into the plan, so that a replay loses exactly the same writes.

@@ -12,7 +12,6 @@ use crate::panics;
 use crate::trace::Contents;
 use crate::watchdog::Function;
 
-/// The maximum number of background tasks of a member.
 pub(super) const TASKS_MAX: usize = 8;
 
 pub(super) enum Command<M: Member> {
@@ -45,7 +44,6 @@ impl<M: Member> Command<M> {
     }
 }
 
-/// The result of one command.
 pub(super) struct CallResult<M: Member> {
     pub error: Option<Error>,
     pub panic: Option<String>,

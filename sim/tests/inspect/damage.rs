@@ -40,6 +40,7 @@ fn damage_one_file(disk: &SimFs, fs: &dyn Fs, rng: &mut SimRng) -> String {
         }
         2 => {
             let to = match rng.below(2) {
+                // A well-formed name of a segment: first index 3, generation 0x4f.
                 0 => "raft/log-00000000000000000003-000000000000004f.seg".to_owned(),
                 _ => (*rng.pick(&names)).clone(),
             };

@@ -21,7 +21,7 @@ pub fn options(segment_bytes: u64) -> Options {
     }
 }
 
-/// Opens the store. Give each open another `salt`, so that it gets other random numbers.
+/// The store's random numbers come from a counter that starts at `salt`: keep the salts far apart.
 pub fn open_store(disk: &SimFs, salt: u64) -> Result<(Store, Report)> {
     open_seeded(disk.boot(), salt, DIR, options(1500))
 }
@@ -85,6 +85,7 @@ fn work_at_random(store: &Store, mut committed: u64, rng: &mut SimRng) -> Result
     for _ in 0..rng.between(1, 25) {
         let (first, last) = (store.first_index().0, store.last_index().0);
         let snapshot = store.snapshot().map_or(0, |s| s.last_index.0);
+        // The last four entries stay uncommitted if possible, so that they can be replaced.
         committed = committed.max(snapshot).max(last.saturating_sub(4));
         store.hint_commit(Index(committed));
         driver.run(Task::CommitHintWriter)?;
@@ -137,7 +138,7 @@ fn append(store: &Store, from: u64, count: u64, term: u64) -> Result<()> {
 }
 
 fn entries(store: &Store, from: u64, count: u64, term: u64) -> Vec<Entry> {
-    let before = store.term(Index(from - 1)).map_or(term, |before| before.0);
-    let term = term.max(before);
+    let previous = store.term(Index(from - 1)).map_or(term, |found| found.0);
+    let term = term.max(previous); // A store refuses a term below that of the previous entry.
     (from..from + count).map(|i| entry(term, i)).collect()
 }

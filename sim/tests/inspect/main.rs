@@ -29,6 +29,7 @@ fn verify(disk: &SimFs) -> Verified {
     let process = copy.boot();
     let read_only = hooked(process.clone(), move |call| {
         assert!(!call.changes_disk(), "{call:?}");
+        // Locking would create a missing lock file, which is a change too.
         if call.op == Op::Lock {
             process.open(call.path).expect("the lock file exists");
         }
@@ -42,7 +43,6 @@ fn verify(disk: &SimFs) -> Verified {
     verified
 }
 
-/// All that a store holds.
 #[derive(Debug, PartialEq, Eq)]
 struct Contents {
     first: Index,
@@ -137,13 +137,13 @@ fn repairer(disk: &SimFs) -> Inspector {
     Inspector::open_to_repair(disk.boot(), Path::new(DIR)).expect("it is a log directory")
 }
 
-/// Proposes, backs up and repairs.
 fn repair(disk: &SimFs, backup: &str) -> Result<Repair> {
     let mut inspector = repairer(disk);
     let repair = inspector.propose()?;
     if repair.is_possible() {
         inspector.back_up(&PathBuf::from(backup))?;
-        // Names of unfinished files must differ from one attempt to the next.
+        // Temporary files get random names, which must differ from those that an interrupted
+        // attempt left. The two attempts use backup paths of different lengths.
         let salt = backup.len() as u64 * 1000;
         inspector.carry_out(&repair, &CountingEnv::after(salt))?;
     }

@@ -81,8 +81,8 @@ impl Member for Replica {
                     entries,
                     committed,
                 } => {
-                    if let Some(known) = self.log.len().checked_sub(offset) {
-                        for entry in entries.into_iter().skip(known) {
+                    if let Some(already_logged) = self.log.len().checked_sub(offset) {
+                        for entry in entries.into_iter().skip(already_logged) {
                             self.append(entry)?;
                         }
                     }

@@ -35,6 +35,7 @@ enum Body {
 struct Message(u64, Body);
 
 impl Wire for Message {
+    /// Tells the checkers what the sender claims with this message.
     fn claim(&self, from: NodeId, to: NodeId) -> Claim {
         let Message(term, body) = self;
         let term = Term(*term);
@@ -215,12 +216,14 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
                     if self.votes.len() * 2 > self.start.members.len() {
                         self.change_role(term, Role::Leader, Some(self.start.id));
                         self.known.clear();
+                        // An empty entry of its own term lets the leader commit the older ones.
                         self.push(self.log.len(), Command::default(), term);
                         self.replicate(out);
                     }
                 }
                 return;
             }
+            // The answer only serves to tell the old leader the newer term.
             Body::Append { .. } if !is_current_term => Body::Appended { upto: Err(0) },
             Body::Append {
                 prev: (prev_term, prev_index),
@@ -249,9 +252,9 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
             Body::Appended { upto } => {
                 if is_current_term && self.role == Role::Leader {
                     let known = self.known.entry(from).or_default();
-                    // A rejection's hint can't cause a wrong commit. `known` starts below this
-                    // term's first entry, and a hint is below an earlier value of `known`. So it
-                    // covers an entry of this term only if the follower has acknowledged that.
+                    // After an `Err`, `known` may be too high, but that commits nothing. It starts
+                    // below this term's entries, and an `Err` is never above an earlier `known`.
+                    // So it covers an entry of this term only if the follower has accepted that.
                     *known = upto.unwrap_or_else(|index| index);
                     if upto.is_ok() {
                         self.advance_commit();
@@ -295,13 +298,10 @@ impl<const SHOWS_LOG: bool> Raft<SHOWS_LOG> {
 
     fn append_to(&mut self, to: NodeId, out: &mut Out<Message>) {
         let last = self.log.len() as u64;
-        let known = *self.known.entry(to).or_insert(last - 1);
+        let known = *self.known.entry(to).or_insert(last - 1); // all but the new leader's entry
         let prev = (self.term_at(known).unwrap_or(0), known);
-        let entries = self.log[known as usize..]
-            .iter()
-            .take(50)
-            .cloned()
-            .collect();
+        let missing = &self.log[known as usize..];
+        let entries = missing.iter().take(50).cloned().collect();
         let append = Body::Append {
             prev,
             entries,

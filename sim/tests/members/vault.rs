@@ -87,7 +87,7 @@ impl Member for Server {
                 0
             } else {
                 // A random start, so that late answers to an earlier life match no new request.
-                start.host.env.random() >> 8
+                start.host.env.random() >> 8 // leaves room to count up
             },
             file,
             end: end as u64,
@@ -111,7 +111,8 @@ impl Member for Server {
             }
             Input::Message { from, message } => match message {
                 Message::Do { number, command } => {
-                    if self.service.answer(&command).is_none() {
+                    let repeats_last_command = self.service.answer(&command).is_some();
+                    if !repeats_last_command {
                         let mut line = serde_json::to_vec(&command)?;
                         line.push(b'\n');
                         self.file.write_all_at(&line, self.end)?;

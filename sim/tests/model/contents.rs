@@ -15,7 +15,7 @@ pub const NO_VOTE: u64 = 0;
 /// Reads the whole store into the model's types. Panics if any data differs from the derived bytes.
 pub fn read(store: &Store) -> Result<Contents, Error> {
     let mut items = Vec::new();
-    for e in store.read_log(1000)? {
+    for e in store.read_log(/* bytes at a time */ 1000)? {
         let item = Item {
             term: e.term.0,
             size: e.data.len(),
@@ -31,6 +31,7 @@ pub fn read(store: &Store) -> Result<Contents, Error> {
             bytes: data.len(),
         };
         assert!(data == found.data(), "a wrong byte");
+        assert_eq!(meta, found.meta());
         snapshot = Some(found);
     }
     let hard_state = store.hard_state();
@@ -47,6 +48,7 @@ pub fn read(store: &Store) -> Result<Contents, Error> {
     })
 }
 
+/// The entry that a model's item stands for.
 pub fn entry(index: u64, item: Item) -> Entry {
     let word = hash(&[index, item.term, item.size as u64]).to_le_bytes();
     Entry {

@@ -100,13 +100,13 @@ impl Expect {
         self.versions.push(next);
     }
 
-    /// The store says that all up to this ticket is durable.
+    /// All up to this ticket is durable. The newest such version becomes `versions[0]`.
     pub fn persisted(&mut self, ticket: u64) {
         let done = self.versions.iter().rposition(|v| v.ticket <= ticket);
         self.versions.drain(..done.unwrap_or(0));
     }
 
-    /// Whether the install, if it is done now, discards the log.
+    /// Whether the install would discard the log now: the log lacks the snapshot's last entry.
     fn discards(&self, install: Snapshot) -> bool {
         let log = &self.newest().log;
         log.get(install.last).map(|item| item.term) != Some(install.term)
@@ -158,6 +158,7 @@ impl Expect {
         if found.snapshot != self.snapshot && !(was_in_progress && is_newer) {
             return Err(format!("{:?}, not {:?}", found.snapshot, self.snapshot));
         }
+        // The log must be gone if the snapshot can only be that of an install that discards it.
         let discarding_install = self.install.filter(|&install| {
             found.snapshot == Some(install)
                 && found.snapshot != self.snapshot
@@ -213,7 +214,7 @@ impl Expect {
                 why = e;
                 continue;
             }
-            // The hard state goes to the disk before the entries of its batch.
+            // The hard state is written before its batch's entries, so it may be newer, not older.
             if !self.versions[at..].iter().any(|v| v.vote == found.vote) {
                 why = format!("vote {:?}", found.vote);
                 continue;

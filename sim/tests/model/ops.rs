@@ -72,7 +72,8 @@ pub enum Op {
         back: u64,
         bytes: usize,
     },
-    /// Installs a snapshot at the last index plus `offset`. `agrees`: with the log's term there.
+    /// Installs a snapshot at the last index plus `offset`. If it `agrees`, it has the term of the
+    /// log's entry there, if there is one. Otherwise it has a new term, and replaces the log.
     Install {
         offset: i64,
         agrees: bool,
@@ -106,6 +107,7 @@ pub enum Op {
     Space,
     /// Drops cached pages, so that reads come from the disk.
     Evict,
+    /// Reads the whole store, and compares it with the model.
     Check,
 }
 

@@ -23,24 +23,26 @@ const DIR: &str = "/store";
 const STEPS_MAX: u64 = 3000;
 /// `drain` assumes that all tasks are idle after this many idle steps in a row.
 const IDLE_STEPS: u32 = 40;
+/// An interrupted open runs fewer steps than this before its power is cut.
+const OPEN_STEPS_MAX: u64 = 40;
 
 pub struct Rig {
     disk: SimFs,
     env: Arc<CountingEnv>,
     options: Options,
     running: Option<Driver>,
-    /// `versions[0]` is the durable log and vote, `newest()` includes all submitted batches, and
-    /// `covered()` is the durable snapshot's last index. A crash may keep `save` and `install`.
+    /// The model. `versions[0]` is durable, `newest()` includes all submitted batches, `covered()`
+    /// is the durable snapshot's last index. `save` and `install` are snapshots in progress.
     expect: Expect,
     /// Entries up to this index count as committed, so no operation may replace them.
     applied: u64,
-    /// The term of new entries. It is independent of the hard state's term.
+    /// The term of new entries, not that of the hard state. It rises when entries may be replaced.
     term: u64,
     /// The seed that decides which unsynced writes survive the next power cut.
     fates: u64,
     /// A stack of power cuts: each coming open arms one.
     recovery_cuts: Vec<Cut>,
-    /// The disk has no unsynced writes.
+    /// The disk has no unsynced writes: it is new, or the power was cut since the last open.
     is_all_synced: bool,
     /// A log of crashes and recoveries, for the failure message.
     story: String,
@@ -450,7 +452,7 @@ impl Rig {
     fn check_interrupted_open(&self, copy: &SimFs, found: &Contents) -> Checked {
         let draw = hash(&[self.fates, self.env.count()]);
         let mut job = open_job(copy, &self.env, &self.options);
-        for _ in 0..draw % 40 {
+        for _ in 0..draw % OPEN_STEPS_MAX {
             if job.step().is_some() {
                 break;
             }

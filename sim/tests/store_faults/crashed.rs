@@ -18,7 +18,6 @@ pub struct Crashed {
     pub acked: Acked,
 }
 
-/// A directory of each kind.
 pub fn crashed_dirs() -> Vec<Crashed> {
     let mut all = Vec::from(never_opened());
     let mut add = |name, rig: Rig, workload: fn(&Rig) -> Acked, end: fn(&Rig)| {
@@ -30,7 +29,7 @@ pub fn crashed_dirs() -> Vec<Crashed> {
     add("torn, hint and trail", Rig::hinted(), used_log, tear);
     add("torn, written through", Rig::hinted(), used_log, |rig| {
         tear(rig);
-        rig.disk.direct_io(true);
+        rig.disk.direct_io(true); // from now on, the store can write and sync in one operation
     });
     add("killed", Rig::hinted(), used_log, |rig| rig.disk.kill());
     add("all kept", Rig::hinted(), used_log, |rig| {
@@ -42,7 +41,7 @@ pub fn crashed_dirs() -> Vec<Crashed> {
     });
     add("no hint", Rig::hinted(), used_log, |rig| {
         rig.disk.power_cut(&Fates::KeepAll);
-        rig.rot("commit", 0);
+        rig.rot("commit", 0); // flips a bit in sector 0 of the commit hint's file
     });
     let accepting = Options {
         accept_bad_slot: true,
@@ -76,11 +75,10 @@ fn never_opened() -> [Crashed; 2] {
     })
 }
 
-/// Whether the store has a file whose name has this prefix and suffix.
-fn has_file(rig: &Rig, start: &str, end: &str) -> bool {
+fn has_file(rig: &Rig, prefix: &str, suffix: &str) -> bool {
     let files = rig.disk.cached_files();
     let mut names = files.keys().filter_map(|path| path.strip_prefix("raft/"));
-    names.any(|name| name.starts_with(start) && name.ends_with(end))
+    names.any(|name| name.starts_with(prefix) && name.ends_with(suffix))
 }
 
 /// Ends a store with unsynced entries, a part of a leader's snapshot, and a prepared segment.
@@ -141,8 +139,8 @@ fn discarded_log(rig: &Rig) -> Acked {
     acked
 }
 
-/// Cuts the power so that the last write is torn: some records are whole, and
-/// none of them is proven durable.
+/// Cuts the power so that the last write is torn: some records are whole, and none is proven
+/// durable. Tries seeds on copies until one does that and keeps the temporary files of `abandon`.
 fn tear(rig: &Rig) {
     for seed in 0..1000 {
         let torn = rig.fork();
@@ -179,6 +177,7 @@ fn the_directories_hold_each_kind_of_leftover() {
             (has_trail, "trail"),
         ];
         kinds.extend(seen.iter().filter(|(is, _)| *is).map(|(_, kind)| kind));
+        // Recovery's notes on replaced and discarded segments, unproven records and a bad hint.
         let decisions = report.decisions.join("\n");
         let words = [": hidden", ": dead", "written again", "hint: torn"];
         kinds.extend(words.into_iter().filter(|word| decisions.contains(word)));

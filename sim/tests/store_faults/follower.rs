@@ -80,7 +80,7 @@ impl Follower {
         let last = self.node.store().last_index();
         self.deliver(Body::Append {
             prev_index: last,
-            prev_term: Term(u64::from(last > Index(0))),
+            prev_term: if last == Index(0) { Term(0) } else { Term(1) },
             commit: Index(0),
             entries: vec![entry(1, last.0 + 1)],
         })

@@ -36,7 +36,7 @@ fn fill_and_recover(sectors: u64, options: &Options, kills: usize) -> Result<(),
         for _ in 0..=kills {
             let store = rig.open().map_err(|e| stuck("open", e))?;
             acked.check(&store, &what);
-            // The log must not take the space that the open has freed for a moment.
+            // An open deletes the reserve and creates it again. The log must never get that space.
             fill(&store, &mut store.writer(), &what);
             acked.add_log_up_to(&store, store.durable_index());
             drop(store);
@@ -109,7 +109,7 @@ fn a_segment_that_a_full_disk_cut_short_does_not_block_later_opens() {
         let store = rig.open().unwrap();
         let mut writer = store.writer();
         let entries: Vec<_> = (1..=16).map(|index| (1, index)).collect();
-        write(&store, &entries);
+        write(&store, &entries); // fills the first segment
         acked.add_log(&store);
         // Room for the header, and for nothing after it.
         rig.disk.limit_space(Some(512));
@@ -152,7 +152,7 @@ fn a_batch_that_met_a_full_disk_does_not_come_back_after_an_open_without_it() {
             let store = rig.open().unwrap();
             let mut writer = store.writer();
             let entries: Vec<_> = (1..=16).map(|index| (1, index)).collect();
-            write(&store, &entries);
+            write(&store, &entries); // fills the first segment
             rig.disk.limit_space(Some(room));
             let batch = (17..=40).map(|index| entry(1, index)).collect();
             store.submit_unsynced(batch).unwrap();

@@ -32,8 +32,9 @@ fn a_directory_is_durable_in_its_parent_before_anything_is_promised() {
     assert_eq!(terms(&rig.open().unwrap()), [1, 1]);
 }
 
-/// To be called after a snapshot install over three entries stopped just after its rename, so the
-/// next open may discard the log. Checks that a fourth entry is not acknowledged, or else survives.
+/// The log has three entries of term 1. The install of a snapshot that ends at `(2, 2)` has stopped
+/// just after its rename. The terms conflict, so the next open may discard the log. Checks that a
+/// fourth entry is not acknowledged, or else survives.
 fn check_next_append(rig: &Rig, store: Store, what: &str) {
     let acked = submit(&store, &[(1, 4)]).and_then(|_| drain(&mut store.writer()));
     let acked = acked.is_ok() && store.durable_index() == Index(4);
@@ -160,6 +161,7 @@ fn a_commit_hint_whose_file_is_there_after_an_error_is_written_in_the_end() {
 /// The open refuses it, unless it is known to be the older slot or `accept_bad_slot` is set.
 #[test]
 fn a_bad_slot_of_the_hard_state_is_refused_by_default() {
+    // After the first open, slot 0 is the newer one.
     for (slot, must_refuse) in [(0, true), (1, false)] {
         let mut rig = Rig::new();
         drop(rig.open().unwrap());

@@ -3,6 +3,7 @@
 //!
 //! A `Rig` holds the simulated disk. `reported_faults` are those that return an error.
 //! `check_works` checks that a store has all acknowledged data, and can still be written.
+//! `drain` runs the writer until it stops, and returns whether it is waiting for space.
 
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Report, Store};
@@ -75,7 +76,8 @@ fn what_leaves_the_cache_during_an_open_is_no_corruption() {
     assert!(failed > 0 && cut > 0, "{failed} failed, {cut} cut");
 }
 
-/// If the open failed, it must be with an I/O error that matches `fault`, and names a path.
+/// If the open failed, it must be with an I/O error that matches `fault`, and names a path: in
+/// the store's directory `/raft`, or its parent.
 fn check_error(opened: &Result<(Store, Report), Error>, fault: FaultKind, what: &str) {
     match opened {
         Ok(_) => {}
@@ -175,7 +177,7 @@ fn an_open_on_a_full_disk_fails_clearly_or_waits_with_its_work() {
         for (nth, sectors) in full_at_each_step.chain(nearly_full_at_start) {
             let what = format!("{}, {sectors} sectors from step {nth} on", crashed.name);
             let rig = crashed.rig.fork();
-            // A direct write that lacks space would count as a failed sync.
+            // A direct write that lacks space would count as a failed sync, and poison the store.
             rig.disk.direct_io(false);
             let mut opened = open_full(&rig, nth, sectors);
             let files = rig.disk.cached_files().len();
@@ -214,7 +216,7 @@ fn waits_for_space(rig: &Rig, store: &Store, acked: &mut Acked, what: &str) -> b
     acked.check(store, what);
     let mut writer = store.writer();
     let next = store.last_index().0 + 1;
-    let entries: Vec<_> = (next..next + 30).map(|index| (80, index)).collect();
+    let entries: Vec<_> = (next..next + 30).map(|index| (80, index)).collect(); // in term 80
     submit(store, &entries).unwrap();
     let waited = drain(&mut writer).unwrap();
     assert_eq!(store.status().is_stalled, waited, "{what}");

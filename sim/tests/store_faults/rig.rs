@@ -43,7 +43,8 @@ impl Rig {
         }
     }
 
-    /// Like [`Rig::new`], with a commit hint, and with entries that a purge keeps.
+    /// Like [`Rig::new`], but the store saves its commit index (the *commit hint*), and a purge
+    /// keeps some entries that the snapshot covers.
     pub fn hinted() -> Self {
         Rig::with(Options {
             commit_hint_every: 2,
@@ -52,7 +53,7 @@ impl Rig {
         })
     }
 
-    /// The same, on a copy of the disk.
+    /// A rig on a copy of the disk. It does not draw the random numbers that this one has drawn.
     pub fn fork(&self) -> Self {
         Rig {
             disk: self.disk.fork(),
@@ -109,8 +110,8 @@ impl Rig {
         self.disk.power_cut(&Fates::Lose);
     }
 
-    /// Kills the process, and cuts the power if the filesystem went read-only. `evicts`: also drops
-    /// cached pages, so that reads show what a failed sync left on the disk.
+    /// Kills the process. `evicts`: also drops cached pages, so that reads show what a failed sync
+    /// left on the disk. If the filesystem went read-only, cuts the power: nothing else resets it.
     pub fn kill(&self, evicts: bool) {
         self.disk.kill();
         if evicts {
@@ -190,7 +191,7 @@ pub struct Acked {
     terms: Vec<u64>,
     snapshot: u64,
     hard_state: HardState,
-    /// A later one that was submitted and not acknowledged: either may be found.
+    /// A later hard state that was submitted and not acknowledged: either may be found.
     submitted_hard_state: Option<HardState>,
 }
 

@@ -15,7 +15,6 @@ use afterimage_testing::vote;
 
 use crate::rig::{Acked, Rig, check_works, install, reported_faults, save, submit, terms};
 
-/// One store at work, and what it acknowledged.
 struct Workload<'a> {
     store: &'a Store,
     disk: &'a SimFs,
@@ -104,8 +103,7 @@ impl Workload<'_> {
     }
 }
 
-/// Appends, votes, truncations, rolls, a save, an install, commit hints and cleaning. Notes in
-/// `acked` what is acknowledged.
+/// Appends, votes, truncations, rolls, a save, an install, commit hints and cleaning.
 fn run_workload(store: &Store, disk: &SimFs, acked: &mut Acked) -> Result<(), Error> {
     let mut work = Workload {
         store,
@@ -128,14 +126,14 @@ fn run_workload(store: &Store, disk: &SimFs, acked: &mut Acked) -> Result<(), Er
     work.write(&[(3, 18), (3, 19)])?;
     work.truncate(19)?;
     work.write_hint(17)?;
-    work.install(4, 18)?;
+    work.install(4, 18)?; // entry 18 is of term 3, so this discards the log
     let next = store.last_index().0 + 1;
     work.write(&[(4, next), (4, next + 1)])?;
     work.write_hint(next)?;
     work.vote(vote(5, 2))
 }
 
-/// Two configurations that differ in their file operations.
+/// The plain store, and one with commit hints and direct I/O, which does other file operations.
 fn setups() -> [Rig; 2] {
     let direct = Rig::hinted();
     direct.disk.direct_io(true);
@@ -171,9 +169,11 @@ fn a_fault_at_any_single_operation_breaks_no_promise() {
                     }
                     fired += 1;
                     if rig.disk.is_read_only() {
+                        // Only a reboot helps, which `rig.kill` does in this case.
                         rig.disk.kill();
                         assert!(rig.open().is_err(), "{what}");
                     }
+                    // `evicts` drops the cache, so that reads show what a failed sync left.
                     rig.kill(evicts);
                     let store = rig.open().unwrap_or_else(|e| panic!("{what}: {e}"));
                     check_works(&rig, store, &acked, &what);

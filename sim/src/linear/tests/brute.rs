@@ -64,7 +64,7 @@ fn step(operation: &Operation, state: &str) -> Option<String> {
     let same = Some(state.to_owned());
     if let Some((_, Done::Fail)) = operation.ended {
         return match operation.call {
-            Call::Cas { from, .. } if from == state => None,
+            Call::Cas { from, .. } if from == state => None, // it would have succeeded
             _ => same,
         };
     }

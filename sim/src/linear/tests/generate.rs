@@ -39,7 +39,8 @@ struct Effect {
 }
 
 /// A history of a store in which every operation takes effect at one moment between its beginning
-/// and its end. (An unknown operation may take effect long after that, or never.)
+/// and its end. (An unknown operation may take effect long after that, or never.) Each beginning
+/// and each end is one line of the history, so `history.lines` is the clock.
 pub fn linearizable(shape: &Shape, seed: u64) -> History {
     let mut rng = SimRng::new(seed, "history");
     let mut state = vec![shape.model.initial().to_owned(); shape.keys as usize];
@@ -84,11 +85,11 @@ pub fn linearizable(shape: &Shape, seed: u64) -> History {
                 } else {
                     apply(&history.operations[at], &mut state)
                 };
-                if effect.applied || rng.below(1000) >= shape.unknown {
-                    stages[process] = Stage::Handled(at, effect);
-                } else {
-                    // The operation never ends. Give it a process of its own, to free this one.
+                if !effect.applied && rng.below(1000) < shape.unknown {
+                    // It never ends. Move it to an unused process number, so that this one goes on.
                     history.operations[at].process = (1_000_000 + at).to_string();
+                } else {
+                    stages[process] = Stage::Handled(at, effect);
                 }
             }
             Stage::Handled(at, Effect { applied, saw }) => {
@@ -114,8 +115,8 @@ pub fn linearizable(shape: &Shape, seed: u64) -> History {
     }
 }
 
-/// An operation that took no effect fails. A compare-and-set only fails if it saw another value;
-/// otherwise its outcome is unknown.
+/// An operation that took no effect fails. But `Fail` on a compare-and-set claims that the value
+/// was not `from`. So a refused one, whose `saw` is empty, must end as unknown.
 fn outcome_without_effect(operation: &Operation, saw: &str) -> Done {
     match &operation.call {
         Call::Cas { from, .. } if saw.is_empty() || saw == from => Done::Info,
@@ -157,6 +158,7 @@ fn draw_call(shape: &Shape, rng: &mut SimRng, last_unique: &mut u64) -> Call {
         (Model::Register, true) => {
             let to = value(rng);
             let from = match shape.values {
+                // One of the three values before `to`, so that the comparison may succeed.
                 0 => last_unique.saturating_sub(1 + rng.below(3)).to_string(),
                 n => rng.below(n).to_string(),
             };

@@ -6,9 +6,9 @@ use super::brute;
 use super::generate::{Shape, false_claim, linearizable, stale_read};
 use crate::rng::hash;
 
-/// A shape that is small enough for every order to be tried.
+/// Random settings for a history small enough to try every order. `Shape` gives their units.
 fn small(seed: u64) -> Shape {
-    let draw = |what: u64, n: u64| hash(&[seed, what]) % n;
+    let draw = |field: u64, below: u64| hash(&[seed, field]) % below;
     Shape {
         model: Model::ALL[draw(0, 2) as usize],
         operations: 4 + draw(1, 7) as usize,
@@ -27,6 +27,7 @@ fn small(seed: u64) -> Shape {
 fn the_search_agrees_with_brute_force() {
     let (mut passed, mut failed) = (0, 0);
     for seed in 0..60_000 {
+        // A correct history, then up to four changes that may or may not break it.
         let mut history = linearizable(&small(seed), seed);
         for change in 0..seed % 4 {
             stale_read(&mut history, hash(&[seed, change]));
@@ -62,6 +63,7 @@ fn an_explanation_names_a_minimal_set_of_operations() {
             continue;
         };
         failed += 1;
+        // An operation is identified by `invoked`, the line of the history on which it begins.
         let lines: Vec<usize> = explanation.stuck.iter().map(|o| o.invoked).collect();
         assert!(lines.contains(&explanation.last.invoked), "seed {seed}");
         // Makes the outcome of all other operations unknown, and also that of `without`.

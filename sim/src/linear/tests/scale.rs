@@ -85,8 +85,8 @@ fn nothing_but_unknown_operations() {
     assert_eq!(check(&linearizable(&shape, 1)), Judgement::Linearizable);
 }
 
-/// A read of a value that was never written is found without a search. Its line also bounds the
-/// search for the shortest failing prefix.
+/// The checker must blame only this read: its line in the history, and no other operation. It
+/// finds such a read without a search, and looks for an earlier failure only up to that line.
 #[test]
 fn a_read_of_an_unwritten_value() {
     for &model in Model::ALL {

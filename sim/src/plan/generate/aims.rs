@@ -79,7 +79,7 @@ pub(super) const WORK: &[Aim] = &[
     ANY_OP,
 ];
 
-/// Only the next operation of the drawn kind.
+/// Power cuts at the very next operation of the drawn kind, so that they hit a rare one too.
 pub(super) const RARE: &[Aim] = &[on_drawn_file(None, 1)];
 
 /// Where power cuts land while a member opens its files.

@@ -2,7 +2,9 @@
 //! [`Kind`](super::kind::Kind), and calls the matching method. `down_ms` is the time until restart.
 //!
 //! Cuts at random times rarely hit the moments that protocols get wrong. So many have an *aim*: a
-//! class of file operations to hit. `during` delays a cut until a moment such as a recovery.
+//! class of file operations to hit. `WORK` has the aims for a running member, and `OPENING` those
+//! for a recovery. `RARE` hits the next operation of a random kind, however rare that kind is.
+//! `during` delays a cut until a moment such as a recovery.
 
 use afterimage_engine::NodeId;
 
@@ -64,6 +66,8 @@ impl FaultGenerator {
         }
     }
 
+    /// Kills a process, and cuts the power during or soon after its restart. This may lose the
+    /// unsynced data that the restart found in the cache, unless the member has synced it since.
     pub(super) fn kill_then_cut(&mut self, at_ms: u64) {
         let target = self.any_machine();
         let down_ms = self.rng.between(10, 300);
@@ -126,7 +130,6 @@ impl FaultGenerator {
         self.push_crash(at_ms, target, &ANY_OP, AT_ONCE, None, down_ms);
     }
 
-    /// A power cut at one of `aims`.
     pub(super) fn crash(
         &mut self,
         at_ms: u64,

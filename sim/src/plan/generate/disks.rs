@@ -1,8 +1,9 @@
 //! Draws the faults of the members' disks. Each method that takes `at_ms` adds the steps of one
 //! fault to the plan, from that simulated time on. `faults.rs` chooses which one to call.
 //!
-//! An *aim* is a kind of file operation that a fault may hit. `target()` may draw a role, such as
-//! the leader. A fault of several steps takes `any_machine()`, so that all hit the same disk.
+//! An *aim* is a kind of file operation that a fault may hit, and `nth` draws which one of that
+//! kind. `crash` cuts the power at such an operation, `cut_power` at once. `target()` may draw a
+//! role, such as the leader. A fault of several steps takes `any_machine()`, so all hit one disk.
 
 use afterimage_engine::NodeId;
 
@@ -53,13 +54,14 @@ impl FaultGenerator {
         }
     }
 
+    /// A sync fails and leaves the filesystem read-only, which only a power cut ends.
     pub(super) fn read_only(&mut self, at_ms: u64) {
         let target = self.fail_a_sync(at_ms, FaultKind::Erofs);
         self.cut_power_soon_after(at_ms, target);
     }
 
     /// Chooses the members that later calls of `decay` may hit: a minority at most, unless faults
-    /// are unbounded.
+    /// are unbounded. At least one, if that limit permits it.
     pub(super) fn choose_victims(&mut self, unbounded: bool) {
         let mut members: Vec<u64> = (1..=self.nodes).collect();
         self.rng.shuffle(&mut members);

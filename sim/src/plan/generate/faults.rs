@@ -63,8 +63,8 @@ impl FaultGenerator {
             self.crash_first_open();
         }
         if kind == Kind::Decay {
-            // A cluster that need not converge can lose any number of disks.
-            self.choose_victims(cluster.heal == Heal::Nobody);
+            // Only a minority's disks may decay, unless the cluster need not recover at the end.
+            self.choose_victims(/* unbounded */ cluster.heal == Heal::Nobody);
         }
         // This time does not include the pauses between waves.
         let mut active_ms = self.rng.between(FIRST_FAULT_MS, gap_ms);
@@ -79,6 +79,7 @@ impl FaultGenerator {
     }
 
     /// Most of these methods are in `crashes.rs`, `disks.rs`, `members.rs` and `partitions.rs`.
+    /// `WORK` and `RARE` list the file operations at which a power cut may come.
     fn plan_fault(&mut self, kind: Kind, at_ms: u64) {
         match kind {
             Kind::Partition => self.partition(at_ms),

@@ -18,7 +18,7 @@ pub(super) struct FaultGenerator {
     /// The id of the last spare that a step has added; at first, that of the last member.
     pub last_spare: u64,
     pub focus: Focus,
-    /// The members whose disks may go bad.
+    /// The members whose disks may go bad: a minority at most, unless faults are unbounded.
     pub victims: Vec<Target>,
     /// The steps so far, each with its time in milliseconds.
     pub planned: Vec<(u64, Action)>,

@@ -18,12 +18,11 @@ impl FaultGenerator {
             }
             2 | 3 => self.remove_member(at_ms),
             4 => {
-                // The new member is added before an old one is removed.
                 let at_ms = self.add_spare(at_ms);
                 self.remove_member(at_ms);
             }
             _ => {
-                // The target may have left, may never have left, or may still be joining.
+                // Adds any machine: it may have been removed, still be a member, or be joining.
                 let target = self.any_machine();
                 self.add(at_ms, target);
             }
@@ -87,7 +86,6 @@ impl FaultGenerator {
     fn add(&mut self, at_ms: u64, target: Target) -> u64 {
         self.ask(at_ms, Ask::AddLearner, target);
         let at_ms = at_ms + self.rng.between(20, 1500);
-        // Some new members stay learners.
         if self.rng.chance(ratio(5, 6)) {
             self.ask(at_ms, Ask::Promote, target);
         }

@@ -36,7 +36,8 @@ pub(super) fn with_store_options(seed: u64, cluster: Cluster) -> Cluster {
     }
 }
 
-/// One of `values` in a third of the seeds, else 0 (off). `concern` names the random stream.
+/// One of `values` in a third of the seeds, else 0 (off). It has a random stream of its own, named
+/// `concern`, so that it does not shift the other draws.
 pub(super) fn draw_sometimes(seed: u64, concern: &str, values: &[u64]) -> u64 {
     let mut rng = SimRng::new(seed, concern);
     if rng.chance(ratio(1, 3)) {

@@ -14,7 +14,7 @@ use crate::rng::SimRng;
 
 /// Every plan ends by checking all acknowledged data: after a restart, and after a power cut.
 const LAST_STEPS: [StoreOp; 9] = [
-    StoreOp::Space,
+    StoreOp::Space, // in case the disk is still full
     StoreOp::Restart,
     // An I/O error that was still armed may have made that open fail.
     StoreOp::Restart,
@@ -63,17 +63,18 @@ pub(super) fn draw(seed: u64) -> Plan {
 fn draw_steps(plan: &Plan, unsynced: bool) -> Vec<StoreOp> {
     let seed = plan.seed;
     let mut rng = SimRng::new(seed, "plan/store");
+    // Each plan uses about half of the kinds of fault.
     let mut faults = FAULTS.to_vec();
     faults.retain(|_| rng.chance(ratio(1, 2)));
     if faults.is_empty() {
         faults.push(*rng.pick(&[Fault::Crash, Fault::Cut, Fault::Kill]));
     }
-    let bytes_max = *rng.pick(&[40, 200, 600, 1500, 5000]);
+    let entry_bytes_max = *rng.pick(&[40, 200, 600, 1500, 5000]);
     let fault_every = rng.between(3, 9);
     let steps_wanted = rng.between(30, 110) as usize;
-    let clean_every = *rng.pick(&[1, 1, 1, 8]);
-    let mut generator = StoreGenerator::new(plan, rng, bytes_max, clean_every, unsynced);
-    // Usually the faults begin after the first open, and sometimes during it.
+    let clean_every = *rng.pick(&[1, 1, 1, 8]); // 8: only one `Clean` step in 8 is kept
+    let mut generator = StoreGenerator::new(plan, rng, entry_bytes_max, clean_every, unsynced);
+    // Sometimes the power is cut during the very first open, at one of its file operations.
     if generator.rng.chance(ratio(1, 8)) {
         generator.arm_crash(RECOVERY);
         generator.push(StoreOp::Restart);

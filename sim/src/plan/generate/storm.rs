@@ -44,18 +44,20 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     }
 }
 
+/// All faults of the network are on. `thousandths(rng, 30)` draws a rate from 0.1% to 3%.
 fn net(rng: &mut SimRng) -> Net {
     Net {
         loss: thousandths(rng, 30),
         duplicate: thousandths(rng, 30),
         reorder: thousandths(rng, 60),
         corrupt: thousandths(rng, 10),
-        uneven: rng.between(1, 3),
-        bandwidth: *rng.pick(&[0, 500]),
+        uneven: rng.between(1, 3), // a link may be this many times slower
+        bandwidth: *rng.pick(&[0, 500]), // bytes per ms; 0: no limit
         ..draw_net(rng)
     }
 }
 
+/// Some reads and writes transfer too few bytes (`short`), and some operations are slow (`stall`).
 fn disk(seed: u64, rng: &mut SimRng) -> Disk {
     Disk {
         short: ratio(1, *rng.pick(&[200, 1000])),

@@ -1,8 +1,6 @@
 //! Generates the plans of the scenario `swarm` (swarm testing). The seed decides the number of
 //! members, their settings, which kinds of faults occur, how often, and which members they hit.
-//!
-//! So its seeds differ more from each other than those of other scenarios: one may have a single
-//! kind of fault, another nearly all.
+//! So its seeds differ more from each other than those of other scenarios.
 
 use afterimage_engine::NodeId;
 
@@ -53,10 +51,12 @@ fn cluster(rng: &mut SimRng) -> Cluster {
         // From a snapshot that is always under way to no snapshots at all.
         snapshot_every: *rng.pick(&[3, 10, 30, 100, 300, NO_SNAPSHOTS]),
         segment_bytes: *rng.pick(&[1024, 2048, 4096, 16_384, 262_144]),
+        // When the faults end, `Core` heals only a minimal quorum.
         heal: match rng.below(4) {
             0 => Heal::Core,
             _ => Heal::All,
         },
+        // How much faster or slower a member's clock may run.
         drift: match rng.below(4) {
             0 => ratio(*rng.pick(&[1, 5, 15]), 100),
             _ => Ratio::NEVER,
@@ -82,8 +82,9 @@ fn net(rng: &mut SimRng) -> Net {
         } else {
             Ratio::NEVER
         },
+        // Each link is slower by a factor of its own, up to this one.
         uneven: if is_uneven { rng.between(2, 6) } else { 1 },
-        // Bytes per millisecond; 0 is unlimited. Bursts saturate the lowest, snapshots the highest.
+        // Bytes per millisecond; 0 is unlimited. A burst of writes fills 30, a snapshot even 500.
         bandwidth: if is_narrow {
             *rng.pick(&[30, 100, 500])
         } else {
@@ -109,9 +110,10 @@ fn workload(rng: &mut SimRng) -> Workload {
 /// random too: some seeds have a few kinds, some nearly all.
 fn kinds(seed: u64, rng: &mut SimRng, cluster: &Cluster, unbounded: bool) -> Vec<Kind> {
     let odds = *rng.pick(&[ratio(1, 8), ratio(1, 4), ratio(1, 2), ratio(3, 4)]);
-    let rare = Kind::RARE.map(|(kind, _)| kind);
+    let rare = Kind::RARE.map(|(kind, _usual_odds)| kind);
     let mut kinds = [&Kind::COMMON[..], &rare, &Kind::EXTRA, &Kind::MEMBERSHIP].concat();
     kinds.retain(|kind| kind.own_stream(seed).chance(odds) && kind.fits(cluster.nodes));
+    // `Decay` makes sectors go bad, so that a quorum's disks can be destroyed.
     if unbounded && !kinds.contains(&Kind::Decay) {
         kinds.push(Kind::Decay);
     }

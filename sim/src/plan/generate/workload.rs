@@ -17,7 +17,7 @@ pub(super) fn draw(workload: &NamedPlan, seed: u64) -> Plan {
     let mut ops: Vec<StoreOp> = workload.store_ops().cloned().collect();
     for _ in 0..rng.between(1, 3) {
         let step_index = rng.below(ops.len() as u64 + 1) as usize;
-        // At the end of the workload there is no step to interrupt.
+        // The result is: crash, this step, restart. At the end there is no step to interrupt.
         let crash = draw_crash(&mut rng, step_index == ops.len());
         ops.insert((step_index + 1).min(ops.len()), StoreOp::Restart);
         ops.insert(step_index, crash);

@@ -139,7 +139,7 @@ fn swarm_plans_vary_in_size_settings_and_partitions() {
         rings += u32::from(has_ring);
     }
     assert_eq!(sizes, (1..=7).collect());
-    assert_eq!(heals.len(), 2, "{heals:?}");
+    assert_eq!(heals.len(), 2, "{heals:?}"); // `All` and `Core`
     for count in [drifting, narrow, flapping, rings] {
         assert!((10..150).contains(&count), "{count} of 200 seeds");
     }

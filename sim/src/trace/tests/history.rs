@@ -52,6 +52,7 @@ fn a_write_without_an_answer_may_take_effect_later() {
         &[
             r#"{"process":0,"type":"invoke","f":"put","key":"7","value":"10"}"#,
             r#"{"process":0,"type":"info","f":"put","key":"7","value":"10"}"#,
+            // The write may still be under way, so the client goes on as a new process.
             r#"{"process":1,"type":"invoke","f":"put","key":"7","value":"11"}"#,
             r#"{"process":1,"type":"ok","f":"put","key":"7","value":"11"}"#,
         ],

@@ -59,10 +59,8 @@ fn between_write_and_rename() {
     check(written().power_cut(1), LABEL);
     check(start().op(OpKind::Create, tmp).power_cut(1), &[]);
     check(written().op(OpKind::Unlink, tmp).power_cut(1), &[]);
-    check(
-        written().killed(1).boot(1).power_cut(1),
-        &["kill-then-power-cut"],
-    );
+    let restarted = written().killed(1).boot(1);
+    check(restarted.power_cut(1), &["kill-then-power-cut"]);
     let rename = |point| written().op_at(OpKind::Rename, tmp, 0, OpOutcome::Crash(point));
     check(rename(CrashPoint::Before).power_cut(1), LABEL);
     check(
@@ -78,6 +76,7 @@ fn between_write_and_rename() {
 fn a_preallocated_segment_counts_only_once_it_is_used() {
     const LABEL: &[&str] = &["crash-between-temp-write-and-rename"];
     let tmp = "segment-81.tmp";
+    // Each write has 744 bytes, so the second one continues the first.
     let prepared = || {
         Stream::new()
             .op(OpKind::Write, tmp)
@@ -138,6 +137,8 @@ fn leaders() {
     check(fault("partition"), &[]);
 }
 
+/// It counts when conflicting entries replace a suffix, and that becomes durable (`truncated`). A
+/// truncation on request (`truncate`) does not count. `2/3` is the entry of term 2 at index 3.
 #[test]
 fn truncations_by_a_leader() {
     let log = || Stream::new().up(1, empty()).append(1, "1/1..2");
@@ -176,6 +177,7 @@ fn disk_faults() {
     check(failed(OpKind::Sync, FaultKind::Enospc), &["disk-full"]);
 }
 
+/// It counts only if the process has started again between the kill and the power cut.
 #[test]
 fn kill_then_power_cut() {
     const LABEL: &[&str] = &["kill-then-power-cut"];
@@ -184,14 +186,8 @@ fn kill_then_power_cut() {
     check(killed().power_cut(1), &[]);
     check(killed().power_cut(1).boot(1).power_cut(1), &[]);
     check(killed().boot(1).up(1, empty()).power_cut(1), LABEL);
-    check(
-        killed()
-            .boot(1)
-            .open_failed(1, BY_FAULT)
-            .boot(1)
-            .power_cut(1),
-        LABEL,
-    );
+    let open_failed = killed().boot(1).open_failed(1, BY_FAULT);
+    check(open_failed.boot(1).power_cut(1), LABEL);
     check(Stream::new().boot(1).power_cut(1), &[]);
 }
 

@@ -72,7 +72,7 @@ pub(super) fn recovery_notes(run: &History, node: NodeId) -> Vec<Note> {
         _ => None,
     });
     decisions
-        // These follow from the other decisions.
+        // These two texts of `engine/src/recovery` follow from the other decisions.
         .filter(|(_, text)| !text.ends_with("written again") && !text.ends_with("a new store"))
         .take(RECOVERY_NOTES_MAX)
         .map(|(at, decision)| {
@@ -88,6 +88,7 @@ pub(super) fn occasion(run: &History, node: NodeId) -> &'static str {
         .events_of(node, 0..run.failed_at)
         .last_that(stops_process);
     match (run.event(run.failed_at), stopped_at.map(|at| run.event(at))) {
+        // `Reopened` is the result of a trial recovery on a copy of the disk, which lost power.
         (TraceEvent::Reopened { .. }, _) | (_, Some(TraceEvent::PowerCut(_))) => {
             "After a power cut"
         }

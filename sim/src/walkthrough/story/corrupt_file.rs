@@ -37,7 +37,7 @@ pub(super) fn explain_refusal(
     let is_directory = run
         .operations(node, 0..run.failed_at)
         .any(|(_, op)| matches!(op.kind, OpKind::SyncDir | OpKind::CreateDir) && op.path == *path);
-    let occasion = occasion(run, node);
+    let occasion = occasion(run, node); // For example, "After a power cut".
     let finding = match run.event(run.failed_at) {
         TraceEvent::Died { .. } => format!("n{node} found its own file `{name}` corrupt."),
         _ if is_directory => format!("{occasion}, n{node} would not open again: {problem}."),
@@ -46,6 +46,8 @@ pub(super) fn explain_refusal(
     Some(Explanation::on_disk(finding, cause, symptom))
 }
 
+/// Tries three specific mistakes with the file, then the node's last operation that broke any rule
+/// for files (`last_misuse`). The cause has an empty `reason` if none is found.
 fn find_cause(run: &History, node: NodeId, path: &str) -> Cause {
     let number = run
         .operations(node, 0..run.failed_at)

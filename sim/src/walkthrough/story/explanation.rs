@@ -10,11 +10,14 @@ use crate::trace::names::EntryName;
 pub(super) struct Explanation {
     /// What broke, in one sentence.
     pub finding: String,
+    /// Why it broke. This and `fix`, the advice, may be empty.
     pub reason: String,
     pub fix: &'static str,
-    /// In any order, and without the injected faults. An event may have several.
+    /// Remarks on events, in any order, without the injected faults. An event may have several.
     pub notes: Vec<Note>,
+    /// The log entry that the failure is about.
     pub entry: Option<EntryName>,
+    /// The failure is about the contents of a disk, so the page shows the disk and not the logs.
     pub on_disk: bool,
     /// If set, the story shows no faults but this node's last two.
     pub only_faults_of: Option<NodeId>,
@@ -29,7 +32,7 @@ pub(super) struct Cause {
 }
 
 impl Explanation {
-    /// A failure that is about the contents of a disk.
+    /// A failure about the contents of a disk. `symptom` is the event in which it showed.
     pub fn on_disk(finding: String, mut cause: Cause, symptom: Note) -> Explanation {
         cause.notes.push(symptom);
         Explanation {

@@ -101,7 +101,7 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
         } => {
             format!("n{node} stands still for {}.", duration(*for_ms))
         }
-        // These decide when something happens, not what.
+        // These are not faults: they only delay later steps, or end earlier faults.
         Action::Await { .. } | Action::Mend { .. } | Action::Heal => return None,
         Action::Ask { .. } => request_in_words(step.text),
         _ => format!("{}.", step.text),
@@ -132,7 +132,7 @@ fn power_cut_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<No
     Some(Note::new(at, Tone::Fault, text).related_to([step_at]))
 }
 
-/// The first file operation after the step that an injected fault hits.
+/// Describes the first injected error after the step. A short read or write is not an error.
 pub(super) fn io_error_note(run: &History, node: NodeId, step_at: EventIndex) -> Option<Note> {
     let is_error =
         |outcome| matches!(outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short);

@@ -27,7 +27,6 @@ pub(super) struct History<'a> {
     pub failed_at: EventIndex,
     pub plan: &'a Plan,
     events: &'a [TraceLine],
-    /// The events of each node.
     by_node: BTreeMap<NodeId, Vec<EventIndex>>,
     /// The event in which each message was sent, by the message's number.
     sent: BTreeMap<u64, EventIndex>,
@@ -40,7 +39,6 @@ pub(super) trait Events<T>: DoubleEndedIterator<Item = (EventIndex, T)> + Sized 
         self.find_map(|(at, event)| fits(event).then_some(at))
     }
 
-    /// The index of the last such event.
     fn last_that(self, fits: impl Fn(T) -> bool) -> Option<EventIndex> {
         self.rev().first_that(fits)
     }
@@ -117,7 +115,6 @@ impl<'a> History<'a> {
         self.events[at].record.time_us
     }
 
-    /// Milliseconds from one event to another.
     pub fn ms_between(&self, from: EventIndex, to: EventIndex) -> u64 {
         self.time_us(to)
             .saturating_sub(self.time_us(from))
@@ -128,13 +125,11 @@ impl<'a> History<'a> {
         self.by_node.keys().copied()
     }
 
-    /// The events in this part of the run.
     pub fn events(&self, range: Range<EventIndex>) -> impl Events<&'a TraceEvent> {
         let events = self.events;
         (range.start..range.end.min(events.len())).map(|at| (at, &events[at].record.event))
     }
 
-    /// The events of one node in this part of the run.
     pub fn events_of(&self, node: NodeId, range: Range<EventIndex>) -> impl Events<&'a TraceEvent> {
         let events = self.events;
         let all = self.by_node.get(&node).map_or(&[][..], Vec::as_slice);

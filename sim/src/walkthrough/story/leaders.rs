@@ -27,7 +27,7 @@ pub(super) fn explain_two_leaders(
     let mut elections = run.events(0..run.failed_at).pick(TraceEvent::leads);
     let (won_at, _) = elections.find(|(at, won)| *won == term && run.node(*at) != Some(second))?;
     let first = run.node(won_at)?;
-    let mut notes = election_notes(run, first, won_at + 1);
+    let mut notes = election_notes(run, first, won_at + 1); // the bound is exclusive
     notes.extend(election_notes(run, second, run.failed_at + 1));
     let text = format!("n{second} leads term {term}, which n{first} leads already.");
     notes.push(Note::new(run.failed_at, Tone::Symptom, text).related_to([won_at]));
@@ -48,7 +48,6 @@ pub(super) fn explain_two_leaders(
     Some(explanation)
 }
 
-/// A node voted for two candidates in one term.
 pub(super) fn explain_double_vote(run: &History, node: NodeId, term: Term) -> Option<Explanation> {
     let DoubleVote { candidates, notes } = DoubleVote::find(run, node, term)?;
     let [first, second] = candidates;
@@ -134,6 +133,7 @@ fn missing_committed_entry(run: &History, node: NodeId, term: Term) -> Option<En
         TraceEvent::Engine(Event::Committed { index, term: t }) if *t < term => Some(*index),
         _ => None,
     });
+    // The highest commit index, at the first event that reports it.
     let (committed_at, commit_index) = commits.max_by_key(|(at, index)| (*index, Reverse(*at)))?;
     let committed = run.log(run.node(committed_at)?, committed_at);
     let own = run.log(node, run.failed_at);

@@ -46,7 +46,7 @@ fn explain_lost_hard_state(run: &History, node: NodeId, found: &Contents) -> Opt
     if found.term > durable.term || (found.term == durable.term && is_vote_kept) {
         return None;
     }
-    // `run` omits the request, so look for the write after the previous report or recovery.
+    // `run` lacks `HardStateSubmitted`. So look for the write after the previous report or open.
     let previous_at = run.events_of(node, 0..reported_at).last_that(|event| {
         matches!(
             event,

@@ -1,4 +1,5 @@
-//! Explains failed runs in which a leader or a snapshot has the wrong membership.
+//! Explains failed runs in which a leader or a snapshot has the wrong membership. Searches in the
+//! `History` stop before the given event, so `failed_at + 1` includes the one that broke the rule.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,8 @@ use crate::trace::TraceEvent;
 pub(super) fn explain_wrong_leader(run: &History, node: NodeId) -> Option<Explanation> {
     let (won_at, term) = run.elected(node, run.failed_at + 1)?;
     let own = in_use_by(run, node);
-    if !own.members.voters.contains(&node) && won_at < run.failed_at {
+    let led_before_failure = won_at < run.failed_at; // else the election itself is the failure
+    if !own.members.voters.contains(&node) && led_before_failure {
         return Some(explain_removed_leader(run, node, own.since));
     }
     explain_minority_election(run, node, term).or_else(|| explain_ignored_change(run, node))

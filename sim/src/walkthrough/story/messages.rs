@@ -38,6 +38,7 @@ pub(super) fn explain_early_message(run: &History, sent: &Sent) -> Option<Explan
     let (from, to, claim) = (sent.from, sent.to, sent.claim);
     let term = claim.term()?;
     let (claim_in_words, change_in_words) = match claim {
+        // A candidate's request counts as its vote for itself. That is told as a new term, below.
         Claim::Votes(_, candidate) if candidate != from => (
             format!("its vote for n{candidate} in term {term}"),
             format!("votes for n{candidate} in term {term}. The vote is not on its disk yet"),
@@ -66,6 +67,7 @@ pub(super) fn explain_early_message(run: &History, sent: &Sent) -> Option<Explan
             TraceEvent::Engine(Event::Durable { index }) => Some(*index),
             _ => None,
         });
+        // If a sync ended after the entries arrived, the sender probably took it to cover them.
         if let (Claim::Accepts(..), Some((synced_at, durable))) = (claim, last_sync)
             && synced_at > changed_at
         {
@@ -93,6 +95,7 @@ fn makes_true_in_memory(event: &TraceEvent, claim: Claim) -> bool {
             entries.iter().any(|entry| entry.index == index)
         }
         (Claim::Accepts(..), _) => false,
+        // A pre-candidate has not entered a new term, nor voted.
         (_, Event::RoleChanged { role, .. }) if *role == Role::PreCandidate => false,
         (_, Event::RoleChanged { term, .. } | Event::Voted { term, .. }) => {
             claim.term() == Some(*term)

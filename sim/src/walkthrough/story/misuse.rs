@@ -63,7 +63,7 @@ struct Files {
     replacing_from: Option<Index>,
     /// The newest generation of segments in a log that a leader's snapshot replaced.
     discarded_generation: Option<u64>,
-    /// The node is in recovery, whose deletions are not checked against `log`.
+    /// The node is in recovery. Its deletions are checked against `unsynced_name`, not `log`.
     is_opening: bool,
     /// The last file that got its final name, as long as the directory is not synced.
     unsynced_name: Option<String>,
@@ -131,6 +131,7 @@ impl Files {
             }
             TraceEvent::Engine(Event::Appended { entries }) => {
                 let first = entries.first().map(|entry| entry.index);
+                // An append that begins inside the log replaces the entries from there on.
                 if first <= self.log.entries.last_key_value().map(|(last, _)| *last) {
                     self.replacing_from = first;
                 }
@@ -152,11 +153,13 @@ impl Files {
 
     /// Notes that no segment is needed any more, because the log is empty.
     fn discard_segments(&mut self) {
-        let segments = self
-            .by_path
-            .keys()
-            .filter_map(|path| parse_segment(&short(path)));
-        self.discarded_generation = segments.map(|(_, generation)| generation).max();
+        self.discarded_generation = self.segments().map(|(_, generation)| generation).max();
+    }
+
+    /// The base and the generation of each segment file.
+    fn segments(&self) -> impl Iterator<Item = (Index, u64)> {
+        let paths = self.by_path.keys();
+        paths.filter_map(|path| parse_segment(&short(path)))
     }
 
     /// The rule that `op` breaks, if any, and a description of the operation for the story.
@@ -233,17 +236,14 @@ impl Files {
     /// The rule that the deletion of this segment breaks.
     fn broken_by_deletion(&self, name: &str) -> Option<(Rule, String)> {
         let (base, generation) = parse_segment(name)?;
-        if Some(generation) <= self.discarded_generation {
+        let discarded = self.discarded_generation;
+        if discarded.is_some_and(|newest| generation <= newest) {
             return None;
         }
-        let others = || {
-            self.by_path
-                .keys()
-                .filter_map(|path| parse_segment(&short(path)))
-        };
         // The segment's entries end where the next segment begins, or where a newer one hides them.
-        let next = others().map(|(base, _)| base).filter(|other| *other > base);
-        let newer = others().filter(|(_, other)| *other > generation);
+        let bases = self.segments().map(|(base, _)| base);
+        let next = bases.filter(|other| *other > base);
+        let newer = self.segments().filter(|(_, other)| *other > generation);
         let hidden_from = newer.map(|(base, _)| base).min();
         let end = next.chain(hidden_from).min().unwrap_or(Index(u64::MAX));
         let covered = self.log.snapshot.unwrap_or_default().index;
@@ -299,7 +299,7 @@ impl Files {
             }
             (OpKind::Sync, OpOutcome::Ok) => file.synced = file.written,
             (OpKind::Sync, OpOutcome::Injected(fault)) => {
-                file.has_failed_sync = !fault.is_latent();
+                file.has_failed_sync = !fault.is_latent(); // with a latent fault, it returned `Ok`
             }
             _ => {}
         }
@@ -342,8 +342,7 @@ fn is_final(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::STORE;
-    use crate::plan::generate;
+    use crate::plan::{STORE, generate};
     use crate::run::{Detail, RunOptions, run_fresh};
     use crate::verdict::Verdict;
 
@@ -355,10 +354,7 @@ mod tests {
         for (scenario, seeds) in [(STORE, 1..=30), ("raft-3", 1..=4)] {
             for seed in seeds {
                 let plan = generate(scenario, seed).expect("a known scenario");
-                let options = RunOptions {
-                    trace: Some(Detail::Story),
-                    ..RunOptions::default()
-                };
+                let options = RunOptions::default().traced(Detail::Story);
                 let report = run_fresh(&plan, options);
                 assert_eq!(report.verdict, Verdict::Pass, "{scenario} {seed}");
                 let events = report.walkthrough.expect("comes with the trace").events;

@@ -4,8 +4,7 @@
 //! The search goes backwards from the event that violated an invariant. `explain` chooses by that
 //! event among the `explain_..` functions of the submodules. Each of them reads the run's
 //! [`History`], and returns an [`Explanation`], or `None` if the failure is of another kind. Then
-//! the injected faults are added, and `selection.rs` cuts the story down. Nothing here knows which
-//! bug was planted.
+//! the injected faults are added, and `selection.rs` cuts the story down.
 
 mod background;
 mod commits;
@@ -66,12 +65,12 @@ pub struct Story {
 impl Story {
     /// Explains the names of entries and segments in the story; empty if it has none.
     pub fn notation(&self) -> String {
-        // The first name of each kind is explained. Finding, reason and mistake are searched first.
-        let mut notes: Vec<&Note> = self.notes.iter().collect();
-        notes.sort_by_key(|note| !matches!(note.tone, Tone::Mistake | Tone::Symptom));
+        // Only the first name of each kind is explained, so the main sentences are searched first.
+        let is_main = |note: &&Note| matches!(note.tone, Tone::Mistake | Tone::Symptom);
+        let (main, others): (Vec<&Note>, Vec<&Note>) = self.notes.iter().partition(is_main);
         let words: Vec<&str> = [&self.finding, &self.reason]
             .into_iter()
-            .chain(notes.iter().map(|note| &note.text))
+            .chain(main.iter().chain(&others).map(|note| &note.text))
             .flat_map(|text| text.split(|c: char| c.is_whitespace() || "`,:;".contains(c)))
             .map(|word| word.trim_end_matches('.'))
             .collect();

@@ -15,6 +15,7 @@ pub(super) fn explain_stale_read(run: &History, violation: &Violation) -> Option
     let requests = run.answered_requests(run.failed_at + 1);
     let is_failed_read = |last: &&Request| last.answered_at == run.failed_at && !last.is_put;
     let read = requests.last().filter(is_failed_read)?;
+    // The first answer with the highest version that was known before the read began.
     let newest = requests
         .iter()
         .filter(|other| other.key == read.key && other.answered_at < read.invoked_at)
@@ -54,7 +55,7 @@ pub(super) fn explain_stale_read(run: &History, violation: &Violation) -> Option
     );
     notes.push(Note::new(run.failed_at, Tone::Mistake, text).related_to([read.invoked_at]));
     let mut since_election = run.events(won_at..run.failed_at);
-    let successor = since_election.find(|(_, event)| event.leads() > Some(term));
+    let successor = since_election.find(|(_, event)| event.leads().is_some_and(|won| won > term));
     let deposed = match successor.map(|(at, _)| ms_since(at)) {
         Some(ms) => format!(" a leader that had been deposed {ms} ms before,"),
         None => String::new(),

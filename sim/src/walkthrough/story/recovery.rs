@@ -60,7 +60,7 @@ fn has_cut_a_tail(run: &History, node: NodeId) -> bool {
 /// The checker objects to `entry`. If the log should have that entry, its bytes have changed.
 /// Otherwise it is back after it was dropped.
 fn explain_entry(run: &History, node: NodeId, entry: EntryName, how_changed: &str) -> Explanation {
-    let occasion = occasion(run, node);
+    let occasion = occasion(run, node); // For example, "After a power cut".
     let (finding, cause, symptom);
     if run.log(node, run.failed_at).has(entry) {
         finding =

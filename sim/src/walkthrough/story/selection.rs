@@ -9,7 +9,7 @@ use super::history::{EventIndex, History};
 use super::note::{Note, Tone};
 
 const NOTES_MAX: usize = 16;
-/// A longer story has no room for faults that came before anything else happened.
+/// Early faults of an unshrunk plan are dropped until the story has only this many notes.
 const NOTES_SHORT: usize = 10;
 /// A plan with more steps was probably not shrunk: some faults may have had no part in the failure.
 const STEPS_SHRUNK: usize = 8;
@@ -17,6 +17,7 @@ const STEPS_SHRUNK: usize = 8;
 /// How likely a note is to matter, the least likely first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Relevance {
+    /// The failure is about a disk. *Other*: at a node about which the story has only faults.
     FaultOfOtherDisk,
     /// *Early*: before the first promise or mistake.
     EarlyFaultOfOtherNode,
@@ -34,6 +35,7 @@ enum Relevance {
 pub(super) fn select(run: &History, faults: Vec<Note>, explanation: &Explanation) -> Vec<Note> {
     let mut notes = one_per_event(faults.iter().chain(&explanation.notes));
     notes.retain(|note| note.at <= run.failed_at);
+    // Set if the failure is that one node never caught up. Only its last two faults are shown.
     if let Some(node) = explanation.only_faults_of {
         let faults = notes.iter().filter(|note| note.tone == Tone::Fault);
         let own = faults.filter(|note| run.node(note.at) == Some(node));
@@ -81,6 +83,7 @@ pub(super) fn select(run: &History, faults: Vec<Note>, explanation: &Explanation
 /// Of several notes about one event, a symptom stays, else a mistake, else the last one.
 fn one_per_event<'a>(notes: impl Iterator<Item = &'a Note>) -> Vec<Note> {
     let mut notes: Vec<&Note> = notes.collect();
+    // Mistakes and then symptoms sort last, so they replace the other notes in the map.
     notes.sort_by_key(|note| (note.tone == Tone::Symptom, note.tone == Tone::Mistake));
     let mut by_event = BTreeMap::new();
     for note in notes {

@@ -1,5 +1,6 @@
 //! Describes the steps of a failed run whose plan drives a single store instead of a cluster. The
-//! sentences call the store `n1`, until `without_node` rewrites them.
+//! sentences call the store `n1`, like those shared with clusters. When the story is complete,
+//! `mod.rs` passes all of them through `without_node`.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,10 @@ use crate::plan::{Action, NODE, StoreOp};
 use crate::trace::TraceEvent;
 use crate::trace::names::{entry_names, short_all};
 
+/// A note for each step, kill and power cut up to the failure. The caller selects and sorts them.
 pub(super) fn step_notes(run: &History) -> Vec<Note> {
-    // A step may be recorded again, with its effect. Only its last record is described.
+    // Some steps have a second record: a `rot` names the sector that it hit, and a task reports that
+    // it gave up. One note is enough, at the last record.
     let last_at: BTreeMap<u32, EventIndex> = executed_steps(run)
         .map(|(at, step)| (step.id, at))
         .collect();
@@ -63,7 +66,7 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
         StoreOp::Crash { .. } | StoreOp::Cut { .. } | StoreOp::Kill | StoreOp::KillAt { .. } => {
             return None;
         }
-        // Left out of the story: these neither acknowledge nor lose data.
+        // Left out of the story: these change neither the log nor what the store has promised.
         StoreOp::Read { .. }
         | StoreOp::Commit { .. }
         | StoreOp::Prepare { .. }
@@ -71,6 +74,7 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
         | StoreOp::Heal
         | StoreOp::Check => return None,
     };
+    // The end of a fault is shown in the same tone as its beginning.
     let tone = match op {
         StoreOp::Restart if is_restart_of_running(run, at) => Tone::Fault,
         StoreOp::Full { .. } | StoreOp::Space | StoreOp::Evict | StoreOp::Damage(_) => Tone::Fault,
@@ -86,11 +90,13 @@ fn is_restart_of_running(run: &History, at: EventIndex) -> bool {
         && matches!(next, Some((_, TraceEvent::Killed)))
 }
 
-/// Describes the event if it is a power cut or a kill of the store itself, not of a copy of it.
+/// Describes the event if it is a power cut or a kill of the store itself, not of the copy of its
+/// disk on which a recovery is repeated.
 fn stop_note(run: &History, at: EventIndex) -> Option<Note> {
     let text = match run.event(at) {
         _ if run.is_on_copy(at) => return None,
         TraceEvent::PowerCut(report) => format!("The power is cut. {}", losses(report)),
+        // The note of the `restart` step mentions this kill.
         TraceEvent::Killed if at > 0 && is_restart_of_running(run, at - 1) => return None,
         TraceEvent::Killed => {
             "The process is killed. What it wrote stays in the system's cache.".to_owned()

@@ -32,7 +32,6 @@ pub(super) fn explain_no_convergence(run: &History) -> Option<Explanation> {
     }
 }
 
-/// The node's log waits for space, although its disk has room again.
 fn explain_wait_for_space(
     run: &History,
     node: NodeId,
@@ -136,7 +135,6 @@ fn explain_lagging_follower(
     })
 }
 
-/// A message that one node sent another again and again.
 struct Repeated {
     last_at: EventIndex,
     times: usize,

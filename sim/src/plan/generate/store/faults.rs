@@ -96,6 +96,7 @@ impl StoreGenerator {
         let (op, effect) = self.draw_work();
         let mut failing = self.rng.pick(aims_in(&op));
         let nth = failing.nth(&mut self.rng);
+        // `aims_in` names no reads, so sometimes aim at a read instead.
         let read = aim(OpKind::Read, "*", nth);
         if self.rng.chance(ratio(1, 6)) {
             failing = &read;
@@ -111,14 +112,14 @@ impl StoreGenerator {
     }
 
     /// A file operation of this step fails, or a later one if the step has no such operation. The
-    /// store is then opened again, without a reboot if possible.
+    /// store is then opened again, if possible without a power cut, so that the cache survives.
     fn fail(&mut self, op: StoreOp, effect: Effect, trigger: FailTrigger) {
         let fault = trigger.fault;
         self.push(StoreOp::Fail(trigger));
         self.push(op.clone());
         // The step's entries are in doubt, so the next ones must not reuse their term.
         self.new_term();
-        // These apply only if the store survived the failure.
+        // These appends run only if the store survived, so later steps must not rely on them.
         if self.rng.chance(ratio(1, 3)) {
             let from = self.last + 1;
             self.appends(1, 3);
@@ -128,11 +129,11 @@ impl StoreGenerator {
             self.push(StoreOp::Evict);
         }
         if fault == FaultKind::Erofs {
-            // Only a reboot makes the filesystem writable again.
+            // Only the reboot after a power cut makes the filesystem writable again.
             self.push(StoreOp::Cut { keep: None });
         }
         self.reopen();
-        // If the fault had not fired yet, it may have made that open fail.
+        // If the fault had not fired yet, it may have made that open fail. So open once more.
         self.push(StoreOp::Restart);
         self.sometimes_cut();
         self.apply_uncertain(op, effect);
@@ -140,7 +141,7 @@ impl StoreGenerator {
 
     /// Adds silent corruption of durable data, and then steps that read it back from the disk.
     pub(super) fn decay(&mut self) {
-        // Damage in the middle of the log must be reported. At its end, it looks like a torn write.
+        // Lengthens the log: damage in its middle must be reported, but at its end looks torn.
         self.appends(0, 4);
         let op = if self.rng.chance(ratio(1, 4)) {
             self.bad_sync()
@@ -161,7 +162,7 @@ impl StoreGenerator {
         self.push(StoreOp::Check);
     }
 
-    /// A sync that reports success, but does not write the data.
+    /// One of the next two syncs of a kind of file reports success, but does not write the data.
     fn bad_sync(&mut self) -> StoreOp {
         let names = ["log-*", "segment-*", "hardstate", "snapshot-*"];
         let name = *self.rng.pick(&names);

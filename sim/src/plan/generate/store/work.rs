@@ -22,15 +22,14 @@ pub(super) struct StoreGenerator {
     pub steps: Vec<StoreOp>,
     /// The maximum size of an entry's data.
     bytes_max: u64,
-    /// Only one in this many drawn `Clean` steps is kept.
+    /// Only one in this many drawn `Clean` steps is kept. Rarer purges remove more at once.
     clean_every: u64,
     /// The term of the leader whose entries come next. There is a new one whenever it is uncertain
     /// what the log holds, so that different entries never have the same index and term.
     term: u64,
     /// The terms of the entries that are certainly there, by index.
     terms: BTreeMap<u64, u64>,
-    /// The last index that is certainly there, in the log or the snapshot, while the store stays
-    /// open.
+    /// The last index that is certainly in the log or the snapshot, while the store stays open.
     pub last: u64,
     /// The last index that is certainly there even after the store was closed.
     synced: u64,
@@ -264,7 +263,6 @@ impl StoreGenerator {
         self.append_from(self.last + 1, self.term)
     }
 
-    /// Appends several times, one after the other.
     pub(super) fn appends(&mut self, count_min: u64, count_max: u64) {
         for _ in 0..self.rng.between(count_min, count_max) {
             let (op, effect) = self.append();
@@ -274,8 +272,8 @@ impl StoreGenerator {
     }
 
     /// A new leader replaces the end of the log, with entries of its own term or of an earlier one.
-    /// Raft allows the new entries an older term than the replaced ones, if those never reached a
-    /// quorum. The odd terms are for this case.
+    /// Raft allows the latter if the replaced entries never reached a quorum. The odd terms are for
+    /// this: terms `4 6 6` may become `4 5`. But `6 6` can't become `6 5`, as terms never fall.
     fn replace(&mut self) -> (StoreOp, Effect) {
         self.new_term();
         let depth = self.rng.between(0, (self.last - self.applied).min(12));
