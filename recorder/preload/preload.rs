@@ -13,7 +13,8 @@ mod codes;
 use core::arch::asm;
 use core::ffi::{c_int, c_long, c_void};
 
-/// The path of the mount. The recorder patches it into the built library, over the placeholder.
+/// The path of the mount, for `sync`, which has no file on which to send its `ioctl`. The recorder
+/// patches the path into the built library, over the placeholder `NO_PATH`.
 #[used]
 static MOUNT: [u8; codes::PATH_LEN] = {
     let mut path = [0; codes::PATH_LEN];
@@ -102,7 +103,7 @@ unsafe fn syscall<const N: usize>(number: isize, arguments: [isize; N]) -> isize
     unsafe { syscall_6(number, all) }
 }
 
-/// Converts the result of a system call to libc's convention: on an error, -1 and `errno`.
+/// The kernel returns an error as its negated number. libc returns -1, and sets `errno`.
 unsafe fn libc_result(result: isize) -> isize {
     if (-4095..0).contains(&result) {
         unsafe { *__errno_location() = -result as c_int };
@@ -233,7 +234,8 @@ pub unsafe extern "C" fn mmap64(
 extern "C" fn print_by_the_line() {
     const LINE_BUFFERED: c_int = 1;
     unsafe {
-        if notify_recorder(1, codes::IS_OUTPUT, []) {
+        let is_stdout_recorded = notify_recorder(1, codes::IS_OUTPUT, []);
+        if is_stdout_recorded {
             setvbuf(stdout, core::ptr::null_mut(), LINE_BUFFERED, 0);
         }
     }

@@ -63,8 +63,8 @@ pub struct Found {
     pub second: SecondCrashes,
     /// How long the search took.
     pub wall: Duration,
-    /// Failures that did not count: nothing had been promised, and the check says the same about
-    /// the files from before the program started.
+    /// Failures that did not count: the program had printed no line yet, and the check fails in the
+    /// same way on the files from before the program started.
     pub as_before: u64,
     /// Failures that did not count because they are known, see [`Explore::known`].
     pub set_aside: u64,
@@ -95,7 +95,7 @@ pub fn explore(
     } else {
         Duration::ZERO
     };
-    let limit = Mutex::new(explore.time - kept_for_second);
+    let limit = Mutex::new(explore.time - kept_for_second); // raised for the second crashes
     let is_cancelled = AtomicBool::new(false);
     let go_on = |progress: &Progress| {
         if !watch(progress) {

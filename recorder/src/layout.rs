@@ -17,8 +17,8 @@ use crate::recording::{Owner, Rights};
 
 /// How many bytes are written at a time.
 const PIECE: usize = 1 << 20;
-/// Permission bits that a new file may lose: by the usual umask, a write or a change of owner.
-const MASKED: u32 = 0o022 | 0o7000;
+/// The usual umask clears `0o022`. A write or a change of owner may clear setuid and setgid.
+const BITS_THAT_MAY_BE_LOST: u32 = 0o022 | 0o7000;
 
 /// Writes the files of `disk` into `dir`, which must exist and be empty. The recorded owners are
 /// restored only when running as root.
@@ -52,6 +52,7 @@ pub(crate) fn lay_out_with(
             Kind::Dir => {
                 fs::create_dir(&to)?;
                 set_owner(&path, &to)?;
+                // With the usual umask, a new directory has 0o755 already.
                 if let Some(mode) = mode.filter(|mode| *mode != 0o755) {
                     dir_modes.push((to, mode));
                 }
@@ -71,7 +72,7 @@ pub(crate) fn lay_out_with(
                 let file = options.write(true).create_new(true).mode(mode).open(&to)?;
                 write(disk, id, len, &file)?;
                 set_owner(&path, &to)?;
-                if mode & MASKED != 0 {
+                if mode & BITS_THAT_MAY_BE_LOST != 0 {
                     file.set_permissions(Permissions::from_mode(mode))?;
                 }
                 files.insert(id, to);
@@ -91,7 +92,7 @@ pub(crate) fn lay_out_with(
             }
         }
     }
-    // The permissions are set only now, because they may forbid writing in a directory.
+    // These are set last, and for inner directories first, because a mode may forbid access.
     for (dir, mode) in dir_modes.into_iter().rev() {
         fs::set_permissions(dir, Permissions::from_mode(mode))?;
     }

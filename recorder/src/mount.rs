@@ -63,9 +63,7 @@ pub use trees::Show;
 pub struct Mount {
     shared: Arc<Shared>,
     session: Option<Session>,
-    /// The thread that uses the mount like a program.
     keeper: Option<JoinHandle<()>>,
-    /// The library to preload, if there is one for this target.
     library: Option<PathBuf>,
     point: MountPoint,
 }
@@ -113,9 +111,9 @@ impl Mount {
         };
         let session = fuser::Session::new(requests, point.path(), &config);
         let session = session.map_err(MountError::explain)?;
-        shared
-            .order
-            .set_device(session.as_fd().try_clone_to_owned()?);
+        // `order` polls the FUSE device, to see whether write-backs of memory maps are queued.
+        let device = session.as_fd().try_clone_to_owned()?;
+        shared.order.set_device(device);
         let mut mount = Mount {
             shared,
             session: Some(Session::start(session)?),
@@ -234,14 +232,14 @@ impl Dir {
         }
     }
 
-    /// New files get numbers from this one on.
+    /// New files get numbers from this one on, so that the events can continue another recording.
     pub(crate) fn number_files_from(&self, next: FileId) {
         if let Ok(tree) = self.shared.trees().get(self.number) {
             tree.log.number_files_from(next);
         }
     }
 
-    /// Forgets the events so far, and lists the current files.
+    /// Forgets the events so far, which are those of the setup, and lists the current files.
     pub(crate) fn restart(&self) -> Vec<Existing> {
         self.flush_memory_maps();
         let mut trees = self.shared.trees();
@@ -252,7 +250,7 @@ impl Dir {
     }
 
     /// Opens the file that stands for a program's output: each line that is written to it
-    /// becomes an event.
+    /// becomes an event. `show` gets the output, too, to show it to the user.
     #[allow(clippy::disallowed_methods)] // A file of the mount.
     pub(crate) fn output(&self, show: Option<Show>) -> io::Result<File> {
         self.shared.trees().show = show;
@@ -262,10 +260,11 @@ impl Dir {
             .open(self.path.with_file_name(name))
     }
 
-    /// Waits until stores to memory maps are recorded, too.
+    /// Waits until stores to memory maps are recorded, too. The mount sees them only when the
+    /// kernel writes the pages back. So this starts the write-back, and queues a barrier behind it.
     fn flush_memory_maps(&self) {
         if self.shared.order.is_idle() {
-            return;
+            return; // no file is mapped
         }
         self.shared.order.begin_write_back();
         let (answer, settled) = std::sync::mpsc::channel();

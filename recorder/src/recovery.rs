@@ -48,12 +48,13 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// After a kill: the program's last operation in words, and the number of the check's first.
+    /// For the report: the program's last operation before the kill, in words, and the number of
+    /// the recovery's first operation. `None` if the first crash was a power cut.
     pub fn of_kill(&self) -> Option<(String, u32)> {
         let last = self.program_events.checked_sub(1)?;
         let outline = Outline::of(&self.recording);
-        let checks = outline.steps[self.program_events..].iter();
-        let next = checks.filter_map(|step| step.number).next()?;
+        let recovery_steps = outline.steps[self.program_events..].iter();
+        let next = recovery_steps.filter_map(|step| step.number).next()?;
         Some((outline.refer(&self.recording, last), next))
     }
 }
@@ -113,8 +114,7 @@ pub(crate) fn crash_recoveries(
             level: Level::Prefixes,
             then_posix: false,
             sound_max: 0,
-            // No crash comes before this many events. The first search has covered those up to the
-            // kill.
+            // Cut only after the recovery's first event: the first search tried the earlier points.
             safe_events: if is_kill { crash.at + 1 } else { 0 },
             // The work is already sharded by first crash, so do not shard it again.
             shard: Shard::ALL,
@@ -249,6 +249,7 @@ fn files(
             Kind::Dir => (0o755, Node::Dir),
             Kind::File { len, .. } => {
                 let mut extents = Vec::new();
+                // Of several hard links to a file, only the first has the extents.
                 if seen.insert(id) {
                     let all = disk.extents(id, usize::MAX, |offset, bytes| {
                         let from = data.len();

@@ -15,6 +15,7 @@ use crate::recording::Recording;
 /// The results that a report is made of.
 pub struct ProgramReport<'a> {
     pub recording: &'a Recording,
+    /// `explained` is about the first crash, and `second` about a second one, during the check.
     pub found: &'a Found,
     /// The chosen kind of filesystem.
     pub profile: Profile,
@@ -44,10 +45,10 @@ impl<'a> ProgramReport<'a> {
         findings.partition(|found| found.profile == self.profile)
     }
 
-    /// Whether nothing fails on the chosen filesystem, except for what is known.
+    /// Whether nothing fails on the chosen filesystem, except for what `--known` sets aside.
     pub fn is_sound(&self) -> bool {
-        let (found, _only_posix) = self.findings();
-        found.is_empty() && self.found.second.failed.is_none()
+        let (findings, _only_posix) = self.findings();
+        findings.is_empty() && self.found.second.failed.is_none()
     }
 }
 
@@ -62,19 +63,20 @@ impl fmt::Display for ProgramReport<'_> {
 
 impl ProgramReport<'_> {
     fn write(&self, f: &mut String) -> fmt::Result {
-        let (found, posix) = self.findings();
+        let (findings, posix) = self.findings();
         let report = |findings| Report {
             recording: self.recording,
             findings,
         };
-        if !found.is_empty() {
-            writeln!(f, "{}", report(&found))?;
+        if !findings.is_empty() {
+            writeln!(f, "{}", report(&findings))?;
         }
         if let Some(recovery) = &self.found.second.failed {
             let report = Report {
                 recording: &recovery.recording,
                 findings: &recovery.explained.findings,
             };
+            // `Some` if the first crash was a kill, and not a power cut.
             match recovery.of_kill() {
                 Some((last, next)) => {
                     let how = format!(
@@ -173,10 +175,8 @@ impl ProgramReport<'_> {
         let missing = self.recording.never_happened();
         if self.is_sound() && !missing.is_empty() {
             let missing = missing.join(", ");
-            paragraph(
-                f,
-                &format!("Not covered, because it did not happen: {missing}"),
-            )?;
+            let text = format!("Not covered, because it did not happen: {missing}");
+            paragraph(f, &text)?;
         }
         Ok(())
     }
@@ -189,17 +189,16 @@ impl ProgramReport<'_> {
             syncs => format!("all {syncs} syncs"),
         };
         let states = grouped(states);
-        let (found, _only_posix) = self.findings();
-        Some(
-            if found.iter().all(|found| found.kind == Kind::MissingSync) {
-                format!("with {syncs}, none of {states} disk states fails.")
-            } else {
-                format!(
-                    "with {syncs}, the only failures are those that no fsync prevents ({states} \
-                     disk states)."
-                )
-            },
-        )
+        let (findings, _only_posix) = self.findings();
+        let syncs_fix_all = findings.iter().all(|found| found.kind == Kind::MissingSync);
+        Some(if syncs_fix_all {
+            format!("with {syncs}, none of {states} disk states fails.")
+        } else {
+            format!(
+                "with {syncs}, the only failures are those that no fsync prevents ({states} \
+                 disk states)."
+            )
+        })
     }
 
     /// How much was recorded and tried.

@@ -39,17 +39,17 @@ pub enum RecordError {
 /// did. Processes that still run when the program ends are killed. When `stop` becomes true, all
 /// processes are killed, and the recording ends there.
 pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordError> {
-    let from = program
-        .from
-        .clone()
-        .map_or_else(std::env::current_dir, Ok)?;
+    let relative_to = match &program.from {
+        Some(dir) => dir.clone(),
+        None => std::env::current_dir()?,
+    };
     let mount = Mount::new()?;
     let sampler = Arc::new(Sampler::new(&mount.path()));
     let stacks = sampler.clone();
     mount.set_stack_reader(move |thread| stacks.sample(thread));
     let dir = mount.put(&[], Arc::default())?;
     if let Some(setup) = &program.setup {
-        let mut command = program::shell(setup, &from);
+        let mut command = program::shell(setup, &relative_to);
         // Printed lines count as promises of durability, so keep the setup's out of the recording.
         command
             .current_dir(dir.path())
@@ -62,26 +62,27 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
             End::Stopped => return Ok(Recording::default()),
         }
     }
+    // Drops the setup's events. The files that it left are the recording's initial state.
     let before = dir.restart();
-    let command = program::command(&program.command, &from, dir.path());
+    let command = program::command(&program.command, &relative_to, dir.path());
     let mut command = command.ok_or(RecordError::NoProgram)?;
     command.stdout(dir.output(program.show.clone())?);
     command.envs(program.environment.iter().cloned());
     let has_library = mount.preload(&mut command);
-    print_at_once(&mut command);
+    print_at_once(&mut command); // A buffered line would be recorded after later operations.
     let end = start(command, &program.command[0].to_string_lossy())?.wait(stop)?;
     let mut changes = dir.take();
     drop(dir);
     mount.close()?;
     if !has_library {
         let note = "sync_file_range, syncfs and sync are not seen on this machine";
-        changes.notes.insert(note.into(), 1);
+        changes.notes.insert(note.into(), /* count */ 1);
     }
     let stacks = sampler.frames();
     if stacks.is_empty() {
         for why in sampler.missed().into_keys() {
             let note = format!("no lines of the source: {why}");
-            changes.notes.insert(note, 1);
+            changes.notes.insert(note, /* count */ 1);
         }
     }
     let text = |word: &OsString| word.to_string_lossy().into_owned();

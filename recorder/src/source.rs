@@ -47,7 +47,6 @@ pub struct Sampler {
     modules: Modules,
     /// The ID of each distinct stack.
     stacks: Mutex<BTreeMap<Vec<Site>, u32>>,
-    /// See [`Sampler::missed`].
     missed: Mutex<BTreeMap<String, u64>>,
 }
 
@@ -76,8 +75,7 @@ impl Sampler {
     /// needs. Reading memory waits while the program changes its memory maps, and that may wait for
     /// the recorder.
     pub fn sample(&self, tid: u32) -> Option<u32> {
-        let number = self.stack(tid);
-        number
+        self.stack_id(tid)
             .inspect_err(|why| *lock(&self.missed).entry(why.clone()).or_default() += 1)
             .ok()
     }
@@ -91,13 +89,13 @@ impl Sampler {
     /// frames of their own.
     pub fn frames(&self) -> Vec<Vec<Frame>> {
         let stacks = lock(&self.stacks).clone();
-        let mut by_number: Vec<_> = stacks.into_iter().map(|(sites, n)| (n, sites)).collect();
-        by_number.sort_unstable();
-        let sites = by_number.into_iter().map(|(_, sites)| sites).collect();
+        let mut by_id: Vec<_> = stacks.into_iter().map(|(sites, n)| (n, sites)).collect();
+        by_id.sort_unstable();
+        let sites = by_id.into_iter().map(|(_, sites)| sites).collect();
         names::of(sites, &self.modules.paths())
     }
 
-    fn stack(&self, tid: u32) -> Result<u32, String> {
+    fn stack_id(&self, tid: u32) -> Result<u32, String> {
         if !cfg!(target_arch = "x86_64") {
             return Err("they are only found on x86-64".into());
         }
@@ -108,13 +106,13 @@ impl Sampler {
                 let process = &*thread.process;
                 // A stack with the same registers and return addresses needs no second unwinding.
                 let known = lock(&process.known_stacks).find(process, at);
-                if let Some(number) = known {
-                    return Ok(number);
+                if let Some(id) = known {
+                    return Ok(id);
                 }
                 if let Some(stack) = unwind::stack(process, &self.modules, at) {
-                    let number = self.number(stack.sites);
-                    lock(&process.known_stacks).add(at, stack.returns, number);
-                    return Ok(number);
+                    let id = self.id_of(stack.sites);
+                    lock(&process.known_stacks).add(at, stack.returns, id);
+                    return Ok(id);
                 }
             }
             self.forget(&thread.process);
@@ -122,7 +120,7 @@ impl Sampler {
         Err("a thread's memory could not be read".into())
     }
 
-    fn number(&self, sites: Vec<Site>) -> u32 {
+    fn id_of(&self, sites: Vec<Site>) -> u32 {
         let mut stacks = lock(&self.stacks);
         let next = u32::try_from(stacks.len()).expect("fewer stacks than fit in the memory");
         *stacks.entry(sites).or_insert(next)

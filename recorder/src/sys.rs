@@ -91,7 +91,8 @@ pub fn close_others(from: libc::c_uint, keep: &impl AsRawFd) {
         // SAFETY: no owner of these descriptors in this table would use them again.
         from > to || unsafe { libc::syscall(libc::SYS_close_range, from, to, 0) == 0 }
     };
-    if keep.checked_sub(1).is_none_or(|to| close(from, to)) && close(keep + 1, libc::c_uint::MAX) {
+    let closed_below = keep == 0 || close(from, keep - 1);
+    if closed_below && close(keep + 1, libc::c_uint::MAX) {
         return;
     }
     // Old kernels can't close a range.
@@ -103,8 +104,7 @@ pub fn close_others(from: libc::c_uint, keep: &impl AsRawFd) {
 
 /// Blocks `SIGCHLD`, and returns a `signalfd` that is readable when it arrives. Does not allocate.
 pub fn child_signals() -> io::Result<OwnedFd> {
-    // SAFETY: the set is initialized by `sigemptyset`, and the new descriptor has no other
-    // owner.
+    // SAFETY: the set is initialized by `sigemptyset`, and the new descriptor has no other owner.
     unsafe {
         let mut signals = std::mem::zeroed();
         libc::sigemptyset(&mut signals);

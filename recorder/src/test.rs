@@ -99,9 +99,9 @@ impl Test {
 
     /// Runs the test. Returns whether the check passed after every crash tried, and the report.
     pub fn run(&self) -> Result<(bool, String), TestError> {
-        let recording = record(&self.program, &AtomicBool::new(false))?;
+        let recording = record(&self.program, /* stop */ &AtomicBool::new(false))?;
         succeeded(&recording)?;
-        let found = explore(&recording, &self.explore, &|_| true)?;
+        let found = explore(&recording, &self.explore, /* go on? */ &|_| true)?;
         let report = ProgramReport::new(&recording, &self.explore, &found);
         Ok((report.is_sound(), report.to_string()))
     }

@@ -15,7 +15,6 @@ use tempfile::{TempDir, tempdir};
 
 use tree::tree;
 
-/// The result of `kill_at`: the directory, how the program ended, and its output.
 struct Run {
     dir: TempDir,
     killed: Killed,

@@ -77,7 +77,8 @@ fn without_any_names_there_is_the_system_call() {
     assert_eq!(user_frame(&frames).unwrap().place, "open in libc.so.6");
 }
 
-/// Generated code is named in `/tmp/perf-PID.map`. Python does this for its functions.
+/// Like Python, the case `made` generates code and names it in `/tmp/perf-PID.map`. That code calls
+/// the innermost marked function. The first frame, which is not compared, is libc's `open`.
 #[test]
 fn generated_code_is_named_from_the_perf_map() {
     let built = Program::build("blocked.c", &["cc", "-g"]);

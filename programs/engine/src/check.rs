@@ -39,6 +39,7 @@ fn check(mode: &str, dir: &Path, promised: u64, also_write: bool) -> Result<()> 
     for number in 1..=promised {
         model = model.after(model.next(number));
     }
+    // The crash may have interrupted this step. `during` lists the states that it passes through.
     let step = model.next(promised + 1);
 
     let log = dir.join("log");
@@ -101,6 +102,7 @@ fn read(store: &Store, report: &Report) -> Result<Model> {
     })
 }
 
+/// Compares all but the purged entries, which the snapshot must cover.
 fn is_same(state: &Model, found: &Model, report: &Report) -> bool {
     let purged = report.first_index.0 as usize - 1;
     state.hard_state() == report.hard_state

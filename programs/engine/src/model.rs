@@ -35,6 +35,7 @@ pub enum Step {
 }
 
 impl Model {
+    /// The step with this number, from 1. The kinds of step repeat after ten.
     pub fn next(&self, number: u64) -> Step {
         match number % 10 {
             4 => Step::SnapshotBeside(1 + number % 4),
@@ -105,6 +106,7 @@ impl Model {
         })
     }
 
+    /// The last `count` entries of the log.
     pub fn tail(&self, count: u64) -> Vec<Entry> {
         let entry = |index: u64| entry(index, self.log[index as usize - 1]);
         (self.last() - count + 1..=self.last()).map(entry).collect()
@@ -129,16 +131,13 @@ impl Model {
 }
 
 pub fn entry(index: u64, term: u64) -> Entry {
+    let lengths = [0, 40, 300, 5_000, 120, 17_000];
     Entry {
         index: Index(index),
         term: Term(term),
         kind: EntryKind::Command,
         timestamp_ms: 0,
-        data: bytes(
-            index * 31 + term,
-            [0, 40, 300, 5_000, 120, 17_000][index as usize % 6],
-        )
-        .into(),
+        data: bytes(index * 31 + term, lengths[index as usize % 6]).into(),
     }
 }
 

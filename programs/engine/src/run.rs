@@ -10,6 +10,7 @@ use afterimage_engine::{Entry, HardState, Index};
 use crate::model::{Model, Step, machine};
 use crate::{Result, open};
 
+/// Runs the steps 1 to `count`. `mode` chooses the kind of I/O: `direct` or `buffered`.
 pub fn run(mode: &str, count: u64) -> Result<()> {
     let start = || Result::Ok(Threads::start(open(mode, Path::new("log"))?.0)?);
     let mut threads = start()?;
@@ -57,8 +58,8 @@ fn carry_out(threads: &Threads, step: Step, after: &Model) -> Result<()> {
             threads.wait(ticket)?;
         }
         Step::SnapshotBeside(count) => std::thread::scope(|scope| {
-            let state = std::io::Cursor::new(machine(after.snapshot));
-            let save = scope.spawn(|| threads.save_snapshot(after.meta(), Box::new(state)));
+            let data = std::io::Cursor::new(machine(after.snapshot));
+            let save = scope.spawn(|| threads.save_snapshot(after.meta(), Box::new(data)));
             for entry in after.tail(count) {
                 append(threads, None, vec![entry])?;
             }
@@ -67,6 +68,7 @@ fn carry_out(threads: &Threads, step: Step, after: &Model) -> Result<()> {
         })?,
         Step::Reopen => (),
     }
+    // Committed entries are final, so the hint stays behind those that later steps may replace.
     threads.hint_commit(Index(after.last().saturating_sub(3)));
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! Crash-tests the database redb with its default durability. This is only an adapter: the
-//! workload, the check and the command line are in `programs/store`.
+//! workload, the check and the command line are in `programs/store`. `programs/redb-4-1` builds
+//! this file, too, for redb 4.1 and with the feature `v4`.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -108,20 +108,17 @@ fn judge<S: Store>(dir: &Path, promised: u64) -> Result<()> {
 }
 
 fn describe_mismatch(found: &State, promised: u64) -> String {
-    match (0..promised)
-        .rev()
-        .find(|earlier| state_after(*earlier) == *found)
-    {
-        Some(earlier) => {
-            format!(
-                "transaction {} was reported as committed, and is gone",
-                earlier + 1
-            )
+    let mut earlier = (0..promised).rev();
+    match earlier.find(|number| state_after(*number) == *found) {
+        Some(last_kept) => {
+            let lost = last_kept + 1;
+            format!("transaction {lost} was reported as committed, and is gone")
         }
         None => "the data is a mixture that never was".into(),
     }
 }
 
+/// The check's reply, which must be one line: `ok`, or what is wrong.
 fn answer<S: Store>(dir: &Path, promised: u64) -> String {
     let judged = catch_unwind(AssertUnwindSafe(|| judge::<S>(dir, promised)));
     let says = match judged {

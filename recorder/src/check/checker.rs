@@ -33,9 +33,8 @@ pub(crate) struct Checker<'a> {
     rights: Rights<'a>,
     /// The check's message about the files from before the program started, if it rejects them.
     initial_failure: Option<String>,
-    /// How many failures were ignored because their message was like `initial_failure`.
+    /// How many failures were ignored: those like `initial_failure`, and those that are `--known`.
     as_before: AtomicU64,
-    /// How many failures were ignored because they match a `--known` text.
     set_aside: AtomicU64,
     root: TempDir,
     idle: Mutex<Vec<Slot<'a>>>,
@@ -44,6 +43,7 @@ pub(crate) struct Checker<'a> {
     states: AtomicU64,
     verdicts: Mutex<Verdicts>,
     trouble: Mutex<Option<Trouble>>,
+    /// Once `go_on` has returned false, it keeps doing so until `resume`.
     is_stopped: AtomicBool,
     progress: &'a OnProgress<'a>,
 }
@@ -74,7 +74,7 @@ impl<'a> Checker<'a> {
     ) -> std::io::Result<Self> {
         let root = scratch()?;
         if !recording.owners.is_empty() {
-            // The owners of the files must be able to reach them.
+            // Some files belong to other users or groups, who must be able to reach them.
             std::fs::set_permissions(root.path(), Permissions::from_mode(0o711))?;
         }
         Ok(Checker {
@@ -118,12 +118,11 @@ impl<'a> Checker<'a> {
         self.take_trouble()
     }
 
-    /// Lets the next search begin, although the last one was stopped.
+    /// Lets the search for second crashes begin, even if the first search ran out of time.
     pub fn resume(&self) {
         self.is_stopped.store(false, Ordering::Relaxed);
     }
 
-    /// Returns the trouble that ended the checks, if there was any.
     pub fn take_trouble(&self) -> Result<(), Trouble> {
         lock(&self.trouble).take().map_or(Ok(()), Err)
     }
@@ -156,7 +155,7 @@ impl<'a> Checker<'a> {
                 runner: CheckRunner::new(
                     &self.explore.check,
                     self.explore.check_limit,
-                    &|_command| (),
+                    /* prepare */ &|_command| (),
                 ),
             }
         })
@@ -183,7 +182,7 @@ impl<'a> Checker<'a> {
         let state = self.states.fetch_add(1, Ordering::Relaxed);
         let dir = self.root.path().join(format!("state-{state}"));
         // Moves in a file that the previous check left unchanged, instead of writing it again. Such
-        // files are matched by content alone, so one could have the wrong owner.
+        // files are matched by content alone, so none is reused if some have other owners.
         let mut reuse = |entry: &Entry, to: &Path| {
             self.rights.owners.is_empty() && slot.unchanged.move_to(entry, to)
         };
@@ -234,7 +233,7 @@ impl<'a> Checker<'a> {
         failure.map_or(Ok(()), Err)
     }
 
-    /// Whether a failure does not count: the user knows it, or it was there before the program.
+    /// Whether a failure does not count: it is `--known`, or the initial files fail alike.
     fn is_excused(&self, message: &str, promised: usize) -> bool {
         let mut known = self.explore.known.iter();
         if known.any(|text| message.contains(text)) {

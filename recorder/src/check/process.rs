@@ -43,8 +43,7 @@ pub(super) struct ProcessGroup {
 
 /// The outer error means that the command could not be run; the `Verdict` is the check's result.
 pub(super) fn run(command: &mut Command, limit: Duration) -> io::Result<Verdict> {
-    // The output goes to a file, not to a pipe: a check that prints much must not wait for a
-    // reader.
+    // A file, not a pipe: a check that prints much must not block on a full pipe.
     let mut output = tempfile::tempfile()?;
     command.stdout(output.try_clone()?);
     command.stderr(output.try_clone()?);
@@ -71,7 +70,8 @@ impl ProcessGroup {
     /// Waits for the leader's status, and kills the rest. `None`: it did not end in time.
     pub fn finish(&mut self, deadline: Instant) -> io::Result<Option<ExitStatus>> {
         let in_time = self.ends_before(deadline)?;
-        Ok(in_time.then_some(self.kill()?))
+        let status = self.kill()?;
+        Ok(in_time.then_some(status))
     }
 
     fn ends_before(&self, deadline: Instant) -> io::Result<bool> {

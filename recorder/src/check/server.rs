@@ -35,6 +35,7 @@ pub(super) enum Answer {
 impl Server {
     pub fn start(mut command: Command) -> io::Result<Self> {
         let errors = tempfile::tempfile()?;
+        // With `APPEND`, the server writes at the start again after `ask` has emptied the file.
         fcntl_setfl(&errors, OFlags::APPEND)?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut processes = ProcessGroup::start(command.stderr(errors.try_clone()?))?;
@@ -57,13 +58,12 @@ impl Server {
         let _ = self.questions.write_all(question.as_bytes());
         let Some(answer) = self.next_line(deadline)? else {
             let status = self.processes.finish(deadline)?;
-            return Ok(Answer::Broken(
-                match (status, last_line(&mut self.errors)?) {
-                    (None, _) => format!("it does not answer within {limit:?}"),
-                    (Some(status), None) => ending(status),
-                    (Some(status), Some(why)) => format!("{}: {why}", ending(status)),
-                },
-            ));
+            let message = match (status, last_line(&mut self.errors)?) {
+                (None, _) => format!("it does not answer within {limit:?}"),
+                (Some(status), None) => ending(status),
+                (Some(status), Some(why)) => format!("{}: {why}", ending(status)),
+            };
+            return Ok(Answer::Broken(message));
         };
         if let Some(surplus) = self.next_line(now())? {
             return Ok(Answer::Surplus(surplus));
@@ -75,7 +75,8 @@ impl Server {
         Ok(Answer::Verdict(verdict))
     }
 
-    /// The next line that the server prints. `None`: it has ended, or the time is up.
+    /// The next line that the server prints. `None`: it has ended, or the time is up. With the
+    /// deadline `now()`, this returns a line that was printed already, and does not wait.
     fn next_line(&mut self, deadline: Instant) -> io::Result<Option<String>> {
         let mut bytes = [0; 4096];
         let mut is_late = false;
@@ -91,7 +92,7 @@ impl Server {
                 0 => return Ok(None),
                 len => self.unread.extend_from_slice(&bytes[..len]),
             }
-            is_late = now() > deadline;
+            is_late = now() > deadline; // ends the loop if output keeps coming without a newline
         }
     }
 }

@@ -35,9 +35,9 @@ impl UnchangedFiles {
         file.is_some_and(|file| fs::rename(file, to).is_ok())
     }
 
-    /// Moves the files of a checked state out of `dir`, except hard links and those that the check
-    /// has `changed` (sorted ids). Files that were kept earlier and not reused are deleted.
-    pub fn keep(&mut self, dir: &Path, entries: &[Entry], changed: &[u64]) {
+    /// Moves the files of a checked state out of `state_dir`, except hard links and those that the
+    /// check has `changed` (sorted ids). Files that were kept earlier and not reused are deleted.
+    pub fn keep(&mut self, state_dir: &Path, entries: &[Entry], changed: &[u64]) {
         let old = std::mem::take(&mut self.files);
         if !old.is_empty() {
             // If this fails, the files are removed with the others at the end.
@@ -57,7 +57,7 @@ impl UnchangedFiles {
             self.last_name += 1;
             let file = self.dir.join(self.last_name.to_string());
             let moved = fs::create_dir_all(&self.dir)
-                .and_then(|()| fs::rename(dir.join(&entry.path), &file));
+                .and_then(|()| fs::rename(state_dir.join(&entry.path), &file));
             if moved.is_ok() {
                 self.files.insert(content_key, file);
             }

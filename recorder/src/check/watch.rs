@@ -43,7 +43,7 @@ impl Watch {
         if entries.len() > FILES_MAX {
             return false;
         }
-        // A store to a memory map causes no event, but it needs a file that is open for writing.
+        // A store to a memory map causes no `MODIFY`. `CLOSE_WRITE` catches that file instead.
         let touches = WatchFlags::OPEN
             | WatchFlags::CLOSE_WRITE
             | WatchFlags::MODIFY
@@ -61,7 +61,7 @@ impl Watch {
     }
 
     /// The files used since `begin`; `None` if inotify lost events. `has_ended`: the check has
-    /// closed all its files.
+    /// closed all its files. A check that runs on as a server may write to an open one later.
     pub fn touched(&mut self, has_ended: bool) -> Option<Touched> {
         let mut touched = Touched::default();
         let files = std::mem::take(&mut self.files);
@@ -72,9 +72,7 @@ impl Watch {
             if what.contains(ReadFlags::OPEN) {
                 touched.opened.push(*file);
             }
-            let is_only_opened = ReadFlags::OPEN.contains(what);
-            // A file that is still open may be written to later.
-            if !has_ended || !is_only_opened {
+            if what != ReadFlags::OPEN || !has_ended {
                 touched.changed.push(*file);
             }
         });

@@ -32,7 +32,7 @@ pub(super) enum Action {
 pub(super) struct Operation {
     /// What the call does, one text for each operation that it counts as.
     pub steps: Vec<String>,
-    /// The call takes effect only if its result is above 0.
+    /// The call returns the number of bytes written, so a result of 0 means that it did nothing.
     writes: bool,
     /// The call may wait for another thread, so the tracer must let other operations run meanwhile.
     pub may_wait: bool,
@@ -54,6 +54,7 @@ fn count(step: String) -> Action {
 }
 
 const NO_FLAGS: u64 = 0;
+// Requests of `ioctl`: two that clone a file's blocks, and two that read a terminal's settings.
 const FICLONE: u64 = 0x4004_9409;
 const FICLONERANGE: u64 = 0x4020_940d;
 const TCGETS: u64 = 0x5401;

@@ -34,7 +34,7 @@ const AUDIT_ARCH: u32 = 0xc000_00b7;
 const GET_SYSCALL_INFO: c_int = 0x420e;
 const PTRACE_GETREGSET: c_int = 0x4204;
 const PTRACE_SETREGSET: c_int = 0x4205;
-const NT_PRSTATUS: usize = 1;
+const NT_PRSTATUS: usize = 1; // selects the general-purpose registers
 
 /// Makes the child stop at its `exec`. The thread that spawns it becomes its tracer.
 pub(super) fn stop_at_start(command: &mut Command) {
@@ -54,15 +54,9 @@ pub(super) fn follow_children(process: Pid) -> io::Result<()> {
         | libc::PTRACE_O_TRACEEXEC
         | libc::PTRACE_O_EXITKILL;
     let process = process.as_raw_nonzero().get();
+    let data = options as usize;
     // SAFETY: this request takes no pointers.
-    unsafe {
-        request(
-            libc::PTRACE_SETOPTIONS as c_int,
-            process,
-            0,
-            options as usize,
-        )
-    }
+    unsafe { request(libc::PTRACE_SETOPTIONS as c_int, process, 0, data) }
 }
 
 /// Lets a stopped thread run until its next system call begins, or until the current one ends. The
@@ -73,7 +67,7 @@ pub(super) fn resume(thread: Pid, signal: c_int) -> io::Result<()> {
     unsafe { request(libc::PTRACE_SYSCALL as c_int, thread, 0, signal as usize) }
 }
 
-/// At an `exec` event: the id that the thread had before the `exec`.
+/// At an `exec` event: the thread's former id. An `exec` gives it the id of the main thread.
 pub(super) fn id_before_exec(thread: Pid) -> io::Result<Option<Pid>> {
     let mut number: libc::c_ulong = 0;
     let thread = thread.as_raw_nonzero().get();
@@ -89,7 +83,7 @@ pub(super) fn id_before_exec(thread: Pid) -> io::Result<Option<Pid>> {
 pub(super) fn stop_reason(thread: Pid) -> io::Result<Option<Stop>> {
     const ENTRY: u8 = 1;
     const EXIT: u8 = 2;
-    // `struct ptrace_syscall_info`, as words.
+    // `struct ptrace_syscall_info`, as words. The first has `op` in bits 0..8, `arch` in 32..64.
     let mut info = [0_u64; 11];
     let thread = thread.as_raw_nonzero().get();
     // SAFETY: the kernel writes at most as many bytes as it is told that there are.
@@ -127,7 +121,8 @@ impl Registers {
         registers_request(PTRACE_SETREGSET, thread, &mut self.0)
     }
 
-    /// Sets the first four arguments to -1, so that a file operation fails without any effect.
+    /// For the entry of a call that the tracer refuses. Sets the first four arguments to -1, so
+    /// that the kernel fails the call without any effect.
     pub fn with_invalid_arguments(mut self) -> Registers {
         #[cfg(target_arch = "x86_64")]
         let args = [
@@ -144,6 +139,7 @@ impl Registers {
         self
     }
 
+    /// For the exit of a refused call: replaces the kernel's error by the one the program must see.
     pub fn with_result(mut self, result: i64) -> Registers {
         #[cfg(target_arch = "x86_64")]
         let register = &mut self.0.rax;

@@ -43,7 +43,7 @@ pub(super) fn run(
         outcome: None,
     };
     let followed = tracer.follow();
-    // This is needed after an error, too: the terminal is released when the processes are killed.
+    // Also after an error: the reader of the output waits until all processes close the terminal.
     tracer.kill_all();
     followed
 }
@@ -75,8 +75,8 @@ enum CurrentCall {
     /// The thread is in no system call, or in one that does not matter here.
     Other,
     Operation(Operation),
-    /// The call must fail, so its arguments were made invalid. When it returns, the thread gets its
-    /// registers back, with this error as the result.
+    /// The call must fail (`calls.rs` says which and why), so its arguments were made invalid.
+    /// When it returns, the thread gets its registers back, with this error as the result.
     Refused {
         registers: Registers,
         errno: Errno,
@@ -111,7 +111,7 @@ impl Tracer<'_> {
         if is_new {
             self.replace_call(thread, CurrentCall::Other);
         }
-        let event = status.as_raw() >> 16;
+        let event = status.as_raw() >> 16; // a `PTRACE_EVENT_*`, or 0
         if signal == SYSTEM_CALL {
             return match ptrace::stop_reason(thread)?.ok_or(KillError::Foreign)? {
                 Stop::Entry(call) => self.enter(thread, call),
@@ -190,9 +190,8 @@ impl Tracer<'_> {
             Some(CurrentCall::Operation(operation)) if operation.took_effect(result) => {
                 // One call may count as several operations, such as a write and its sync. If a
                 // later one is the chosen one, killing now leaves the same files.
-                // If `kill_at` is 0, the index wraps around and matches no step.
-                let next = self.kill_at.wrapping_sub(self.done + 1) as usize;
-                if let Some(step) = operation.steps.get(next) {
+                let chosen = self.kill_at.checked_sub(self.done + 1);
+                if let Some(step) = chosen.and_then(|index| operation.steps.get(index as usize)) {
                     self.outcome = Some(Killed::Before(step.clone()));
                     return Ok(());
                 }

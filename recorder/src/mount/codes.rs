@@ -1,12 +1,13 @@
 //! The `ioctl` request codes by which the `LD_PRELOAD` library reports calls that FUSE does not
 //! see. It issues them on files of the mount. Library and recorder both compile this file.
 
-/// Linux's `_IOW(0xaf, number, [u64; words])`, or `_IO` if there is no argument.
+/// Linux's `_IOW(0xaf, number, [u64; words])`, or `_IO` if there is no argument. From the top, its
+/// fields are: "the caller passes data", the size in bytes, our type of `ioctl`, and the number.
 const fn code(number: u32, words: u32) -> u32 {
     (if words > 0 { 1 << 30 } else { 0 }) | (words * 8) << 16 | 0xaf << 8 | number
 }
 
-/// Asks whether this file is the program's recorded output: 0 means yes, an error no.
+/// Asks whether stdout is recorded, to make it line-buffered then: 0 means yes, an error no.
 pub const IS_OUTPUT: u32 = code(0xe0, 0);
 /// The file is about to be mapped, shared and writable.
 pub const MAPPED: u32 = code(0xe1, 0);

@@ -13,8 +13,8 @@ use rangemap::RangeMap;
 pub struct Bytes {
     /// The bytes that existed at the beginning, perhaps shared with other directories.
     shared: Arc<Vec<u8>>,
-    /// The bytes that were written since. Their positions begin one after the end of `shared`, so
-    /// that no extent is in both.
+    /// The bytes that were written since. One position is left unused between `shared` and these.
+    /// Otherwise `RangeMap` could merge two adjacent extents into one that is in both.
     written: Vec<u8>,
 }
 

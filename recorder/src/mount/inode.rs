@@ -14,7 +14,7 @@ const NODE_BITS: u32 = 40;
 /// The node number reserved for a program's standard output. Also the mask of the node bits.
 const OUTPUT: u64 = (1 << NODE_BITS) - 1;
 
-/// What a file of the mount is. The kernel knows it by one number, its `ino`.
+/// A decoded inode number. Recorded directories count from 1, which leaves 0 for the root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Inode {
     /// The root of the mount.

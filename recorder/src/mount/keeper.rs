@@ -25,33 +25,31 @@ use super::inode::Inode;
 use super::shared::Shared;
 use crate::sys;
 
-/// After this time without a job, the keeper looks for stuck requests. If the answering thread is
-/// in the same `blocking_call` twice in a row, a standby thread takes over.
+/// After this time without a job, the keeper does its periodic checks: see the end of `run`.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// How other threads reach the keeper.
 #[derive(Default)]
 pub struct Keeper {
     jobs: OnceLock<Sender<Job>>,
-    /// The keeper's thread id.
-    thread: AtomicU32,
+    thread_id: AtomicU32,
 }
 
 pub enum Job {
-    /// Opens a file that may now be memory-mapped, and sends the descriptor to `order.rs`.
-    /// Afterwards, `then` answers the FUSE request that caused the job.
+    /// Opens a file that may now be memory-mapped. `order.rs` gets the descriptor, to start the
+    /// write-back of stores to the map. `then` answers the FUSE request that caused the job.
     Map {
         ino: u64,
         then: Answer,
     },
-    /// Makes the kernel reload a file that was changed without its knowledge. `then`: as above.
+    /// Makes the kernel reload a file after a `fallocate` that bypassed it. `then`: as above.
     Reload {
         ino: u64,
         then: Answer,
     },
     /// Answers when all earlier requests are carried out.
     Barrier(Sender<()>),
-    /// Lets the kernel drop its cache of the recorded directory with this number.
+    /// Calls `rmdir` on a discarded recording's directory, so that the kernel frees its cache.
     Remove(u64),
     Stop,
 }
@@ -79,7 +77,7 @@ impl Keeper {
             .name("afterimage-keeper".into())
             .spawn(move || {
                 let id = rustix::thread::gettid().as_raw_nonzero().get();
-                shared.keeper.thread.store(id as u32, Ordering::Release);
+                shared.keeper.thread_id.store(id as u32, Ordering::Release);
                 // The thread that starts the keeper waits for this message.
                 match Mounted::new(mount, socket) {
                     Ok(mounted) => {
@@ -103,7 +101,7 @@ impl Keeper {
 
     /// Whether `caller` is the keeper's thread id.
     pub fn is(&self, caller: u32) -> bool {
-        self.thread.load(Ordering::Acquire) == caller
+        self.thread_id.load(Ordering::Acquire) == caller
     }
 }
 
@@ -162,11 +160,13 @@ fn run(shared: &Shared, mount: &Mounted, jobs: &Receiver<Job>) {
             }
             Ok(Job::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {
+                // A standby takes over if the answering thread is still in the same blocking call.
                 blocking_call = shared.turns.replace_if_stuck(blocking_call);
+                // Ends the pinning to one processor if few requests came.
                 shared.affinity.tick();
                 if shared.order.is_waiting() {
-                    // Requests may wait because the queue never became empty, or because the last
-                    // request was not for this process to answer.
+                    // Deferred requests run when a handler ends and the kernel's queue is empty.
+                    // Force them: the queue may stay busy, or the last request had no handler.
                     sys::send_ioctl(&mount.root, BARRIER);
                 }
             }

@@ -22,13 +22,12 @@ pub struct Log {
     /// The names of programs that wrote files without the preloaded library. Some of their
     /// operations are not seen.
     pub without_library: BTreeSet<String>,
-    /// The thread that made the current request.
     pub caller: Caller,
     printed: Printed,
     next_file: u64,
 }
 
-/// The thread that makes a request.
+/// The thread that made the current FUSE request.
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
     /// An index into the recording's table of stack traces.
@@ -37,7 +36,6 @@ pub struct Caller {
     pub process: Option<Arc<str>>,
 }
 
-/// What the program printed.
 #[derive(Debug, Default)]
 struct Printed {
     /// The beginning of a line that has not ended yet.
@@ -57,16 +55,16 @@ pub struct WriteInfo {
 }
 
 impl Log {
-    /// `shared`: the contents of the initial files. `next_file`: the first unused file id.
-    pub fn new(shared: Arc<Vec<u8>>, next_file: u64) -> Log {
-        let bytes = Bytes::new(shared);
+    /// `initial`: the contents of the files that exist already. `next_file`: the first unused id.
+    pub fn new(initial: Arc<Vec<u8>>, next_file: u64) -> Log {
         Log {
-            bytes,
+            bytes: Bytes::new(initial),
             next_file,
             ..Log::default()
         }
     }
 
+    /// Skips the ids below `next`, so that these events can continue another recording.
     pub fn number_files_from(&mut self, next: FileId) {
         self.next_file = self.next_file.max(next.0);
     }
@@ -120,7 +118,7 @@ impl Log {
 
     /// The kernel may split one `write` into several requests. This merges a piece into the last
     /// event if they are contiguous, up to `WHOLE_WRITE`. Returns how many bytes were merged.
-    fn join(&mut self, to: FileId, at: u64, more: &Range<usize>) -> usize {
+    fn join(&mut self, to_file: FileId, at_offset: u64, more: &Range<usize>) -> usize {
         let last = self.events.last_mut().map(|event| &mut event.op);
         let Some(Op::Write {
             file, offset, data, ..
@@ -128,7 +126,8 @@ impl Log {
         else {
             return 0;
         };
-        if (*file, *offset + data.len() as u64, data.end) != (to, at, more.start) {
+        let follows_in_file = *file == to_file && *offset + data.len() as u64 == at_offset;
+        if !follows_in_file || data.end != more.start {
             return 0;
         }
         let joined = more.len().min(WHOLE_WRITE.saturating_sub(data.len()));
@@ -160,9 +159,9 @@ impl Log {
         // `is_numbered` excludes prints, changes of mode, and stores to memory maps.
         let last_operation = self.events.iter().rposition(|event| event.op.is_numbered());
         let first_print = self.events.iter().position(|event| event.op.is_print());
-        let has_printed_late =
+        let printed_only_after_work =
             last_operation.is_some_and(|last| first_print.is_none_or(|first| last < first));
-        let all_at_the_end = has_printed_late && self.printed.several_at_once;
+        let all_at_the_end = printed_only_after_work && self.printed.several_at_once;
         if all_at_the_end || self.printed.cut_mid_line {
             self.note("the program collects what it prints, so its promises count too late: have it flush each line");
         }

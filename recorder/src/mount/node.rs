@@ -50,7 +50,8 @@ impl Kind {
 pub struct File {
     pub id: FileId,
     pub content: Content,
-    /// The permission bits as last recorded. `Node::mode` has the current ones.
+    /// The permission bits as last recorded. They lag behind `Node::mode` while the file has no
+    /// name, because a `chmod` is recorded with a path.
     pub recorded_mode: u32,
 }
 
@@ -83,7 +84,7 @@ impl Dir {
     pub fn insert(&mut self, name: &str, node: u64) {
         self.remove(name);
         self.insertions += 1;
-        let position = self.insertions + 2; // After `.` and `..`.
+        let position = self.insertions + 2; // `.` and `..` have the positions 1 and 2.
         self.names.insert(name.to_owned(), Entry { node, position });
         self.listing.insert(position, name.to_owned());
     }
@@ -99,8 +100,7 @@ impl Dir {
         self.names.iter().map(|(name, entry)| (&**name, entry.node))
     }
 
-    /// The entries after a position in the listing: position, name and node. Positions begin with
-    /// 3, after those of `.` and `..`.
+    /// The entries after a position in the listing: position, name and node.
     pub fn list(&self, after: u64) -> impl Iterator<Item = (u64, &str, u64)> {
         let rest = self.listing.range(after + 1..);
         rest.map(|(&position, name)| (position, &**name, self.names[name].node))

@@ -27,11 +27,11 @@ pub type Action = Box<dyn FnOnce() + Send>;
 pub struct Order {
     /// The device from which the kernel's requests are read.
     device: OnceLock<OwnedFd>,
-    /// Receives the descriptors of mapped files from `keeper.rs`. It needs a socket for that,
-    /// because its thread has a private descriptor table.
+    /// Receives the descriptors of mapped files from the *keeper*, a helper thread that opens them.
+    /// A socket is needed for that, because the keeper has a private descriptor table.
     arriving: OnceLock<UnixDatagram>,
     state: Mutex<State>,
-    /// Whether requests may have to wait for stores to memory maps.
+    /// The opposite of `is_idle`. It spares each request the lock while no file is mapped.
     is_busy: AtomicBool,
 }
 
@@ -105,8 +105,8 @@ impl Order {
         }
     }
 
-    /// Runs all deferred requests, even if the queue is not empty. Called for the keeper's
-    /// `BARRIER` request, which arrives after the write-backs that were queued before it.
+    /// Runs all deferred requests, even if the queue is not empty: it may never be. Called for the
+    /// keeper's `BARRIER`, an `ioctl` that arrives after all write-backs that were queued before.
     pub fn run_all_deferred(&self) {
         while self.run_next_deferred() {}
     }

@@ -68,6 +68,7 @@ impl Pieces {
         let mut threads = lock(&self.threads);
         let is_adjacent = |before: &Piece| before.ino == ino && before.end == offset;
         let before = threads.last.remove(&thread).filter(is_adjacent);
+        // The count is read only to compare it with that of the previous request, or of the next.
         let has_count = |before: &Piece| before.finished != FinishedWrites::Unread;
         let finished = if before.as_ref().is_some_and(has_count) || may_be_split(offset, len) {
             FinishedWrites::Counted(threads.finished_writes(thread))
@@ -120,18 +121,18 @@ fn write_offset(thread: u32) -> Option<u64> {
     }
 }
 
-/// Whether the kernel may have split the write after this request: see the top of this file.
+/// Whether the kernel may have split the write after this request. At a page's end, the cause is a
+/// partly cached page or the size limit. Elsewhere it is memory that must be fetched first.
 fn may_be_split(offset: u64, len: u64) -> bool {
     let end = offset + len;
     if end.is_multiple_of(PAGE) {
-        let cuts_page = !offset.is_multiple_of(PAGE) && len < PAGE;
-        return cuts_page || len >= LONG;
+        let is_part_of_one_page = !offset.is_multiple_of(PAGE) && len < PAGE;
+        return is_part_of_one_page || len >= LONG;
     }
     len >= SHORT
 }
 
 impl Threads {
-    /// The number of write system calls that the thread has completed.
     fn finished_writes(&mut self, thread: u32) -> Option<u64> {
         // Retry with a newly opened file: the id may belong to a new thread now.
         self.read_count(thread).or_else(|| {

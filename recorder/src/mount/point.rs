@@ -20,8 +20,8 @@ pub struct MountPoint {
     watcher: Child,
 }
 
-/// The watcher's script. `drop` sends it a line after cleaning up. If its input ends without a
-/// line, it cleans up itself.
+/// The watcher's script. `drop` sends it a line if it has cleaned up. If its input ends without a
+/// line, it cleans up itself. `$1` is the mount point, `$2` the library, `$3` their directory.
 const WATCH: &str = r#"
 read -r _ && exit
 umount -l "$1" || fusermount3 -u -z "$1" || fusermount -u -z "$1"

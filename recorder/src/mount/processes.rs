@@ -1,6 +1,7 @@
 //! For a thread that makes a FUSE request, looks up in `/proc` which program it runs, and whether
 //! that has loaded our `LD_PRELOAD` library, which reports operations that FUSE does not see.
-//! Statically linked and setuid programs lack it. A lookup can block: see `turns.rs`.
+//! Statically linked and setuid programs lack it. A lookup can block until another FUSE request is
+//! answered, so it runs in `Turns::may_block`, which then lets another thread serve the requests.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,6 @@ use crate::lock;
 
 #[derive(Default)]
 pub struct Processes {
-    /// The path of the library, if there is one.
     library: Option<PathBuf>,
     /// A cache, by thread id.
     known: Mutex<BTreeMap<u32, Known>>,
@@ -21,7 +21,7 @@ struct Known {
     program: Option<PathBuf>,
     name: Option<Arc<str>>,
     has_library: bool,
-    /// The process may have called `exec` since the lookup.
+    /// The process may have called `exec` since the lookup, so the next use checks its program.
     is_stale: bool,
 }
 
@@ -44,7 +44,7 @@ impl Processes {
         let name = lock(&self.known)
             .get(&thread)
             .and_then(|known| known.name.clone());
-        // A shell may now create a file, and then `exec` the program that writes to it.
+        // Check again next time: a shell creates a file, then `exec`s the program that fills it.
         self.mark_stale(thread);
         name
     }

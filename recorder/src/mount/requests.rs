@@ -1,7 +1,7 @@
 //! The FUSE request handlers (`fuser::Filesystem`), called when a program uses the mount.
 //!
 //! A request that records an event goes through [`Shared::change`]. That may defer its closure
-//! until earlier stores to memory maps are recorded, so the closure owns its data and the reply.
+//! until earlier writes to memory maps are recorded, so the closure owns its data and the reply.
 //! Each handler must end with [`Shared::done`], which runs the deferred closures that are ready,
 //! and waits for this thread's turn to serve. `change`, `change_with` and `Shared::allocate` call
 //! it themselves. `trees.at(ino)` gives an inode's recorded directory and its number there.
@@ -99,6 +99,7 @@ fn time(time: Option<TimeOrNow>) -> Option<SystemTime> {
 
 impl Filesystem for Requests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // The last flag lets `ioctl` reach directories. The others are for speed.
         let wanted = InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_ASYNC_DIO
             | InitFlags::FUSE_CACHE_SYMLINKS
@@ -108,8 +109,8 @@ impl Filesystem for Requests {
         config
             .add_capabilities(offered)
             .map_err(|_| io::ErrorKind::Unsupported)?;
-        // Write-back requests must enter the queue at once, however many there are. Any number but
-        // 0 is accepted.
+        // The kernel must not hold back any write-back request: `order.rs` takes an empty queue to
+        // mean that all were served. This call fails only for 0.
         let _ = config.set_max_background(u16::MAX);
         Ok(())
     }
@@ -161,10 +162,10 @@ impl Filesystem for Requests {
             modified,
             len,
         };
-        // Changes of owner or timestamps leave no event.
-        let caller = self
-            .shared
-            .caller_if(mode.is_some() || len.is_some(), request);
+        // Changes of owner or timestamps leave no event, so the costly lookup of the caller (its
+        // process and stack) is skipped for them.
+        let leaves_event = mode.is_some() || len.is_some();
+        let caller = self.shared.caller_if(leaves_event, request);
         self.shared
             .change_with(request, caller, &[], move |trees, _| {
                 reply_attributes(reply, trees.set_attributes(ino, change));
@@ -295,10 +296,8 @@ impl Filesystem for Requests {
         self.shared.change(request, move |trees| {
             let nodes = trees.both(ino, new_parent);
             let linked = nodes.and_then(|(tree, node, dir)| tree.link(node, dir, &new_name));
-            reply_entry(
-                reply,
-                linked.and_then(|()| trees.count_lookup(Inode::of(ino))),
-            );
+            let attributes = linked.and_then(|()| trees.count_lookup(Inode::of(ino)));
+            reply_entry(reply, attributes);
         });
     }
 
@@ -395,7 +394,7 @@ impl Filesystem for Requests {
             Ok(()) => reply.written(len),
             Err(error) => reply.error(error),
         };
-        // The kernel writes back a page of a memory map. The thread that stored to it is not known.
+        // The kernel writes back a page of a memory map. The thread that changed it is not known.
         // This bypasses `change`, because deferred requests wait for exactly these writes.
         if write_flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
             let mut trees = self.shared.trees();
@@ -496,10 +495,8 @@ impl Filesystem for Requests {
     ) {
         self.shared.change(request, move |trees| {
             let node = trees.at(ino);
-            reply_empty(
-                reply,
-                node.and_then(|(tree, node)| tree.allocate(node, offset, len, mode as u32)),
-            );
+            let done = node.and_then(|(tree, node)| tree.allocate(node, offset, len, mode as u32));
+            reply_empty(reply, done);
         });
     }
 

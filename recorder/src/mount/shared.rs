@@ -30,6 +30,7 @@ pub struct Shared {
     pub order: Order,
     /// Lets one thread answer requests, while others stand by in case it blocks.
     pub turns: Turns,
+    /// Pins a busy caller and the answering thread to one processor, for speed.
     pub affinity: Affinity,
     /// Recognizes the requests into which the kernel has split one `write` call.
     pub pieces: Pieces,
@@ -40,14 +41,14 @@ pub struct Shared {
 }
 
 impl Shared {
-    pub fn new(library: Option<PathBuf>) -> Shared {
+    pub fn new(preloaded_library: Option<PathBuf>) -> Shared {
         Shared {
             trees: Mutex::new(Trees::default()),
             order: Order::default(),
             turns: Turns::default(),
             affinity: Affinity::default(),
             pieces: Pieces::default(),
-            processes: Processes::new(library),
+            processes: Processes::new(preloaded_library),
             keeper: Keeper::default(),
             stack_reader: OnceLock::new(),
         }
@@ -75,7 +76,7 @@ impl Shared {
         data: &[u8],
         action: impl FnOnce(&mut Trees, &[u8]) + Send + 'static,
     ) {
-        // This starts the write-back of mapped files, whose requests must be recorded first.
+        // `must_wait` starts the write-back of mapped files. Those writes must be recorded first.
         if self.order.must_wait() {
             let (shared, data) = (self.clone(), data.to_vec());
             self.order.defer(Box::new(move || {
@@ -174,13 +175,14 @@ impl Shared {
         let may_map = flags.acc_mode() == OpenAccMode::O_RDWR
             && !self.processes.has_library(request.pid(), &self.turns);
         if flags.acc_mode() != OpenAccMode::O_RDONLY {
-            // This may be a shell's redirection, just before an `exec` changes the program.
+            // A shell opens a redirection just before an `exec`, so look up the program again.
             self.processes.mark_stale(request.pid());
         }
         may_map
     }
 
-    /// Starts to track stores to a file's memory maps, and then answers.
+    /// Starts to track stores to a file's memory maps, and then answers. The keeper opens the file,
+    /// because `order` needs a descriptor to start its write-back.
     pub fn map(&self, ino: INodeNo, answer: impl FnOnce() + Send + 'static) {
         if self.order.is_mapped(ino.0) {
             return answer();
@@ -240,8 +242,8 @@ impl Shared {
             && self.trees().closed(Inode::of(ino))
             && let Some(file) = self.order.remove_mapped(ino.0)
         {
-            // Closing the file may make a FUSE request, which this thread has to answer. If no
-            // other thread can be started, the file is closed here after all.
+            // Closing may make a FUSE request, which this thread has to answer. So a new thread
+            // closes the file. If none can be started, it is closed here after all.
             let _ = std::thread::Builder::new().spawn(move || drop(file));
         }
     }

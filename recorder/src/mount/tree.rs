@@ -145,7 +145,8 @@ impl Tree {
         }
     }
 
-    /// Calls `add(position, ino, type, name)` for each entry past `after`, until it returns true.
+    /// Calls `add(position, ino, type, name)` for each entry until it returns true: the reply is
+    /// full. The kernel then asks for the rest, with the last position that it got as `after`.
     pub fn list(
         &self,
         ino: u64,
@@ -261,7 +262,7 @@ impl Tree {
             return Ok(());
         }
         node.mode = mode;
-        // The mode of a file without a name is recorded when it gets a name.
+        // The mode of a file without a name is recorded by `link`, if it is not `recorded_mode`.
         if let Some(path) = self.path(ino) {
             if let Ok(file) = self.file_mut(ino) {
                 file.recorded_mode = mode;

@@ -1,7 +1,8 @@
 //! Routes FUSE requests (`requests.rs`) to the recorded directory, or `Tree`, that they concern.
 //!
-//! The mount's root holds the numbered trees, each next to a file that receives its programs'
-//! output. `Inode::of` decodes an inode number: the root, an output file, or `Node(tree, node)`.
+//! The mount's root holds the trees, each named by its number (`dir`) and next to a file that
+//! receives its programs' output. `Inode::of` decodes an inode number: the root, an output file, or
+//! `Node(dir, node)`. `sibling` makes the `Inode` of another node in the same tree.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -20,7 +21,6 @@ pub type Show = Arc<dyn Fn(&[u8]) + Send + Sync>;
 
 #[derive(Default)]
 pub struct Trees {
-    /// The directories by number.
     trees: BTreeMap<u64, Tree>,
     last_number: u64,
     /// The thread that made the current request.
@@ -29,7 +29,7 @@ pub struct Trees {
 }
 
 impl Trees {
-    /// Adds a directory. Returns its number, which is also its name.
+    /// Adds a tree. Returns its number, which is also its name.
     pub fn add(&mut self, tree: Tree) -> u64 {
         self.last_number += 1;
         self.trees.insert(self.last_number, tree);
@@ -109,8 +109,8 @@ impl Trees {
         let inode = match Inode::of(parent) {
             Inode::Root => Inode::named(name)?,
             inode => {
-                let (tree, dir) = self.at(parent)?;
-                match tree.lookup(dir, name) {
+                let (tree, parent_node) = self.at(parent)?;
+                match tree.lookup(parent_node, name) {
                     Ok(node) => inode.sibling(node),
                     Err(Errno::ENOENT) => return Ok(None),
                     Err(error) => return Err(error),
@@ -152,15 +152,15 @@ impl Trees {
         mode: u32,
         owner: Owner,
     ) -> Result<FileAttr> {
-        let (tree, dir) = self.at(parent)?;
-        let node = tree.create(dir, name, new, mode, owner)?;
+        let (tree, parent_node) = self.at(parent)?;
+        let node = tree.create(parent_node, name, new, mode, owner)?;
         self.count_lookup(Inode::of(parent).sibling(node))
     }
 
-    pub fn create_unnamed(&mut self, dir: INodeNo, mode: u32, owner: Owner) -> Result<FileAttr> {
-        let (tree, _) = self.at(dir)?;
+    pub fn create_unnamed(&mut self, ino: INodeNo, mode: u32, owner: Owner) -> Result<FileAttr> {
+        let (tree, _) = self.at(ino)?;
         let node = tree.create_unnamed(mode, owner);
-        self.count_lookup(Inode::of(dir).sibling(node))
+        self.count_lookup(Inode::of(ino).sibling(node))
     }
 
     pub fn set_attributes(&mut self, ino: INodeNo, change: NewAttributes) -> Result<FileAttr> {

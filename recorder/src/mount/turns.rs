@@ -28,7 +28,7 @@ struct Turn {
 
 #[derive(Default)]
 struct State {
-    /// The thread that answers.
+    /// The number of the thread that has the turn. If `None`, the next waiting thread takes it.
     answering: Option<u64>,
     last_thread: u64,
     closing: bool,
@@ -46,7 +46,7 @@ thread_local! {
 
 impl Turns {
     /// To be called when a request was answered. Returns when it is this thread's turn to take
-    /// another one.
+    /// another one. So a thread takes its very first request without having the turn.
     pub fn wait(&self) {
         WORKER.with_borrow_mut(|worker| {
             let worker = worker.get_or_insert_with(|| Worker::new(&self.turn));

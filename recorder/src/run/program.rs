@@ -167,11 +167,7 @@ fn find(name: &OsStr, from: &Path) -> PathBuf {
 /// A shell command, to run in another directory. A relative path at its beginning starts at `from`.
 pub fn shell(command: &str, from: &Path) -> Command {
     let mut shell = Command::new("sh");
-    let word = command
-        .trim_start()
-        .split(char::is_whitespace)
-        .next()
-        .unwrap_or_default();
+    let word = command.split_whitespace().next().unwrap_or_default();
     let program = from.join(word);
     if word.contains('/') && program.is_file() && !Path::new(word).is_absolute() {
         let rest = &command.trim_start()[word.len()..];

@@ -79,7 +79,7 @@ fn supervise(program: Pid, socket: &OwnedFd) {
     // Signals from the terminal are for the program only.
     let _ = rustix::process::setpgid(None, None);
     let _ = rustix::process::set_child_subreaper(Some(getpid()));
-    sys::close_others(0, socket);
+    sys::close_others(0, socket); // all that the fork inherited, such as the recorder's end
     let Ok(signals) = sys::child_signals() else {
         return;
     };

@@ -16,7 +16,7 @@ pub(super) struct Depth {
     pub is_exact: bool,
 }
 
-/// The depth after the last instruction of `code`, which begins at a function's start.
+/// The depth after the last instruction of `code`, the first part of the function at `start`.
 ///
 /// Instructions are read in order. If a jump leads to a later instruction, the depth there is known
 /// from the jump.
@@ -83,14 +83,16 @@ impl State {
         match i.mnemonic() {
             Mnemonic::Push => self.grow(8),
             Mnemonic::Pop => self.grow(-8),
+            // The same as `mov rsp, rbp` and `pop rbp`.
             Mnemonic::Leave => self.set(self.bp.map(|bp| bp.wrapping_sub(8))),
             Mnemonic::Mov if (to, from) == (RBP, RSP) => self.bp = Some(self.sp.bytes),
             Mnemonic::Mov if (to, from) == (RSP, RBP) => self.set(self.bp),
             Mnemonic::Mov if (to, from) == (R11, RSP) => self.r11 = Some(self.sp.bytes),
+            // Skips to the end of the loop that `r11` limits.
             Mnemonic::Cmp if (to, from) == (RSP, R11) => self.set(self.r11),
             Mnemonic::Lea if to == RSP || to == R11 => self.load_address(i),
             Mnemonic::Sub | Mnemonic::Add if to == RSP && from != Register::None => {
-                self.sp.is_exact = false;
+                self.sp.is_exact = false; // moved by a register, as for `alloca`
             }
             Mnemonic::Sub if to == RSP => self.grow(immediate()),
             Mnemonic::Add if to == RSP => self.grow(immediate().wrapping_neg()),
@@ -125,15 +127,9 @@ impl State {
         self.sp.bytes = self.sp.bytes.wrapping_add_signed(bytes);
     }
 
+    /// Moves the stack pointer to `depth`. If that is unknown, the old depth stays, as inexact.
     fn set(&mut self, depth: Option<u64>) {
-        match depth {
-            Some(bytes) => {
-                self.sp = Depth {
-                    bytes,
-                    is_exact: true,
-                }
-            }
-            None => self.sp.is_exact = false,
-        }
+        self.sp.bytes = depth.unwrap_or(self.sp.bytes);
+        self.sp.is_exact = depth.is_some();
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct Registers {
 #[derive(Debug)]
 pub(super) struct Process {
     pub pid: u32,
-    /// `/proc/PID/mem`. It reads as empty once the process has called `exec`.
+    /// `/proc/PID/mem`. It reads as empty after an `exec`; `source.rs` then opens the process anew.
     mem: File,
     maps: Mutex<Arc<Maps>>,
     pub known_stacks: Mutex<KnownStacks>,
@@ -48,7 +48,7 @@ pub(super) struct Maps {
     pub follows_call: Mutex<BTreeMap<u64, bool>>,
 }
 
-/// A range of addresses.
+/// A range of addresses: one line of `/proc/PID/maps`.
 #[derive(Debug)]
 pub(super) struct Map {
     pub from: u64,
@@ -62,12 +62,12 @@ pub(super) enum Holds {
     Code(Arc<Module>, u64),
     /// Instructions that were generated while the program ran.
     Generated,
+    /// Anything else, including a binary that can't be read.
     Data,
     /// A file of the mount. Reading it could send a FUSE request to the recorder itself.
     Mounted,
 }
 
-/// The process that a thread belongs to.
 pub(super) fn process_of(tid: u32) -> Result<u32, String> {
     let status = fs::read_to_string(format!("/proc/{tid}/status")).map_err(unreadable)?;
     let pid = status.lines().find_map(|line| line.strip_prefix("Tgid:"));

@@ -59,7 +59,7 @@ struct Segment {
     size: u64,
 }
 
-/// Where a function's entry is in one of the tables.
+/// Where a function's entry is in one of the tables. The derived `Ord` sorts by `start`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Function {
     start: u64,
@@ -175,7 +175,7 @@ impl Module {
 
     /// The address of the byte at this offset in the file.
     pub fn address(&self, offset: u64) -> Option<u64> {
-        // The kernel maps whole pages.
+        // The kernel maps whole pages, so a mapping may begin before its segment.
         let page = |offset| offset & !4095;
         let segment = self
             .segments

@@ -48,7 +48,7 @@ fn mark_libraries(stack: Vec<&NamedFrame>) -> Vec<Frame> {
     let best = own.map(|found| found.named_by).max();
     let marked = |found: &NamedFrame| Frame {
         place: found.frame.place.clone(),
-        library: found.frame.library || Some(found.named_by) < best,
+        library: found.frame.library || best.is_some_and(|best| found.named_by < best),
     };
     stack.into_iter().map(marked).collect()
 }
@@ -58,7 +58,7 @@ struct NamedFrame {
     named_by: NamedBy,
 }
 
-/// Where a frame's name comes from. Later ones say more about the program's own code.
+/// Where a frame's name comes from. `mark_libraries` relies on the order: the best comes last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum NamedBy {
     Symbol,
@@ -125,9 +125,9 @@ fn with_lines(
     let outermost = frames.len().saturating_sub(1);
     let frames = (0..).zip(frames).map(|(n, (file, line, function))| {
         // All functions but the outermost were inlined: the symbol is not theirs.
-        let names = [function.as_deref(), symbol.filter(|_| n == outermost)];
+        let name_choices = [function.as_deref(), symbol.filter(|_| n == outermost)];
         NamedFrame {
-            frame: place::with_line(file, line, names, dir.as_deref(), module),
+            frame: place::with_line(file, line, name_choices, dir.as_deref(), module),
             named_by: NamedBy::Line,
         }
     });

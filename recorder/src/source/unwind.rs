@@ -39,7 +39,7 @@ pub(super) struct Stack {
     pub returns: Vec<Return>,
 }
 
-/// `None` if the memory of the process has been replaced.
+/// `None` if the stack can't be read, for example because an exec has replaced the memory.
 pub(super) fn stack(process: &Process, modules: &Modules, at: Registers) -> Option<Stack> {
     let mut walk = Walk {
         process,
@@ -51,7 +51,6 @@ pub(super) fn stack(process: &Process, modules: &Modules, at: Registers) -> Opti
         window_len: 0,
         returns: Vec::new(),
     };
-    // Give up if the stack can't be read.
     walk.maps_containing(at.sp)?;
     walk.word(at.sp)?;
     let mut sites = Vec::new();
@@ -108,14 +107,14 @@ impl Walk<'_> {
                     number: module.number,
                     address,
                 });
-                let rule = module.rule(address, |start, len| {
+                let read_code = |start: u64, len: usize| {
                     let mut code = vec![0; len];
                     let from = start.wrapping_add(*bias);
                     let read_len = self.process.read(&maps, from, &mut code).len();
                     code.truncate(read_len);
                     code
-                });
-                match rule {
+                };
+                match module.rule(address, read_code) {
                     Some(rule) => self.by_rule(frame, rule, rule.start.wrapping_add(*bias)),
                     None => self.by_return_address(frame),
                 }
@@ -182,22 +181,24 @@ impl Walk<'_> {
             }
             // The word may be left over from an earlier call. Prefer a call of this very function,
             // else take the first call whose target is unknown.
-            match self.call_before(word).map(|call| self.target(&call)) {
-                Some(Some(target)) if target == start => return Some(cfa),
-                Some(None) => likely = likely.or(Some(cfa)),
-                _ => {}
+            if let Some(call) = self.call_before(word) {
+                match self.target(&call) {
+                    Some(target) if target == start => return Some(cfa),
+                    Some(_) => {}
+                    None => likely = likely.or(Some(cfa)),
+                }
             }
         }
         likely
     }
 
-    /// For functions without tables, which are small: takes the first word on the stack that can be
-    /// a return address, or follows the frame pointer if that leads to an earlier word.
+    /// For functions without tables, which are small: scans up from `sp` for the first word that
+    /// can be a return address. If the scan reaches the frame pointer first, follows that instead.
     fn by_return_address(&mut self, frame: Frame) -> Option<Frame> {
-        let saved = frame.bp.filter(|bp| *bp >= frame.sp);
+        let frame_pointer = frame.bp.filter(|bp| *bp >= frame.sp);
         for n in 0..WORDS_MAX {
             let at = frame.sp.checked_add(8 * n)?;
-            if saved == Some(at) {
+            if frame_pointer == Some(at) {
                 return self.by_frame_pointer(frame);
             }
             let word = self.word(at)?;
@@ -291,6 +292,7 @@ impl Walk<'_> {
         Some(u64::from_le_bytes(word))
     }
 
+    /// Where the code at `at` jumps, if it is a PLT stub: maybe `endbr64`, then `jmp [rip + n]`.
     fn stub_target(&self, at: u64) -> Option<u64> {
         let mut code = [0; 16];
         let code = self.process.read(&self.maps, at, &mut code);
@@ -307,7 +309,7 @@ impl Walk<'_> {
         }
     }
 
-    /// The maps, if they have this address. They are read again, once, if they don't.
+    /// The memory maps, if they have this address. If the cached ones don't, rereads them once.
     fn maps_containing(&mut self, address: u64) -> Option<Arc<Maps>> {
         if self.maps.at(address).is_none() && !self.maps_are_new {
             self.maps = self.process.read_maps(self.modules);

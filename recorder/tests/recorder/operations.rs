@@ -1,6 +1,6 @@
 //! Tests how each kind of file operation is recorded. `recorded` runs a closure in an empty
 //! directory of the FUSE mount, and returns text: a line for each event, then the recorder's notes,
-//! such as `1 x refused: ...`. `changes` returns the same as data.
+//! such as `1 x refused: ...`. `..` marks a later piece of one call. `changes` gives the raw data.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -183,7 +183,8 @@ fn other_kinds_of_files_are_made() {
         std::os::unix::net::UnixStream::connect(dir.join("socket")).unwrap();
         let mode = Mode::from_raw_mode(0o600);
         mknodat(CWD, dir.join("fifo"), FileType::Fifo, mode, 0).unwrap();
-        let device = mknodat(CWD, dir.join("null"), FileType::CharacterDevice, mode, 259);
+        let null = rustix::fs::makedev(1, 3); // the device of /dev/null
+        let device = mknodat(CWD, dir.join("null"), FileType::CharacterDevice, mode, null);
         assert_eq!(device, Err(rustix::io::Errno::PERM));
     });
     assert_snapshot!(text, @r"
@@ -269,10 +270,10 @@ pub fn store(dir: &Path) {
     let file = open(&dir.join("a"));
     file.set_len(3 * 4096).unwrap();
     let mut map = support::map(&file);
-    map[5000..5005].copy_from_slice(b"first");
+    map[5000..5005].copy_from_slice(b"first"); // recorded as its whole sector, at 4608
     map[8192..8198].copy_from_slice(b"second");
     fs::write(dir.join("b"), "").unwrap();
-    map[5000..5005].copy_from_slice(b"first");
+    map[5000..5005].copy_from_slice(b"first"); // changes nothing, so it is not recorded
     map[0..5].copy_from_slice(b"third");
     // Another process, on another file.
     let touch = Command::new("touch").arg(dir.join("c")).status().unwrap();
@@ -500,6 +501,7 @@ fn files_are_put_there_side_by_side() {
     };
     let files = [
         existing("d", 0o700, Node::Dir),
+        // Two hard links to file 7, of 20 bytes. An extent is (offset, range of `text`).
         existing("d/a", 0o600, file(7, 20, vec![(0, 0..6), (10, 11..14)])),
         existing("b", 0o600, file(7, 20, vec![])),
         existing("s", 0o777, Node::Symlink { target: "b".into() }),

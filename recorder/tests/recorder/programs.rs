@@ -1,6 +1,6 @@
 //! Tests of `record`, which runs a whole program on the FUSE mount. Most programs here are shell
 //! scripts. The others are the `pub fn`s of this file, which `support/process.rs` runs in a child
-//! process by a name such as "prints".
+//! process: "prints" is `print`, "syncs" is `sync`, and "records" is `record_until_killed`.
 
 use std::io::{BufRead, Write};
 use std::path::Path;
@@ -120,36 +120,27 @@ pub fn sync(dir: &Path) {
     #[allow(unsafe_code)] // Safe wrappers make the system call themselves.
     // SAFETY: the descriptor is open, and no memory is involved.
     unsafe {
-        assert_eq!(
-            libc::sync_file_range(number, 4096, 8192, libc::SYNC_FILE_RANGE_WRITE),
-            0
-        );
+        let status = libc::sync_file_range(number, 4096, 8192, libc::SYNC_FILE_RANGE_WRITE);
+        assert_eq!(status, 0);
         assert_eq!(libc::syncfs(number), 0);
         libc::sync();
         assert_eq!(libc::ftruncate(number, 16384), 0);
-        assert_eq!(
-            libc::fallocate(number, libc::FALLOC_FL_COLLAPSE_RANGE, 4096, 4096),
-            0
-        );
+        let status = libc::fallocate(number, libc::FALLOC_FL_COLLAPSE_RANGE, 4096, 4096);
+        assert_eq!(status, 0);
         assert_eq!(file.metadata().unwrap().len(), 12288);
-        assert_eq!(
-            libc::fallocate(number, libc::FALLOC_FL_INSERT_RANGE, 0, 8192),
-            0
-        );
+        let status = libc::fallocate(number, libc::FALLOC_FL_INSERT_RANGE, 0, 8192);
+        assert_eq!(status, 0);
         assert_eq!(file.metadata().unwrap().len(), 20480);
         assert_eq!(libc::sync_file_range(-1, 0, 0, 0), -1);
-        assert_eq!(
-            std::io::Error::last_os_error().raw_os_error(),
-            Some(libc::EBADF)
-        );
+        let errno = std::io::Error::last_os_error().raw_os_error();
+        assert_eq!(errno, Some(libc::EBADF));
     }
 }
 
 #[test]
 fn a_program_without_the_library_is_named() {
-    let recording = run(&shell(
-        "env -u LD_PRELOAD sh -c 'echo 1 > a; echo 2 > b'; echo 3 > c",
-    ));
+    let script = "env -u LD_PRELOAD sh -c 'echo 1 > a; echo 2 > b'; echo 3 > c";
+    let recording = run(&shell(script));
     let notes: Vec<_> = recording.notes.keys().collect();
     assert_eq!(notes.len(), 1);
     assert!(notes[0].ends_with("sh: its sync_file_range, syncfs and sync are not seen"));
@@ -206,19 +197,15 @@ fn a_relative_program_is_found_from_where_it_was_named() {
 fn exit_statuses_and_start_errors_are_reported() {
     assert_eq!(run(&shell("exit 7")).end, End::Exit(7));
     assert_eq!(run(&shell("kill -TERM $$")).end, End::Signal(15));
-    let missing = record(
-        &Program::new(["./no-such-program"]),
-        &AtomicBool::new(false),
-    );
+    let never_stop = AtomicBool::new(false);
+    let missing = record(&Program::new(["./no-such-program"]), &never_stop);
     let Err(RecordError::Start { program, .. }) = missing else {
         panic!("{missing:?}")
     };
     assert_eq!(program, "./no-such-program");
-    let failed = record(&shell("true").setup("exit 3"), &AtomicBool::new(false));
-    assert_eq!(
-        failed.unwrap_err().to_string(),
-        "the setup failed: exit status 3"
-    );
+    let failed = record(&shell("true").setup("exit 3"), &never_stop);
+    let message = failed.unwrap_err().to_string();
+    assert_eq!(message, "the setup failed: exit status 3");
 }
 
 #[test]
@@ -274,11 +261,8 @@ fn nothing_stays_when_the_recorder_is_killed() {
     let base = Path::new(dir).ancestors().nth(2).unwrap();
     let deadline = Instant::now() + Duration::from_secs(30);
     while base.exists() || is_running(process) {
-        assert!(
-            Instant::now() < deadline,
-            "{} is still there",
-            base.display()
-        );
+        let path = base.display();
+        assert!(Instant::now() < deadline, "{path} is still there");
         std::thread::yield_now();
     }
 }
@@ -292,6 +276,7 @@ fn is_running(process: &str) -> bool {
 #[test]
 fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
     let recording = run(&shell("echo 1 > a; echo 2 > b"));
+    // The check writes, so a second crash could hit it. `#` hides the arguments appended to it.
     let check = Check::Command("touch \"$1/opened\" #".into());
     let explore = Explore {
         depth: 2,
@@ -299,7 +284,8 @@ fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
     };
     let was_told = AtomicBool::new(false);
     let found = afterimage_recorder::explore(&recording, &explore, &|progress| {
-        // Says "stop" once, in the third pass, and "go on" ever after.
+        // Says "stop" once, and "go on" ever after. By the third pass, some states have passed the
+        // check, so there are recoveries that the search could crash.
         progress.pass < 3 || was_told.swap(true, Ordering::Relaxed)
     });
     assert_eq!(found.unwrap().second.recoveries, 0);
@@ -329,10 +315,8 @@ fn files_with_known_failures_are_not_called_sound() {
     let report = ProgramReport::new(&recording, &explore, &found);
     let output = report.to_string();
     let headline = "ONLY KNOWN FAILURES FOUND, whatever a power cut leaves on ext4-ordered.\n";
-    assert!(
-        report.is_sound() && output.starts_with(headline),
-        "{output}"
-    );
+    assert!(report.is_sound(), "{output}");
+    assert!(output.starts_with(headline), "{output}");
     assert!(output.contains("\nSet aside as known: "), "{output}");
 }
 

@@ -166,7 +166,7 @@ fn act(dir: &Path, files: &mut [Option<File>; 3], step: &Step) -> io::Result<Str
             rustix::fs::renameat_with(CWD, path(from), CWD, path(to), flags[*how as usize])?;
         }
         Step::Link(from, to) => {
-            // Hard links to symbolic links are refused, and noted.
+            // The mount refuses a hard link to a symbolic link, unlike a real directory.
             if path(from).is_symlink() {
                 return Ok("left out".into());
             }
@@ -210,10 +210,8 @@ fn act_all(dir: &Path, steps: Vec<Step>) -> Vec<(Step, Result<String, String>)> 
     let mut outcomes = Vec::new();
     for step in steps {
         let outcome = act(dir, &mut files, &step).map_err(|error| error.to_string());
-        if !outcome
-            .as_ref()
-            .is_err_and(|error| error.contains("not supported"))
-        {
+        let is_unsupported = matches!(&outcome, Err(error) if error.contains("not supported"));
+        if !is_unsupported {
             outcomes.push((step, outcome));
         }
     }
@@ -221,6 +219,7 @@ fn act_all(dir: &Path, steps: Vec<Step>) -> Vec<(Step, Result<String, String>)> 
 }
 
 /// The child process for `in_child_process("steps", ..)`: `act_all` with JSON as input and output.
+/// A child is needed because `Store` could deadlock in the process that serves the mount.
 pub fn act_in(dir: &Path, steps: &str) -> String {
     let steps = serde_json::from_str(steps).unwrap();
     serde_json::to_string(&act_all(dir, steps)).unwrap()
@@ -231,10 +230,10 @@ fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
     let expected = act_all(real.path(), steps);
     let steps: Vec<_> = expected.iter().map(|(step, _)| step).collect();
     let steps = serde_json::to_string(&steps).unwrap();
-    let (mut got, mut found) = (String::new(), String::new());
-    let changes = changes(|mounted| {
+    let (mut got, mut mounted_tree) = (String::new(), String::new());
+    let recorded = changes(|mounted| {
         got = in_child_process("steps", mounted, &steps);
-        found = tree(mounted);
+        mounted_tree = tree(mounted);
     });
     let got: Vec<(Step, Result<String, String>)> = serde_json::from_str(&got).unwrap();
     for ((step, got), (_, expected)) in got.iter().zip(&expected) {
@@ -246,9 +245,9 @@ fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
         );
     }
     prop_assert_eq!(got.len(), expected.len());
-    prop_assert_eq!(&found, &tree(real.path()));
-    replay(&changes.events, &changes.data, replayed.path());
-    prop_assert_eq!(&found, &tree(replayed.path()));
+    prop_assert_eq!(&mounted_tree, &tree(real.path()));
+    replay(&recorded.events, &recorded.data, replayed.path());
+    prop_assert_eq!(&mounted_tree, &tree(replayed.path()));
     Ok(())
 }
 

@@ -42,10 +42,9 @@ impl Tree {
 
     pub fn write(&mut self, ino: u64, offset: u64, bytes: &[u8], info: WriteInfo) -> Result<()> {
         let file = self.touch_file(ino)?.id;
-        let at = self.log.write(file, offset, bytes, info);
-        self.file_mut(ino)?
-            .content
-            .write(offset, bytes.len() as u64, at);
+        let position_in_log = self.log.write(file, offset, bytes, info);
+        let content = &mut self.file_mut(ino)?.content;
+        content.write(offset, bytes.len() as u64, position_in_log);
         Ok(())
     }
 

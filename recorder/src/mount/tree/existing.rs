@@ -44,6 +44,7 @@ impl Tree {
             if name.is_empty() || tree.lookup(parent, OsStr::new(name)).is_ok() {
                 return Err(fail("no new name"));
             }
+            // Hard links are listed as several paths with the same file id.
             let linked = match node {
                 Listed::File { file, .. } => files.get(file).copied(),
                 _ => None,
@@ -84,7 +85,7 @@ impl Tree {
     /// current files as the initial state.
     pub fn restart(&mut self) -> Result<Vec<Existing>> {
         let old = std::mem::take(&mut self.log);
-        self.log.notes = old.notes;
+        self.log.notes = old.notes; // warnings about the setup still reach the user
         self.nodes
             .retain(|&ino, node| ino == ROOT || !node.names.is_empty());
         let mut listed = Vec::new();
@@ -98,7 +99,7 @@ impl Tree {
                 if node == Listed::Dir {
                     dirs.push((ino, format!("{path}/")));
                 }
-                self.record_owner(ino, &path)?;
+                self.record_owner(ino, &path)?; // `Existing` has no owner: the log keeps them
                 let mode = self.node(ino)?.mode;
                 listed.push(Existing { path, mode, node });
             }
@@ -172,7 +173,7 @@ fn move_content(content: &mut Content, old: &Bytes, new: &mut Bytes) -> Vec<(u64
         let len = range.len();
         let at = new.push(old.get(range));
         moved.write(offset, len as u64, at);
-        // `Content` uses positions in `Bytes`. A recording counts from the first pushed byte.
+        // In `Bytes`, pushed bytes do not begin at position 0. In the recording they do.
         let range = new.written_range(at..at + len);
         match extents.last_mut() {
             Some((start, last)) if *start + last.len() as u64 == offset => last.end = range.end,

@@ -11,7 +11,6 @@ use crate::mount::node::{Dir, File, Kind, Node, now};
 use crate::recording::{Op, Owner};
 
 impl Tree {
-    /// Checks that `name` is valid and does not exist in `parent`.
     fn unused_name(&mut self, parent: u64, name: &OsStr) -> Result<String> {
         match self.lookup(parent, name) {
             Ok(_) => Err(Errno::EEXIST),
@@ -76,8 +75,8 @@ impl Tree {
         };
         let ino = self.add(Node::new(kind, mode, owner));
         self.link_node(ino, parent, &name)?;
-        // `log.owners` lists paths whose owner is not the default, `self.owner`. Entries outlive
-        // their files, so one may need replacing. While it is empty, a rename has none to update.
+        // `log.owners` lists the paths whose owner is not the default, `self.owner`. A deleted file
+        // stays listed, so a new file at its path must replace that entry, even with the default.
         if owner != self.owner || !self.log.owners.is_empty() {
             let path = self.path_in(parent, &name)?;
             self.record_owner(ino, &path)?;
@@ -142,7 +141,6 @@ impl Tree {
         Ok(())
     }
 
-    /// Looks up `name`. Returns its node, and the name as a `String`.
     fn existing(&self, parent: u64, name: &OsStr) -> Result<(u64, String)> {
         let ino = self.lookup(parent, name)?;
         Ok((ino, name.to_string_lossy().into_owned()))
@@ -216,6 +214,7 @@ impl Tree {
         }
         self.unlink_node(ino, parent, &name)?;
         self.link_node(ino, new_parent, &new_name)?;
+        // Owners are listed by path. If none is listed, all are the default: no need for the walk.
         if !self.log.owners.is_empty() {
             self.record_owners(ino, &to)?;
         }

@@ -60,6 +60,6 @@ extern "C" fn run_requested_work() {
 }
 
 #[used]
-#[allow(unsafe_code)] // The test harness has the function `main`.
+#[allow(unsafe_code)] // `main` belongs to the test harness. `.init_array` runs before it.
 #[unsafe(link_section = ".init_array")]
 static WORK_AT_START: extern "C" fn() = run_requested_work;
