@@ -1,5 +1,5 @@
 //! Makes one sync fail in any of the compared log libraries, by replacing libc's `fsync` and
-//! `fdatasync`. A child process calls `arm`; its parent later calls `Lost::read` and `revert`.
+//! `fdatasync`. The child process that runs the library calls `arm`; its parent calls `revert`.
 //!
 //! After a failed sync the kernel marks the pages clean although the disk does not have them.
 //! [`Lost`] notes these pages. To imitate a restart of the machine, it restores the old content of
@@ -25,7 +25,6 @@ struct Watch {
     /// The file in which to save the [`Lost`] pages; `None`: syncs are only counted.
     lost: Option<PathBuf>,
     fired: bool,
-    /// The number of syncs of files that contain the marker.
     syncs: u64,
     /// Each file as it was synced last.
     durable: BTreeMap<PathBuf, Vec<u8>>,
@@ -49,7 +48,7 @@ pub fn syncs() -> u64 {
     watch.as_ref().map_or(0, |watch| watch.syncs)
 }
 
-/// Whether this sync fails.
+/// Whether this sync fails. If so, saves the lost pages. If not, notes the content as durable.
 fn fails(fd: c_int) -> bool {
     let mut watch = lock(&WATCH);
     let Some(watch) = watch.as_mut() else {
@@ -63,7 +62,8 @@ fn fails(fd: c_int) -> bool {
     };
     let is_marked = holds(&now, &watch.marker);
     watch.syncs += u64::from(is_marked);
-    let Some(to) = watch.lost.as_ref().filter(|_| is_marked && !watch.fired) else {
+    let is_first_marked = is_marked && !watch.fired;
+    let Some(to) = watch.lost.as_ref().filter(|_| is_first_marked) else {
         watch.durable.insert(path, now);
         return false;
     };

@@ -1,6 +1,8 @@
 //! The workload `failures`: what each log reports when a sync fails, and which entries it has after
-//! a restart. Each step runs in a child process, because a log may panic or hang. `failing_sync.rs`
-//! makes the sync fail.
+//! a restart. Each step runs in a child process, because a log may panic or hang.
+//!
+//! `failing_sync.rs` replaces libc's `fsync`. After `arm`, it counts the `syncs` of files that hold
+//! a marker, and can fail the first. `Lost::revert` then undoes the writes that this sync lost.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -101,11 +103,8 @@ fn step_in_child(peer: &str, step: &str, dir: &Path) -> Result<String> {
     match status {
         None => output += &format!("hangs: nothing for {} s\n", CHILD_TIMEOUT.as_secs()),
         Some(status) if !status.success() => {
-            let first: Vec<_> = stderr
-                .lines()
-                .filter(|line| !line.is_empty())
-                .take(2)
-                .collect();
+            let lines = stderr.lines().filter(|line| !line.is_empty());
+            let first: Vec<_> = lines.take(2).collect();
             output += &format!("process ends, {status}: {}\n", first.join(" "));
         }
         Some(_) => {}
@@ -155,7 +154,6 @@ fn open(peer: &str, dir: &Path) -> Result<Box<dyn Log>> {
 fn append(log: &dyn Log, number: u64) -> Result<()> {
     let entry = [payload(number)];
     match log.append_durable(0, &entry) {
-        // This log has no durable append, so append and then sync.
         Err(e) if is_unsupported(&e) => {
             log.append(&entry)?;
             log.sync()
@@ -186,6 +184,7 @@ fn count_syncs(peer: &str, dir: &Path) -> Result<()> {
     // Count before the log is dropped: some logs sync on close.
     let n = match peer {
         "raft-engine" => {
+            // Tests `Engine::sync` itself, which does nothing in 0.4.2. Our `Log::sync` avoids it.
             let log = RaftEngine::open(dir)?;
             log.append(&[payload(1)])?;
             log.engine().sync()?;

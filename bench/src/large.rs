@@ -13,6 +13,7 @@ use crate::rounds::{interleave, print, timed};
 use crate::settings::Settings;
 
 const ENTRY_BYTES: usize = 1 << 10;
+const ENTRIES_PER_MIB: u64 = (1 << 20) / ENTRY_BYTES as u64;
 const BATCH: usize = 64;
 /// The number of random reads in each round of W6.
 const READS: u64 = 20_000;
@@ -46,7 +47,7 @@ fn selected(settings: &Settings, names: &[&'static str]) -> Vec<&'static str> {
 
 pub fn fill(log: &dyn Log, mib: u64) -> Result<()> {
     let payloads = Payloads::new(ENTRY_BYTES);
-    for first in (1..=mib << 10).step_by(BATCH) {
+    for first in (1..=mib * ENTRIES_PER_MIB).step_by(BATCH) {
         log.append(&payloads.batch(first, BATCH))?;
     }
     Ok(())
@@ -60,7 +61,7 @@ fn append(settings: &Settings, rounds: usize) -> Result<()> {
     let mut all = NAMES.to_vec();
     all.extend([UNSYNCED, SYNCED]);
     let names = selected(settings, &all);
-    let mut peaks = vec![0; names.len()];
+    let mut peaks_kib = vec![0; names.len()];
     // One warm-up round, because the first large file after a pause is slow.
     let rows = interleave(&names, 1, rounds, |contestant| {
         // Flush the previous log's writes and deletions, and pre-fault memory, outside the timing.
@@ -74,15 +75,15 @@ fn append(settings: &Settings, rounds: usize) -> Result<()> {
                 log.write_out()
             })
         })?;
-        peaks[contestant] = grown.max(peaks[contestant]);
+        peaks_kib[contestant] = grown.max(peaks_kib[contestant]);
         Ok(took)
     })?;
     let title = format!("W4: {mib} MiB of 1 KiB entries, no waiting caller");
     print(&title, "MiB/s", mib as f64, &rows);
-    for (name, peak) in names.iter().zip(peaks) {
+    for (name, peak_kib) in names.iter().zip(peaks_kib) {
         println!(
             "  {name:<26} {:>8.0} MiB of memory at the most",
-            peak as f64 / 1024.0
+            peak_kib as f64 / 1024.0
         );
     }
     Ok(())
@@ -91,7 +92,7 @@ fn append(settings: &Settings, rounds: usize) -> Result<()> {
 /// W6: a sequential scan, then random reads by index.
 fn read(settings: &Settings, rounds: usize) -> Result<()> {
     let mib = settings.mib;
-    let last = mib << 10;
+    let last = mib * ENTRIES_PER_MIB;
     let names = selected(settings, &NAMES);
     let dirs: Vec<_> = names
         .iter()

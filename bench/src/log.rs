@@ -32,7 +32,7 @@ pub trait Log: Sync {
         Err(unsupported())
     }
 
-    /// Durably replaces the last `count` entries by `entry`. Each of them must have its length.
+    /// Durably replaces the last `count` entries by `entry`. Each must be as long as `entry`.
     fn replace_last(&self, _count: usize, _entry: &Payload) -> Result<()> {
         Err(unsupported())
     }
@@ -89,7 +89,7 @@ impl Payloads {
     }
 
     pub fn get(&self, number: u64) -> Payload {
-        let at = number.wrapping_mul(0x9e37_79b9) as usize % POOL;
+        let at = number.wrapping_mul(0x9e37_79b9) as usize % POOL; // scattered over the pool
         let mut data: Payload = self.pool[at..at + self.size].into();
         let own = Arc::get_mut(&mut data).expect("it is not shared yet");
         own[..8].copy_from_slice(&number.to_le_bytes());

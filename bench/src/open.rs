@@ -18,10 +18,9 @@ use crate::rounds::{interleave, print, timed};
 use crate::settings::Settings;
 
 const CHILD: &str = "--open-and-leave";
-/// The number of entries that fill half of the last segment.
-const TAIL_ENTRIES: usize = 16 << 10;
-/// The buffer size of `scan`.
-const READ_BYTES: usize = 1 << 20;
+/// The number of entries in a batch of 1 MiB. A segment has 32 MiB.
+const MIB_BATCH: usize = 1 << 10;
+const SCAN_BUFFER_BYTES: usize = 1 << 20;
 
 /// A log as a kill leaves it, and its files.
 struct LargeLog {
@@ -37,9 +36,9 @@ impl LargeLog {
         fill(&log, settings.mib)?;
         log.sync()?;
         log.close()?;
-        // Make the tail look as in production: a preallocated, half-full segment in which a later
-        // record proves each but the last durable. After a bulk load alone, the open would have to
-        // rewrite up to 8 MiB of records, into a segment that is not preallocated.
+        // Make the tail look as in production: a preallocated, half-full segment. An open rewrites
+        // the records that no later record shows to be durable. After a bulk load alone, that would
+        // be up to 8 MiB, into a segment that is not preallocated.
         let log = Ours::open(dir.path())?;
         let payloads = Payloads::new(1 << 10);
         let mut number = 0;
@@ -52,10 +51,10 @@ impl LargeLog {
         // Fill the segment that the open created. The one after it is preallocated.
         let before = count_segments(dir.path())?;
         while count_segments(dir.path())? == before {
-            append(TAIL_ENTRIES / 16)?;
+            append(MIB_BATCH)?;
         }
-        // Fill that one to a half, and end with single entries.
-        for batch in [vec![TAIL_ENTRIES / 16; 15], vec![1; 100]].concat() {
+        // Fill that one to a half. End with single entries, so that an open rewrites only the last.
+        for batch in [vec![MIB_BATCH; 15], vec![1; 100]].concat() {
             append(batch)?;
         }
         // Closing keeps this state, with the next segment preallocated.
@@ -152,7 +151,7 @@ pub fn verify(settings: &Settings) -> Result<()> {
 fn scan(path: &Path) -> Result<()> {
     use std::io::Read;
     let mut file = File::open(path)?;
-    let mut bytes = vec![0; READ_BYTES];
+    let mut bytes = vec![0; SCAN_BUFFER_BYTES];
     let mut crc = crc32fast::Hasher::new();
     loop {
         match file.read(&mut bytes)? {

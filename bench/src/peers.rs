@@ -11,7 +11,8 @@ use raft_engine::{Config, Engine, LogBatch, ReadableSize};
 use crate::log::{Log, Payload, Result, lock};
 use crate::raft_entry::{RaftEntry, RaftEntryExt};
 
-/// raft-engine keeps one log per Raft group. Writer `n` appends to group `n + 1`.
+/// raft-engine keeps one log per Raft group. Writer `n` appends to group `n + 1`. The last two
+/// groups take the writes of `past_the_first_file` and `sync`, to keep them out of measured logs.
 const GROUPS: u64 = 64;
 
 /// TiKV's raft-engine, configured to prefill its files with zeros.
@@ -75,7 +76,7 @@ impl Log for RaftEngine {
     }
 
     fn sync(&self) -> Result<()> {
-        // `Engine::sync` writes an empty batch, for which 0.4.2 does nothing.
+        // `Engine::sync` writes an empty batch, which 0.4.2 skips. So write a dummy key instead.
         let mut batch = LogBatch::default();
         batch.put(GROUPS, b"sync".to_vec(), b"x".to_vec())?;
         self.engine.write(&mut batch, true)?;
@@ -188,7 +189,7 @@ impl Log for Commitlog {
 
     fn read(&self, number: u64, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
         let log = lock(&self.0);
-        // The limit has room for just one entry of 1 KiB.
+        // commitlog counts from 0. The limit has room for just one entry of 1 KiB.
         let messages = log.read(number - 1, ReadLimit::max_bytes(1100))?;
         let message = messages.iter().next().ok_or("the entry is not there")?;
         if !message.verify_hash() {

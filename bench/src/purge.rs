@@ -36,12 +36,14 @@ fn truncate(settings: &Settings) -> Result<()> {
         ("ours", Box::new(Ours::open(&subdir(&dir, "ours")?)?)),
     ];
     if settings.wants("raft-engine") {
+        // It does not prefill its first file, so the measurement begins in a later one.
         let engine = RaftEngine::open(&subdir(&dir, "raft-engine")?)?.past_the_first_file()?;
         logs.push(("raft-engine, prefilled", Box::new(engine)));
     }
     let names: Vec<_> = logs.iter().map(|(name, _)| *name).collect();
     let payloads = Payloads::new(1 << 10);
-    let rows = interleave(&names, 2, settings.rounds, |contestant| {
+    let warm_ups = 2;
+    let rows = interleave(&names, warm_ups, settings.rounds, |contestant| {
         let log = &*logs[contestant].1;
         log.append_durable(0, &payloads.batch(1, REPLACED))?;
         std::thread::sleep(PAUSE);
@@ -49,7 +51,7 @@ fn truncate(settings: &Settings) -> Result<()> {
         timed(|| log.replace_last(REPLACED, &entry))
     })?;
     let title = format!("W7: the last {REPLACED} entries replaced by another one");
-    print(&title, "times/s", 1.0, &rows);
+    print(&title, "times/s", /* per round */ 1.0, &rows);
     Ok(())
 }
 
@@ -126,36 +128,34 @@ impl Latencies {
 fn purge(settings: &Settings) -> Result<()> {
     let names = ["raw, files unlinked", "ours"];
     let mut latencies = [Latencies::default(), Latencies::default()];
-    let rows = interleave(&names, 1, settings.rounds.min(7), |contestant| {
+    let (mib, warm_ups) = (settings.mib, 1);
+    let rows = interleave(&names, warm_ups, settings.rounds.min(7), |contestant| {
         let here = tempfile::tempdir_in(&settings.dir)?;
         let dir = here.path();
         let seen = &mut latencies[contestant];
         if contestant == 0 {
-            let old: Vec<_> = (0..(settings.mib << 20) / SEGMENT / 2)
+            let old: Vec<_> = (0..(mib << 20) / SEGMENT / 2)
                 .map(|n| dir.join(n.to_string()))
                 .collect();
             for path in &old {
                 zeros(path, SEGMENT)?;
             }
-            let log = RawZero::new(dir, 0)?;
+            let log = RawZero::new(dir, /* overhead */ 0)?;
             return time_purge(&log, seen, || unlink(dir, &old));
         }
         let log = Ours::open(dir)?;
-        fill(&log, settings.mib)?;
+        fill(&log, mib)?;
         log.sync()?;
         // This append may start a new segment. Keep that cost out of the measurement.
         log.append_durable(0, &Payloads::new(256).batch(1, 1))?;
         log.wait_until_prepared();
-        let half = settings.mib << 9; // the log has 1,024 entries per MiB
+        let half = mib * 1024 / 2; // the log has 1,024 entries per MiB
         let took = time_purge(&log, seen, || log.purge(half))?;
         log.close()?;
         Ok(took)
     })?;
-    let title = format!(
-        "W7: half of {} MiB purged while appends go on",
-        settings.mib
-    );
-    print(&title, "times/s", 1.0, &rows);
+    let title = format!("W7: half of {mib} MiB purged while appends go on");
+    print(&title, "times/s", /* per round */ 1.0, &rows);
     println!("  each append of 256 B, in us   p50     p99     max | during: p50     p99     max");
     for (name, seen) in names.iter().zip(&latencies) {
         seen.print(name);

@@ -65,6 +65,7 @@ pub struct RawGroup {
 #[derive(Default)]
 struct Group {
     waiting: Vec<u8>,
+    /// Becomes `waiting` when a write begins, so that no buffer is allocated for each group.
     spare_buffer: Vec<u8>,
     offset: u64,
     /// The number of appends so far; `durable` of them are synced.

@@ -14,15 +14,14 @@ const SEGMENT_BYTES: u64 = 64 << 20;
 const BUFFER: usize = 256 << 10;
 /// A scan reads this many bytes at a time.
 const READ: usize = 1 << 20;
+/// With `syncs_segments`, write-back is started each time this many more bytes are written.
+const WRITE_BACK: u64 = 1 << 20;
 const HEADER_BYTES: usize = 8;
 
 pub struct RawSegments {
     dir: PathBuf,
     state: Mutex<Segments>,
 }
-
-/// With `synced`, write-back is started each time this many more bytes are written.
-const WRITE_BACK: u64 = 1 << 20;
 
 #[derive(Default)]
 struct Segments {
@@ -33,7 +32,7 @@ struct Segments {
     /// Bytes of the last segment, with the buffer.
     len: u64,
     /// Whether to start write-back while a segment fills, and sync it before the next one begins.
-    synced: bool,
+    syncs_segments: bool,
     /// The offset in the last segment up to which write-back has been started.
     write_back_from: u64,
 }
@@ -48,7 +47,7 @@ impl RawSegments {
 
     pub fn synced(dir: &Path) -> Self {
         let raw = RawSegments::new(dir);
-        lock(&raw.state).synced = true;
+        lock(&raw.state).syncs_segments = true;
         raw
     }
 
@@ -62,7 +61,7 @@ impl Segments {
         if let Some(file) = self.files.last() {
             file.write_all_at(&self.buffer, self.len - self.buffer.len() as u64)?;
             let page_end = self.len / 4096 * 4096;
-            if self.synced && page_end >= self.write_back_from + WRITE_BACK {
+            if self.syncs_segments && page_end >= self.write_back_from + WRITE_BACK {
                 write_back(file, self.write_back_from, page_end - self.write_back_from)?;
                 self.write_back_from = page_end;
             }
@@ -122,7 +121,7 @@ impl Log for RawSegments {
             let frame = (HEADER_BYTES + entry.len()) as u64;
             if state.files.is_empty() || state.len + frame > SEGMENT_BYTES {
                 state.flush()?;
-                if state.synced {
+                if state.syncs_segments {
                     if let Some(file) = state.files.last() {
                         file.sync_data()?;
                     }
@@ -161,7 +160,7 @@ impl Log for RawSegments {
     fn read(&self, number: u64, visit: &mut dyn FnMut(&[u8])) -> Result<()> {
         let state = lock(&self.state);
         let (file, offset) = state.place(number)?;
-        let mut bytes = [0; HEADER_BYTES + 2048];
+        let mut bytes = [0; HEADER_BYTES + 2048]; // enough for the benchmark's 1 KiB entries
         let got = file.read_at(&mut bytes, offset)?;
         let (data, _) = parse_record(&bytes[..got])?.ok_or("cut short")?;
         visit(data);

@@ -41,12 +41,14 @@ pub fn run(settings: &Settings) -> Result<()> {
             0 => raw("ahead", true),
             1 => raw("plain", false),
             2 => {
+                // The file is removed each time, so the rename has no old file to free.
                 let fresh = dir.path().join("fresh");
                 let took = timed(|| write(&fresh, &data, true))?;
                 std::fs::remove_file(fresh)?;
                 Ok(took)
             }
             _ => {
+                // The engine saves a snapshot only if it covers more than the current one.
                 ours.append_durable(0, &entry)?;
                 let source = Source {
                     piece: data.to_vec(),

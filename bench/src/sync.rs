@@ -54,6 +54,8 @@ pub fn run(name: &str, settings: &Settings) -> Result<()> {
 fn compare(workload: &Workload, settings: &Settings) -> Result<()> {
     let dir = tempfile::tempdir_in(&settings.dir)?;
     type Make<'a> = &'a dyn Fn(&Path) -> Result<Box<dyn Log>>;
+    // The baseline is a bare loop. `raw_zero` writes into a file of zeros, here with 0 bytes added
+    // to each entry. `raw_gc` is the simplest group commit.
     let baseline: (&str, Make) = match workload.writers {
         1 => ("raw_zero", &|path| Ok(Box::new(RawZero::new(path, 0)?))),
         _ => ("raw_gc", &|path| Ok(Box::new(RawGroup::new(path)?))),

@@ -41,7 +41,8 @@ pub fn directory() -> Memory {
 /// Runs the inspector's `dump`, `verify` and `propose`, then opens the store and reads all of it.
 pub fn exercise(disk: &Memory) {
     inspect(disk, DIR);
-    let opened = open_seeded(Arc::new(disk.clone()), 1 << 40, DIR, Options::default());
+    let seed = 1 << 40;
+    let opened = open_seeded(Arc::new(disk.clone()), seed, DIR, Options::default());
     let Ok((store, _)) = opened else { return };
     let _ = store.read_log(1000);
     let _ = store.read_snapshot();

@@ -51,7 +51,10 @@ struct Ack<C: Config> {
 impl<C: Config> Ack<C> {
     /// Whether its result is known, given the latest durable ticket or the store's failure.
     fn is_due(&self, persisted: &Result<Ticket>) -> bool {
-        !matches!(persisted, Ok(persisted) if *persisted < self.ticket)
+        match persisted {
+            Ok(persisted) => *persisted >= self.ticket,
+            Err(_) => true,
+        }
     }
 
     fn complete(self, result: io::Result<()>) {
@@ -190,9 +193,9 @@ impl<C: Config> Completions<C> {
 impl<C: Config> Drop for Completions<C> {
     fn drop(&mut self) {
         self.queue = Queue::Closed;
-        if let Some((thread, waits_for)) = self.thread.take() {
-            // Otherwise this would wait on a full disk until there is space.
-            waits_for.finish();
+        if let Some((thread, driver)) = self.thread.take() {
+            // On a full disk this fails the thread's wait. Otherwise `join` would wait for space.
+            driver.finish();
             // If the thread panicked, that was already printed, and `drop` can't return an error.
             thread.join().ok();
         }

@@ -2,6 +2,7 @@
 //! simulation, one file operation for each step that the caller takes.
 //!
 //! A change returns a `Ticket`. It is durable once `Store::persisted` has reached that ticket.
+//! This store's snapshots have no data: they only mark up to where OpenRaft has purged the log.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -58,7 +58,7 @@ impl<C: Config> LogReader<C> {
     }
 }
 
-/// The first entry that was not purged.
+/// The first entry that OpenRaft has not purged. The store may still have earlier ones.
 fn first_index(store: &Store) -> Index {
     to_index(purged(store).map_or(0, |id| id.index + 1))
 }

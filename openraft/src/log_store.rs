@@ -1,6 +1,7 @@
 //! Implements OpenRaft's `RaftLogStorage` (log and vote) on a store of the engine. A write goes to
 //! the `LogDriver`, which returns a sequence number, the *ticket*. `Completions` reports when a
-//! ticket is durable. OpenRaft's indexes start at 0, the engine's at 1.
+//! ticket is durable; its `wait_for_room` waits while too much data is not. OpenRaft's indexes
+//! start at 0, the engine's at 1: the `prev` of an `Index` is OpenRaft's number for that entry.
 //!
 //! **Where the log begins.** OpenRaft purges up to a log id, and later asks for that id. The
 //! engine's log begins after its snapshot. So a purge saves an empty snapshot with that index and
@@ -191,8 +192,8 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
     async fn save_vote(&mut self, vote: &VoteOf<C>) -> Result<(), io::Error> {
         let batch = Batch::from(vote::to_hard_state(vote)?);
         // When the engine writes several batches together, it writes the vote before the entries.
-        // OpenRaft needs the order of its calls, so wait for earlier appends: a node that has a
-        // vote but lacks its first entry, which holds the members, never starts.
+        // So wait for earlier appends. Otherwise a crash could leave a node with a vote but without
+        // its first entry, which holds the members. OpenRaft never starts such a node.
         if self.appended > self.store().persisted() {
             self.completions.wait(self.appended).await?;
         }
@@ -254,6 +255,7 @@ impl<C: Config> RaftLogStorage<C> for LogStore<C> {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let kept = last_log_id.map_or(Index(0), |id| to_index(id.index));
         let last_purged = self.store().snapshot().map_or(Index(0), |s| s.last_index);
+        // The cut can't lie beyond the end of the log, or in its purged part.
         let from = kept.min(self.store().last_index()).max(last_purged).next();
         self.completions.wait_for_room().await;
         let driver = self.driver.clone();

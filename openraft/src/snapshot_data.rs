@@ -18,11 +18,11 @@ use crate::error::{invalid_input, to_io};
 pub struct SnapshotData(pub(crate) Data);
 
 pub(crate) enum Data {
-    /// No data: the snapshot of a state machine that has applied nothing, or a failed `push`.
-    /// An install refuses it for any snapshot that covers an entry.
+    /// No data: the snapshot of a state machine that has applied nothing. A failed `push` leaves
+    /// this too, so an install refuses it if the snapshot is said to cover an entry.
     Initial,
     /// A file that stays readable, even if a newer snapshot replaces it. The state machine's data
-    /// begins at this offset.
+    /// begins at this offset, after OpenRaft's metadata.
     Stored(SnapshotReader, u64),
     /// A file that is still being received. It is boxed because it is large, and in a mutex only to
     /// make it `Sync`.
@@ -33,7 +33,7 @@ impl SnapshotData {
     /// The piece at `offset`, of at most one chunk; empty at the end.
     pub async fn read<C: Config>(&self, offset: u64) -> io::Result<Vec<u8>> {
         let Data::Stored(reader, start) = &self.0 else {
-            return self.read_blocking(offset);
+            return self.read_blocking(offset); // reads no file, so it does not block
         };
         let stored = SnapshotData(Data::Stored(reader.clone(), *start));
         C::spawn_blocking(move || stored.read_blocking(offset)).await?
@@ -52,7 +52,7 @@ impl SnapshotData {
         SnapshotData(Data::Initial)
     }
 
-    /// Appends the next piece. If that fails, the pieces so far are gone: begin again with `receive`.
+    /// Appends the next piece. If that fails, all pieces are gone: begin again with `receive`.
     pub async fn push<C: Config>(&mut self, piece: Vec<u8>) -> io::Result<()> {
         let install = match std::mem::replace(&mut self.0, Data::Initial) {
             Data::Arriving(install) => install,

@@ -130,8 +130,8 @@ impl Shared {
             return Ok(None);
         };
         let (meta, start) = read_head::<C>(&reader)?;
-        let end = (reader.meta().last_index, reader.meta().last_term);
-        if meta.last_log_id != to_log_id(end) {
+        let engine_end = (reader.meta().last_index, reader.meta().last_term);
+        if meta.last_log_id != to_log_id(engine_end) {
             return Err(invalid_data("the snapshot's two ends differ".into()));
         }
         Ok(Some((meta, SnapshotData(Data::Stored(reader, start)))))

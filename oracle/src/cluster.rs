@@ -40,7 +40,7 @@ pub struct Cluster {
 /// Gives a cluster `inputs` random inputs. Stops at the first disagreement.
 pub fn run(seed: u64, inputs: u64) -> Result<Seen, String> {
     let mut rng = Rng::new(seed);
-    let members = 3 + 2 * rng.below(2);
+    let members = 3 + 2 * rng.below(2); // 3 or 5
     let mut cluster = Cluster::new(members);
     // In some seeds messages arrive as sent, in others anything may happen.
     let (disorder_percent, loss_percent) = (rng.below(40), rng.below(30));
@@ -76,6 +76,7 @@ impl Cluster {
         }
     }
 
+    /// The member's role, term, vote, leader, commit index and log, as the engine has them.
     pub fn standing(&self, id: u64) -> Standing {
         self.members[id as usize - 1].ours.standing()
     }
@@ -139,14 +140,14 @@ impl Cluster {
         self.step(message)
     }
 
-    /// Delivers the message to both implementations, and compares their states and answers.
+    /// Delivers the message to both implementations. Compares their states and last answers to it.
     pub fn step(&mut self, message: Message) -> Result<(), String> {
         let (from, to) = (message.from.0, message.to.0);
         let before = self.standing(to);
         let (mut our_answer, mut their_answer) = (None, None);
         self.apply_and_compare(to, &format!("{message:?}"), |member| {
             let commit = before.commit;
-            // raft-rs ignores an append that begins below its commit index, so this trims it.
+            // raft-rs ignores an append that begins below its commit index. `translate` trims it.
             let translated = translate(&message, commit, member.ours.term_at(commit));
             let theirs = member.theirs.step(translated);
             let ours = member.ours.step(message.clone());

@@ -25,6 +25,7 @@ impl Theirs {
 
     /// Restarts from storage. Also resets the commit index, which our Raft forgets at a restart.
     pub fn restart(&mut self) {
+        // Clones of a `MemStorage` share their contents. `wl` takes the write lock.
         let storage = self.node.store().clone();
         storage.wl().mut_hard_state().set_commit(0);
         self.node = boot(self.id, storage);
@@ -55,6 +56,7 @@ impl Theirs {
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             sent.extend(ready.take_messages());
+            // Clones of a `MemStorage` share their contents. `wl` takes the write lock.
             let storage = self.node.store().clone();
             if !ready.entries().is_empty() {
                 storage.wl().append(ready.entries()).expect("no gap");
@@ -118,7 +120,7 @@ fn boot(id: u64, storage: MemStorage) -> RawNode<MemStorage> {
         id,
         election_tick: ELECTION_TICKS as usize,
         heartbeat_tick: HEARTBEAT_TICKS as usize,
-        // A range of one value makes the election timeout deterministic.
+        // One value, as in `ours.rs`: both time out at the same tick, and members at different ones.
         min_election_tick: timeout,
         max_election_tick: timeout + 1,
         max_size_per_msg: APPEND_BYTES as u64,

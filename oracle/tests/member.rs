@@ -130,8 +130,8 @@ impl Tikv {
         for entry in entries {
             self.applied = Index(entry.index);
             let command = Command::from(&entry.data[..]);
-            let out = leads.then_some(&mut *out);
-            self.service.apply(self.applied, &command, out);
+            let replies = leads.then_some(&mut *out); // only the leader answers the client
+            self.service.apply(self.applied, &command, replies);
         }
     }
 

@@ -101,7 +101,6 @@ fn read(path: &Path) -> Result<String, Error> {
     text.map_err(Error::io("read", path))
 }
 
-/// Prints where the history fails, and which operations cannot be ordered.
 fn print(out: &mut Out, explanation: &Explanation) -> Result<(), Error> {
     let Explanation { model, line, .. } = explanation;
     let last = explanation.last.describe(*model);

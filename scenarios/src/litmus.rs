@@ -48,7 +48,6 @@ pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
     Ok(Status::broken_if(missing > 0))
 }
 
-/// What `--json` writes.
 #[derive(Serialize)]
 struct JsonReport {
     tests: Vec<LitmusTest>,

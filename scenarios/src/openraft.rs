@@ -21,7 +21,8 @@ pub const ABOUT: &str = "three members of OpenRaft on this engine, with the same
 
 /// The scenario's name. `None` in a user's program that tests its own protocol instead of ours.
 pub fn name() -> Option<&'static str> {
-    is_known("raft-3").then_some(NAME)
+    let has_our_scenarios = is_known("raft-3");
+    has_our_scenarios.then_some(NAME)
 }
 
 /// Whether `--scenario` names an OpenRaft scenario. Fails if it also names any other.
@@ -49,7 +50,7 @@ pub fn is_requested(args: &[OsString]) -> Result<bool, Error> {
 
 /// Builds the OpenRaft simulator, runs it with `args`, and returns its exit status.
 pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(""); // its parent directory
     let manifest = root.join("openraft").join("Cargo.toml");
     if !manifest.is_file() {
         let what = format!("no {}: it is built from the repository", manifest.display());

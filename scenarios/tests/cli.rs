@@ -154,10 +154,8 @@ fn a_failure_comes_last_with_a_command_for_any_machine() {
         .expect("a command");
     let again = Shell::new().text(packed.trim(), 1);
     let digest = |output: &str| {
-        output
-            .lines()
-            .find(|line| line.contains("digest"))
-            .map(str::to_owned)
+        let line = output.lines().find(|line| line.contains("digest"));
+        line.map(str::to_owned)
     };
     assert!(digest(&output).is_some());
     assert_eq!(digest(&again), digest(&output));
@@ -174,19 +172,19 @@ fn a_replay_is_the_same_run() {
     assert_eq!(replayed["seed"], 7);
     assert_eq!(replayed["scenario"], "raft-3");
     assert_eq!(replayed["verdict"], "pass");
-    assert_eq!(replayed, {
-        let mut traced = shell.json("replay 7 --trace", 0);
-        traced["wall_s"] = replayed["wall_s"].clone();
-        traced
-    });
+    let mut traced = shell.json("replay 7 --trace", 0);
+    traced["wall_s"] = replayed["wall_s"].clone();
+    assert_eq!(replayed, traced);
     let five = shell.json("replay 7 --scenario raft-5", 0);
     assert_ne!(five["digest"], replayed["digest"]);
+    // A word, such as the name of a commit, may serve as a seed.
     let hashed = shell.json("replay a-commit", 0);
     assert_eq!(hashed["seed"], "a-commit");
     let big = shell.json("replay 18446744073709551615", 0);
     assert_eq!(big["seed"], "18446744073709551615");
 }
 
+/// The first line of `--events` has a replay command, which must not drop the profile or mutant.
 #[test]
 fn the_command_of_a_run_repeats_it() {
     let shell = Shell::new();
@@ -203,6 +201,7 @@ fn the_command_of_a_run_repeats_it() {
         assert_eq!(run(&command).0, digest, "{line}: {command}");
     };
     let mutant = "--mutant ack-before-sync";
+    // This seed catches the bug on the default profile, not on xfs. That failure writes `file`.
     let seed = format!("replay 4 --scenario store {mutant}");
     check(&format!("{seed} --profile xfs"), 0);
     check(&seed, 1);

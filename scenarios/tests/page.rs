@@ -116,6 +116,7 @@ echo saved
 ";
 
 /// Once `SAVE` has printed anything (file `$2`), the settings must be in the directory `$1`.
+/// These arguments are appended to the text, so it ends with the call of a function.
 const CHECK: &str = "check() {
     [ ! -s \"$2\" ] || grep -qs 'version 1' \"$1/settings\" || { echo 'the settings are lost'; exit 1; }
 }; check";

@@ -59,7 +59,7 @@ impl Shell {
         Command::new("sh")
             .args(["-c", &line])
             .current_dir(self.path())
-            .env_remove("CARGO")
+            .env_remove("CARGO") // Otherwise its reports would suggest cargo commands.
             .stdin(Stdio::null())
             .output()
             .expect("it starts")
@@ -275,6 +275,7 @@ fn a_server_that_hangs_in_its_answer_is_killed_with_its_children() {
     assert!(shell.run("flock -w 10 lock true").status.success());
 }
 
+/// The server sends SIGINT until `afterimage` has exited. It holds a lock as long as it lives.
 #[test]
 fn a_second_ctrl_c_leaves_no_server_running() {
     let shell = Shell::new();
@@ -297,16 +298,15 @@ fn a_recording_with_a_dangling_reference_is_refused() {
     let shell = Shell::new();
     shell.run("afterimage record --setup 'echo 1 > old' -o save.rec -- ./save : :");
     for damage in [
+        // The bytes of `old` (line 2), or of the first write (line 4), end beyond the data.
         r#"2s/"end":2/&99/"#,
         r#"4s/"end":/&99/"#,
+        // That write names a call stack that does not exist.
         r#"4s/,"\(stack\|process\)".*/,"stack":99}/"#,
     ] {
         shell.run(&format!("sed '{damage}' save.rec > damaged.rec"));
-        shell.refuses(
-            "explore damaged.rec --check ./check",
-            2,
-            "cut off or damaged",
-        );
+        let line = "explore damaged.rec --check ./check";
+        shell.refuses(line, 2, "cut off or damaged");
     }
 }
 
@@ -324,6 +324,8 @@ fn kill_replaces_braces_with_the_directory() {
     assert!(shell.path().join("a").exists() && !shell.path().join("b").exists());
 }
 
+/// A `python` block of the tutorial is a script, with its name in the first line. Any other block
+/// is a command, followed by the beginning of its output.
 #[test]
 fn commands_print_what_the_tutorial_shows() {
     let text = include_str!("../../docs/tutorial.md");
@@ -333,12 +335,8 @@ fn commands_print_what_the_tutorial_shows() {
     for block in blocks {
         let (kind, block) = block.split_once('\n').expect("a kind and a text");
         if kind == "python" {
-            let name = block
-                .lines()
-                .next()
-                .expect("a name")
-                .trim_start_matches("# ");
-            shell.script(name, block);
+            let first_line = block.lines().next().expect("a name");
+            shell.script(first_line.trim_start_matches("# "), block);
         } else if let Some((command, expected)) = block.split_once('\n') {
             let output = shell.run(command.trim_start_matches("$ "));
             let printed = String::from_utf8_lossy(&output.stdout);
@@ -361,7 +359,7 @@ fn the_files_of_a_crash_are_laid_out() {
     let crash = report["causes"][0]["crash"].as_str().expect("a crash");
     let line = format!("afterimage replay save.rec --crash {crash} --into left.1");
     shell.run_expecting(&line, 0);
-    shell.run_expecting("./check left.1 left.1.acks", 1);
+    shell.run_expecting("./check left.1 left.1.acks", 1); // `.acks` has the printed lines.
 }
 
 #[test]
@@ -420,7 +418,7 @@ fn a_program_is_killed_at_an_operation() {
 #[test]
 fn each_error_is_explained_in_one_line() {
     let shell = Shell::new();
-    // Checks that fail only on their second or fifth call.
+    // Checks that fail only once: on call 2, a trial without a crash, or on call 5, in the search.
     for call in ["2", "5"] {
         let text = format!("echo >> $0.calls\n[ $(wc -l < $0.calls) -ne {call} ]\n");
         shell.script(&format!("flaky{call}"), &format!("#!/bin/sh\n{text}"));
@@ -437,6 +435,7 @@ fn each_error_is_explained_in_one_line() {
     check("replay new.rec", 2, "replay FILE --crash ID --into DIR");
     check("test -- false", 2, "ends with status 1 by itself");
     check("test -- ./missing", 2, "./missing can't be started");
+    // `#` hides the arguments that are appended to the command.
     check(
         "test --check 'exit 1 #' -- ./save : :",
         2,

@@ -13,7 +13,7 @@ use afterimage_sim::run::{Detail, RunOptions, run_fresh};
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
 /// Plans that fail with a planted bug: name, plan and bug. They come from `seeds/`. For a bug
-/// without a file there, the plan is generated from the seed that finds it, if one is known.
+/// without a file there, the plan comes from the first seed that finds it: `seeds`, 0 if unknown.
 fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
     let mut all = Vec::new();
     let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../seeds");
@@ -92,8 +92,8 @@ fn a_story_is_about_the_entry_that_the_checker_names() {
     assert!(stories > 3, "{stories} stories");
 }
 
-/// Other files are written at the same time, such as a segment that is filled with zeros in
-/// advance.
+/// The story must not blame another file that is written at the same time, such as a segment that
+/// is filled with zeros in advance.
 #[test]
 fn the_write_of_the_lost_data_is_blamed() {
     for (scenario, seed) in [("membership-5", 1), ("membership-5", 3), (STORE, 4)] {
@@ -103,7 +103,7 @@ fn the_write_of_the_lost_data_is_blamed() {
     }
 }
 
-/// A new disk, or a copy of an old one, gives a new file a number that the trace has seen before.
+/// The trace tells files apart by number. A new or copied disk may give a new file a used number.
 #[test]
 fn a_new_file_is_not_taken_for_an_overwritten_one() {
     for (bug, scenario, seed) in [
@@ -115,7 +115,8 @@ fn a_new_file_is_not_taken_for_an_overwritten_one() {
     }
 }
 
-/// The plan has armed a power cut on this node, but the run fails before it strikes.
+/// The simulator also tries a recovery on a copy of the disk, and cuts the power there. Here that
+/// fails the run, before the power cut that the plan has armed on the same node strikes.
 #[test]
 fn the_power_cut_on_a_copy_is_not_taken_for_one_of_the_plan() {
     let notes = story_of("ack-before-sync", "raft-3", 5).notes;

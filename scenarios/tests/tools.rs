@@ -111,6 +111,7 @@ fn litmus_reports_observed_outcomes_that_a_profile_cannot_reach() {
     assert_eq!(own["profile"], "btrfs");
     assert_eq!(worst["profile"], "posix-worst");
     assert_eq!(own["observed"], 1);
+    // For each label, `start` and `B`: btrfs keeps all or none, posix-worst any of 16 sectors.
     assert_eq!(own["reachable"], 4);
     assert_eq!(worst["observed"], 1);
     assert_eq!(worst["reachable"], 131_072);

@@ -112,12 +112,8 @@ fn compare(who: &str, acknowledged: &Map, found: &Map) -> Fallible {
         .filter(|(key, value)| found.get(*key) != Some(value))
         .collect();
     if !lost.is_empty() {
-        let n = lost.len();
-        return Err(format!(
-            "{who}: {n} acknowledged writes are lost, {:?} first",
-            lost[0]
-        )
-        .into());
+        let (n, first) = (lost.len(), lost[0]);
+        return Err(format!("{who}: {n} acknowledged writes are lost, {first:?} first").into());
     }
     // Each write was repeated until it was acknowledged, so no other key can exist.
     if found.len() > acknowledged.len() {
@@ -179,10 +175,8 @@ impl Cluster {
         let mut connection = Connection::to(&self.addresses[id as usize - 1]);
         let began = Instant::now();
         loop {
-            match self
-                .runtime
-                .block_on(connection.call(request, CALL_TIMEOUT))
-            {
+            let call = connection.call(request, CALL_TIMEOUT);
+            match self.runtime.block_on(call) {
                 Ok(Reply::Failed(why)) if began.elapsed() > DEADLINE => return Err(why.into()),
                 Err(error) if began.elapsed() > DEADLINE => return Err(error.into()),
                 Ok(Reply::Failed(_)) | Err(_) => std::thread::sleep(PAUSE),

@@ -29,7 +29,6 @@ const RECOVERY_MAX: Duration = Duration::from_secs(5);
 
 type Machine = StateMachine<Types, Kv>;
 
-/// What each connection needs.
 #[derive(Clone)]
 struct Node {
     raft: Raft<Types, Machine>,
@@ -82,6 +81,7 @@ async fn serve(
         max_in_snapshot_log_to_keep: 100,
         ..Config::default()
     };
+    // Turns off `enable_leader_restore`, which is unsafe if a power cut takes the log's end.
     let config = afterimage_openraft::safe(config)?;
     let raft = Raft::new(id, config, Network, log, machine).await?;
     let node = Node {

@@ -38,7 +38,8 @@ fn restores_leader(start: &Start) -> bool {
     start.has(LEADER_RESTORE) || is_judged_from_outside(start)
 }
 
-/// Whether the checkers see only what clients see, and the final states.
+/// Whether the checkers see only what clients see, and the final states. A failure then shows that
+/// the bug harms users, and does not merely break a rule of Raft.
 fn is_judged_from_outside(start: &Start) -> bool {
     start.has(LEADER_RESTORE_OUTSIDE) || start.has(READS_AT_ONCE)
 }
@@ -129,7 +130,8 @@ impl Member for OpenRaft {
             ..Options::default()
         };
         let shared = Shared::default();
-        // Request ids start at random, so that responses from before a restart match none.
+        // RPC numbers start at random, so that responses from before a restart match none. The
+        // shift leaves room to count up.
         shared.lock().last_rpc = env.random() >> 32;
         let replica = Replica {
             shared: shared.clone(),
@@ -161,6 +163,7 @@ impl Member for OpenRaft {
         let contents = Contents::read(self.stepper.store())?;
         self.observer.note_entries(&contents.entries);
         Ok(Some(Contents {
+            // The vote as it was cast. OpenRaft may have saved the election's winner over it.
             hard_state: self.observer.with_noted_vote(contents.hard_state),
             ..contents
         }))
@@ -206,11 +209,11 @@ impl Member for OpenRaft {
         };
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
-        let commit = metrics.local_committed.as_ref().map(position);
+        let committed = metrics.local_committed.as_ref().map(position);
         Status {
             leader: metrics.state == ServerState::Leader,
             term: Term(metrics.current_term),
-            commit: commit.unwrap_or_default().0,
+            commit: committed.map(|(index, _)| index).unwrap_or_default(),
             applied: self.shared.lock().applied.0,
         }
     }
@@ -292,7 +295,7 @@ impl OpenRaft {
                 return;
             };
             if id == NodeId(1) {
-                // This is refused on every start except the first.
+                // Node 1 founds the cluster. On its later starts OpenRaft refuses this call.
                 raft.initialize(members).await.ok();
             }
             let recovered = raft.wait_for_recovery(None).await.is_ok();
@@ -324,15 +327,15 @@ impl OpenRaft {
         }
     }
 
-    /// Begins a change of the members, unless there is nothing to change. Returns the position of
-    /// its entry.
+    /// Begins a change of the members, unless there is nothing to change. Returns the index and
+    /// term that its entry will get.
     fn change(&self, raft: Raft, change: Change) -> Result<(Index, Term), Refused> {
         let metrics = raft.metrics().borrow_watched().clone();
         let members = &metrics.membership_config;
         let committed = metrics.local_committed.as_ref().map(position);
         // OpenRaft's joint consensus does not need a commit in the leader's term first. But the
         // checkers assume single-server changes, which do.
-        if committed.unwrap_or_default().1 != Term(metrics.current_term) {
+        if committed.map(|(_, term)| term).unwrap_or_default() != Term(metrics.current_term) {
             return Err(Refused::CommitUnknown);
         }
         if members.get_joint_config().len() > 1 {
@@ -363,7 +366,7 @@ impl OpenRaft {
             let retain_as_learner = false;
             raft.change_membership(asked, retain_as_learner).await.ok();
         });
-        // OpenRaft's indexes start at 0, the engine's at 1.
+        // The new entry follows the last one. OpenRaft's indexes start at 0, the engine's at 1.
         let last = metrics.last_log_index.map_or(0, |last| last + 1);
         Ok((Index(last + 1), Term(metrics.current_term)))
     }
@@ -443,8 +446,8 @@ fn leader(raft: &Raft) -> Option<NodeId> {
     leader.filter(|id| id != raft.node_id()).map(NodeId)
 }
 
-/// OpenRaft keeps only the text of an error. If that names an injected fault, this returns
-/// `Poisoned`, which the simulator does not count as a bug.
+/// OpenRaft keeps only the text of an error. If that is a fault of the simulated disk, or a full
+/// disk, this returns `Poisoned`, which the simulator does not count as a bug.
 fn error_from_text(why: &str) -> Error {
     const FAULTS: [&str; 5] = [
         "injected",

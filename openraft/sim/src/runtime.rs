@@ -202,7 +202,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep(duration: Duration) -> Sleep {
-        const SLEEP_MAX: Duration = Duration::from_secs(1 << 30);
+        const SLEEP_MAX: Duration = Duration::from_secs(1 << 30); // so the sum can't overflow
         Self::sleep_until(now() + duration.min(SLEEP_MAX))
     }
 

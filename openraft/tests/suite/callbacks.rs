@@ -72,7 +72,8 @@ fn appends_fail_after_a_callback_has_panicked() {
         let first = entries(1, 0..1, 9);
         log.append(first, IOFlushed::signal(done)).await.unwrap();
 
-        // More than may be in flight. If these bytes still counted, the next append would wait.
+        // The first callback wakes `PanickingWaker`, so this append fails. It exceeds the 16 MiB
+        // that may be in flight: unless the failure releases its bytes, the next append waits.
         let large = entries(1, 1..2, 17 << 20);
         append(&mut log, large).await.unwrap_err();
         let next = log.append(entries(1, 2..3, 9), IOFlushed::noop());

@@ -64,7 +64,7 @@ fn a_log_that_has_filled_its_disk_can_be_purged() {
             log.append(entries, IOFlushed::signal(done)).await.unwrap();
             flushed.push(is_done);
         }
-        let waiting = flushed.split_off(40);
+        let waiting = flushed.split_off(40); // the first 40 entries fit on the disk
         for is_done in flushed {
             is_done.await.unwrap().unwrap();
         }

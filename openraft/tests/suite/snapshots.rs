@@ -25,13 +25,10 @@ async fn apply_up_to(machine: &mut Machine, last: u64) {
     let next = machine.applied_state().await.unwrap().0;
     let next = next.map_or(0, |id| id.index + 1);
     let configs = vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])];
-    let joint = Membership::new_with_defaults(configs, [4]);
-    apply(
-        machine,
-        [EntryOf::<Types>::new_membership(log_id(1, next), joint)],
-    )
-    .await;
-    apply(machine, entries(1, next + 1..last + 1, 9)).await;
+    let joint = Membership::new_with_defaults(configs, /* learners */ [4]);
+    let entry = EntryOf::<Types>::new_membership(log_id(1, next), joint);
+    apply(machine, [entry]).await;
+    apply(machine, entries(1, next + 1..last + 1, /* bytes */ 9)).await;
 }
 
 async fn build(machine: &mut Machine) -> std::io::Result<SnapshotMetaOf<Types>> {

@@ -40,13 +40,11 @@ pub struct Failure {
     pub detail: String,
     /// `null` with `--no-shrink`, or if the run was too slow to be repeated.
     shrunk: Option<ShrunkFrom>,
-    /// The explanation for the terminal; empty if an earlier failure of the same kind was
-    /// explained.
+    /// The explanation for the terminal; empty if there is no `page`.
     #[serde(skip)]
     story: Vec<String>,
 }
 
-/// The result of shrinking: the plan's number of steps before and after.
 #[derive(Debug, Serialize, Deserialize)]
 struct ShrunkFrom {
     steps_before: usize,
@@ -58,8 +56,7 @@ struct ShrunkFrom {
 }
 
 impl Failure {
-    /// Writes the plan of a failed run, shrinks it, and explains it if it is the `first`: no
-    /// earlier run of this scenario broke the same invariant.
+    /// Saves and shrinks the plan of a failed run. The `first` of its kind is explained, too.
     pub fn keep(
         campaign: &Campaign,
         args: &RunArgs,

@@ -1,5 +1,4 @@
-//! Writes the results of a campaign (many simulated runs) as JUnit XML, for CI systems: one test
-//! suite per scenario, one test case per seed.
+//! Writes a campaign's results as JUnit XML, for CI: a test suite per scenario, a case per seed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -31,7 +31,7 @@ impl fmt::Display for Unreached {
     }
 }
 
-/// `unreached`, if this campaign must reach the labels. Shards are judged together, by `merge`.
+/// Like `unreached`, but empty if no label is required, or for a shard: `merge` judges those.
 pub fn missed(campaign: &Campaign, reached: &Reached, runs: u64) -> Vec<Unreached> {
     if campaign.must_reach_labels() && campaign.shard == Shard::ALL {
         unreached(reached, runs)

@@ -18,6 +18,7 @@ use crate::status::Status;
 pub struct CampaignReport {
     #[serde(flatten)]
     pub totals: Totals,
+    /// One hash over all runs. It is equal if two campaigns ran alike.
     pub digest: String,
     pub scenarios: Vec<Name>,
     pub first_seed: Number,
@@ -38,7 +39,7 @@ pub struct ShardRuns {
     pub shard: Shard,
     /// The digest of each run, by the run's number in the campaign.
     pub runs: Vec<(u64, String)>,
-    /// The rare situations (*labels*) that each scenario reached; `null` if none is required.
+    /// The rare situations (*labels*) that each scenario reached; `None` if it need not reach any.
     pub reached: Option<Reached>,
 }
 

@@ -1,5 +1,4 @@
-//! Prints the summary at the end of a campaign (`afterimage run`: one simulated run for each seed).
-//! `docs/campaigns.md` explains the rows.
+//! Prints the summary at the end of `afterimage run`. `docs/campaigns.md` explains the rows.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -55,6 +54,7 @@ pub fn print(
             None => String::new(),
         },
     )?;
+    // Colour codes count towards the width of 10, so callers pad a coloured name themselves.
     let mut row = |name: &str, text: &str| writeln!(out, "  {name:<10}{text}");
     row("verdicts", &verdicts(totals))?;
     // A single store has no clock, no network and no clients.
@@ -95,7 +95,7 @@ fn detection_power(campaign: &Campaign, totals: &Totals) -> Option<String> {
     if totals.seeds == 0 || totals.passed < totals.seeds {
         return None;
     }
-    let seeds = totals.seeds / campaign.scenarios.len() as u64;
+    let seeds_each = totals.seeds / campaign.scenarios.len() as u64;
     // `bug.seeds` is how many seeds it took to find the bug, or 0 if that is unknown.
     if catalogue().all(|bug| bug.seeds == 0) {
         return None;
@@ -103,7 +103,7 @@ fn detection_power(campaign: &Campaign, totals: &Totals) -> Option<String> {
     let all = catalogue().count();
     let found = catalogue()
         .filter(|bug| {
-            (1..=seeds).contains(&bug.seeds) && campaign.scenarios.contains(&bug.scenario)
+            (1..=seeds_each).contains(&bug.seeds) && campaign.scenarios.contains(&bug.scenario)
         })
         .count();
     Some(format!(

@@ -64,10 +64,8 @@ pub fn compare(
         return Ok(None);
     }
     // Tracing is expensive, so both runs are repeated with a trace only now that they differ.
-    let traced = run_fresh(
-        plan,
-        RunOptions::with_mutant(mutant).traced(Detail::Everything),
-    );
+    let with_trace = RunOptions::with_mutant(mutant).traced(Detail::Everything);
+    let traced = run_fresh(plan, with_trace);
     let (_, trace) = run_again(&["--trace"])?;
     let equal = "the traces of two more runs are equal: the difference comes and goes, or is in \
                  an event that a trace leaves out";

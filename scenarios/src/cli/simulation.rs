@@ -1,6 +1,5 @@
 //! The arguments of the simulation commands: `RunArgs` for `afterimage run`, and so on. clap prints
-//! the fields' doc comments in `--help`. A *scenario* generates a *plan* (settings and faults) from
-//! each seed. A *mutant* is a planted bug. A *candidate* is a smaller plan that shrinking tries.
+//! the fields' doc comments in `--help`. A *scenario* generates a plan from each seed.
 
 use std::path::PathBuf;
 use std::time::Duration;

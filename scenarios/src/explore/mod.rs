@@ -1,7 +1,7 @@
 //! `afterimage explore`: cuts the power at every crash point of a workload, and checks every state
-//! that this may leave on the disk. A workload is a short built-in plan for the
-//! engine's store, and a crash point is a place between or within its file operations. The search
-//! itself is in `afterimage_sim::explore`; this module runs it and reports.
+//! that this may leave on the disk. A workload (`scenario` in arguments and reports) is a short
+//! built-in plan for the engine's store. A crash point is a place between or within its file
+//! operations. The search itself is in `afterimage_sim::explore`; this module runs it and reports.
 
 pub mod report;
 
@@ -38,6 +38,7 @@ pub fn explore(args: &ExploreArgs) -> Result<Status, Error> {
 /// The recording of a user's program, if the arguments name one instead of workloads. Refuses a
 /// mix of the two: the user would believe that something was checked that was not.
 fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
+    // No workload has these characters in its name.
     let Some(file) = args.scenarios.iter().find(|name| name.contains(['/', '.'])) else {
         let misplaced = cli::first_given(&[
             ("--check", args.checks.check.is_some()),

@@ -126,7 +126,7 @@ impl Violation {
         Ok(())
     }
 
-    /// Whether the same rule is broken in the same way.
+    /// Whether the same rule is broken, and the details begin alike apart from their numbers.
     fn is_like(&self, other: &Violation) -> bool {
         self.invariant == other.invariant && kind_of(&self.detail) == kind_of(&other.detail)
     }

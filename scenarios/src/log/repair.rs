@@ -99,16 +99,14 @@ fn print(out: &mut Out, repair: &Repair, is_carried_out: bool) -> Result<(), Err
         print_loss(out, loss)?;
     }
     for problem in &repair.unmended {
-        writeln!(
-            out,
-            "  stays     {} @{}",
-            problem.path.display(),
-            problem.offset
-        )?;
+        let (path, offset) = (problem.path.display(), problem.offset);
+        writeln!(out, "  stays     {path} @{offset}")?;
     }
     Ok(())
 }
 
+/// The hard state's file has two slots, and a bad one is overwritten with the current state. The
+/// log is ended by a new segment: its higher generation hides older records from `before` on.
 fn in_words(action: &Action) -> String {
     match action {
         Action::RewriteSlot { number } => {
@@ -175,6 +173,7 @@ struct RepairReport {
     possible: bool,
     actions: Vec<ActionItem>,
     loss: Option<LossItem>,
+    /// The problems that the repair does not remove.
     unmended: Vec<ProblemItem>,
     backup: Option<String>,
     /// The result of a verify after the repair.
@@ -219,8 +218,7 @@ struct LossItem {
     bytes: u64,
     term_min: Option<Number>,
     term_max: Option<Number>,
-    /// The log is known to have been durable up to here, so these entries were most likely
-    /// acknowledged.
+    /// Entries up to here are known to have been durable, so they were most likely acknowledged.
     durable_index: Number,
 }
 

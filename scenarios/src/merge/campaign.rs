@@ -33,6 +33,7 @@ impl Report for CampaignReport {
         (!is_same).then_some(ANOTHER_SEARCH)
     }
 
+    /// A shard that is given twice must have no run, or result of a run, that is not in the sum.
     fn contradicts(&self, repeated: &Self) -> bool {
         !runs(repeated).is_subset(&runs(self))
     }

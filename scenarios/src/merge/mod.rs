@@ -49,7 +49,6 @@ trait Report: Serialize + DeserializeOwned {
     fn contradicts(&self, _repeated: &Self) -> bool {
         false
     }
-    /// Adds another shard's report.
     fn add(&mut self, other: Self);
     /// Turns the sum into the report of the whole, and prints it.
     fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error>;
@@ -101,10 +100,9 @@ fn not_a_shard(path: &Path) -> Error {
 
 const ANOTHER_SEARCH: &str = "not a shard of the same run as the first file";
 
-/// The shards that were given.
 #[derive(Default)]
 struct Shards {
-    /// The N of `K/N`.
+    /// The N of `K/N`. K counts from 0.
     total: u64,
     given: BTreeSet<u64>,
 }

@@ -6,8 +6,7 @@ use std::ops::ControlFlow;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::explore::{Bounds, Counterexample, Level, explained, explore};
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::STORE;
-use afterimage_sim::plan::WORKLOADS;
+use afterimage_sim::plan::{STORE, WORKLOADS};
 use afterimage_sim::run::SCENARIOS;
 use afterimage_sim::verdict::{Invariant, Verdict};
 

@@ -24,15 +24,11 @@ pub struct Progress {
 
 enum Show {
     Bar(ProgressBar),
-    /// When the next line is due.
-    Lines {
-        due: Duration,
-    },
+    Lines { due: Duration },
 }
 
 impl Progress {
-    /// Shows progress on standard error. `what` names the items that are counted, for example
-    /// "seeds".
+    /// `what` names the items that are counted, for example "seeds".
     pub fn new(what: &'static str, total: Option<u64>) -> Self {
         let show = if std::io::stderr().is_terminal() {
             Show::Bar(bar(what, total))

@@ -21,8 +21,7 @@ pub enum Sink {
 }
 
 impl Sink {
-    /// `-` is standard output. An existing file keeps its content until
-    /// [`Sink::write`].
+    /// `-` is standard output. An existing file keeps its content until [`Sink::write`].
     pub fn open(path: &Path) -> Result<Self, Error> {
         if path == Path::new("-") {
             return Ok(Sink::Stdout);

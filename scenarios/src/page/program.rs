@@ -25,7 +25,7 @@ pub struct Commands {
 pub fn of_program(report: &ProgramReport<'_>, commands: &Commands) -> Result<String, Error> {
     let program = report.recording.command.join(" ");
     let (mut findings, mut posix_only) = report.findings();
-    // As in the terminal report, missing syncs come first.
+    // As in the terminal: the chosen filesystem's findings first, and missing syncs first in each.
     for part in [&mut findings, &mut posix_only] {
         part.sort_by_key(|found| found.kind != Kind::MissingSync);
     }

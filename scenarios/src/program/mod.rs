@@ -97,7 +97,7 @@ fn load(file: &Path) -> Result<Recording, Error> {
 }
 
 /// Searches the crashes of a recording, and reports what was found. `ensure_saved` saves the
-/// recording if it has no file yet, and returns its path.
+/// recording if it has no file yet, and returns its path. Only a `replay` command needs that.
 fn search_and_report(
     recording: &Recording,
     checks: &CrashCheckArgs,
@@ -122,12 +122,10 @@ fn search_and_report(
     // Failures on the chosen filesystem, and those that only POSIX permits. The latter are
     // reported, but do not change the exit status.
     let (on_profile, posix_only) = report.findings();
-    // Missing syncs are reported first.
+    // The crash that comes first in the report, which begins with the missing syncs.
     let first_crash = |findings: &[Finding]| {
-        let first = findings
-            .iter()
-            .min_by_key(|f| f.kind != Kind::MissingSync)?;
-        Some(first.crash.clone())
+        let missing_sync = findings.iter().find(|f| f.kind == Kind::MissingSync);
+        Some(missing_sync.or(findings.first())?.crash.clone())
     };
     let mut commands = Commands::default();
     if let Some(crash) = first_crash(&on_profile).or_else(|| first_crash(&posix_only)) {
@@ -194,6 +192,7 @@ fn search_settings(recording: &Recording, checks: &CrashCheckArgs, args: &Search
     let check = match (&checks.check, &checks.server) {
         (Some(check), _) => Check::Command(check.clone()),
         (None, Some(server)) => Check::Server(server.clone()),
+        // Without a check, the program itself must succeed on the files of each crash.
         (None, None) => Check::Restart(recording.command.iter().map(OsString::from).collect()),
     };
     let profile = args.profile;
@@ -201,7 +200,7 @@ fn search_settings(recording: &Recording, checks: &CrashCheckArgs, args: &Search
         check,
         options: Options {
             profile: profile.unwrap_or(Profile::EXT4_ORDERED),
-            then_posix: profile.is_none(),
+            then_posix: profile.is_none(), // a second search, for what only POSIX permits
             level: args.level.unwrap_or(Level::TwoFlips),
             jobs: cli::jobs(args.jobs),
             findings_max: FINDINGS_MAX,

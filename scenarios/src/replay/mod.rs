@@ -131,7 +131,6 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     Ok(Status::of(report.verdict))
 }
 
-/// What `--json` writes.
 #[derive(Serialize)]
 struct JsonReport<'a> {
     scenario: &'a str,

@@ -128,6 +128,7 @@ fn time(event: &Value) -> u64 {
     number(&event["t"])
 }
 
+// In the format, `ph` is the type of an event: M is metadata, X has a duration, and i has none.
 fn label(what: &str, process: u64, track: u64, name: &str) -> Value {
     json!({"ph": "M", "name": what, "pid": process, "tid": track, "args": {"name": name}})
 }

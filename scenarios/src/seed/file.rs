@@ -35,7 +35,6 @@ pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, SeedFile)>, Error> {
         paths.push(entry.map_err(Error::io("read", dir))?.path());
     }
     paths.retain(|path| path.extension().is_some_and(|end| end == "toml"));
-    // A directory lists its files in no fixed order.
     paths.sort();
     if paths.is_empty() {
         return Err(Error::NoSeedFiles(dir.to_owned()));

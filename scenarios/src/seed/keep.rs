@@ -57,6 +57,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
         return Err(Error::Other(format!("{how}: nothing to keep")));
     };
     // If the plan passes without the planted bug (`mutant`), the shrunk plan must do so too.
+    // `goal.others` lists such further runs, each as (planted bug, verdict).
     let passes = |plan: &Plan| run_fresh(plan, RunOptions::default()).verdict == Verdict::Pass;
     let passes_without_mutant = mutant.is_some() && passes(&failed.resolved);
     let mut goal = Goal {
@@ -72,7 +73,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     let detail = smallest.report.detail();
     let plan = &smallest.report.resolved;
     let mut file = file::of_failure(&smallest.report, mutant);
-    // Expect a planted bug to keep failing. For a real bug, expect a pass: it is to be fixed.
+    // `file` expects this failure. Keep that only for a planted bug: a real one is to be fixed.
     file.expect.retain(|expected| expected.mutant.is_some());
     if mutant.is_none() || passes_without_mutant {
         file.expect.push(Expectation {
@@ -132,6 +133,7 @@ fn unused_path(dir: &Path, name: &str, scenario: &str) -> PathBuf {
 }
 
 /// Parses the first `replay` command in a campaign's output that names a seed or an existing file.
+/// Its arguments are read as those of `keep`, which has no `--trace`.
 fn from_log(log: &str, args: &KeepArgs) -> Option<KeepArgs> {
     #[derive(Parser)]
     struct Line {
@@ -146,7 +148,8 @@ fn from_log(log: &str, args: &KeepArgs) -> Option<KeepArgs> {
         })
         .map(|line| line.args)
         .find(|found| {
-            !found.seed_or_file.contains(['/', '.']) || Path::new(&found.seed_or_file).exists()
+            let is_path = found.seed_or_file.contains(['/', '.']);
+            !is_path || Path::new(&found.seed_or_file).exists()
         })
         .map(|found| KeepArgs {
             dir: args.dir.clone(),

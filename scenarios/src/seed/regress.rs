@@ -91,7 +91,6 @@ struct JsonReport {
     failures: Vec<Missed>,
 }
 
-/// An expectation that was missed.
 #[derive(Serialize)]
 struct Missed {
     file: String,
@@ -112,7 +111,6 @@ impl Case<'_> {
     }
 }
 
-/// The line for a file that was judged.
 fn result_of_file(case: &Case, missed: &[Missed]) -> String {
     if missed.is_empty() {
         return format!("{}   {}", styled(GREEN, "ok"), case.path.display());

@@ -1,6 +1,5 @@
-//! `afterimage shrink`: reduces the *plan* (configuration and faults) of a failed simulation while
-//! it still fails in the same way. The result is written as a *seed file*: a plan with its expected
-//! verdicts. A *mutant* is a bug planted in the engine on purpose.
+//! `afterimage shrink`: reduces the plan of a failed simulation while it still fails in the same
+//! way. The result is written as a seed file: a plan with its expected verdict for each mutant.
 
 pub mod search;
 
@@ -38,7 +37,7 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
         Some(path) => path.clone(),
         None => default_path(&loaded, goal.mutant)?,
     };
-    // With a directory in front, `-` is a file name like any other.
+    // `Sink` takes `-` for standard output. With `./` in front, it is a file like any other.
     let sink = Sink::open(&Path::new(".").join(&path))?;
 
     let clock = Stopwatch::start();
@@ -72,7 +71,6 @@ pub fn command(args: &ShrinkArgs) -> Result<Status, Error> {
     Ok(Status::Ok)
 }
 
-/// What `--json` writes.
 #[derive(Serialize)]
 struct JsonReport<'a> {
     scenario: &'a str,

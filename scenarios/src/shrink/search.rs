@@ -51,9 +51,9 @@ pub fn smallest(
     let mut fewest_steps = failed.resolved.steps.len();
     let broke_expectation = breaks_expectation(&failed);
     // `shrink` asks for the first candidate of each batch that still fails. Results are taken in
-    // order, so `passed`, the number of rejected candidates, is also the index of that one.
+    // order, so the number of rejected candidates is also the index of that one.
     shrink(failed, budget, &mut |candidates| {
-        let mut passed = 0;
+        let mut rejected = 0;
         let found = pool::in_order(
             jobs,
             candidates.len() as u64,
@@ -62,23 +62,23 @@ pub fn smallest(
                 let report = goal.run_candidate(&candidates[number as usize]);
                 report.filter(|report| breaks_expectation(report) == broke_expectation)
             },
-            |_, failed| {
-                if let Some(report) = failed {
+            |_, accepted| {
+                if let Some(report) = accepted {
                     fewest_steps = fewest_steps.min(report.resolved.steps.len());
                     on_progress(fewest_steps);
                     return ControlFlow::Break(report);
                 }
                 on_progress(fewest_steps);
-                passed += 1;
+                rejected += 1;
                 ControlFlow::Continue(())
             },
         );
         match found {
             Some(report) => Tried::Failed {
-                at: passed,
+                at: rejected,
                 report: Box::new(report),
             },
-            None if passed < candidates.len() => Tried::Stopped,
+            None if rejected < candidates.len() => Tried::Stopped,
             None => Tried::Passed,
         }
     })
@@ -112,7 +112,8 @@ mod tests {
                     s5 install last=20 term=3 bytes=0\ns6 append 3/21:0 3/22:0\n\
                     s7 append 5/22:0\ns8 append 4/22:0\n";
         let plan = plan.parse().expect("a plan");
-        // No single mutant causes both kinds of failure, so the candidates run with a second one.
+        // No mutant causes both kinds of failure. So the first one breaks an expectation, and the
+        // candidates run with a second one, which can make them panic.
         let failed = run_fresh(
             &plan,
             RunOptions::with_mutant(mutants::find("newest-by-name")),

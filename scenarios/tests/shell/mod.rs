@@ -44,7 +44,7 @@ impl Shell {
         let mut command = Command::new(env!("CARGO_BIN_EXE_afterimage"));
         command
             .args(line.split_whitespace())
-            .env("CARGO", "cargo")
+            .env("CARGO", "cargo") // so the commands that it prints begin with `cargo sim`
             .current_dir(self.0.path())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
