@@ -231,3 +231,11 @@ fn a_link_to_a_full_directory_is_replaced_and_deleted() {
     let script = "mkdir d d/e; ln -s d a; ln -s d b; mv -T a b; rm b";
     assert_eq!(run(&["sh", "-c", script], 0).killed, ended(6));
 }
+
+/// The kernel calls a file without a name `#INODE`, but other names may have a `#` too.
+#[test]
+fn a_deleted_file_is_shown_by_its_old_name() {
+    let script = "exec 3> 'a#1'; rm 'a#1'; echo x >&3";
+    let killed = run(&["sh", "-c", script], 3).killed;
+    assert_eq!(killed, Killed::Before("write a#1".into()));
+}

@@ -363,6 +363,24 @@ fn the_files_of_a_crash_are_laid_out() {
 }
 
 #[test]
+fn files_are_laid_out_with_their_recorded_permissions_whatever_the_umask() {
+    let shell = Shell::new();
+    let setup = "--setup 'umask 022; mkdir d; touch d/f'";
+    shell.run_expecting(
+        &format!("afterimage record -o a.rec {setup} -- ./save : :"),
+        0,
+    );
+    let report = shell.json("afterimage explore a.rec --check ./check --json -", 1);
+    let crash = report["causes"][0]["crash"].as_str().expect("a crash");
+    let line = format!("umask 077; afterimage replay a.rec --crash {crash} --into left");
+    shell.run_expecting(&line, 0);
+    assert_eq!(
+        shell.run("stat -c %a left/d left/d/f").stdout,
+        b"755\n644\n"
+    );
+}
+
+#[test]
 fn the_shards_of_a_search_add_up() {
     let shell = Shell::new();
     shell.run("afterimage record -o save.rec -- ./save : :");
