@@ -17,8 +17,6 @@ use crate::recording::{Owner, Rights};
 
 /// How many bytes are written at a time.
 const PIECE: usize = 1 << 20;
-/// The usual umask clears `0o022`. A write or a change of owner may clear setuid and setgid.
-const BITS_THAT_MAY_BE_LOST: u32 = 0o022 | 0o7000;
 
 /// Writes the files of `disk` into `dir`, which must exist and be empty. The recorded owners are
 /// restored only when running as root.
@@ -52,10 +50,7 @@ pub(crate) fn lay_out_with(
             Kind::Dir => {
                 fs::create_dir(&to)?;
                 set_owner(&path, &to)?;
-                // With the usual umask, a new directory has 0o755 already.
-                if let Some(mode) = mode.filter(|mode| *mode != 0o755) {
-                    dir_modes.push((to, mode));
-                }
+                dir_modes.extend(mode.map(|mode| (to, mode)));
             }
             Kind::File { len, .. } => {
                 if let Some(first) = files.get(&id) {
@@ -72,9 +67,8 @@ pub(crate) fn lay_out_with(
                 let file = options.write(true).create_new(true).mode(mode).open(&to)?;
                 write(disk, id, len, &file)?;
                 set_owner(&path, &to)?;
-                if mode & BITS_THAT_MAY_BE_LOST != 0 {
-                    file.set_permissions(Permissions::from_mode(mode))?;
-                }
+                // Last, because a write or a change of owner may clear setuid and setgid.
+                file.set_permissions(Permissions::from_mode(mode))?;
                 files.insert(id, to);
             }
             Kind::Symlink { target } => {
