@@ -129,7 +129,7 @@ impl Caller<'_> {
         let path = path.strip_prefix(&self.watched.dir).ok()?.to_string_lossy();
         let shown = match path.strip_suffix(" (deleted)") {
             // The kernel shows an `O_TMPFILE` file as `#INODE (deleted)`.
-            Some(path) if path.contains('#') => "a file without a name",
+            Some(path) if is_inode_number(path) => "a file without a name",
             Some(path) => path,
             None if path.is_empty() => ".",
             None => &path,
@@ -158,4 +158,11 @@ impl Caller<'_> {
         bytes.truncate(end);
         Some(std::ffi::OsString::from_vec(bytes).into())
     }
+}
+
+/// Whether the last part of the path is `#` and a number.
+fn is_inode_number(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    let number = name.strip_prefix('#');
+    number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
