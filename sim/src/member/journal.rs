@@ -52,7 +52,9 @@ impl<R: Serialize + DeserializeOwned> Journal<R> {
         journal.end = intact.len() as u64;
         journal.sync()?;
         fs.rename(&new_path, path)?;
-        fs.sync_dir(path.parent().unwrap_or(Path::new(".")))?;
+        // The parent of a bare file name is the empty path, which a real disk refuses.
+        let dir = path.parent().filter(|dir| *dir != Path::new(""));
+        fs.sync_dir(dir.unwrap_or(Path::new(".")))?;
         Ok((journal, records))
     }
 
