@@ -33,13 +33,33 @@ fn main() {
             // Called by `cargo test`, with libtest's arguments: options, and filters on the name.
             if args.contains(&"--list") {
                 println!("{NAME}: test");
-            } else if args.iter().all(|a| a.starts_with('-') || NAME.contains(a)) {
+            } else if is_selected(&args) {
                 let shuts_down = false;
                 parent::run(ROUNDS_DEFAULT, shuts_down);
                 println!("test {NAME} ... ok");
             }
         }
     }
+}
+
+/// Whether libtest would run this test with these arguments.
+fn is_selected(args: &[&str]) -> bool {
+    let mut filters = Vec::new();
+    let mut args = args.iter();
+    while let Some(&arg) = args.next() {
+        match arg {
+            "--skip" => {
+                if args.next().is_some_and(|skipped| NAME.contains(skipped)) {
+                    return false;
+                }
+            }
+            // These options have a value, which is not a filter.
+            "--test-threads" | "--color" | "--format" => _ = args.next(),
+            _ if arg.starts_with('-') => {}
+            _ => filters.push(arg),
+        }
+    }
+    filters.is_empty() || filters.iter().any(|filter| NAME.contains(filter))
 }
 
 /// An entry whose content follows from its term and index.
