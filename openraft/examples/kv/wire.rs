@@ -69,8 +69,14 @@ impl Connection {
         }
     }
 
-    /// Sends a request and waits for its reply. After an error, it may still have taken effect.
+    /// Sends a request and waits for its reply. After an error, the request may still have taken
+    /// effect.
     pub async fn call(&mut self, request: &Request, within: Duration) -> io::Result<Reply> {
+        let called = tokio::time::timeout(within, self.exchange(request));
+        called.await.map_err(|_| io::ErrorKind::TimedOut)?
+    }
+
+    async fn exchange(&mut self, request: &Request) -> io::Result<Reply> {
         let mut stream = if let Some(stream) = self.stream.take() {
             stream
         } else {
@@ -78,14 +84,9 @@ impl Connection {
             stream.set_nodelay(true)?;
             BufReader::new(stream)
         };
-        let called = tokio::time::timeout(within, async {
-            send(&mut stream, request).await?;
-            let reply = receive(&mut stream).await?;
-            reply.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))
-        });
-        let reply = called
-            .await
-            .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        send(&mut stream, request).await?;
+        let reply = receive(&mut stream).await?;
+        let reply = reply.ok_or(io::ErrorKind::UnexpectedEof)?;
         // Reuse the stream only after success, or a late reply could answer the next request.
         self.stream = Some(stream);
         Ok(reply)
