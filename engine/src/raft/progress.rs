@@ -132,8 +132,8 @@ impl Progress {
         };
     }
 
-    /// Whether a rejection of `prev_index` is current. It is stale if that index is known to match,
-    /// if it answers an earlier probe, or during a snapshot transfer.
+    /// Whether a rejection of `prev_index` is current. It is stale if it answers an earlier probe,
+    /// if replication is under way and that index is known to match, or during a snapshot transfer.
     pub(super) fn rejection_is_current(&self, prev_index: Index) -> bool {
         match self.mode {
             Mode::Probe { .. } => prev_index == self.next_index.prev(),

@@ -53,7 +53,8 @@ pub(crate) struct Prepared {
     pub file: Handle,
 }
 
-/// Readers see what was submitted, whether it is on the disk or not.
+/// Everything that changes in an open store. Readers see what was submitted, whether it is on the
+/// disk or not, so after a truncation `last_index` may be below `written_index`.
 #[derive(Debug)]
 pub(crate) struct State {
     // --- what was submitted
@@ -73,6 +74,7 @@ pub(crate) struct State {
     pub persisted: Ticket,
     /// The batches up to here are written, but may not be synced yet.
     pub written: Ticket,
+    /// At most `settled_index`, which is at most `written_index`. A truncation lowers it.
     pub durable_index: Index,
     /// The last index in the segments.
     pub written_index: Index,
@@ -81,11 +83,13 @@ pub(crate) struct State {
     pub settled_index: Index,
     /// The records between `durable_index` and `written_index`.
     pub unsynced: Unsynced,
-    /// The log's segments, in order. Only the records before the next segment's base count.
+    /// The log's segments, in order. A truncation begins a new one and leaves the old records in
+    /// place, so only those before the next segment's first index (its *base*) count.
     pub live: Vec<SharedSegment>,
     /// `None`: the next append begins a new segment.
     pub active: Option<Active>,
-    /// The last group bypassed the page cache (write-through), so prepared files need not be in it.
+    /// The last write bypassed the page cache. The preallocator then drops the zeros of the next
+    /// segment from the cache, because each such write would first have to drop its pages.
     pub writes_through: bool,
     pub hard_state_file: HardStateFile,
     pub snapshot: Option<SnapshotReader>,
@@ -97,6 +101,8 @@ pub(crate) struct State {
     pub reserve: Reserve,
     /// Obsolete files, which the cleaner will remove.
     pub garbage: Garbage,
+
+    // --- what the tasks are doing
     pub publishers: Publishers,
     /// The writer is writing a group.
     pub is_writing: bool,
@@ -106,7 +112,7 @@ pub(crate) struct State {
     pub is_poisoned: bool,
 }
 
-/// The state that a store begins with. Before the open ends, it makes all of this durable.
+/// The state that a store begins with. Recovery makes all of it durable before the open ends.
 pub(crate) struct Recovered {
     pub hard_state_file: HardStateFile,
     pub snapshot: Option<SnapshotReader>,

@@ -5,31 +5,23 @@
 //! plan 1                                   # the version of this form
 //! scenario raft-3
 //! seed 0x2a                                # or decimal; 0 if left out
-//! cluster nodes=3 tick_ms=10 duration_ms=20000
+//! cluster nodes=3 duration_ms=20000        # the sections: cluster, net, disk, workload
 //! net latency_us=500..2000 loss=1/100
-//! disk op_us=20..100 profile=xfs direct    # the disk supports direct I/O
-//! workload clients=3 keys=4 reads=1/3
-//! s4 @1200 partition leader one_way for=3000
-//! s5 @1500 crash n2 op=sync:log-* nth=3 point=mid down=400
-//! s6 @1500 crash n2 during=recovery op=* nth=5    # in the open that follows
-//! s7 kill follower.1 down=200              # without @: at 0
-//! s8 @2000 fail n1 op=sync nth=2 fault=eio
-//! s17 @2000 crash leader op=*:?            # one kind of operation on one kind of file
-//! s18 @2100 crash n3 during=new-term op=* nth=4
-//! s9 @2500 rot n3 file=log-* sector=2 bit=17
-//! s10 await n2 until=receives:append nth=2  # the steps below wait for this
-//! s11 lose n2,n3 to=n1 kind=append-accepted
-//! s12 @100 mend 11                         # 0.1 s after s10 was met
-//! s13 heal                                 # the faults end
-//! s14 @3000 add_learner n4 for=2000        # a spare: cluster nodes=3 spares=1
-//! s15 @3000 partition ring for=2000 flap=300
-//! s16 @3500 remove leader stop for=4000
+//! disk profile=xfs direct                  # a key without a value is a flag
+//! s1 @1200 partition leader for=3000       # at 1.2 s, for 3 s
+//! s2 @1500 crash n2 op=sync:log-* nth=3    # at the third sync of a log file from then on
+//! s7 await n2 until=receives:append
+//! s3 lose n2,n3 to=n1 kind=append-accepted
+//! s4 @100 mend 3                           # ends what step s3 began
 //! ```
 //!
-//! `scenario` is the only section that is required. If a key is left out, it has the default of
-//! `sections.rs` or, in a step, of `action_text.rs` or `store_op_text.rs`. Sections come before
-//! steps. A target is a member (`n2`), the `leader`, or `follower.0` and so on, at the moment when
-//! the step is carried out. Times are in milliseconds if no unit is named.
+//! A step's id is only a label. Its time is in milliseconds, and 0 if left out. The steps below an
+//! `await` wait until it is met, and their times count from then.
+//!
+//! Only the `scenario` line is required. Sections come before steps. A key that is left out has the
+//! default of `sections.rs` or, in a step, of `action_text.rs` or `store_op_text.rs`. Durations are
+//! in milliseconds unless the key ends in `_us`. A target is a member (`n2`), the `leader`, or
+//! `follower.0` and so on, at the moment when the step is carried out.
 //!
 //! A plan of the scenario `store` drives one store, step by step:
 //!

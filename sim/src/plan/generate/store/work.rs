@@ -37,7 +37,7 @@ pub(super) struct StoreGenerator {
     applied: u64,
     /// The term of the last hard state.
     vote_term: u64,
-    // Each optional feature has its own random stream, so that it does not change the other steps.
+    // Each optional feature has its own random stream, so that it draws nothing from `rng`.
     // `None`: the feature is off for this seed.
     /// For a store that saves the committed index.
     commit_rng: Option<SimRng>,
@@ -168,7 +168,7 @@ impl StoreGenerator {
                 terms,
                 synced,
             } => {
-                // An append that replaces entries is always synced.
+                // The store syncs an append that replaces entries, even if the step says `unsynced`.
                 let synced = synced || from <= self.last;
                 self.terms.split_off(&from);
                 self.last = from - 1 + terms.len() as u64;
@@ -210,6 +210,7 @@ impl StoreGenerator {
         match effect {
             Effect::Nothing | Effect::Synced => {}
             Effect::Log { from, .. } => self.forget_from(from),
+            // The save may have happened, so no later step may replace these entries.
             Effect::Applied(upto) => self.applied = self.applied.max(upto),
             // The install is repeated. If it was already done, this changes nothing.
             Effect::Installed { .. } => {
@@ -221,10 +222,11 @@ impl StoreGenerator {
     }
 
     /// Draws the next step of the workload. The caller pushes it, and applies its effect.
-    /// This may itself push a `Sync` that the step needs, so arm a fault only after the call.
+    /// This may itself push a `Sync` that the step needs, so push a fault only after the call.
     pub(super) fn draw_work(&mut self) -> (StoreOp, Effect) {
         assert!(self.applied <= self.last, "an applied entry is missing");
-        // The width of a range is its weight. If no arm applies, the step is an append.
+        // The width of a range is its weight. If a guard fails, the step is an append.
+        // `StoreOp` says what each step does.
         match self.rng.below(32) {
             0..12 => self.append(),
             12..15 => self.replace(),
@@ -241,6 +243,7 @@ impl StoreGenerator {
             16..19 => self.hard_state(),
             19..22 if self.can_save() => self.save(),
             22..25 => self.install(),
+            // While entries are unsynced, `Sync` takes a third of the weight of `Clean`.
             27 if self.synced < self.last => (StoreOp::Sync, Effect::Synced),
             25..28 if self.rng.below(self.clean_every) == 0 => {
                 let background = self.rng.chance(ratio(1, 4));
@@ -327,7 +330,7 @@ impl StoreGenerator {
         self.last > self.applied && !self.terms.is_empty()
     }
 
-    /// Pushes a snapshot save, and returns the purge that depends on it, as `draw_work` would.
+    /// Pushes a snapshot save, and returns the `Clean` that follows it, for the caller to push.
     pub(super) fn save_and_clean(&mut self) -> (StoreOp, Effect) {
         let (save, effect) = self.save();
         self.push(save);
