@@ -5,11 +5,12 @@ use afterimage_engine::{NodeId, Phase};
 
 use super::milestone::{MessageKind, Milestone};
 use super::store_op::StoreOp;
-use crate::disk::{CrashPoint, Damage, FailTrigger, Keep, Pattern};
+use crate::disk::{CrashPoint, Damage, FailTrigger, FaultKind, Keep, Pattern};
 
 /// A fault, a request of an operator, or a wait. `for_ms` is how long it lasts, and `down_ms` the
 /// time until the target starts again.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(strum::EnumCount))]
 pub enum Action {
     /// Cuts the links between `side` and the other members, or only those from `side` to them.
     /// Messages in flight are lost too.
@@ -124,6 +125,31 @@ impl Action {
         }
     }
 
+    /// The names under which a report may count this step's effect. There are none if an effect
+    /// can't be observed, or if the step is not a fault.
+    pub(super) fn effect_names(&self) -> Vec<&'static str> {
+        let name = match self {
+            Action::Fail { .. } => return FaultKind::ALL.map(FaultKind::observed).into(),
+            // An eviction has an effect only if the cache differs from the disk.
+            Action::Evict { .. }
+            | Action::Mend { .. }
+            | Action::Await { .. }
+            | Action::Heal
+            | Action::Store(_) => return Vec::new(),
+            // Counted together with the messages that the network loses at random.
+            Action::Lose { .. } => "net-loss",
+            Action::Crash { .. } => "power-cut",
+            Action::Full { .. } => "disk-full",
+            Action::Slow { .. } => "disk-slow",
+            Action::Jump { .. } => "clock-jump",
+            Action::LoseDisk { .. } => "disk-lost",
+            Action::Damage { damage, .. } => damage.kind.observed(),
+            Action::Ask { ask, .. } => ask.observed(),
+            Action::Partition { .. } | Action::Kill { .. } | Action::Pause { .. } => self.name(),
+        };
+        vec![name]
+    }
+
     /// The target of the step, if it aims at one node.
     pub fn target(&self) -> Option<Target> {
         self.clone().target_mut().copied()
@@ -210,4 +236,16 @@ pub enum Ask {
     Remove,
     /// The target takes over the leadership.
     Transfer,
+}
+
+impl Ask {
+    /// The name under which this operator request is counted when a leader accepts it.
+    pub(crate) fn observed(self) -> &'static str {
+        match self {
+            Ask::AddLearner => "member-add",
+            Ask::Promote => "member-promote",
+            Ask::Remove => "member-remove",
+            Ask::Transfer => "leader-transfer",
+        }
+    }
 }

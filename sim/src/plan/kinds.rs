@@ -1,49 +1,9 @@
 //! Finds out which kinds of fault in a plan had an effect, for the report at the end of a run. The
-//! run counts effects under names of their own (a `crash` step as `power-cut`), mapped here.
+//! run counts effects under names of their own (a `crash` step as `power-cut`): `Action::effect_names`.
 
 use std::collections::BTreeMap;
 
-use super::{Action, Ask, Plan};
-use crate::disk::FaultKind;
-
-impl Action {
-    /// The names under which a report may count this step's effect. There are none if an effect
-    /// can't be observed, or if the step is not a fault.
-    fn effect_names(&self) -> Vec<&'static str> {
-        let name = match self {
-            Action::Fail { .. } => return FaultKind::ALL.map(FaultKind::observed).into(),
-            // An eviction has an effect only if the cache differs from the disk.
-            Action::Evict { .. }
-            | Action::Mend { .. }
-            | Action::Await { .. }
-            | Action::Heal
-            | Action::Store(_) => return Vec::new(),
-            // Counted together with the messages that the network loses at random.
-            Action::Lose { .. } => "net-loss",
-            Action::Crash { .. } => "power-cut",
-            Action::Full { .. } => "disk-full",
-            Action::Slow { .. } => "disk-slow",
-            Action::Jump { .. } => "clock-jump",
-            Action::LoseDisk { .. } => "disk-lost",
-            Action::Damage { damage, .. } => damage.kind.observed(),
-            Action::Ask { ask, .. } => ask.observed(),
-            Action::Partition { .. } | Action::Kill { .. } | Action::Pause { .. } => self.name(),
-        };
-        vec![name]
-    }
-}
-
-impl Ask {
-    /// The name under which this operator request is counted when a leader accepts it.
-    pub(crate) fn observed(self) -> &'static str {
-        match self {
-            Ask::AddLearner => "member-add",
-            Ask::Promote => "member-promote",
-            Ask::Remove => "member-remove",
-            Ask::Transfer => "leader-transfer",
-        }
-    }
-}
+use super::Plan;
 
 impl Plan {
     /// Each kind of fault in the plan, and whether it had an effect in a run that `observed` these

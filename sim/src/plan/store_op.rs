@@ -12,6 +12,7 @@ use crate::disk::{CrashPoint, CrashTrigger, Damage, FailTrigger, Keep, Pattern};
 /// The store is opened before the first step. But if the first step that is not a fault is a
 /// `restart`, that step opens it. So the faults before it can hit the very first open.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(test, derive(strum::EnumCount))]
 pub enum StoreOp {
     /// Submits one batch, and waits for it. If its first index is at or below the last one, the
     /// batch replaces the suffix. `unsynced`: the batch need only be written, not synced.

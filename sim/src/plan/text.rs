@@ -10,13 +10,14 @@
 //! disk profile=xfs direct                  # a key without a value is a flag
 //! s1 @1200 partition leader for=3000       # at 1.2 s, for 3 s
 //! s2 @1500 crash n2 op=sync:log-* nth=3    # at the third sync of a log file from then on
-//! s7 await n2 until=receives:append
-//! s3 lose n2,n3 to=n1 kind=append-accepted
-//! s4 @100 mend 3                           # ends what step s3 began
+//! s5 @2000 crash leader op=*:?             # `?`: a kind of file that the run chooses
+//! s7 @2000 await n2 until=receives:append
+//! s3 @2000 lose n2,n3 to=n1 kind=append-accepted
+//! s4 @2500 mend 3                          # ends what step s3 began
 //! ```
 //!
 //! A step's id is only a label. Its time is in milliseconds, and 0 if left out. The steps below an
-//! `await` wait until it is met, and their times count from then.
+//! `await` wait until it is met, and are delayed by as long as it waited.
 //!
 //! Only the `scenario` line is required. Sections come before steps. A key that is left out has the
 //! default of `sections.rs` or, in a step, of `action_text.rs` or `store_op_text.rs`. Durations are

@@ -110,6 +110,14 @@ pub(super) const FAILURES: &[(Aim, FaultKind)] = &[
     (aim(OpKind::Read, "*", 5), FaultKind::Short),
 ];
 
+/// How an operation of a single store may fail.
+pub(super) const STORE_FAULTS: &[FaultKind] = &[
+    FaultKind::Eio,
+    FaultKind::EioDone,
+    FaultKind::Enospc,
+    FaultKind::Short,
+];
+
 // For plans with one store: the file operations that each kind of step performs.
 
 /// Most recoveries have about 10 operations.

@@ -6,8 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use afterimage_engine::NodeId;
 
 use super::{SCENARIOS, drawn};
+use crate::disk::FaultKind;
+use crate::plan::action_text::cluster_actions;
 use crate::plan::generate::{STORM, generate_for, generate_unbounded};
-use crate::plan::{Action, Heal, Side, Step, Target, generate};
+use crate::plan::store_op_text::store_actions;
+use crate::plan::{Action, Heal, Side, Step, StoreOp, Target, generate};
+
+/// The names of the `known` actions that are not among the `drawn` ones.
+fn never_drawn(known: &[Action], drawn: &BTreeSet<&str>) -> BTreeSet<&'static str> {
+    let names = known.iter().map(Action::name);
+    names.filter(|name| !drawn.contains(name)).collect()
+}
 
 #[test]
 fn a_drawn_plan_has_faults_within_its_time() {
@@ -26,9 +35,8 @@ fn a_drawn_plan_has_faults_within_its_time() {
             names.extend(plan.steps.iter().map(|step| step.action.name()));
         }
     }
-    let all = "add_learner crash evict fail full jump kill lose_disk partition pause promote \
-               remove rot slow transfer unreadable";
-    assert_eq!(names, all.split(' ').collect());
+    let by_hand_only = ["await", "heal", "lose", "mend"];
+    assert_eq!(never_drawn(&cluster_actions(), &names), by_hand_only.into());
 }
 
 #[test]
@@ -41,7 +49,25 @@ fn a_drawn_plan_for_one_store_reads_back() {
         assert_eq!(generate("store", seed), Ok(plan.clone()), "seed {seed}");
         names.extend(plan.steps.iter().map(|step| step.action.name()));
     }
-    assert_eq!(names.len(), 23, "{names:?}");
+    // `heal` ends the plans that are made of a workload.
+    assert_eq!(never_drawn(&store_actions(), &names), ["heal"].into());
+}
+
+#[test]
+fn every_fault_of_a_disk_is_drawn() {
+    for scenario in ["store", "raft-3"] {
+        let mut missing = FaultKind::ALL.to_vec();
+        for step in (0..500).flat_map(|seed| drawn(scenario, seed).steps) {
+            if let Action::Fail { trigger, .. } | Action::Store(StoreOp::Fail(trigger)) =
+                step.action
+            {
+                missing.retain(|fault| *fault != trigger.fault);
+            }
+        }
+        // Faults that report success are drawn for one store only.
+        missing.retain(|fault| scenario == "store" || !fault.is_latent());
+        assert_eq!(missing, [], "{scenario}: no seed draws these");
+    }
 }
 
 #[test]

@@ -1,11 +1,16 @@
 //! Tests the text form of plans: printing and parsing round-trip, and errors give the line and the
 //! reason. From `mod.rs`: `plan()` generates plans, and `edit()` damage to `apply` to a text.
 
+use std::mem::discriminant;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
+use strum::EnumCount;
 
 use super::{EVERY_STORE_OP, apply, edit, plan};
-use crate::plan::{Plan, fields};
+use crate::plan::action_text::cluster_actions;
+use crate::plan::store_op_text::store_actions;
+use crate::plan::{Action, Plan, StoreOp, fields};
 
 /// Parses a text, and returns its canonical form or the error.
 fn canonical(text: &str) -> String {
@@ -120,6 +125,22 @@ fn a_short_plan_takes_the_defaults() {
          s20 await leader until=stalls nth=1 within=100\n\
          s21 heal",
     );
+}
+
+/// The parser knows only the actions in these two lists, and the compiler can't check a list.
+#[test]
+#[allow(clippy::disallowed_types, reason = "discriminants have no order")]
+fn every_kind_of_step_is_in_the_list_of_the_parser() {
+    use std::collections::HashSet;
+    let (mut actions, mut store_ops) = (HashSet::new(), HashSet::new());
+    for action in [cluster_actions(), store_actions()].concat() {
+        actions.insert(discriminant(&action));
+        if let Action::Store(op) = &action {
+            store_ops.insert(discriminant(op));
+        }
+    }
+    assert_eq!(actions.len(), Action::COUNT, "add it to `cluster_actions`");
+    assert_eq!(store_ops.len(), StoreOp::COUNT, "add it to `store_actions`");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::work::{Effect, StoreGenerator};
 use crate::disk::{CrashPoint, DamageKind, FailTrigger, FaultKind, OpKind, Pattern};
 use crate::plan::StoreOp;
 use crate::plan::disk_fault_text::damage_in;
-use crate::plan::generate::aims::{ANY_OP, Aim, RECOVERY, aim, aims_in};
+use crate::plan::generate::aims::{ANY_OP, Aim, RECOVERY, STORE_FAULTS, aim, aims_in};
 use crate::plan::generate::ratio;
 
 /// The kinds of faults that a seed's plan may have. Each seed has about half of them.
@@ -101,13 +101,7 @@ impl StoreGenerator {
         if self.rng.chance(ratio(1, 6)) {
             failing = &read;
         }
-        let faults = [
-            FaultKind::Eio,
-            FaultKind::EioDone,
-            FaultKind::Enospc,
-            FaultKind::Short,
-        ];
-        let fault = *self.rng.pick(&faults);
+        let fault = *self.rng.pick(STORE_FAULTS);
         self.fail(op, effect, failing.failure(nth, fault));
     }
 
