@@ -3,7 +3,7 @@
 use crate::ids::NodeId;
 
 /// The members of a cluster. Learners receive the log but do not vote. Both lists must be sorted
-/// and without duplicates: Raft checks that, the encoding does not.
+/// and without duplicates. Raft checks that in log entries, not in its `Config` or a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     pub voters: Vec<NodeId>,

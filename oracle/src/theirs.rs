@@ -120,7 +120,7 @@ fn boot(id: u64, storage: MemStorage) -> RawNode<MemStorage> {
         id,
         election_tick: ELECTION_TICKS as usize,
         heartbeat_tick: HEARTBEAT_TICKS as usize,
-        // One value, as in `ours.rs`: both time out at the same tick, and members at different ones.
+        // One value, as in `ours.rs`: both sides time out together, and no two members do.
         min_election_tick: timeout,
         max_election_tick: timeout + 1,
         max_size_per_msg: APPEND_BYTES as u64,

@@ -114,7 +114,7 @@ pub(crate) fn crash_recoveries(
             level: Level::Prefixes,
             then_posix: false,
             sound_max: 0,
-            // Cut only after the recovery's first event: the first search tried the earlier points.
+            // After a kill, the first search has tried the points before the recovery's events.
             safe_events: if is_kill { crash.at + 1 } else { 0 },
             // The work is already sharded by first crash, so do not shard it again.
             shard: Shard::ALL,

@@ -101,7 +101,9 @@ fn section<'a>(
 
 /// What `--json` writes. A scenario's `default` says whether it is run when none is named.
 fn json_report() -> Value {
-    let scenario = |name: &str, about: &str, default: bool| json!({"name": name, "about": about, "default": default});
+    fn scenario(name: &str, about: &str, default: bool) -> Value {
+        json!({"name": name, "about": about, "default": default})
+    }
     let own = SCENARIOS
         .iter()
         .map(|s| scenario(s.name, &s.about, s.default));

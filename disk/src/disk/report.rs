@@ -20,8 +20,8 @@ pub struct CrashReport {
     /// kept  .5    size          log-1 624 -> 1768
     /// lost  1.7   rename        snapshot.tmp -> snapshot
     /// ```
-    /// `.4` is operation 4 of the running process. `1.7` is operation 7 of process 1, which was
-    /// killed before the power cut. `@624+400` is an offset and a length in bytes.
+    /// `.4` is operation 4 of the running process. `1.7` is operation 7 of a killed one: the first
+    /// since the previous power cut. `@624+400` is an offset and a length in bytes.
     /// Sectors are counted from the start of the file. `zeroed`, `garbage`: what the sector shows
     /// instead of new data. `past the end`: beyond the length that the file got. `at 8192`: the
     /// length that the file got is one from the middle of a write. `nameless`: the file itself is

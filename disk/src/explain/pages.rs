@@ -56,7 +56,7 @@ impl<'a> Search<'a> {
         let mut needs = needs_between_pages(self.recording, file, &harmful);
         // Earlier write-backs have already passed the check without the sync.
         needs.retain(|need| need.before > fatal);
-        // The sync must help at the crash point after each of these pages.
+        // The sync must help at the crash point that ends this write-back: none comes within it.
         let range = (pages.start + 1).max(self.options.safe_events)..pages.end + 1;
         if let Some(need) = needs.first()
             && self.prevents(trial, &needs, &lost, range, &smallest.message)? == Helps::Yes

@@ -2,9 +2,9 @@
 //! and finds out how late the others may come.
 //!
 //! A *cause* is one explained failure. Its *needs* are the places in the recording where its sync
-//! is missing: after the event `need.after`, and before the *deadline* `need.before`. A loop of
-//! "write, rename, print" has one cause, with a need between each write and its rename. The events
-//! that repeat one step of the loop have the same *shape*.
+//! is missing: after the event `need.after`, and before the *deadline* `need.before`. In a loop of
+//! "write, rename, print", the unsynced file is one cause, with a need between each write and its
+//! rename. The events that repeat one step of the loop have the same *shape*.
 //!
 //! The *chosen* disk has the profile that the user asked for. A crash at *moment* `at` comes right
 //! after event `at - 1`. The options allow none before the moment `safe_events`.

@@ -78,7 +78,7 @@ impl ProblemKind {
                  what the snapshot covers is nowhere else in this directory"
             }
             ProblemKind::Corrupt(Corruption::Foreign) => {
-                "the file is from another log: move it away; if it is a segment, `repair` removes it"
+                "it is from another log: move it away; if it is a segment, `repair` removes it"
             }
             ProblemKind::Corrupt(_) | ProblemKind::Record { covered: false, .. } => {
                 "restore the file from a backup, or let `repair` end the log before the damage; \

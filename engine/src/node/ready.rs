@@ -97,7 +97,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Submits a batch to the store. From the last piece of a leader's snapshot until the end of
-    /// its install, the store accepts none: the batch is then held, and `receive.rs` submits it.
+    /// its install, none may be submitted: the batch is then held, and `receive.rs` submits it.
     fn persist(&mut self, next: Unsubmitted) -> Result<()> {
         if let Receiving::Finishing { held, .. } = &mut self.receiving {
             assert!(

@@ -202,7 +202,7 @@ async fn scan_and_decide(
 }
 
 /// The segments that are neither hidden nor *dead*. Those below the snapshot's `min_generation` are
-/// dead: the install of that snapshot discarded the whole log.
+/// dead: the install of this or an earlier snapshot discarded the log that they belonged to.
 fn without_hidden(
     segments: Vec<SharedSegment>,
     min_generation: u64,

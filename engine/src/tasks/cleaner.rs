@@ -110,8 +110,8 @@ fn purgeable(shared: &Shared, state: &State) -> usize {
     let mut end = state.snapshot_index();
     let options = &shared.options;
     if options.reserve_bytes > 0 && options.trailing_entries == 0 && end > Index(0) {
-        // Usually the snapshot's last entry stays. But a store with a reserve must get out of a
-        // full disk, and the segment that ends with this entry may take up all of it.
+        // Include the segment that ends with the snapshot's last entry: it may take up the whole
+        // disk, and a store with a reserve (the default) must get out of a full disk.
         end = end.next();
     }
     if !rule!(OnlyWhatIsCoveredIsCleaned) && end > Index(0) {

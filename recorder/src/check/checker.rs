@@ -33,7 +33,7 @@ pub(crate) struct Checker<'a> {
     rights: Rights<'a>,
     /// The check's message about the files from before the program started, if it rejects them.
     initial_failure: Option<String>,
-    /// How many failures were ignored: those like `initial_failure`, and those that are `--known`.
+    /// How many failures were ignored as like `initial_failure`. `set_aside` counts the `--known`.
     as_before: AtomicU64,
     set_aside: AtomicU64,
     root: TempDir,

@@ -1,5 +1,5 @@
 //! Finds out which kinds of fault in a plan had an effect, for the report at the end of a run. The
-//! run counts effects under names of their own (a `crash` step as `power-cut`): `Action::effect_names`.
+//! run counts effects under other names (`crash` as `power-cut`): see `Action::effect_names`.
 
 use std::collections::BTreeMap;
 

@@ -9,8 +9,8 @@ use crate::disk::{CrashPoint, CrashTrigger, Damage, FailTrigger, Keep, Pattern};
 /// that is down) is skipped, so the shrinker may delete any step. With `background`, an operation
 /// is only started, and advances piece by piece during later steps.
 ///
-/// The store is opened before the first step. But if the first step that is not a fault is a
-/// `restart`, that step opens it. So the faults before it can hit the very first open.
+/// The store is opened before the first step. But if only `crash`, `kill_at`, `fail` and `full`
+/// precede the first `restart`, that step opens it. So these faults can hit the very first open.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[cfg_attr(test, derive(strum::EnumCount))]
 pub enum StoreOp {

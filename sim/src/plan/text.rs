@@ -16,10 +16,10 @@
 //! s4 @2500 mend 3                          # ends what step s3 began
 //! ```
 //!
-//! A step's id is only a label. Its time is in milliseconds, and 0 if left out. The steps below an
-//! `await` wait until it is met, and are delayed by as long as it waited.
+//! A step's id seeds its random choices, and gives no order. Its time is in milliseconds, and 0 if
+//! left out. The steps below an `await` wait until it is met, and are delayed by that long.
 //!
-//! Only the `scenario` line is required. Sections come before steps. A key that is left out has the
+//! Only `plan` and `scenario` are required. Sections come before steps. A key left out has the
 //! default of `sections.rs` or, in a step, of `action_text.rs` or `store_op_text.rs`. Durations are
 //! in milliseconds unless the key ends in `_us`. A target is a member (`n2`), the `leader`, or
 //! `follower.0` and so on, at the moment when the step is carried out.

@@ -186,8 +186,8 @@ impl<M: Member> World<M> {
         self.queue_in(after_ms * US_PER_MS, SimEvent::Followup(followup));
     }
 
-    /// Chooses the file operation that the step aims at, if the plan left it open. `nth` is capped
-    /// at about the number of such operations in a second, so that the fault fires soon.
+    /// Chooses the file operation that the step aims at, if the plan left it open. `nth` is reduced
+    /// to at most about the number of such operations in a second, so that the fault fires soon.
     fn choose_operation(&mut self, step_index: usize) {
         let draw = self.plan.draw_for(step_index);
         // `op_stats` counts the operations of all machines, so their times are added up too.

@@ -44,7 +44,7 @@ pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     }
 }
 
-/// All faults of the network are on. `thousandths(rng, 30)` draws a rate from 0.1% to 3%.
+/// The four rates are never 0. `thousandths(rng, 30)` draws one from 0.1% to 3%.
 fn net(rng: &mut SimRng) -> Net {
     Net {
         loss: thousandths(rng, 30),

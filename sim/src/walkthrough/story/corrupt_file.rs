@@ -47,7 +47,7 @@ pub(super) fn explain_refusal(
 }
 
 /// Tries three specific mistakes with the file, then the node's last operation that broke any rule
-/// for files (`last_misuse`). The cause has an empty `reason` if none is found.
+/// for files (`last_misuse`). If none is found, the cause may have an empty `reason`.
 fn find_cause(run: &History, node: NodeId, path: &str) -> Cause {
     let number = run
         .operations(node, 0..run.failed_at)

@@ -11,10 +11,10 @@ use crate::plan::{Action, NODE, StoreOp};
 use crate::trace::TraceEvent;
 use crate::trace::names::{entry_names, short_all};
 
-/// A note for each step, kill and power cut up to the failure. The caller selects and sorts them.
+/// Notes on the steps, kills and power cuts up to the failure. The caller selects and sorts them.
 pub(super) fn step_notes(run: &History) -> Vec<Note> {
-    // Some steps have a second record: a `rot` names the sector that it hit, and a task reports that
-    // it gave up. One note is enough, at the last record.
+    // Some steps have a second record: a `rot` names the sector that it hit, and a task reports
+    // that it gave up. One note is enough, at the last record.
     let last_at: BTreeMap<u32, EventIndex> = executed_steps(run)
         .map(|(at, step)| (step.id, at))
         .collect();
@@ -66,7 +66,7 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
         StoreOp::Crash { .. } | StoreOp::Cut { .. } | StoreOp::Kill | StoreOp::KillAt { .. } => {
             return None;
         }
-        // Left out of the story: these change neither the log nor what the store has promised.
+        // Left out of the story: these begin no change of the log, the snapshot or the hard state.
         StoreOp::Read { .. }
         | StoreOp::Commit { .. }
         | StoreOp::Prepare { .. }

@@ -168,7 +168,7 @@ impl StoreGenerator {
                 terms,
                 synced,
             } => {
-                // The store syncs an append that replaces entries, even if the step says `unsynced`.
+                // The store syncs an append that replaces entries, even one marked `unsynced`.
                 let synced = synced || from <= self.last;
                 self.terms.split_off(&from);
                 self.last = from - 1 + terms.len() as u64;
