@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, btree_map};
 use std::sync::Arc;
 
 use afterimage_engine::Index;
-use afterimage_engine::node::{RequestKind, StateMachine};
+use afterimage_engine::node::{Reply, RequestKind, StateMachine};
 use afterimage_engine::store::SnapshotSource;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -53,6 +53,18 @@ impl Answer {
             }),
             _ => None,
         }
+    }
+}
+
+/// The version in an answer of the key-value state machine, and the value if it was read.
+pub(crate) fn answered_value(reply: &Reply) -> (Option<u64>, Option<u64>) {
+    let Reply::Done(body) = reply else {
+        return (None, None);
+    };
+    match Answer::decode(body) {
+        Some(Answer::Put { version }) => (Some(version), None),
+        Some(Answer::Get { version, value }) => (Some(version), Some(value)),
+        None => (None, None),
     }
 }
 

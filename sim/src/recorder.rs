@@ -12,7 +12,7 @@ use crate::run_options::{Detail, RunOptions};
 use crate::trace::text::line;
 use crate::trace::{Digest, History, Record, Sometimes, Style, TraceEvent, Watermarks};
 use crate::verdict::{Invariant, Verdict, Violation};
-use crate::walkthrough::{About, Walkthrough};
+use crate::walkthrough::events::{About, Walkthrough};
 
 pub(crate) struct Recorder {
     digest: Digest,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::linear::History;
 use crate::plan::Plan;
 use crate::verdict::{Verdict, Violation};
-use crate::walkthrough::Walkthrough;
+use crate::walkthrough::events::Walkthrough;
 
 #[derive(Debug, Clone)]
 pub struct RunReport {

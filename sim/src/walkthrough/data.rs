@@ -6,11 +6,13 @@ use afterimage_engine::node::Reply;
 use afterimage_engine::{EntryId, Event, Index, Term, Why};
 use serde_json::{Value, json};
 
+use super::events::{About, TraceLine, Walkthrough};
 use super::fate::Fate;
+use super::passing_run::PassingRun;
 use super::spans::spans;
-use super::{About, Note, PassingRun, Story, TraceLine, Walkthrough};
+use super::story::{Note, Story};
 use crate::disk::{OpOutcome, OpRecord};
-use crate::kv::{Answer, Operation};
+use crate::kv::{Operation, answered_value};
 use crate::member::{Claim, Sent};
 use crate::report::RunReport;
 use crate::trace::names::{entry_ranges, role_name, short};
@@ -367,16 +369,4 @@ fn pair(term: Term, index: Index) -> [u64; 2] {
 
 fn ranges(entries: &[EntryId]) -> Vec<[u64; 3]> {
     entry_ranges(entries.iter().map(|entry| (entry.term, entry.index)))
-}
-
-/// The version in an answer of the key-value state machine, and the value if it was read.
-pub(super) fn answered_value(reply: &Reply) -> (Option<u64>, Option<u64>) {
-    let Reply::Done(body) = reply else {
-        return (None, None);
-    };
-    match Answer::decode(body) {
-        Some(Answer::Put { version }) => (Some(version), None),
-        Some(Answer::Get { version, value }) => (Some(version), Some(value)),
-        None => (None, None),
-    }
 }

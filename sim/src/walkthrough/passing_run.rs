@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{TraceLine, Walkthrough};
+use super::events::{TraceLine, Walkthrough};
 use crate::mutants::MutantInfo;
 use crate::plan::Plan;
 use crate::report::RunReport;

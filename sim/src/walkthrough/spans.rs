@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::TraceLine;
+use super::events::TraceLine;
 use crate::plan::{Action, Plan, Side, Step, Target};
 use crate::trace::TraceEvent;
 

@@ -12,7 +12,7 @@ use crate::member::{Input, Member};
 use crate::plan::Workload;
 use crate::rng::{SimRng, hash};
 use crate::trace::TraceEvent;
-use crate::walkthrough::About;
+use crate::walkthrough::events::About;
 
 /// The one-way latency between a client and a member.
 const CLIENT_LATENCY_US: u64 = 300;

@@ -10,7 +10,7 @@ use super::{SimEvent, World};
 use crate::member::{Claim, Input, Member, Sent, Wire};
 use crate::run_options::Safeguard;
 use crate::trace::TraceEvent;
-use crate::walkthrough::About;
+use crate::walkthrough::events::About;
 
 /// A message on its way.
 #[derive(Debug)]

@@ -8,13 +8,12 @@ use afterimage_engine::{Event, Index, NodeId, Term};
 
 use super::log::Log;
 use crate::disk::{CrashReport, OpKind, OpOutcome, OpRecord};
-use crate::kv::Operation;
+use crate::kv::{Operation, answered_value};
 use crate::member::Claim;
 use crate::plan::Plan;
 use crate::trace::names::EntryName;
 use crate::trace::{Contents, TraceEvent};
-use crate::walkthrough::data::answered_value;
-use crate::walkthrough::{About, TraceLine};
+use crate::walkthrough::events::{About, TraceLine};
 
 /// The position of an event in the run.
 pub(super) type EventIndex = usize;
