@@ -186,9 +186,14 @@ impl Inspector {
             (_, Decoded::Good(file)) if log_id.is_none_or(|id| id == file.header.log_id) => {
                 self.check_chunks(file)
             }
-            _ => {
+            (_, Decoded::Good(_)) => {
                 let what = ProblemKind::Corrupt(Corruption::Foreign);
                 Some(self.refuses(snapshot::NAME, LOG_ID_AT, what))
+            }
+            // The two reads of the header gave different bytes.
+            (_, Decoded::Bad | Decoded::Newer(_)) => {
+                let what = ProblemKind::Corrupt(Corruption::SnapshotHeader);
+                Some(self.refuses(snapshot::NAME, 0, what))
             }
         });
         Ok(found.good().map(|file| file.header))
