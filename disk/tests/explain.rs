@@ -14,15 +14,14 @@ use afterimage_disk::fs::{File, FileExt, Fs, FsExt, SyncMode};
 use afterimage_disk::recording::{By, Op, Outline, Recording, Tape};
 use afterimage_disk::shard::Shard;
 
-mod lines;
-mod programs;
-use lines::unnumbered;
+use crate::lines::unnumbered;
+use crate::programs;
 
 /// A program. The tape records what it does.
 type Run = fn(&Tape) -> io::Result<()>;
 
 /// Checks the files after a crash, given the number of promises that were made before it.
-type Check = fn(&dyn Fs, usize) -> Result<(), String>;
+pub type Check = fn(&dyn Fs, usize) -> Result<(), String>;
 
 struct Checker(Check);
 
@@ -68,7 +67,7 @@ fn create(fs: &dyn Fs, path: &str) -> io::Result<Box<dyn File>> {
     fs.create_new(Path::new(path))
 }
 
-fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
+pub fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
     holds.then_some(()).ok_or_else(|| otherwise.to_owned())
 }
 

@@ -9,8 +9,7 @@ use std::sync::Arc;
 use afterimage_disk::explore::{Acks, Explore, Explored, Level, Outcome};
 use afterimage_disk::fs::{FileExt, Fs, FsExt, SyncMode};
 
-mod lines;
-use lines::unnumbered;
+use crate::lines::unnumbered;
 
 /// Keeps each value in a file, which is replaced by renaming a new one over it.
 struct Kv {

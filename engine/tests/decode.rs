@@ -17,14 +17,9 @@ use afterimage_engine::inspect::Inspector;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Batch, Options, Store};
 use afterimage_engine::{Error, Index, Membership, NodeId, SnapshotMeta, Term};
-use afterimage_testing::{
-    CountingAllocator, Memory, StoreExt, entry, heap_of, inspect, open_seeded, seal, vote,
-};
+use afterimage_testing::{Memory, StoreExt, entry, heap_of, inspect, open_seeded, seal, vote};
 use proptest::collection::vec;
 use proptest::prelude::*;
-
-#[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const DIR: &str = "/log";
 /// What the code allocates for itself, whatever the input: buffers to read into.

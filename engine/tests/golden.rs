@@ -1,7 +1,7 @@
 //! The *golden* directories in `golden/` were written by each version of the format. They must
 //! always open, and hold what the text file next to each (its *listing*) says.
 //!
-//! `AFTERIMAGE_GOLDEN=write cargo test -p afterimage-engine --test golden` writes the missing
+//! `AFTERIMAGE_GOLDEN=write cargo test -p afterimage-engine golden::` writes the missing
 //! directories. Existing ones are never rewritten: a change of the format gets a new version
 //! number and new directories.
 

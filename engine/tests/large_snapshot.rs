@@ -5,7 +5,7 @@ use std::path::Path;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::store::{Options, SnapshotSource, Store};
 use afterimage_testing::{
-    CountingAllocator, LAST_PIECE, MORE_PIECES, StoreExt, batch, finish, heap_of, meta, open_on,
+    LAST_PIECE, MORE_PIECES, StoreExt, batch, finish, heap_of, meta, open_on,
 };
 
 /// The size of the snapshot's data in bytes. Deliberately not a multiple of the file's chunk size.
@@ -48,9 +48,6 @@ fn crc_of_all() -> u32 {
     }
     state.crc.finalize()
 }
-
-#[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn open(dir: &Path) -> Store {
     open_on(OsFs, dir, Options::default()).unwrap().0

@@ -6,7 +6,7 @@ use std::path::Path;
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::store::{Options, Report, Store};
 use afterimage_engine::{Entry, Index, Term};
-use afterimage_testing::{CountingAllocator, StoreExt, heap_of, open_on};
+use afterimage_testing::{StoreExt, heap_of, open_on};
 
 /// Data of one entry, in bytes.
 const ENTRY: usize = 10_000;
@@ -16,9 +16,6 @@ const ENTRIES: u64 = 6_400;
 const SYNCED: u64 = 100;
 /// How much the heap may grow during the open: about an eighth of the tail.
 const HEAP_BYTES_MAX: usize = 8 << 20;
-
-#[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn open(dir: &Path) -> (Store, Report) {
     let options = Options {

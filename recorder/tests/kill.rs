@@ -2,9 +2,6 @@
 //! operation number `at` (from 1; with 0, never).
 #![allow(clippy::disallowed_methods)] // Real programs and files.
 
-#[path = "recorder/support/tree.rs"]
-mod tree;
-
 use std::ffi::OsString;
 use std::fs;
 use std::process::Command;
@@ -13,7 +10,7 @@ use afterimage_recorder::kill::{Killed, kill_at};
 use afterimage_recorder::recording::End;
 use tempfile::{TempDir, tempdir};
 
-use tree::tree;
+use crate::recorder::support::tree::tree;
 
 struct Run {
     dir: TempDir,

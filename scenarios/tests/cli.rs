@@ -2,8 +2,6 @@
 //! `Shell` has its own directory. `text(args, status)` and `json(args, status)` assert the exit
 //! status (0: passed, 1: found a failure), and return the output or the JSON report.
 
-mod shell;
-
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fs;

@@ -2,8 +2,6 @@
 //! in the book's table of contents, and `cargo sim` commands print the output that the pages show.
 #![allow(clippy::disallowed_methods)] // The pages are real files.
 
-mod shell;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -3,8 +3,6 @@
 //! `log` is the directory.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
-mod shell;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -16,7 +14,7 @@ use afterimage_engine::threads::SystemEnv;
 use afterimage_engine::{Entry, HardState, Host, Index, NodeId, Step, Term};
 use serde_json::Value;
 
-use crate::shell::{Shell, check_error, spawn_lock};
+use crate::shell::{Shell, check_error};
 
 const ENTRIES: u64 = 40;
 
@@ -34,7 +32,6 @@ impl Shell {
             ..Options::default()
         };
         // A process that another test forked meanwhile would inherit the store's file lock.
-        let no_forks = spawn_lock();
         let (store, _) = Store::open(host, &shell.path("log"), options)
             .run()
             .expect("opens");
@@ -55,7 +52,6 @@ impl Shell {
                 .expect("it fits");
             while writer.step().expect("the disk is well") == Step::Ran {}
         }
-        drop((writer, store, no_forks));
         shell
     }
 

@@ -2,8 +2,6 @@
 //! and types, and leaves its observations as JSON in the page's title, where the test reads them.
 //! Without a browser, the tests print SKIPPED and pass.
 
-mod shell;
-
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;

@@ -3,8 +3,6 @@
 //! `Shell` runs the real binary. The number after a command is the expected exit status: 0 passed,
 //! 1 a failure was found, 3 incomplete. `--mutant` plants a bug, so that there are failures.
 
-mod shell;
-
 use serde_json::{Value, json};
 
 use crate::shell::{Shell, same_fields};

@@ -2,8 +2,6 @@
 //! `shell.json(args, status)` runs `afterimage`, asserts the exit status (1: a failure was found),
 //! and returns the JSON report. `MUTANT` is a planted bug, which provides the failures.
 
-mod shell;
-
 use std::fs;
 
 use serde_json::Value;

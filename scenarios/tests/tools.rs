@@ -1,8 +1,6 @@
 //! Tests the commands `check`, `list` and `litmus` by running the binary. The number passed to
 //! `shell.json` and `shell.text` is the expected exit status.
 
-mod shell;
-
 use std::process::Stdio;
 
 use serde_json::{Value, json};

@@ -10,7 +10,7 @@ use afterimage_disk::disk::SimFs;
 use afterimage_disk::fs::{File, FileExt, Fs, FsExt, SyncMode};
 use afterimage_disk::recording::{Recording, Tape};
 
-use crate::{Check, ensure};
+use crate::explain::{Check, ensure};
 
 pub struct Program {
     pub name: &'static str,

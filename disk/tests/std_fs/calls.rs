@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::fs::{self, File, OpenOptions};
-use crate::same_as_std::{Call, Flags, OnFile};
+use crate::std_fs::same_as_std::{Call, Flags, OnFile};
 
 /// Makes calls below `root`. A call names an open file by its *slot*, an index into `files`.
 pub struct Caller {

@@ -8,8 +8,8 @@ use afterimage_disk::explore::{Acks, Explore, Explored, Outcome};
 use afterimage_disk::fs::OsFs;
 use afterimage_disk::std_fs;
 
-use crate::real;
-use crate::simulated::store::Store;
+use crate::std_fs::real;
+use crate::std_fs::simulated::store::Store;
 
 const DIR: &str = "/db";
 /// What the check writes after recovery.

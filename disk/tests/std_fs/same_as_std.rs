@@ -8,7 +8,7 @@ use afterimage_disk::disk::SimFs;
 use afterimage_disk::std_fs;
 use proptest::prelude::*;
 
-use crate::{real, simulated};
+use crate::std_fs::{real, simulated};
 
 type Name = &'static str;
 /// The number under which the test keeps an open file.

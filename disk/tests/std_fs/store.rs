@@ -7,7 +7,7 @@ use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use super::fs::{self, File, OpenOptions};
-use crate::explored::Step;
+use crate::std_fs::explored::Step;
 
 /// The size of a record in bytes: key, value and CRC-32.
 const RECORD: usize = 6;

@@ -45,7 +45,9 @@ fn the_env_may_read_the_status_of_its_store() {
             fs: Arc::new(Memory::default()),
             env: env.clone(),
         };
-        let store = env.store.get_or_init(|| crate::open(host, "/log".as_ref()));
+        let store = env
+            .store
+            .get_or_init(|| crate::host::open(host, "/log".as_ref()));
         store.prepare();
         // The second entry 3 replaces the first.
         for index in [1, 2, 3, 3] {

@@ -10,7 +10,7 @@ use afterimage_engine::store::{Options, Store};
 use afterimage_engine::threads::{Meter, Threads};
 use afterimage_testing::{batch, host, meta, source, wait_until};
 
-use crate::child::{is_child, run_test};
+use crate::host::child::{is_child, run_test};
 
 const MIB: u64 = 1 << 20;
 
@@ -62,7 +62,8 @@ fn fill(meter: &Meter, threads: &Threads) -> u64 {
 
 #[test]
 fn a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on() {
-    const TEST: &str = "full::a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on";
+    const TEST: &str =
+        "host::full::a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on";
     if !is_child() {
         if !rerun_in_namespaces(TEST) {
             eprintln!("not run: no small filesystem can be mounted here");

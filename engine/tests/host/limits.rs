@@ -9,8 +9,8 @@ use afterimage_engine::threads::Threads;
 use afterimage_testing::{StoreExt, batch, host, meta, open_on, source, wait_until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::child::{in_child, is_child};
-use crate::open;
+use crate::host::child::{in_child, is_child};
+use crate::host::open;
 
 fn limit(resource: Resource, to: u64) {
     let current = Some(to);
@@ -24,7 +24,7 @@ fn a_start_that_can_spawn_only_one_thread_fails_cleanly() {
     const STACK: u64 = 1 << 30;
     if !is_child() {
         let stack = STACK.to_string();
-        let test = "limits::a_start_that_can_spawn_only_one_thread_fails_cleanly";
+        let test = "host::limits::a_start_that_can_spawn_only_one_thread_fails_cleanly";
         assert!(in_child(test, &[("RUST_MIN_STACK", &stack)]).success());
         return;
     }
@@ -51,7 +51,7 @@ fn append(threads: &Threads, indexes: std::ops::RangeInclusive<u64>) {
 fn a_log_may_have_more_segments_than_a_process_has_descriptors() {
     const LAST: u64 = 1000;
     if !is_child() {
-        let test = "limits::a_log_may_have_more_segments_than_a_process_has_descriptors";
+        let test = "host::limits::a_log_may_have_more_segments_than_a_process_has_descriptors";
         assert!(in_child(test, &[]).success());
         return;
     }

@@ -11,8 +11,8 @@ use afterimage_engine::store::Options;
 use afterimage_engine::{Error, Index};
 use afterimage_testing::{host, open_on};
 
-use crate::child::{in_child, is_child};
-use crate::{append, open, start};
+use crate::host::child::{in_child, is_child};
+use crate::host::{append, open, start};
 
 fn last_index(dir: &Path) -> Index {
     open(host(OsFs), dir).last_index()
@@ -38,7 +38,13 @@ fn a_store_whose_directory_is_renamed_goes_on_in_it() {
 #[test]
 fn a_store_with_a_relative_path_stays_where_it_is() {
     if !is_child() {
-        assert!(in_child("paths::a_store_with_a_relative_path_stays_where_it_is", &[]).success());
+        assert!(
+            in_child(
+                "host::paths::a_store_with_a_relative_path_stays_where_it_is",
+                &[]
+            )
+            .success()
+        );
         return;
     }
     let root = tempfile::tempdir().unwrap();

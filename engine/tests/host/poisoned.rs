@@ -10,7 +10,7 @@ use afterimage_engine::fs::OsFs;
 use afterimage_engine::threads::Threads;
 use afterimage_testing::{Op, StoreExt, Switch, batch, failing, hooked, host, meta, source};
 
-use crate::{append, open, start};
+use crate::host::{append, open, start};
 
 /// Returns a poisoned store: makes one entry durable, calls `before_save`, and then saves a
 /// snapshot whose directory sync fails with the error "injected".

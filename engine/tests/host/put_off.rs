@@ -17,7 +17,7 @@ use afterimage_testing::{
     Op, StoreExt, Switch, batch, failing, hooked, host, meta, segments, source, wait_until,
 };
 
-use crate::{append, open, start};
+use crate::host::{append, open, start};
 
 /// Appends must go on when the background thread's `op` fails once on a file named `name*`.
 fn check_is_retried(op: Op, name: &'static str) {

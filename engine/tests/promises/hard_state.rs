@@ -1,5 +1,5 @@
 //! Tests of the hard state (term and vote). It is written alternately into two sectors of one file,
-//! its *slots*. The one with the higher sequence number is current. A `Rig` (`main.rs`) is a store
+//! its *slots*. The one with the higher sequence number is current. A `Rig` (`mod.rs`) is a store
 //! in a temporary directory with the events `seen` so far; `vote(term, node)` makes a hard state.
 
 use afterimage_engine::Corruption;

@@ -9,9 +9,9 @@ use afterimage_engine::{
     Entry, EntryKind, Index, Membership, NodeId, Result as EngineResult, Term,
 };
 
-use crate::image::Image;
-use crate::member::{Member, Out};
-use crate::oracle::Oracle;
+use crate::raft::image::Image;
+use crate::raft::member::{Member, Out};
+use crate::raft::oracle::Oracle;
 
 pub const ELECTION_TICKS: u32 = 10;
 const HEARTBEAT_TICKS: u32 = 2;

@@ -12,8 +12,8 @@ use afterimage_engine::{
     Entry, EntryKind, HardState, Index, Membership, NodeId, Result as EngineResult, SnapshotMeta,
 };
 
-use crate::image::Image;
-use crate::oracle::{Oracle, apply};
+use crate::raft::image::Image;
+use crate::raft::oracle::{Oracle, apply};
 
 /// Bytes of a snapshot in one message.
 const PIECE_BYTES: usize = 16;

@@ -8,7 +8,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use afterimage_engine::raft::{Body, LogView, Message, Raft, ReadState};
 use afterimage_engine::{Entry, EntryId, Event, HardState, Index, NodeId, Role, Term};
 
-use crate::image::Image;
+use crate::raft::image::Image;
 
 #[derive(Debug, Default)]
 pub struct Oracle {

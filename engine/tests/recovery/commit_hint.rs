@@ -1,5 +1,5 @@
 //! Tests opening a store with a *commit hint*: the file `commit`, which says how far the log was
-//! committed and durable. The helpers are in `main.rs`; `log()` has entries 1..=9.
+//! committed and durable. The helpers are in `mod.rs`; `log()` has entries 1..=9.
 
 use afterimage_engine::format::CommitHint;
 

@@ -1,7 +1,7 @@
 //! Tests of opening a log whose tail was appended without a sync. A power cut may lose any part of
 //! that tail, so a bad record in it is corruption only if something proves that it was durable.
 //!
-//! A segment holds two entries (see `main.rs`). Writing an empty `Batch` syncs the log.
+//! A segment holds two entries (see `mod.rs`). Writing an empty `Batch` syncs the log.
 
 use afterimage_engine::store::Batch;
 use afterimage_testing::entry;

@@ -10,8 +10,8 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::support::process::in_child_process;
-use crate::support::{self, changes, recorded};
+use crate::recorder::support::process::in_child_process;
+use crate::recorder::support::{self, changes, recorded};
 use afterimage_recorder::Mount;
 use afterimage_recorder::recording::{Existing, FileId, Node, Owner};
 use insta::assert_snapshot;

@@ -12,8 +12,8 @@ use afterimage_recorder::recording::{End, Recording};
 use afterimage_recorder::{Check, Explore, Program, ProgramReport, RecordError, Test, record};
 use insta::assert_snapshot;
 
-use crate::support::process::program;
-use crate::support::text;
+use crate::recorder::support::process::program;
+use crate::recorder::support::text;
 
 fn run(program: &Program) -> Recording {
     let recording = record(program, &AtomicBool::new(false));
@@ -249,7 +249,7 @@ fn programs_run_from_the_mount_and_lock_its_files() {
 
 #[test]
 fn nothing_stays_when_the_recorder_is_killed() {
-    let mut recorder = crate::support::process::start("records");
+    let mut recorder = crate::recorder::support::process::start("records");
     let mut said = String::new();
     std::io::BufReader::new(recorder.stdout.take().unwrap())
         .read_line(&mut said)

@@ -7,10 +7,10 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::Path;
 
-use crate::support::process::in_child_process;
-use crate::support::replay::replay;
-use crate::support::tree::tree;
-use crate::support::{changes, map, mount};
+use crate::recorder::support::process::in_child_process;
+use crate::recorder::support::replay::replay;
+use crate::recorder::support::tree::tree;
+use crate::recorder::support::{changes, map, mount};
 use proptest::prelude::*;
 use rustix::fs::{Advice, AtFlags, CWD, FallocateFlags, OFlags, RenameFlags, fadvise};
 use serde::{Deserialize, Serialize};

@@ -1,11 +1,9 @@
 //! Test helpers that run the `afterimage` binary as a user does, and check its output.
-#![allow(dead_code, reason = "each file of tests uses a part of this")]
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -53,10 +51,7 @@ impl Shell {
     }
 
     pub fn run(&self, line: &str) -> Output {
-        let guard = spawn_lock();
-        let child = self.command(line).spawn().expect("it starts");
-        drop(guard);
-        child.wait_with_output().expect("it ends")
+        self.command(line).output().expect("it starts")
     }
 
     /// Runs, checks the exit status, and returns the standard output.
@@ -112,11 +107,4 @@ pub fn same_fields(one: &Value, other: &Value, names: &str) {
 /// The repository.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
-/// A lock to hold while a test has a store open, and while it spawns a process. Between fork and
-/// exec, a child shares the open files of all test threads, and would keep their stores locked.
-pub fn spawn_lock() -> MutexGuard<'static, ()> {
-    static LOCK: Mutex<()> = Mutex::new(());
-    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,7 +7,7 @@ use afterimage_engine::{Entry, EntryKind, Error, Index, SnapshotMeta, Term};
 use afterimage_sim::rng::hash;
 use afterimage_testing::{StoreExt, meta};
 
-use crate::expect::{Contents, Item, List, Snapshot, Vote};
+use crate::model::expect::{Contents, Item, List, Snapshot, Vote};
 
 /// The model's number for a hard state without a vote.
 pub const NO_VOTE: u64 = 0;

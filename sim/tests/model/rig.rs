@@ -14,9 +14,9 @@ use afterimage_sim::driver::{Driver, Task};
 use afterimage_sim::rng::hash;
 use afterimage_testing::{LAST_PIECE, MORE_PIECES};
 
-use crate::contents::{NO_VOTE, entry, read};
-use crate::expect::{Contents, Expect, Item, Snapshot, Vote};
-use crate::ops::{Cut, Op};
+use crate::model::contents::{NO_VOTE, entry, read};
+use crate::model::expect::{Contents, Expect, Item, Snapshot, Vote};
+use crate::model::ops::{Cut, Op};
 
 const DIR: &str = "/store";
 /// The step limit of `drain`: on a full disk the preallocator and the cleaner never finish.

@@ -9,7 +9,7 @@ use afterimage_engine::{Index, Step};
 use afterimage_sim::disk::{CrashPoint, Fates};
 use afterimage_testing::{MORE_PIECES, StoreExt, finish, meta, vote};
 
-use crate::rig::{Acked, Rig, install, save, submit, write};
+use crate::store_faults::rig::{Acked, Rig, install, save, submit, write};
 
 /// A directory after the end of its process, and what the store had acknowledged.
 pub struct Crashed {

@@ -12,7 +12,7 @@ use afterimage_sim::disk::SimFs;
 use afterimage_sim::kv::Kv;
 use afterimage_testing::meta;
 
-use crate::rig::entry;
+use crate::store_faults::rig::entry;
 
 const LEADER: NodeId = NodeId(1);
 

@@ -11,7 +11,7 @@ use afterimage_engine::store::{Options, Store, Writer};
 use afterimage_sim::disk::{CrashPoint, Fates, FaultKind};
 use afterimage_testing::{MORE_PIECES, StoreExt, meta};
 
-use crate::rig::{Acked, Rig, check_works, drain, entry, save, submit, terms, write};
+use crate::store_faults::rig::{Acked, Rig, check_works, drain, entry, save, submit, terms, write};
 
 /// Appends one entry after the other until the log waits for space.
 fn fill(store: &Store, writer: &mut Writer, what: &str) {

@@ -10,8 +10,10 @@ use afterimage_engine::store::{Report, Store};
 use afterimage_engine::{Error, HardState, Index, SnapshotMeta, Term};
 use afterimage_sim::disk::FaultKind;
 
-use crate::crashed::crashed_dirs;
-use crate::rig::{Acked, Rig, check_works, drain, entry, reported_faults, submit, terms, write};
+use crate::store_faults::crashed::crashed_dirs;
+use crate::store_faults::rig::{
+    Acked, Rig, check_works, drain, entry, reported_faults, submit, terms, write,
+};
 
 /// The state that an open recovered.
 #[derive(Debug, PartialEq)]

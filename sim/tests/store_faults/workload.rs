@@ -13,7 +13,9 @@ use afterimage_sim::disk::{CrashPoint, Fates, FaultKind, OpOutcome, SimFs};
 use afterimage_sim::driver::{Driver, Task};
 use afterimage_testing::vote;
 
-use crate::rig::{Acked, Rig, check_works, install, reported_faults, save, submit, terms};
+use crate::store_faults::rig::{
+    Acked, Rig, check_works, install, reported_faults, save, submit, terms,
+};
 
 struct Workload<'a> {
     store: &'a Store,

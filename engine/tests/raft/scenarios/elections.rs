@@ -7,7 +7,9 @@
 use afterimage_engine::raft::Body;
 use afterimage_engine::{Index, NodeId, Role, Term};
 
-use crate::lab::{ELECTION_TICKS, accepted, append, elected, entry, lab, message, vote_request};
+use crate::raft::lab::{
+    ELECTION_TICKS, accepted, append, elected, entry, lab, message, vote_request,
+};
 
 #[test]
 fn an_isolated_member_does_not_raise_the_term() {

@@ -4,7 +4,7 @@
 use afterimage_engine::raft::{Body, Change, LogView, NotLeader, Refused};
 use afterimage_engine::{Index, NodeId, Role, Term};
 
-use crate::lab::{ELECTION_TICKS, Lab, elected};
+use crate::raft::lab::{ELECTION_TICKS, Lab, elected};
 
 fn voters(lab: &Lab, id: u64) -> Vec<u64> {
     let voters = &lab.core(id).membership().voters;
@@ -281,7 +281,7 @@ fn a_stale_timeout_now_is_ignored() {
     lab.heartbeat(1);
     // `TimeoutNow` is ignored if it comes from a non-leader, or from an older term.
     for (from, term) in [(3, 1), (1, 0)] {
-        let order = crate::lab::message(from, 2, term, Body::TimeoutNow);
+        let order = crate::raft::lab::message(from, 2, term, Body::TimeoutNow);
         lab.step(order);
         assert_eq!(lab.core(2).role(), Role::Follower);
         assert_eq!(lab.core(2).term(), Term(1));

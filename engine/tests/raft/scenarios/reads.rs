@@ -5,7 +5,7 @@
 use afterimage_engine::Index;
 use afterimage_engine::raft::{Body, Message};
 
-use crate::lab::{ELECTION_TICKS, Lab, elected};
+use crate::raft::lab::{ELECTION_TICKS, Lab, elected};
 
 #[test]
 fn a_read_at_a_deposed_leader_fails() {

@@ -8,7 +8,7 @@
 use afterimage_engine::raft::{Body, LogView};
 use afterimage_engine::{Index, Term};
 
-use crate::lab::{accepted, append, elected, entry, lab, message};
+use crate::raft::lab::{accepted, append, elected, entry, lab, message};
 
 #[test]
 fn a_cluster_of_one_leads_commits_and_reads() {

@@ -7,7 +7,9 @@
 use afterimage_engine::Role;
 use afterimage_engine::raft::Body;
 
-use crate::lab::{ELECTION_TICKS, Lab, accepted, append, elected, entry, message, vote_request};
+use crate::raft::lab::{
+    ELECTION_TICKS, Lab, accepted, append, elected, entry, message, vote_request,
+};
 
 /// A cluster of three in which 3 needs the snapshot of 1.
 fn lab_with_a_straggler() -> Lab {

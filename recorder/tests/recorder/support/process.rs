@@ -49,11 +49,14 @@ extern "C" fn run_requested_work() {
     let dir = std::env::var_os(DIR).unwrap();
     let input = std::io::read_to_string(std::io::stdin()).unwrap();
     match work.to_str().unwrap() {
-        "steps" => print!("{}", crate::real_directory::act_in(dir.as_ref(), &input)),
-        "stores" => crate::operations::store(dir.as_ref()),
-        "prints" => crate::programs::print(dir.as_ref()),
-        "records" => crate::programs::record_until_killed(),
-        "syncs" => crate::programs::sync(dir.as_ref()),
+        "steps" => print!(
+            "{}",
+            crate::recorder::real_directory::act_in(dir.as_ref(), &input)
+        ),
+        "stores" => crate::recorder::operations::store(dir.as_ref()),
+        "prints" => crate::recorder::programs::print(dir.as_ref()),
+        "records" => crate::recorder::programs::record_until_killed(),
+        "syncs" => crate::recorder::programs::sync(dir.as_ref()),
         other => panic!("unknown work: {other}"),
     }
     std::process::exit(0);

@@ -4,4 +4,4 @@
 mod operations;
 mod programs;
 mod real_directory;
-mod support;
+pub mod support;

@@ -1,0 +1,11 @@
+//! The crate's integration tests. They are one program, because each further one would compile and
+//! link its own copy of what they share. A new file runs only once it is listed here.
+
+mod explain;
+mod lines;
+mod litmus;
+mod own_store;
+mod programs;
+mod redb;
+#[cfg(unix)]
+mod std_fs;

@@ -1,0 +1,13 @@
+//! The crate's integration tests. They are one program, because each further one would compile and
+//! link its own copy of what they share. A new file runs only once it is listed here.
+
+mod cli;
+mod docs;
+mod log;
+mod page;
+mod programs;
+mod shards;
+mod shell;
+mod shrink;
+mod story;
+mod tools;

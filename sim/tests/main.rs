@@ -1,0 +1,13 @@
+//! The crate's integration tests. They are one program, because each further one would compile and
+//! link its own copy of what they share. A new file runs only once it is listed here.
+
+mod explore;
+mod inspect;
+mod members;
+mod missing_sync;
+mod model;
+mod readers;
+mod resolved;
+mod store_faults;
+mod stories;
+mod traces;
