@@ -6,10 +6,12 @@ use std::ffi::OsString;
 use std::fs;
 use std::process::Command;
 
+use afterimage_prerequisites::require;
 use afterimage_recorder::kill::{Killed, kill_at};
 use afterimage_recorder::recording::End;
 use tempfile::{TempDir, tempdir};
 
+use crate::machine::ptrace;
 use crate::recorder::support::tree::tree;
 
 struct Run {
@@ -40,6 +42,7 @@ fn ended(operations: u32) -> Killed {
 /// leave the same files and output as letting it do `at - 1`.
 #[test]
 fn a_killed_program_has_done_what_it_did_before() {
+    require!(ptrace());
     let built = tempdir().unwrap();
     let program = built.path().join("steps");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kill/steps.c");
@@ -136,6 +139,7 @@ fn a_killed_program_has_done_what_it_did_before() {
 /// `threads.rs` creates 160 files from two processes with four threads each. They share one count.
 #[test]
 fn threads_and_processes_stop_at_the_same_operation() {
+    require!(ptrace());
     let built = tempdir().unwrap();
     let program = built.path().join("threads");
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/kill/threads.rs");
@@ -156,6 +160,7 @@ fn threads_and_processes_stop_at_the_same_operation() {
 /// Operations of child processes count, and the endless loop in the background is killed too.
 #[test]
 fn scripts_are_killed_with_all_that_they_started() {
+    require!(ptrace());
     let script = "(while :; do :; done) & mkdir a; echo 1; mkdir a 2>/dev/null; mv a b; echo 2; touch b/c; echo 3";
     let expected = [("", 0), ("1\n", 1), ("1\n2\n", 1), ("1\n2\n3\n", 2)];
     for (at, (printed, count)) in (1..).zip(expected) {
@@ -169,6 +174,7 @@ fn scripts_are_killed_with_all_that_they_started() {
 /// The output is a terminal, so that C programs flush each line, but `isatty` must deny it.
 #[test]
 fn the_output_does_not_look_like_a_terminal() {
+    require!(ptrace());
     let run = run(&["sh", "-c", "test -t 1 || echo none"], 0);
     assert_eq!(run.printed, "none\n");
 }
@@ -176,6 +182,7 @@ fn the_output_does_not_look_like_a_terminal() {
 /// A rename from outside fails with `EXDEV`, as it does while recording, so `mv` copies the file.
 #[test]
 fn nothing_is_moved_in_from_elsewhere() {
+    require!(ptrace());
     let elsewhere = tempdir().unwrap();
     let file = elsewhere.path().join("file");
     fs::write(&file, "text").unwrap();
@@ -191,6 +198,7 @@ fn nothing_is_moved_in_from_elsewhere() {
 
 #[test]
 fn what_is_not_done_to_files_of_the_directory_does_not_count() {
+    require!(ptrace());
     let elsewhere = tempdir().unwrap();
     let script = "echo 1; echo 2 >/dev/null; cat / 2>/dev/null; ls | cat; echo 3 > \"$0\"; exit 7";
     let file = elsewhere.path().join("file");
@@ -203,6 +211,7 @@ fn what_is_not_done_to_files_of_the_directory_does_not_count() {
 
 #[test]
 fn signals_reach_the_program() {
+    require!(ptrace());
     let script = "trap 'echo trapped; mkdir a' USR1; kill -USR1 $$; kill -TERM $$; mkdir b";
     let run = run(&["sh", "-c", script], 2);
     assert_eq!(run.printed, "trapped\n");
@@ -212,6 +221,7 @@ fn signals_reach_the_program() {
 
 #[test]
 fn a_program_that_is_not_there_is_an_error() {
+    require!(ptrace());
     let dir = tempdir().unwrap();
     let start = |command: &[OsString]| kill_at(command, dir.path(), 1, &mut |_| {}).unwrap_err();
     assert_eq!(start(&[]).to_string(), "no program to run");
@@ -225,6 +235,7 @@ fn a_program_that_is_not_there_is_an_error() {
 /// A directory with files in it can't be deleted or replaced, but a link to it can.
 #[test]
 fn a_link_to_a_full_directory_is_replaced_and_deleted() {
+    require!(ptrace());
     let script = "mkdir d d/e; ln -s d a; ln -s d b; mv -T a b; rm b";
     assert_eq!(run(&["sh", "-c", script], 0).killed, ended(6));
 }
@@ -232,6 +243,7 @@ fn a_link_to_a_full_directory_is_replaced_and_deleted() {
 /// The kernel calls a file without a name `#INODE`, but other names may have a `#` too.
 #[test]
 fn a_deleted_file_is_shown_by_its_old_name() {
+    require!(ptrace());
     let script = "exec 3> 'a#1'; rm 'a#1'; echo x >&3";
     let killed = run(&["sh", "-c", script], 3).killed;
     assert_eq!(killed, Killed::Before("write a#1".into()));

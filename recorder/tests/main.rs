@@ -2,5 +2,6 @@
 //! link its own copy of what they share. A new file runs only once it is listed here.
 
 mod kill;
+mod machine;
 mod recorder;
 mod source;

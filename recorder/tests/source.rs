@@ -10,9 +10,12 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use afterimage_prerequisites::require;
 use afterimage_recorder::recording::Frame;
 use afterimage_recorder::source::{Sampler, user_frame};
 use tempfile::TempDir;
+
+use crate::machine::stacks;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/source");
 
@@ -25,6 +28,7 @@ const C_CASES: [&str; 6] = [
 
 #[test]
 fn lines_of_rust() {
+    require!(stacks());
     let built = Program::build("blocked.rs", &["rustc", "--edition=2024", "-Cdebuginfo=2"]);
     for case in &RUST_CASES {
         built.check(case);
@@ -33,6 +37,7 @@ fn lines_of_rust() {
 
 #[test]
 fn lines_of_optimised_rust() {
+    require!(stacks());
     let lines = "-Cdebuginfo=line-tables-only";
     let built = Program::build("blocked.rs", &["rustc", "--edition=2024", "-O", lines]);
     for case in &RUST_CASES {
@@ -42,6 +47,7 @@ fn lines_of_optimised_rust() {
 
 #[test]
 fn lines_of_c() {
+    require!(stacks());
     let built = Program::build("blocked.c", &["cc", "-g"]);
     for case in &C_CASES {
         built.check(case);
@@ -50,6 +56,7 @@ fn lines_of_c() {
 
 #[test]
 fn lines_of_optimised_c() {
+    require!(stacks());
     let built = Program::build(
         "blocked.c",
         &["cc", "-g", "-O2", "-fstack-clash-protection"],
@@ -61,6 +68,7 @@ fn lines_of_optimised_c() {
 
 #[test]
 fn without_debug_information_there_are_exported_names() {
+    require!(stacks());
     let built = Program::build("blocked.c", &["cc", "-O2", "-s", "-rdynamic"]);
     let frames = built.block("variable").frames(Path::new("/nowhere"));
     let own: Vec<_> = own(&frames).collect();
@@ -71,6 +79,7 @@ fn without_debug_information_there_are_exported_names() {
 
 #[test]
 fn without_any_names_there_is_the_system_call() {
+    require!(stacks());
     let built = Program::build("blocked.c", &["cc", "-O2", "-s"]);
     let frames = built.block("direct").frames(Path::new("/nowhere"));
     assert_eq!(own(&frames).count(), 0);
@@ -81,6 +90,7 @@ fn without_any_names_there_is_the_system_call() {
 /// the innermost marked function. The first frame, which is not compared, is libc's `open`.
 #[test]
 fn generated_code_is_named_from_the_perf_map() {
+    require!(stacks());
     let built = Program::build("blocked.c", &["cc", "-g"]);
     let frames = built.block("made").frames(Path::new("/nowhere"));
     assert_eq!(own(&frames).collect::<Vec<_>>(), ["/home/me/kv.py in save"]);
@@ -93,6 +103,7 @@ fn generated_code_is_named_from_the_perf_map() {
 /// Reading from its own mount while it answers a request would deadlock the recorder.
 #[test]
 fn binaries_on_the_mount_are_not_read() {
+    require!(stacks());
     let built = Program::build("blocked.c", &["cc", "-g"]);
     let frames = built.block("direct").frames(built.dir.path());
     let places: Vec<_> = frames.iter().map(|frame| &*frame.place).collect();
@@ -102,6 +113,7 @@ fn binaries_on_the_mount_are_not_read() {
 /// After `exec`, the same thread id belongs to another binary.
 #[test]
 fn a_process_may_start_another_program() {
+    require!(stacks());
     let first = Program::build("blocked.c", &["cc", "-g", "-no-pie"]);
     let second = Program::build("blocked.rs", &["rustc", "--edition=2024", "-g"]);
     let sampler = Sampler::new(Path::new("/nowhere"));

@@ -347,8 +347,8 @@ fn ctrl_c_ends_with_the_report_of_what_ran() {
     let mut line = String::new();
     std::io::BufRead::read_line(&mut lines, &mut line).expect("a line of progress");
     assert!(line.contains("seeds"), "{line}");
-    let killed = Command::new("kill")
-        .args(["-INT", &child.id().to_string()])
+    let killed = Command::new("sh")
+        .args(["-c", &format!("kill -INT {}", child.id())])
         .status()
         .expect("kill is there");
     assert!(killed.success());

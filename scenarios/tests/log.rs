@@ -31,7 +31,6 @@ impl Shell {
             reserve_bytes: 0,
             ..Options::default()
         };
-        // A process that another test forked meanwhile would inherit the store's file lock.
         let (store, _) = Store::open(host, &shell.path("log"), options)
             .run()
             .expect("opens");

@@ -4,6 +4,7 @@
 mod cli;
 mod docs;
 mod log;
+mod machine;
 mod page;
 mod programs;
 mod shards;

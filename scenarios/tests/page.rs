@@ -1,27 +1,16 @@
 //! Opens the failure pages of `--html` in headless Chromium. An injected script from `page/` clicks
 //! and types, and leaves its observations as JSON in the page's title, where the test reads them.
-//! Without a browser, the tests print SKIPPED and pass.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
+use afterimage_prerequisites::require;
 use serde_json::{Value, json};
 
+use crate::machine::{browser, fuse};
 use crate::shell::Shell;
-
-/// Where a browser is: in `CHROMIUM`, or on the path.
-fn browser() -> Option<PathBuf> {
-    if let Some(path) = std::env::var_os("CHROMIUM") {
-        return Some(path.into());
-    }
-    let path = std::env::var_os("PATH")?;
-    let names = ["chromium", "chromium-browser", "google-chrome"];
-    std::env::split_paths(&path)
-        .flat_map(|dir| names.map(|name| dir.join(name)))
-        .find(|candidate| candidate.is_file())
-}
 
 /// Helper functions for the scripts in `page/`.
 const VISIT: &str = include_str!("page/visit.js");
@@ -32,9 +21,8 @@ const CATCH_ERRORS: &str = "<script>window.pageErrors = [];\
     addEventListener('unhandledrejection', (e) => pageErrors.push(String(e.reason)));\
     console.error = (...all) => pageErrors.push(all.join(' '));</script>";
 
-/// Runs `script` in `page.html`, and returns its observations. `None`: there is no browser.
-fn visited(shell: &Shell, script: &str) -> Option<Value> {
-    let browser = browser()?;
+/// Runs `script` in `page.html`, and returns its observations.
+fn visited(browser: &Path, shell: &Shell, script: &str) -> Value {
     let text = shell.read("page.html");
     assert!(text.len() < 1_000_000, "{} bytes", text.len());
     let visit = format!("<script>{{{VISIT}{script}}}</script></body>");
@@ -71,10 +59,8 @@ fn visited(shell: &Shell, script: &str) -> Option<Value> {
     let (_, title) = dom.split_once("<title>").expect("a page");
     let (title, _) = title.split_once("</title>").expect("a title");
     let seen = serde_json::from_str(title);
-    Some(seen.unwrap_or_else(|error| panic!("{error}: {title}")))
+    seen.unwrap_or_else(|error| panic!("{error}: {title}"))
 }
-
-const NO_BROWSER: &str = "SKIPPED: no Chromium on the path, and CHROMIUM names none";
 
 #[test]
 fn the_page_of_a_run_works_in_a_browser() {
@@ -83,9 +69,11 @@ fn the_page_of_a_run_works_in_a_browser() {
     let replay = format!("replay seeds/{bug}-raft-3.toml --mutant {bug} --html page.html");
     let failure_status = 1;
     shell.text(&replay, failure_status);
-    let Some(seen) = visited(&shell, include_str!("page/visit_run.js")) else {
-        return println!("{NO_BROWSER}");
-    };
+    let seen = visited(
+        &require!(browser()),
+        &shell,
+        include_str!("page/visit_run.js"),
+    );
     let expected = json!({
         "ready": true,
         "opens at what was wrong": true,
@@ -121,6 +109,7 @@ const CHECK: &str = "check() {
 
 #[test]
 fn the_page_of_a_program_works_in_a_browser() {
+    require!(fuse());
     let shell = Shell::new();
     let tested = shell
         .command("test --html page.html")
@@ -129,9 +118,11 @@ fn the_page_of_a_program_works_in_a_browser() {
         .output()
         .expect("it starts");
     assert_eq!(tested.status.code(), Some(1), "{tested:?}");
-    let Some(seen) = visited(&shell, include_str!("page/visit_program.js")) else {
-        return println!("{NO_BROWSER}");
-    };
+    let seen = visited(
+        &require!(browser()),
+        &shell,
+        include_str!("page/visit_program.js"),
+    );
     let expected = json!({
         "ready": true,
         "says what is lost": "After a power cut, settings is empty.",

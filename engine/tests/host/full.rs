@@ -1,5 +1,6 @@
 //! A log fills a small real disk (a tmpfs), and recovers by a snapshot and a purge.
 
+use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -8,27 +9,31 @@ use afterimage_engine::fs::OsFs;
 use afterimage_engine::raft::LogView;
 use afterimage_engine::store::{Options, Store};
 use afterimage_engine::threads::{Meter, Threads};
+use afterimage_prerequisites::require;
 use afterimage_testing::{batch, host, meta, source, wait_until};
 
 use crate::host::child::{is_child, run_test};
 
 const MIB: u64 = 1 << 20;
 
-/// Reruns this test as a child process in new user and mount namespaces, where it may mount a tmpfs
-/// that disappears with it. Returns `false` if the system forbids such namespaces.
-fn rerun_in_namespaces(test: &str) -> bool {
-    let unshare = || {
-        let mut command = Command::new("unshare");
-        command.args(["--map-root-user", "--mount"]);
-        command
+/// Runs `program` in new user and mount namespaces, where it may mount a tmpfs that disappears with
+/// it.
+fn in_namespaces(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--map-root-user", "--mount"]).arg(program);
+    command
+}
+
+/// Whether the system allows that.
+fn may_mount() -> Result<(), String> {
+    let mut mount = in_namespaces("mount");
+    let tried = mount.args(["-t", "tmpfs", "tmpfs", "/tmp"]).output();
+    let refusal = match tried {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Err(error) => format!("unshare: {error}"),
     };
-    if !unshare().arg("true").status().is_ok_and(|s| s.success()) {
-        return false;
-    }
-    let mut child = unshare();
-    child.arg(std::env::current_exe().unwrap());
-    assert!(run_test(&mut child, test).success());
-    true
+    Err(format!("no tmpfs can be mounted: {refusal}"))
 }
 
 fn open(meter: &Arc<Meter>, dir: &Path) -> Threads {
@@ -65,9 +70,9 @@ fn a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on() {
     const TEST: &str =
         "host::full::a_store_that_has_filled_its_disk_opens_saves_purges_and_goes_on";
     if !is_child() {
-        if !rerun_in_namespaces(TEST) {
-            eprintln!("not run: no small filesystem can be mounted here");
-        }
+        require!(may_mount());
+        let mut child = in_namespaces(std::env::current_exe().unwrap());
+        assert!(run_test(&mut child, TEST).success());
         return;
     }
     let dir = tempfile::tempdir().unwrap();

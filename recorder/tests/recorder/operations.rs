@@ -10,8 +10,10 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
+use crate::machine::fuse;
 use crate::recorder::support::process::in_child_process;
 use crate::recorder::support::{self, changes, recorded};
+use afterimage_prerequisites::require;
 use afterimage_recorder::Mount;
 use afterimage_recorder::recording::{Existing, FileId, Node, Owner};
 use insta::assert_snapshot;
@@ -32,6 +34,7 @@ fn open(path: &Path) -> File {
 
 #[test]
 fn files_are_created_written_cut_and_synced() {
+    require!(fuse());
     let text = recorded(|dir| {
         let mut file = open(&dir.join("a"));
         file.write_all(b"hello ").unwrap();
@@ -61,6 +64,7 @@ fn files_are_created_written_cut_and_synced() {
 
 #[test]
 fn names_come_change_and_go() {
+    require!(fuse());
     let text = recorded(|dir| {
         fs::create_dir_all(dir.join("d/e")).unwrap();
         fs::write(dir.join("a"), "1").unwrap();
@@ -94,6 +98,7 @@ fn names_come_change_and_go() {
 
 #[test]
 fn renames_exchange_or_refuse_to_replace() {
+    require!(fuse());
     let text = recorded(|dir| {
         let (a, b) = (dir.join("a"), dir.join("b"));
         fs::write(&a, "a").unwrap();
@@ -121,6 +126,7 @@ fn renames_exchange_or_refuse_to_replace() {
 
 #[test]
 fn a_file_without_a_name_gets_one() {
+    require!(fuse());
     let text = recorded(|dir| {
         let flags = OFlags::TMPFILE | OFlags::WRONLY;
         let file = File::from(openat(CWD, dir, flags, Mode::from_raw_mode(0o600)).unwrap());
@@ -144,6 +150,7 @@ fn a_file_without_a_name_gets_one() {
 
 #[test]
 fn space_is_reserved_punched_and_zeroed() {
+    require!(fuse());
     let text = recorded(|dir| {
         let file = open(&dir.join("a"));
         let allocate = |mode, offset, len| fallocate(&file, mode, offset, len).unwrap();
@@ -178,6 +185,7 @@ fn space_is_reserved_punched_and_zeroed() {
 
 #[test]
 fn other_kinds_of_files_are_made() {
+    require!(fuse());
     let text = recorded(|dir| {
         let _socket = std::os::unix::net::UnixListener::bind(dir.join("socket")).unwrap();
         std::os::unix::net::UnixStream::connect(dir.join("socket")).unwrap();
@@ -196,6 +204,7 @@ fn other_kinds_of_files_are_made() {
 
 #[test]
 fn permissions_are_told_and_owners_are_kept() {
+    require!(fuse());
     let text = recorded(|dir| {
         let path = dir.join("a");
         mkdirat(CWD, &path, Mode::from_raw_mode(0o700)).unwrap();
@@ -215,6 +224,7 @@ fn permissions_are_told_and_owners_are_kept() {
 
 #[test]
 fn each_write_is_one_event_however_the_kernel_cuts_it() {
+    require!(fuse());
     let text = recorded(|dir| {
         let mut file = OpenOptions::new()
             .append(true)
@@ -250,6 +260,7 @@ fn each_write_is_one_event_however_the_kernel_cuts_it() {
 
 #[test]
 fn stores_to_a_memory_map_come_before_the_next_operation() {
+    require!(fuse());
     let text = recorded(|dir| drop(in_child_process("stores", dir, "")));
     assert_snapshot!(text, @r"
     create file=0 mode=644 path=a
@@ -285,6 +296,7 @@ pub fn store(dir: &Path) {
 
 #[test]
 fn writes_past_the_cache_say_so() {
+    require!(fuse());
     let text = recorded(|dir| {
         let direct = OFlags::DIRECT.bits() as i32;
         let path = dir.join("a");
@@ -316,6 +328,7 @@ struct Page([u8; 4096]);
 
 #[test]
 fn a_sparse_terabyte_costs_nothing() {
+    require!(fuse());
     let text = recorded(|dir| {
         let file = open(&dir.join("a"));
         file.set_len(1 << 40).unwrap();
@@ -340,6 +353,7 @@ fn a_sparse_terabyte_costs_nothing() {
 
 #[test]
 fn a_copy_within_the_filesystem_is_a_write() {
+    require!(fuse());
     let text = recorded(|dir| {
         fs::write(dir.join("a"), "copy me").unwrap();
         fs::copy(dir.join("a"), dir.join("b")).unwrap();
@@ -355,6 +369,7 @@ fn a_copy_within_the_filesystem_is_a_write() {
 
 #[test]
 fn what_is_deleted_but_open_goes_on() {
+    require!(fuse());
     let text = recorded(|dir| {
         let file = open(&dir.join("a"));
         fs::remove_file(dir.join("a")).unwrap();
@@ -373,6 +388,7 @@ fn what_is_deleted_but_open_goes_on() {
 
 #[test]
 fn what_is_refused_is_noted() {
+    require!(fuse());
     let text = recorded(|dir| {
         let name = <std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes(b"\xff");
         assert!(File::create(dir.join(name)).is_err());
@@ -393,6 +409,7 @@ fn what_is_refused_is_noted() {
 
 #[test]
 fn a_listing_goes_on_while_files_are_deleted() {
+    require!(fuse());
     let changes = changes(|dir| {
         for n in 0..3000 {
             File::create(dir.join(format!("{n:04}"))).unwrap();
@@ -413,6 +430,7 @@ fn a_listing_goes_on_while_files_are_deleted() {
 
 #[test]
 fn events_have_the_stack_of_their_thread() {
+    require!(fuse());
     let mount = Mount::new().unwrap_or_else(|error| panic!("{error}"));
     mount.set_stack_reader(|thread| Some(thread + 1));
     let dir = mount.put(&[], Arc::default()).unwrap();
@@ -424,6 +442,7 @@ fn events_have_the_stack_of_their_thread() {
 
 #[test]
 fn a_changed_owner_is_recorded_for_each_path_of_the_file() {
+    require!(fuse());
     let is_root = rustix::process::geteuid().is_root();
     let changes = support::changes(|dir| {
         fs::create_dir(dir.join("new")).unwrap();
@@ -445,6 +464,7 @@ fn a_changed_owner_is_recorded_for_each_path_of_the_file() {
 
 #[test]
 fn the_last_owner_of_a_path_counts() {
+    require!(fuse());
     let is_root = rustix::process::geteuid().is_root();
     let changes = support::changes(|dir| {
         for name in ["swapped", "deleted", "replaced", "linked"] {
@@ -488,6 +508,7 @@ fn the_last_owner_of_a_path_counts() {
 
 #[test]
 fn files_are_put_there_side_by_side() {
+    require!(fuse());
     let text = "shared and own";
     let file = |file, len, extents| Node::File {
         file: FileId(file),

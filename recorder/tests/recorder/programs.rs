@@ -8,10 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use afterimage_prerequisites::require;
 use afterimage_recorder::recording::{End, Recording};
 use afterimage_recorder::{Check, Explore, Program, ProgramReport, RecordError, Test, record};
 use insta::assert_snapshot;
 
+use crate::machine::fuse;
 use crate::recorder::support::process::program;
 use crate::recorder::support::text;
 
@@ -35,6 +37,7 @@ fn as_text(recording: &Recording) -> String {
 
 #[test]
 fn lines_are_in_order_with_the_operations() {
+    require!(fuse());
     let shown = Arc::new(Mutex::new(Vec::new()));
     let show = shown.clone();
     let program = shell("echo 1 > a; echo one; mv a b; echo two; printf three")
@@ -54,6 +57,7 @@ fn lines_are_in_order_with_the_operations() {
 
 #[test]
 fn each_event_has_the_name_of_its_program() {
+    require!(fuse());
     let name = |command: &str| {
         let path = std::fs::canonicalize(format!("/bin/{command}")).unwrap();
         Some(path.file_name().unwrap().to_str().unwrap().to_owned())
@@ -66,6 +70,7 @@ fn each_event_has_the_name_of_its_program() {
 
 #[test]
 fn libc_prints_by_the_line_though_it_prints_to_a_file() {
+    require!(fuse());
     assert_snapshot!(as_text(&run(&program("prints"))), @r"
     print line=one
     create file=0 mode=644 path=a
@@ -87,6 +92,7 @@ pub fn print(dir: &Path) {
 
 #[test]
 fn output_that_comes_late_is_noted() {
+    require!(fuse());
     let late = run(&shell("echo 1 > a; printf '1\\n2\\n3\\n'"));
     assert_snapshot!(as_text(&late), @r#"
     create file=0 mode=644 path=a
@@ -102,6 +108,7 @@ fn output_that_comes_late_is_noted() {
 
 #[test]
 fn syncs_that_fuse_does_not_see_are_recorded() {
+    require!(fuse());
     assert_snapshot!(as_text(&run(&program("syncs"))), @r"
     create file=0 mode=644 path=a
     sync-range file=0 len=8192 offset=4096
@@ -139,6 +146,7 @@ pub fn sync(dir: &Path) {
 
 #[test]
 fn a_program_without_the_library_is_named() {
+    require!(fuse());
     let script = "env -u LD_PRELOAD sh -c 'echo 1 > a; echo 2 > b'; echo 3 > c";
     let recording = run(&shell(script));
     let notes: Vec<_> = recording.notes.keys().collect();
@@ -148,6 +156,7 @@ fn a_program_without_the_library_is_named() {
 
 #[test]
 fn what_the_setup_leaves_is_there_before() {
+    require!(fuse());
     let setup = "mkdir d; echo old > d/a; ln d/a b; ln -s d s; touch gone; rm gone; echo said";
     let recording = run(&shell("cat d/a; echo new >> b").setup(setup));
     let before: Vec<_> = recording
@@ -169,6 +178,7 @@ fn what_the_setup_leaves_is_there_before() {
 
 #[test]
 fn the_placeholder_is_replaced_by_the_recorded_directory() {
+    require!(fuse());
     let here = std::env::current_dir().unwrap();
     let recording = run(&Program::new(["sh", "-c", "pwd; echo 1 > $0/a", "{}"]));
     assert_eq!(recording.printed().next(), here.to_str());
@@ -177,6 +187,7 @@ fn the_placeholder_is_replaced_by_the_recorded_directory() {
 
 #[test]
 fn a_relative_program_is_found_from_where_it_was_named() {
+    require!(fuse());
     let dir = tempfile::tempdir().unwrap();
     let script = dir.path().join("mine.sh");
     std::fs::write(&script, "#!/bin/sh\necho $1 > made").unwrap();
@@ -195,6 +206,7 @@ fn a_relative_program_is_found_from_where_it_was_named() {
 
 #[test]
 fn exit_statuses_and_start_errors_are_reported() {
+    require!(fuse());
     assert_eq!(run(&shell("exit 7")).end, End::Exit(7));
     assert_eq!(run(&shell("kill -TERM $$")).end, End::Signal(15));
     let never_stop = AtomicBool::new(false);
@@ -210,6 +222,7 @@ fn exit_statuses_and_start_errors_are_reported() {
 
 #[test]
 fn what_still_runs_at_the_end_is_killed() {
+    require!(fuse());
     let forever = "setsid sh -c 'echo $$ > pid; while :; do echo 1 >> log; sleep 0.01; done' &";
     let script = format!("{forever} while [ ! -s log ]; do sleep 0.01; done; cat pid");
     let recording = run(&shell(&script));
@@ -220,6 +233,7 @@ fn what_still_runs_at_the_end_is_killed() {
 
 #[test]
 fn a_program_can_be_stopped() {
+    require!(fuse());
     let stop = Arc::new(AtomicBool::new(false));
     let seen = stop.clone();
     let program = shell("echo 1 > a; echo ready; sleep 60; echo 2 > b");
@@ -233,6 +247,7 @@ fn a_program_can_be_stopped() {
 
 #[test]
 fn changes_elsewhere_are_refused_next_to_the_directory() {
+    require!(fuse());
     let recording = run(&shell("echo 1 > ../a; exec 3>&-; true"));
     assert_snapshot!(as_text(&recording), @r"
     1 x refused: a change outside of the recorded directory
@@ -241,6 +256,7 @@ fn changes_elsewhere_are_refused_next_to_the_directory() {
 
 #[test]
 fn programs_run_from_the_mount_and_lock_its_files() {
+    require!(fuse());
     let script = "cp $(command -v env) t; ./t echo ran; \
         flock -n a sh -c 'flock -n a true || echo locked'";
     let recording = run(&shell(script));
@@ -249,6 +265,7 @@ fn programs_run_from_the_mount_and_lock_its_files() {
 
 #[test]
 fn nothing_stays_when_the_recorder_is_killed() {
+    require!(fuse());
     let mut recorder = crate::recorder::support::process::start("records");
     let mut said = String::new();
     std::io::BufReader::new(recorder.stdout.take().unwrap())
@@ -275,6 +292,7 @@ fn is_running(process: &str) -> bool {
 
 #[test]
 fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
+    require!(fuse());
     let recording = run(&shell("echo 1 > a; echo 2 > b"));
     // The check writes, so a second crash could hit it. `#` hides the arguments appended to it.
     let check = Check::Command("touch \"$1/opened\" #".into());
@@ -293,6 +311,7 @@ fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
 
 #[test]
 fn without_a_check_only_the_restart_is_called_sound() {
+    require!(fuse());
     let (sound, output) = Test::new(["sh", "-c", "echo 1 > a"]).run().unwrap();
     let headline = "NOTHING FOUND: whatever a power cut leaves on ext4-ordered, the program starts \
                     again.\n";
@@ -301,6 +320,7 @@ fn without_a_check_only_the_restart_is_called_sound() {
 
 #[test]
 fn files_with_known_failures_are_not_called_sound() {
+    require!(fuse());
     let recording = run(&shell("echo 1 > a; echo saved"));
     let check = |dir: &Path, printed: &[String]| match std::fs::read(dir.join("a")) {
         Ok(found) if found == b"1\n" => Ok(()),

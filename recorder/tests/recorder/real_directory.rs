@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::Path;
 
+use crate::machine::fuse;
 use crate::recorder::support::process::in_child_process;
 use crate::recorder::support::replay::replay;
 use crate::recorder::support::tree::tree;
@@ -253,7 +254,7 @@ fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
 
 #[test]
 fn a_mount_behaves_like_a_real_directory() {
-    mount(); // Without FUSE, fail here with a clear message, before proptest starts to shrink.
+    require!(fuse());
     let config = ProptestConfig {
         cases: 300,
         ..ProptestConfig::default()

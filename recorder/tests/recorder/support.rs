@@ -6,16 +6,15 @@ pub mod tree;
 
 use std::fs::File;
 use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use afterimage_recorder::recording::{Event, Op};
-use afterimage_recorder::{Changes, Mount, MountError};
+use afterimage_recorder::{Changes, Mount};
 use memmap2::MmapMut;
 
-/// The FUSE mount that all tests share. They run in parallel, each in its own directory.
+/// The shared mount, for tests that have required it.
 pub fn mount() -> &'static Mount {
-    static MOUNT: LazyLock<Result<Mount, MountError>> = LazyLock::new(Mount::new);
-    MOUNT.as_ref().unwrap_or_else(|error| panic!("{error}"))
+    crate::machine::fuse().unwrap()
 }
 
 /// Runs `act` in a new, empty directory of the mount, and returns the recorded changes.

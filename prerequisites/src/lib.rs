@@ -1,0 +1,69 @@
+//! One rule for tests that need something of the machine, such as FUSE, a program or a privilege:
+//! where it is missing, the test says so and is skipped. With `CI=true` it fails instead, so that
+//! a green CI run has run every test.
+
+use std::ffi::OsStr;
+use std::fmt::Display;
+use std::io::Write;
+use std::path::PathBuf;
+
+/// Unwraps a prerequisite, a `Result` whose error says what is missing, or returns from the test.
+#[macro_export]
+macro_rules! require {
+    ($prerequisite:expr) => {
+        match $prerequisite {
+            Ok(found) => found,
+            Err(missing) => return $crate::skip(&missing),
+        }
+    };
+}
+
+/// The path of the program `name`, if it is on the `PATH`.
+pub fn program(name: &str) -> Result<PathBuf, String> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path)
+        .map(|dir| dir.join(name))
+        .find(|candidate| candidate.is_file())
+        .ok_or_else(|| format!("`{name}` is not on the PATH"))
+}
+
+/// Reports that the running test is skipped because of `missing`. Panics with `CI=true`.
+#[track_caller]
+pub fn skip(missing: &dyn Display) {
+    // Not `eprintln!`: the harness hides what a passing test prints with that.
+    report(
+        missing,
+        std::env::var_os("CI").as_deref(),
+        std::io::stderr(),
+    );
+}
+
+#[track_caller]
+fn report(missing: &dyn Display, ci: Option<&OsStr>, mut out: impl Write) {
+    let is_ci = ci.is_some_and(|value| value == "true");
+    assert!(!is_ci, "with CI=true no test may be skipped: {missing}");
+    let thread = std::thread::current();
+    let line = format!("SKIPPED {}: {missing}\n", thread.name().unwrap_or("a test"));
+    out.write_all(line.as_bytes()).expect("standard error");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_skipped_test_says_why() {
+        let mut out = Vec::new();
+        report(&program("no such").unwrap_err(), None, &mut out);
+        assert_eq!(
+            String::from_utf8(out).unwrap(),
+            "SKIPPED tests::a_skipped_test_says_why: `no such` is not on the PATH\n"
+        );
+    }
+
+    #[test]
+    #[should_panic(expected = "no test may be skipped: no FUSE")]
+    fn in_ci_it_fails() {
+        report(&"no FUSE", Some("true".as_ref()), Vec::new());
+    }
+}

@@ -1,0 +1,30 @@
+//! Probes for what the tests need of the machine, as arguments of `require!`.
+#![allow(clippy::disallowed_methods)] // Real processes and files.
+
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+
+use afterimage_recorder::kill::kill_at;
+use afterimage_recorder::{Mount, MountError};
+
+/// The FUSE mount that all tests share. They run in parallel, each in its own directory.
+pub fn fuse() -> Result<&'static Mount, &'static MountError> {
+    static MOUNT: LazyLock<Result<Mount, MountError>> = LazyLock::new(Mount::new);
+    MOUNT.as_ref()
+}
+
+/// The right to trace a child process.
+pub fn ptrace() -> Result<(), String> {
+    let dir = tempfile::tempdir().unwrap();
+    let traced = kill_at(&["true".into()], dir.path(), 0, &mut |_| {});
+    traced.map(drop).map_err(|error| format!("ptrace: {error}"))
+}
+
+/// The right to see where a child process is blocked, which sandboxes and Yama may deny.
+pub fn stacks() -> Result<(), String> {
+    let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+    let read = std::fs::read(format!("/proc/{}/syscall", child.id()));
+    child.wait().unwrap();
+    read.map(drop)
+        .map_err(|error| format!("/proc/PID/syscall of a child: {error}"))
+}

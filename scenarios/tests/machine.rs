@@ -1,0 +1,30 @@
+//! Probes for what the tests need of the machine, as arguments of `require!`.
+
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
+use afterimage_prerequisites::program;
+use afterimage_recorder::kill::kill_at;
+use afterimage_recorder::{Mount, MountError};
+
+/// The right to mount a FUSE filesystem.
+pub fn fuse() -> Result<(), &'static MountError> {
+    static MOUNTED: LazyLock<Option<MountError>> = LazyLock::new(|| Mount::new().err());
+    MOUNTED.as_ref().map_or(Ok(()), Err)
+}
+
+/// The right to trace a child process.
+pub fn ptrace() -> Result<(), String> {
+    let dir = tempfile::tempdir().unwrap();
+    let traced = kill_at(&["true".into()], dir.path(), 0, &mut |_| {});
+    traced.map(drop).map_err(|error| format!("ptrace: {error}"))
+}
+
+/// Where a browser is: in `CHROMIUM`, or on the path.
+pub fn browser() -> Result<PathBuf, &'static str> {
+    let named = std::env::var_os("CHROMIUM").map(PathBuf::from);
+    let names = ["chromium", "chromium-browser", "google-chrome"];
+    named
+        .or_else(|| names.iter().find_map(|name| program(name).ok()))
+        .ok_or("no Chromium is on the PATH, and CHROMIUM names none")
+}
