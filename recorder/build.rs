@@ -9,7 +9,8 @@ use std::process::Command;
 const SOURCE: &str = "preload/preload.rs";
 
 fn main() {
-    println!("cargo::rerun-if-changed={SOURCE}");
+    println!("cargo::rustc-check-cfg=cfg(preload)");
+    println!("cargo::rerun-if-changed=preload");
     println!("cargo::rerun-if-changed=src/mount/codes.rs");
     let directory = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets it"));
     let library = directory.join("preload.so");
@@ -33,6 +34,7 @@ fn build(library: &Path) -> Result<(), String> {
         SOURCE,
         "--edition=2024",
         "--crate-type=cdylib",
+        "--cfg=preload",
         "--target",
         &variable("TARGET"),
     ]);
