@@ -1,5 +1,6 @@
 //! The real clock, and system calls that have no safe wrapper elsewhere.
 #![allow(unsafe_code)]
+#![deny(clippy::undocumented_unsafe_blocks)]
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -24,22 +25,27 @@ pub fn begin_write_back(file: &OwnedFd) {
 
 /// Sends an `ioctl` without data (see `mount/codes.rs`) to the mount, and waits for the reply.
 pub fn send_ioctl(file: &impl AsRawFd, code: u32) {
-    // SAFETY: `code` takes no argument, so no memory is accessed. The result is ignored, because a
+    // SAFETY: the argument is null, so no memory is accessed. The result is ignored, because a
     // mount that has ended needs no notification.
-    unsafe { libc::ioctl(file.as_raw_fd(), code.into()) };
+    unsafe { libc::ioctl(file.as_raw_fd(), code.into(), 0usize) };
 }
 
-/// Gives the calling thread, which must be new, a private descriptor table. Only `keep` and the
-/// three standard streams stay open in it. Returns this thread's copy of `keep`.
-pub fn unshare_descriptors(keep: RawFd) -> io::Result<OwnedFd> {
-    // SAFETY: the thread is new, so it uses no descriptor but `keep`. The other threads keep their
-    // own copy of `keep` in the shared table.
-    let kept = unsafe {
+/// Gives the calling thread a private descriptor table. Only `keep` and the three standard streams
+/// stay open in it. Returns this thread's copy of `keep`.
+///
+/// # Safety
+///
+/// `keep` must be open, and another thread must own it. From now on, this thread must neither use
+/// nor drop a descriptor that another thread opened, and no other thread one that this one opens.
+pub unsafe fn unshare_descriptors(keep: RawFd) -> io::Result<OwnedFd> {
+    // SAFETY: by the contract, nothing owns a descriptor of the private table. The other threads
+    // keep theirs, and their `keep`, in the shared one.
+    unsafe {
         rustix::thread::unshare_unsafe(UnshareFlags::FILES)?;
-        OwnedFd::from_raw_fd(keep)
-    };
-    close_others(3, &kept);
-    Ok(kept)
+        let kept = OwnedFd::from_raw_fd(keep);
+        close_others(3, &kept);
+        Ok(kept)
+    }
 }
 
 /// Fills `to` from `address` in the process of `thread`. Returns whether all bytes were read.
@@ -66,9 +72,16 @@ pub fn use_huge_pages(memory: &mut [MaybeUninit<u8>]) {
 }
 
 /// Makes `command` fork once more when it is spawned. The child runs the program, and the parent
-/// runs `supervise` with the program's PID and then exits. `supervise` must neither allocate nor
-/// panic, because other threads may have held locks at the time of the fork.
-pub fn run_supervised(command: &mut Command, supervise: impl Fn(Pid) + Send + Sync + 'static) {
+/// runs `supervise` with the program's PID and then exits.
+///
+/// # Safety
+///
+/// `supervise` must be async-signal-safe. It must not allocate, lock or panic, because other
+/// threads may have held locks at the time of the fork.
+pub unsafe fn run_supervised(
+    command: &mut Command,
+    supervise: impl Fn(Pid) + Send + Sync + 'static,
+) {
     // SAFETY: `fork`, `_exit` and, by the contract above, `supervise` are safe after a fork.
     unsafe {
         command.pre_exec(move || match libc::fork() {
@@ -85,10 +98,14 @@ pub fn run_supervised(command: &mut Command, supervise: impl Fn(Pid) + Send + Sy
 }
 
 /// Closes all descriptors numbered `from` or higher, except `keep`. Does not allocate.
-pub fn close_others(from: libc::c_uint, keep: &impl AsRawFd) {
+///
+/// # Safety
+///
+/// No owner of these descriptors may use or drop them afterwards.
+pub unsafe fn close_others(from: libc::c_uint, keep: &impl AsRawFd) {
     let keep = keep.as_raw_fd() as libc::c_uint;
     let close = |from: libc::c_uint, to: libc::c_uint| {
-        // SAFETY: no owner of these descriptors in this table would use them again.
+        // SAFETY: by the contract, no owner uses these descriptors again.
         from > to || unsafe { libc::syscall(libc::SYS_close_range, from, to, 0) == 0 }
     };
     let closed_below = keep == 0 || close(from, keep - 1);

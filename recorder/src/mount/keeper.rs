@@ -7,7 +7,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -65,6 +65,7 @@ struct Mounted {
 }
 
 impl Keeper {
+    #[allow(unsafe_code)] // The thread gets a descriptor table of its own.
     pub fn start(shared: Arc<Shared>, mount: PathBuf) -> io::Result<JoinHandle<()>> {
         let (jobs, new_jobs) = channel();
         let (ready, started) = channel();
@@ -78,8 +79,13 @@ impl Keeper {
             .spawn(move || {
                 let id = rustix::thread::gettid().as_raw_nonzero().get();
                 shared.keeper.thread_id.store(id as u32, Ordering::Release);
+                // SAFETY: `theirs` stays open until `ready` has a message. This thread uses only the
+                // descriptors in `Mounted` and those that it opens, and passes them on only through
+                // `handover`. Jobs that use others are deferred to an answering thread. `Mount`
+                // joins this thread before it drops `shared`, whose descriptors are not closed here.
+                let socket = unsafe { sys::unshare_descriptors(socket) };
                 // The thread that starts the keeper waits for this message.
-                match Mounted::new(mount, socket) {
+                match socket.and_then(|socket| Mounted::new(mount, socket)) {
                     Ok(mounted) => {
                         let _ = ready.send(Ok(()));
                         run(&shared, &mounted, &new_jobs);
@@ -88,8 +94,15 @@ impl Keeper {
                 }
             })?;
         // `theirs` must stay open until the keeper has its own copy of the descriptor.
-        started.recv().map_err(io::Error::other)??;
-        Ok(keeper)
+        let started = started.recv().map_err(io::Error::other).flatten();
+        match started {
+            Ok(()) => Ok(keeper),
+            Err(error) => {
+                // The thread is ending, and must not be the last owner of `shared`.
+                let _ = keeper.join();
+                Err(error)
+            }
+        }
     }
 
     pub fn ask(&self, job: Job) {
@@ -107,8 +120,7 @@ impl Keeper {
 
 impl Mounted {
     #[allow(clippy::disallowed_methods)] // The root of the mount.
-    fn new(path: PathBuf, socket: RawFd) -> io::Result<Mounted> {
-        let descriptors = sys::unshare_descriptors(socket)?;
+    fn new(path: PathBuf, descriptors: OwnedFd) -> io::Result<Mounted> {
         let root = File::open(&path)?;
         Ok(Mounted {
             path,

@@ -34,10 +34,13 @@ pub struct Supervised {
 }
 
 impl Supervised {
+    #[allow(unsafe_code)] // The supervisor is forked without an exec.
     pub fn start(mut command: Command) -> io::Result<Supervised> {
         let (socket, theirs) = UnixStream::pair()?;
         let theirs = OwnedFd::from(theirs);
-        sys::run_supervised(&mut command, move |program| supervise(program, &theirs));
+        // SAFETY: `supervise` only makes system calls, with buffers on its stack. It runs in a
+        // process of its own, which exits right after it without dropping anything.
+        unsafe { sys::run_supervised(&mut command, move |program| supervise(program, &theirs)) };
         let supervisor = command.spawn()?;
         Ok(Supervised { supervisor, socket })
     }
@@ -75,11 +78,17 @@ impl Supervised {
 }
 
 /// Runs in the supervisor, which can't report errors: an error ends it.
-fn supervise(program: Pid, socket: &OwnedFd) {
+///
+/// # Safety
+///
+/// It closes all descriptors but `socket`, so the process must exit when it returns.
+#[allow(unsafe_code)]
+unsafe fn supervise(program: Pid, socket: &OwnedFd) {
     // Signals from the terminal are for the program only.
     let _ = rustix::process::setpgid(None, None);
     let _ = rustix::process::set_child_subreaper(Some(getpid()));
-    sys::close_others(0, socket); // all that the fork inherited, such as the recorder's end
+    // SAFETY: what the fork inherited, such as the recorder's end, is not used in this process.
+    unsafe { sys::close_others(0, socket) };
     let Ok(signals) = sys::child_signals() else {
         return;
     };
