@@ -41,7 +41,7 @@ pub fn is_requested(args: &[OsString]) -> Result<bool, Error> {
     let (openraft, others): (Vec<_>, Vec<_>) = scenarios
         .iter()
         .flat_map(|names| names.split(','))
-        .partition(|name| name.starts_with("openraft-"));
+        .partition(|name| name.to_lowercase().starts_with("openraft-"));
     match (name().is_some() && !openraft.is_empty(), others.first()) {
         (true, Some(other)) => Err(Error::OpenRaft(format!("it does not go with {other}"))),
         (requested, _) => Ok(requested),

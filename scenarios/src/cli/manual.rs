@@ -4,9 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 
-use clap::CommandFactory;
-
-use super::{Cli, CompletionsArgs, ManArgs};
+use super::{CompletionsArgs, ManArgs, help};
 use crate::error::Error;
 use crate::out::{self, Out};
 use crate::status::Status;
@@ -16,7 +14,7 @@ const NAME: &str = "afterimage";
 
 pub fn completions(args: &CompletionsArgs) -> Result<Status, Error> {
     let mut script = Vec::new();
-    let mut command = Cli::command().bin_name(NAME);
+    let mut command = help::command(NAME);
     clap_complete::generate(args.shell, &mut command, NAME, &mut script);
     Out::stdout().write_all(&script)?;
     Ok(Status::Ok)
@@ -26,9 +24,9 @@ pub fn completions(args: &CompletionsArgs) -> Result<Status, Error> {
 pub fn man(args: &ManArgs) -> Result<Status, Error> {
     let io = |dir: &Path| Error::io("write manual pages to", dir.to_owned());
     fs::create_dir_all(&args.dir).map_err(io(&args.dir))?;
-    clap_mangen::generate_to(Cli::command().bin_name(NAME), &args.dir).map_err(io(&args.dir))?;
+    clap_mangen::generate_to(help::command(NAME), &args.dir).map_err(io(&args.dir))?;
     out::note(&format!(
-        "written; `man -l {}` shows the first",
+        "manual pages written; start with `man -l {}`",
         args.dir.join(format!("{NAME}.1")).display()
     ));
     Ok(Status::Ok)

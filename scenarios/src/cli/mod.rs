@@ -1,6 +1,7 @@
 //! The list of commands, and how a command line is parsed. Names and defaults are a contract:
 //! scripts depend on them. The doc comments of commands and arguments are the texts of `--help`.
 
+mod help;
 pub mod manual;
 mod options;
 mod programs;
@@ -21,15 +22,14 @@ use std::process::ExitCode;
 
 use afterimage_sim::run::SCENARIOS;
 use clap::error::ErrorKind;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{FromArgMatches, Parser, Subcommand};
 
 use crate::error;
 use crate::status::Status;
 
-/// Finds the bugs that lose data, before the power cut does.
+/// Deterministic simulation testing and crash-consistency testing.
 ///
-/// `test -- PROGRAM` is for any program. Without a command it runs a campaign of simulated
-/// clusters: `run` with its defaults.
+/// Without a command, it runs a campaign and takes the options of `run`.
 #[derive(Debug, Parser)]
 #[command(name = "afterimage", version, args_conflicts_with_subcommands = true)]
 pub struct Cli {
@@ -41,43 +41,40 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Any program: record what it does to its files, cut its power everywhere, and
-    /// name the missing sync
+    /// Record a program, simulate power cuts, and report missing syncs
     Test(TestArgs),
-    /// Only record a program
+    /// Record a program's file operations, for `explore`
     Record(RecordArgs),
-    /// Run a program in this directory, without any recording, and kill it at its N-th
-    /// file operation
+    /// Run a program on real files and kill it just before file operation N
     Kill(KillArgs),
-    /// Run many seeds and judge each
+    /// Run a campaign: simulate many seeds and check the invariants (default)
     Run(RunArgs),
-    /// Add up the JSON reports of the shards of a campaign or a search
+    /// Combine the JSON reports of the shards of `run`, `test` or `explore`
     Merge(MergeArgs),
-    /// One run again, with its trace; or the files of a program after one crash
+    /// Replay a seed or a plan, or write out a recording's files after a crash
     Replay(ReplayArgs),
-    /// Every crash point of a workload or of a recorded program, with every state that a
-    /// crash may leave
+    /// Check the crash states of a recording or of the engine's workloads
     Explore(ExploreArgs),
-    /// Find the smallest plan that breaks the same invariant
+    /// Reduce a failure to a minimal plan that violates the same invariant
     Shrink(ShrinkArgs),
-    /// Make a failure a regression seed: shrunk, with what it must come to
+    /// Shrink a failure and save it as a regression test
     Keep(KeepArgs),
-    /// Run every file of a directory of regression seeds, and compare
+    /// Run the regression tests in a directory of seed files
     Regress(RegressArgs),
-    /// Plant each known bug in turn and count the seeds until it is caught
+    /// Enable each seeded bug in turn and measure how soon it is detected
     Mutants(MutantsArgs),
-    /// Is a client history linearizable?
+    /// Check a client history for linearizability
     Check(CheckArgs),
-    /// Hold the profiles of the disk against what real filesystems left
+    /// Validate disk profiles against crash states recorded on real filesystems
     Litmus(LitmusArgs),
-    /// Name the scenarios, profiles, invariants and planted bugs
+    /// List scenarios, disk profiles, invariants and seeded bugs
     List(ListArgs),
-    /// Look into a real log directory, check it, or mend it
+    /// Dump, verify or repair a log directory of the engine
     #[command(subcommand)]
     Log(LogCommand),
-    /// Print what a shell needs to complete this command's words
+    /// Print a shell completion script
     Completions(CompletionsArgs),
-    /// Write manual pages, one for each command
+    /// Write a manual page for each command
     Man(ManArgs),
     /// One run for the `--twice` of another process
     #[command(hide = true)]
@@ -139,7 +136,7 @@ fn one_line(rendered: &str) -> String {
         .filter(|line| !line.is_empty())
         .map(|line| match line.strip_prefix("tip: ") {
             Some(tip) => format!("({tip})"),
-            None if is_a_catalogue(line) => "(`list` has them all)".to_owned(),
+            None if is_a_catalogue(line) => "(`list` prints the valid names)".to_owned(),
             None => line.to_owned(),
         })
         .collect::<Vec<_>>()
@@ -153,7 +150,7 @@ fn is_a_catalogue(line: &str) -> bool {
 }
 
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, Stop> {
-    let command = Cli::command().bin_name(base_name());
+    let command = help::command(&base_name());
     let matches = command.try_get_matches_from(args).map_err(Stop)?;
     let cli = Cli::from_arg_matches(&matches).map_err(Stop)?;
     Ok(cli.command.unwrap_or(Command::Run(cli.run)))
@@ -161,6 +158,9 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, Stop> 
 
 #[cfg(test)]
 mod tests {
+    use afterimage_disk::disk::Profile;
+    use clap::CommandFactory;
+
     use super::*;
     use crate::seed::Seed;
 
@@ -172,6 +172,30 @@ mod tests {
             };
             assert_eq!(args.seeds, Some(7));
             assert_eq!(args.first_seed, Seed::Number(1));
+        }
+    }
+
+    #[test]
+    fn names_are_case_insensitive_and_ext4_is_ext4_ordered() {
+        let parsed = |line: &str| match parse(line.split(' ').map(OsString::from)) {
+            Ok(command) => command,
+            Err(stop) => panic!("{line}: {}", stop.0),
+        };
+        let Command::Run(args) = parsed("afterimage --profile ext4") else {
+            panic!("it is a run");
+        };
+        assert_eq!(args.profile, Some(Profile::EXT4_ORDERED));
+        for line in [
+            "afterimage run --profile XFS --scenario Raft-3,STORE --mutant Vote-Twice",
+            "afterimage test --profile EXT4 true",
+            "afterimage explore APPEND --profile Ext4-Journal",
+            "afterimage mutants --only Hard-State-Purged",
+            "afterimage list Profiles",
+            "afterimage check - --model KV",
+            "afterimage completions BASH",
+        ] {
+            let debug = |line: &str| format!("{:?}", parsed(line));
+            assert_eq!(debug(line), debug(&line.to_lowercase()));
         }
     }
 

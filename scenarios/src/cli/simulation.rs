@@ -18,89 +18,88 @@ use crate::seed::{Seed, SeedOrFile};
 
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// Run these scenarios, separated by commas: `list scenarios` has their names [default: raft-3,
-    /// raft-5, membership-5, swarm and store]
+    /// Scenarios to run, separated by commas (see `list scenarios`) [default: raft-3, raft-5,
+    /// membership-5, swarm and store]
     #[arg(long, value_name = "NAME", value_parser = runnable_names(), hide_possible_values = true,
           value_delimiter = ',')]
     pub scenario: Vec<String>,
-    /// Seeds of each scenario [default: 300, or without limit if --time is given]
+    /// Number of seeds per scenario [default: 300, or unlimited with --time]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub seeds: Option<u64>,
-    /// The first seed: a number, or any string to be hashed
+    /// First seed: a number, or any other string, which is hashed
     #[arg(long, value_name = "S", default_value = "1")]
     pub first_seed: Seed,
-    /// Start no seed after this long: 90s, 5m, 1h30m
+    /// Stop starting new seeds after this time, such as 90s, 5m or 1h30m
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub time: Option<Duration>,
-    /// Seeds at a time [default: one a core]
+    /// Number of seeds to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,
-    /// Disks of this filesystem [default: posix-worst]
+    /// Filesystem to simulate; ext4 means ext4-ordered [default: posix-worst]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,
     #[command(flatten)]
     pub planted: MutantOption,
-    /// Let any number of disks go bad, and ask for safety alone
+    /// Allow faults to corrupt any number of disks, and check safety but not liveness
     #[arg(long)]
     pub unbounded: bool,
-    /// Go on after a failure
+    /// Continue after a failure
     #[arg(long)]
     pub keep_going: bool,
-    /// Leave the plans of failing seeds as they are
+    /// Do not shrink failures
     #[arg(long)]
     pub no_shrink: bool,
-    /// Run each seed again in a fresh process and compare the digests
+    /// Check determinism: rerun each seed in a new process and compare the digests
     #[arg(long)]
     pub twice: bool,
-    /// Also print how often each fault and each rare situation came up
+    /// Also print how often each fault took effect and each coverage point was reached
     #[arg(long)]
     pub stats: bool,
-    /// Run only every N-th seed, from the K-th on: the N campaigns with K from 0 to N-1 are
-    /// this one, and `merge` adds up their reports
+    /// Run shard K of N, counted from 0; combine the reports with `merge`
     #[arg(long, value_name = "K/N")]
     pub shard: Option<Shard>,
-    /// Where the plans of failing seeds go
+    /// Directory for the seed files and HTML reports of failures
     #[arg(long, value_name = "DIR", default_value = "target/afterimage")]
     pub out: PathBuf,
     #[command(flatten)]
     pub json: JsonOption,
-    /// Write a report in JUnit's XML (`-`: to standard output)
+    /// Write a JUnit XML report (`-` for standard output)
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub struct ReplayArgs {
-    /// A file if it has a `/` or a `.` in it, else a number, else a string to be hashed
+    /// A file (if it contains `/` or `.`), or a seed: a number, or a string, which is hashed
     pub seed_or_file: SeedOrFile,
-    /// Of a recorded program: this crash, as a report names it
+    /// For a recording: the ID of the crash to write out, as printed in the report
     #[arg(long, value_name = "ID", requires = "into", conflicts_with_all = [
         "scenario", "profile", "mutant", "trace", "html", "events", "perfetto", "history", "json"])]
     pub crash: Option<Crash>,
-    /// Where the files go that the crash leaves: a new directory
+    /// New directory for the files that the crash leaves
     #[arg(long, value_name = "DIR", requires = "crash")]
     pub into: Option<PathBuf>,
-    /// The scenario of a seed [default: raft-3]; a file names its own
+    /// Scenario of the seed; a file specifies its own [default: raft-3]
     #[arg(long, value_name = "NAME", value_parser = runnable_names(), hide_possible_values = true)]
     pub scenario: Option<String>,
-    /// On disks of this filesystem [default: the file's, else posix-worst]
+    /// Filesystem to simulate; ext4 means ext4-ordered [default: the file's, or posix-worst]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,
     #[command(flatten)]
     pub planted: MutantOption,
-    /// Print what happened, event by event
+    /// Print the trace of all events
     #[arg(long)]
     pub trace: bool,
-    /// Write one page that explains the run: its story, a diagram, logs, disks, all events
+    /// Write an HTML report: explanation, timeline, logs, disks and all events
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Write all events as JSON lines, the run first
+    /// Write all events as JSON lines, after one line that describes the run
     #[arg(long, value_name = "FILE")]
     pub events: Option<PathBuf>,
     /// Write all events as a trace for ui.perfetto.dev
     #[arg(long, value_name = "FILE")]
     pub perfetto: Option<PathBuf>,
-    /// Write what the clients saw, as JSON lines for `check --model kv`
+    /// Write the client history as JSON lines, for `check --model kv`
     #[arg(long, value_name = "FILE")]
     pub history: Option<PathBuf>,
     #[command(flatten)]
@@ -109,22 +108,22 @@ pub struct ReplayArgs {
 
 #[derive(Debug, Args)]
 pub struct ShrinkArgs {
-    /// A file if it has a `/` or a `.` in it, else a number, else a string to be hashed
+    /// A file (if it contains `/` or `.`), or a seed: a number, or a string, which is hashed
     pub seed_or_file: SeedOrFile,
-    /// The scenario of a seed [default: raft-3]; a file names its own
+    /// Scenario of the seed; a file specifies its own [default: raft-3]
     #[arg(long, value_name = "NAME", value_parser = scenario_names(), hide_possible_values = true)]
     pub scenario: Option<String>,
-    /// Plant this known bug [default: none, or what a file expects to fail]
+    /// Enable this seeded bug [default: none, or the one with which the file expects a failure]
     #[arg(long, value_name = "M", value_parser = mutant_names(), hide_possible_values = true)]
     pub mutant: Option<&'static MutantInfo>,
-    /// Where the smallest plan goes [default: target/afterimage/NAME-shrunk.toml]
+    /// Output file for the shrunk plan [default: target/afterimage/NAME-shrunk.toml]
     #[arg(short, long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Candidates to try at the most
+    /// Maximum number of candidate plans to try
     #[arg(long, value_name = "N", default_value = "2000",
           value_parser = clap::value_parser!(u64).range(1..))]
     pub budget: u64,
-    /// Candidates at a time [default: one a core]
+    /// Number of candidate plans to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,
     #[command(flatten)]
@@ -133,36 +132,36 @@ pub struct ShrinkArgs {
 
 #[derive(Debug, Args)]
 pub struct KeepArgs {
-    /// A seed or a file, as for `replay`; or `-`: the log of a failing campaign, from standard
-    /// input
+    /// A seed or a file, as for `replay`; or `-` to read the output of a failed campaign from
+    /// standard input
     pub seed_or_file: String,
-    /// The scenario of a seed [default: raft-3]; a file names its own
+    /// Scenario of the seed; a file specifies its own [default: raft-3]
     #[arg(long, value_name = "NAME", value_parser = scenario_names(), hide_possible_values = true)]
     pub scenario: Option<String>,
-    /// On disks of this filesystem [default: the file's, else posix-worst]
+    /// Filesystem to simulate; ext4 means ext4-ordered [default: the file's, or posix-worst]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,
-    /// The bug that was planted (`list mutants` has their names)
+    /// Enable this seeded bug (see `list mutants`)
     #[arg(long, value_name = "M", value_parser = mutant_names(), hide_possible_values = true)]
     pub mutant: Option<&'static MutantInfo>,
-    /// Where regression seeds are
+    /// Directory of the regression tests
     #[arg(long, value_name = "DIR", default_value = "seeds")]
     pub dir: PathBuf,
-    /// Candidates that shrinking may try
+    /// Maximum number of candidate plans to try while shrinking
     #[arg(long, value_name = "N", default_value = "2000",
           value_parser = clap::value_parser!(u64).range(1..))]
     pub budget: u64,
-    /// Candidates at a time [default: one a core]
+    /// Number of candidate plans to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,
 }
 
 #[derive(Debug, Args)]
 pub struct RegressArgs {
-    /// The directory of *.toml files
+    /// Directory of seed files (*.toml)
     #[arg(default_value = "seeds")]
     pub dir: PathBuf,
-    /// Files at a time [default: one a core]
+    /// Number of files to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,
     #[command(flatten)]
@@ -171,16 +170,16 @@ pub struct RegressArgs {
 
 #[derive(Debug, Args)]
 pub struct MutantsArgs {
-    /// Only this bug (`list mutants` has their names)
+    /// Test only this seeded bug; can be repeated (see `list mutants`)
     #[arg(long, value_name = "NAME", value_parser = known_bugs(), hide_possible_values = true)]
     pub only: Vec<String>,
-    /// Seeds until a bug counts as survived [default: 2000, for a rare bug more]
+    /// Number of seeds after which a bug has survived [default: 2000, more for rare bugs]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub seeds: Option<u64>,
-    /// What kind of filesystem the disks have [default: posix-worst]
+    /// Filesystem to simulate; ext4 means ext4-ordered [default: posix-worst]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,
-    /// Seeds at a time [default: one a core]
+    /// Number of seeds to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,
     #[command(flatten)]

@@ -11,7 +11,7 @@ use super::options::{JsonOption, profile_names};
 
 #[derive(Debug, Args)]
 pub struct MergeArgs {
-    /// The reports: what `run`, `explore` or `test` wrote with `--shard K/N --json FILE`, for each K
+    /// Reports written by `run`, `explore` or `test` with `--shard K/N --json FILE`, one per shard
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     #[command(flatten)]
@@ -20,10 +20,11 @@ pub struct MergeArgs {
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// The history: JSON lines, as docs/histories.md has them (`-`: standard input)
+    /// History in JSON lines, as described in docs/histories.md (`-` for standard input)
     pub file: PathBuf,
-    /// What the operations work on: register or kv
-    #[arg(long, value_name = "M")]
+    /// Data model of the operations: register or kv
+    #[arg(long, value_name = "M",
+          value_parser = |name: &str| name.to_lowercase().parse::<linear::Model>())]
     pub model: linear::Model,
     #[command(flatten)]
     pub json: JsonOption,
@@ -31,9 +32,9 @@ pub struct CheckArgs {
 
 #[derive(Debug, Args)]
 pub struct LitmusArgs {
-    /// The tests, and what was observed
+    /// JSON file with the litmus tests and their observed outcomes
     pub file: PathBuf,
-    /// Against this profile [default: that of each filesystem's name, and posix-worst]
+    /// Validate this profile [default: each filesystem's own profile, and posix-worst]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,
     #[command(flatten)]
@@ -42,7 +43,8 @@ pub struct LitmusArgs {
 
 #[derive(Debug, Args)]
 pub struct ListArgs {
-    /// Only these [default: all]
+    /// Section to print [default: all]
+    #[arg(ignore_case = true)]
     pub kind: Option<Kind>,
     #[command(flatten)]
     pub json: JsonOption,
@@ -50,17 +52,17 @@ pub struct ListArgs {
 
 #[derive(Debug, Subcommand)]
 pub enum LogCommand {
-    /// Print all that is in it: hard state, snapshot, segments, records
+    /// Print the hard state, the snapshot, the segments and their records
     Dump(LogArgs),
-    /// Read all of it and name each problem; 1 if there is one
+    /// Check every file and report each problem; exit with status 1 if there is one
     Verify(LogArgs),
-    /// Say what would mend it and what would be lost; with --yes, back it up and do it
+    /// Show how the log would be repaired and what would be lost; with --yes, repair it
     Repair(LogRepairArgs),
 }
 
 #[derive(Debug, Args)]
 pub struct LogArgs {
-    /// The log directory; no store may be open in it
+    /// Log directory; it must not be open in a store
     pub dir: PathBuf,
     #[command(flatten)]
     pub json: JsonOption,
@@ -70,19 +72,21 @@ pub struct LogArgs {
 pub struct LogRepairArgs {
     #[command(flatten)]
     pub log: LogArgs,
-    /// Copy the directory to DIR.before-repair, then do it
+    /// Back up the directory to DIR.before-repair, then repair it
     #[arg(long)]
     pub yes: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct CompletionsArgs {
+    /// Shell to generate the script for
+    #[arg(ignore_case = true)]
     pub shell: clap_complete::Shell,
 }
 
 #[derive(Debug, Args)]
 pub struct ManArgs {
-    /// Where they go
+    /// Directory for the manual pages
     pub dir: PathBuf,
 }
 

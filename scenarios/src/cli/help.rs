@@ -1,0 +1,165 @@
+//! The parts of `--help` that doc comments cannot express: the groups of the top-level help, and
+//! the examples at the end of each command's help.
+
+use clap::{Command, CommandFactory};
+
+use super::Cli;
+
+/// The headings of the top-level help, each with its commands.
+const GROUPS: [(&str, &[&str]); 4] = [
+    (
+        "Simulate a cluster or a store",
+        &[
+            "run", "replay", "shrink", "keep", "regress", "mutants", "check", "merge",
+        ],
+    ),
+    (
+        "Crash-test a program",
+        &["test", "record", "explore", "kill"],
+    ),
+    ("Inspect a log", &["log"]),
+    ("Other", &["list", "litmus", "completions", "man"]),
+];
+
+/// A command shows the examples that begin with its name. They name no scenario and no seeded bug,
+/// because a program that calls `main_of` has its own.
+const EXAMPLES: [&str; 31] = [
+    "run --seeds 1000 --keep-going --json report.json",
+    "run --time 10m --first-seed nightly-42 --profile ext4",
+    "replay 0x2a --trace --html run.html",
+    "replay run.rec --crash 57-12 --into crashed",
+    "shrink 0x2a",
+    "shrink failure.toml --budget 10000 -o smallest.toml",
+    "keep 0x2a",
+    "keep - < ci.log",
+    "regress",
+    "regress seeds --json report.json",
+    "mutants",
+    "mutants --profile xfs --seeds 500",
+    "check history.jsonl --model kv",
+    "merge part-*.json --json all.json",
+    "test --check ./check.sh -- ./my-program",
+    "test --setup ./init.sh --server ./checks.py --depth 2 -- ./my-db",
+    "record --out run.rec -- ./my-program",
+    "explore run.rec --check ./check.sh --level 3",
+    "explore append --level 4 --depth 1",
+    "kill --at 12 -- ./my-program",
+    "log dump data/raft",
+    "log verify data/raft",
+    "log repair data/raft",
+    "log repair data/raft --yes",
+    "list",
+    "list invariants",
+    "litmus disk/tests/data/litmus.json",
+    "litmus disk/tests/data/litmus.json --profile xfs",
+    "completions bash > afterimage.bash",
+    "completions zsh > _afterimage",
+    "man target/man",
+];
+
+const TOP_LEVEL_EXAMPLES: [&str; 2] = [
+    "run --seeds 1000",
+    "test --check ./check.sh -- ./my-program",
+];
+
+/// The whole command line, with its help. `program` is how the user starts it.
+pub fn command(program: &str) -> Command {
+    let command = Cli::command().bin_name(program);
+    let template = top_level_template(&command, program);
+    command
+        .help_template(template)
+        .after_help(examples(program, TOP_LEVEL_EXAMPLES))
+        .mut_subcommands(|command| with_examples(command, program, ""))
+}
+
+/// clap has only one heading for commands. The options of `run` are left out, though they work.
+fn top_level_template(command: &Command, program: &str) -> String {
+    let header = command.get_styles().get_header();
+    let literal = command.get_styles().get_literal();
+    let row = |name: &str, about: &str| format!("\n  {literal}{name:<13}{literal:#}  {about}");
+    let mut text =
+        format!("{{about}}\n\n{{usage-heading}} {literal}{program}{literal:#} [COMMAND]");
+    for (heading, names) in GROUPS {
+        text += &format!("\n\n{header}{heading}:{header:#}");
+        for name in names {
+            let about = command.find_subcommand(name).and_then(Command::get_about);
+            text += &row(name, &about.expect("a documented command").to_string());
+        }
+    }
+    text += &format!("\n\n{header}Options:{header:#}");
+    text += &row("-h, --help", "Print help; after a command, its options");
+    text += &row("-V, --version", "Print version");
+    text + "{after-help}"
+}
+
+/// `parents` has the names of the commands above this one, each followed by a space.
+fn with_examples(command: Command, program: &str, parents: &str) -> Command {
+    let path = format!("{parents}{} ", command.get_name());
+    let own = EXAMPLES
+        .into_iter()
+        .filter(|example| format!("{example} ").starts_with(&path));
+    command
+        .after_help(examples(program, own))
+        .mut_subcommands(|command| with_examples(command, program, &path))
+}
+
+fn examples<'a>(program: &str, examples: impl IntoIterator<Item = &'a str>) -> String {
+    let header = *clap::builder::Styles::default().get_header();
+    let mut text = format!("{header}Examples:{header:#}");
+    for example in examples {
+        text += &format!("\n  {program} {example}");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn help(path: &str) -> String {
+        let line = format!("afterimage {path} --help");
+        let stop = command("afterimage").try_get_matches_from(line.split_whitespace());
+        stop.expect_err("the help").to_string()
+    }
+
+    /// The names of all visible commands below this one, such as `log dump`.
+    fn paths(command: &Command, parents: &str) -> Vec<String> {
+        let mut all = Vec::new();
+        for command in command.get_subcommands().filter(|c| !c.is_hide_set()) {
+            let path = format!("{parents}{}", command.get_name());
+            all.extend(paths(command, &format!("{path} ")));
+            all.push(path);
+        }
+        all
+    }
+
+    #[test]
+    fn the_top_level_help_lists_each_command_once_and_no_option_of_run() {
+        let help = help("");
+        for path in paths(&Cli::command(), "") {
+            let rows = help.matches(&format!("\n  {path}  ")).count();
+            assert_eq!(rows, usize::from(!path.contains(' ')), "{path}: {help}");
+        }
+        assert!(!help.contains("--keep-going"), "{help}");
+        assert!(help.lines().all(|line| line.len() <= 100), "{help}");
+    }
+
+    #[test]
+    fn each_help_ends_with_examples_that_parse() {
+        for path in paths(&Cli::command(), "")
+            .into_iter()
+            .chain([String::new()])
+        {
+            let help = help(&path);
+            let (_, examples) = help.rsplit_once("\nExamples:\n").expect(&help);
+            assert!(examples.contains(&format!("afterimage {path}")), "{help}");
+            for example in examples.lines() {
+                let words = example.split_whitespace();
+                let words = words.take_while(|word| !["<", ">"].contains(word));
+                if let Err(error) = Cli::command().try_get_matches_from(words) {
+                    panic!("{example}: {error}");
+                }
+            }
+        }
+    }
+}
