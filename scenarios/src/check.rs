@@ -29,7 +29,7 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
         Judgement::Fails(explanation) => Some(explanation),
         Judgement::Undecided { configurations } => {
             let what =
-                format!("not decided: gave up after {configurations} configurations of one key");
+                format!("undecided: gave up after {configurations} configurations of one key");
             return Err(Error::in_file(&args.file, what));
         }
     };
@@ -112,12 +112,9 @@ fn print(out: &mut Out, explanation: &Explanation) -> Result<(), Error> {
     let completions = plural(explanation.completions as u64, "completion");
     writeln!(
         out,
-        "  prefix    lines 1 to {line} are the smallest that fail: {operations}, {completions}"
+        "  prefix    lines 1 to {line} are the shortest failing prefix: {operations}, {completions}"
     )?;
-    writeln!(
-        out,
-        "  stuck     these cannot be ordered, whatever the others did:"
-    )?;
+    writeln!(out, "  conflict  these operations have no valid order:")?;
     for operation in &explanation.stuck {
         writeln!(out, "              {}", operation.describe(*model))?;
     }

@@ -19,7 +19,7 @@ pub enum Error {
     Output(#[from] io::Error),
     #[error(transparent)]
     Store(#[from] afterimage_engine::Error),
-    #[error("{one} and {other} cannot both go to {}", .path.display())]
+    #[error("{one} and {other} cannot both be written to {}", .path.display())]
     SamePlace {
         one: &'static str,
         other: &'static str,
@@ -29,13 +29,13 @@ pub enum Error {
     File { path: PathBuf, what: String },
     #[error("no *.toml file in {}", .0.display())]
     NoSeedFiles(PathBuf),
-    #[error("the file is a plan for {of}, not for {asked}: leave out --scenario")]
+    #[error("the file is a plan for {of}, not for {asked}: remove --scenario")]
     OtherScenario { of: String, asked: String },
     #[error("{0}: nothing to shrink")]
     NothingToShrink(String),
-    #[error("no planted bug is called `{0}`, as the file has it; `list mutants` names them")]
+    #[error("the file refers to an unknown seeded bug `{0}`; see `list mutants`")]
     UnknownMutant(String),
-    #[error("cannot draw a plan: {0}")]
+    #[error("cannot generate a plan: {0}")]
     Generate(String),
     #[error("the second process for {scenario} {seed:#x}: {what}")]
     SecondProcess {

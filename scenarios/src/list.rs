@@ -41,24 +41,24 @@ fn print(out: &mut Out, kind: Kind) -> Result<(), Error> {
         Kind::Scenarios => {
             let drawn = scenarios(|name| !is_story(name) && !is_workload(name));
             let openraft = openraft::name().map(|name| [name, openraft::ABOUT, ""]);
-            let title = "scenarios, another run with each seed: run --scenario NAME";
+            let title = "generated scenarios, a different plan for each seed: run --scenario NAME";
             section(out, title, drawn.chain(openraft))?;
-            let title = "scenarios that tell one story: run --scenario NAME";
+            let title = "scripted scenarios: run --scenario NAME";
             section(out, title, scenarios(is_story))?;
-            let title = "workloads of one store, for every crash there is: explore NAME";
+            let title = "workloads of one store, for crash-state exploration: explore NAME";
             section(out, title, scenarios(is_workload))
         }
         Kind::Profiles => {
             let profiles = Profile::ALL.iter().map(|p| [p.name, p.about, ""]);
-            section(out, "profiles of a disk: --profile NAME", profiles)
+            section(out, "disk profiles: --profile NAME", profiles)
         }
         Kind::Invariants => {
             let invariants = Invariant::ALL.iter().map(|i| [i.name(), i.promise(), ""]);
-            section(out, "invariants: what is promised, and judged", invariants)
+            section(out, "invariants, checked in every run", invariants)
         }
         Kind::Mutants => {
             let mutants = catalogue().map(|m| [m.name, m.what, m.source]);
-            section(out, "bugs that real systems had: --mutant NAME", mutants)
+            section(out, "seeded bugs: --mutant NAME", mutants)
         }
     }
 }

@@ -33,7 +33,7 @@ pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
         plural(rows.len() as u64, "comparison"),
         match missing {
             0 => styled(GREEN, "every observed outcome is reachable"),
-            _ => styled(RED, &format!("{missing} observed, and not reachable")),
+            _ => styled(RED, &format!("{missing} observed but not reachable")),
         },
     )?;
     out.flush()?;

@@ -43,7 +43,7 @@ pub fn is_requested(args: &[OsString]) -> Result<bool, Error> {
         .flat_map(|names| names.split(','))
         .partition(|name| name.to_lowercase().starts_with("openraft-"));
     match (name().is_some() && !openraft.is_empty(), others.first()) {
-        (true, Some(other)) => Err(Error::OpenRaft(format!("it does not go with {other}"))),
+        (true, Some(other)) => Err(Error::OpenRaft(format!("cannot be combined with {other}"))),
         (requested, _) => Ok(requested),
     }
 }
@@ -53,12 +53,15 @@ pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(""); // its parent directory
     let manifest = root.join("openraft").join("Cargo.toml");
     if !manifest.is_file() {
-        let what = format!("no {}: it is built from the repository", manifest.display());
+        let what = format!(
+            "{} is missing: this scenario needs the repository",
+            manifest.display()
+        );
         return Err(Error::OpenRaft(what));
     }
     // Catch Ctrl-C, so that this process waits for the child to print its report.
     interrupt::install()?;
-    out::note("openraft-3 is a program of its own; to build it the first time takes minutes");
+    out::note("openraft-3 is a separate program; its first build takes a few minutes");
     let cargo = std::env::var_os("CARGO").map_or_else(|| PathBuf::from("cargo"), PathBuf::from);
     let target = root.join("target").join("openraft");
     let built = Command::new(&cargo)

@@ -42,11 +42,11 @@ fn wrong_usage_is_one_line_and_status_2() {
         ("run --jobs 0", "'--jobs <J>': 0 is not in 1.."),
         ("run --jobs 1000000", "not in 1..=1024"),
         ("run --time soon", "5m"),
-        ("run --time 0s", "no time"),
+        ("run --time 0s", "greater than zero"),
         ("run --scenario raft-33", "a similar value exists: 'raft-3'"),
         (
             "run --mutant no-such-bug",
-            "'--mutant <M>' (`list` has them all)",
+            "'--mutant <M>' (`list` prints the valid names)",
         ),
         ("--sedes 5", "similar argument"),
         ("repaly 5", "'replay'"),
@@ -62,18 +62,18 @@ fn wrong_usage_is_one_line_and_status_2() {
         ("replay 1 --html page --events page", "--html and --events"),
         (
             "run --scenario=openraft-3 --scenario raft-3",
-            "it does not go with raft-3",
+            "cannot be combined with raft-3",
         ),
-        ("run --scenario store,openraft-3", "not go with store"),
+        ("run --scenario store,OpenRaft-3", "combined with store"),
         ("run --scenario store,raft-33", "raft-33"),
         ("replay", "SEED_OR_FILE"),
         ("replay 0xzz", "hexadecimal"),
-        ("keep 7", "it passes here: nothing to keep"),
-        ("keep -", "no command in it"),
-        ("keep - --mutant vote-twice", "leave out --mutant"),
+        ("keep 7", "the run passes: nothing to keep"),
+        ("keep -", "no replay command"),
+        ("keep - --mutant vote-twice", "remove --mutant"),
         ("explore one.rec other.rec", "one recording at a time"),
         ("explore append one.rec", "one recording at a time"),
-        ("explore one.rec --mutant vote-twice", "leave out --mutant"),
+        ("explore one.rec --mutant vote-twice", "remove --mutant"),
         ("explore append --check false", "--check is for a recorded"),
         ("replay a.rec --crash 1 --into d --json -", "--json"),
         ("replay no/such.toml", "no/such.toml"),
@@ -103,7 +103,7 @@ fn keep_searches_a_log_that_is_not_utf8() {
         .stdin(log)
         .output()
         .expect("it ends");
-    check_error(&output, "it passes here: nothing to keep");
+    check_error(&output, "the run passes: nothing to keep");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_failure_comes_last_with_a_command_for_any_machine() {
     // Replaying the seed file prints a command with the whole plan packed into one argument.
     let output = shell.text(arguments_in(lines[lines.len() - 2]), 1);
     let (_, packed) = output
-        .rsplit_once("  anywhere  cargo sim ")
+        .rsplit_once("  portable  cargo sim ")
         .expect("a command");
     let again = Shell::new().text(packed.trim(), 1);
     let digest = |output: &str| {
@@ -217,11 +217,11 @@ fn the_command_of_a_run_repeats_it() {
     check(&format!("replay {}", packed.expect("a packed plan")), 0);
 }
 
-/// The summary's line `worth` says how many known bugs such a campaign would have found.
+/// The summary's line `mutants` says how many known bugs such a campaign would have found.
 #[test]
 fn the_worth_of_a_campaign_is_known_for_the_worst_disks_only() {
     let shell = Shell::new();
-    let shows_worth = |line: &str| shell.text(line, 0).contains("\n  worth ");
+    let shows_worth = |line: &str| shell.text(line, 0).contains("\n  mutants ");
     assert!(shows_worth("run --scenario store --seeds 3"));
     assert!(!shows_worth("run --scenario store --seeds 3 --profile xfs"));
 }

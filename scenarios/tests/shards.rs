@@ -48,7 +48,7 @@ fn the_shards_of_a_campaign_add_up_to_it() {
         "{} --shard 0/3 --json longer.json",
         line.replace("10", "12")
     ));
-    shell.refuses("merge 0.json longer.json", "another run of shard 0");
+    shell.refuses("merge 0.json longer.json", "shard 0 was given twice");
     shell.put("no.json", "{}");
     shell.refuses("merge no.json", "not the report of a shard");
     shell.refuses("run --shard 3/3", "from 0 to N-1");

@@ -114,7 +114,7 @@ fn a_failure_is_kept_once_as_a_regression_seed() {
     assert_eq!(regress["passed"], 1, "it passes without the bug, too");
     let again = shell.text(&keep, 0);
     assert!(
-        again.ends_with("ack-before-sync-store.toml has it already\n"),
+        again.ends_with("ack-before-sync-store.toml already has this plan\n"),
         "{again}"
     );
 }

@@ -120,7 +120,7 @@ impl Campaign {
         let plan_of = |seed| generate_for(M::NAME, self.members, seed);
         if let Ok(seed) = std::env::var(REPLAY) {
             let Ok(seed) = seed.parse() else {
-                panic!("{REPLAY}={seed}: not the number of a seed");
+                panic!("{REPLAY}={seed}: the seed must be a decimal number");
             };
             return runner.replay(&plan_of(seed));
         }
@@ -162,7 +162,7 @@ impl Campaign {
     pub fn replay<M: Member>(&self, plan: &str) -> Campaigned {
         match plan.trim().parse() {
             Ok(plan) => self.runner::<M>().replay(&plan),
-            Err(error) => panic!("no plan: {error}"),
+            Err(error) => panic!("invalid plan: {error}"),
         }
     }
 

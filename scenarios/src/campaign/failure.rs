@@ -133,16 +133,16 @@ impl Failure {
             let caveat = if shrunk.minimal {
                 ""
             } else {
-                ", perhaps not the smallest"
+                ", possibly not minimal"
             };
             let from_to = shrink::from_to(shrunk.steps_before, shrunk.steps);
             let original = &shrunk.original;
             lines.push(format!(
-                "  shrunk    {from_to}{caveat}; as it was: {original}"
+                "  shrunk    {from_to}{caveat}; original: {original}"
             ));
         }
         if let Some(page) = &self.page {
-            lines.push(format!("  page      {page}"));
+            lines.push(format!("  report    {page}"));
         }
         let replay = cli::replay_command(self.file.as_ref(), mutant);
         lines.push(format!("  replay    {replay}"));

@@ -27,7 +27,10 @@ pub struct Unreached {
 impl fmt::Display for Unreached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Unreached { scenario, label } = self;
-        write!(f, "{scenario} requires {label}, and never reached it")
+        write!(
+            f,
+            "{scenario} never reached the required coverage point {label}"
+        )
     }
 }
 

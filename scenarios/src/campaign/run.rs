@@ -188,7 +188,7 @@ fn record_run(
                 |other: &Failure| other.scenario == scenario && other.invariant == invariant.name();
             let first = !totals.failures.iter().any(same_kind);
             let failure = Failure::keep(campaign, args, run, invariant, first, progress)?;
-            let text = format!("{}\n  anywhere  {command}", failure.text(mutant));
+            let text = format!("{}\n  portable  {command}", failure.text(mutant));
             totals.failures.push(failure);
             text
         }
@@ -214,7 +214,7 @@ fn failures_so_far(totals: &Totals) -> String {
     let unproven = totals.vacuous + totals.nondeterministic;
     let mut note = format!(", {}", plural(totals.failures.len() as u64, "failure"));
     if unproven > 0 {
-        note += &format!(", {unproven} unproven");
+        note += &format!(", {unproven} inconclusive");
     }
     note
 }

@@ -50,7 +50,7 @@ pub fn print(
             profile => format!(", on {profile}"),
         },
         match campaign.mutant {
-            Some(mutant) => format!(", with {} planted", mutant.name),
+            Some(mutant) => format!(", with seeded bug {}", mutant.name),
             None => String::new(),
         },
     )?;
@@ -73,8 +73,8 @@ pub fn print(
     if totals.activity.client_ops > 0 {
         row("clients", &plural(totals.activity.client_ops, "operation"))?;
     }
-    if let Some(worth) = detection_power(campaign, totals) {
-        row("worth", &worth)?;
+    if let Some(detected) = detection_power(campaign, totals) {
+        row("mutants", &detected)?;
     }
     if stats {
         print_stats(&mut row, totals)?;
@@ -107,7 +107,7 @@ fn detection_power(campaign: &Campaign, totals: &Totals) -> Option<String> {
         })
         .count();
     Some(format!(
-        "so many seeds find {found} of {all} known bugs that can be planted"
+        "a campaign of this size detects {found} of the {all} seeded bugs"
     ))
 }
 
@@ -116,7 +116,7 @@ fn print_stats(
     totals: &Totals,
 ) -> io::Result<()> {
     row("faults", &counts(&totals.faults, |_| true))?;
-    row("sometimes", &counts(&totals.sometimes, |n| n > 0))?;
+    row("covered", &counts(&totals.sometimes, |n| n > 0))?;
     let never: Vec<String> = totals
         .sometimes
         .iter()
@@ -124,10 +124,10 @@ fn print_stats(
         .map(|(label, _)| label.to_string())
         .collect();
     if !never.is_empty() && totals.seeds > 0 {
-        row(&format!("{YELLOW}never{YELLOW:#}     "), &wrap(&never))?;
+        row(&format!("{YELLOW}uncovered{YELLOW:#} "), &wrap(&never))?;
     }
-    row("kinds", &kinds(&totals.kinds))?;
-    row("most", &counts(&totals.watermarks, |_| true))
+    row("effective", &kinds(&totals.kinds))?;
+    row("maxima", &counts(&totals.watermarks, |_| true))
 }
 
 fn verdicts(totals: &Totals) -> String {

@@ -49,7 +49,7 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
         ]);
         return match misplaced {
             Some(name) => Err(format!(
-                "{name} is for a recorded program, so give its file"
+                "{name} is for a recorded program: pass the recording as an argument"
             )),
             None => Ok(None),
         };
@@ -58,7 +58,7 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
         return Err("explore one recording at a time, without workloads".to_owned());
     }
     if args.planted.mutant.is_some() {
-        return Err("no bug can be planted in a recording: leave out --mutant".to_owned());
+        return Err("seeded bugs do not apply to a recording: remove --mutant".to_owned());
     }
     Ok(Some(Path::new(file)))
 }

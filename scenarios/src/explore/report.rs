@@ -143,7 +143,7 @@ pub fn print_total(out: &mut Out, all: &[WorkloadReport], wall: Duration) -> Res
     writeln!(
         out,
         "{}: {} at {}, {} images, {} recoveries, {} in {}",
-        plural(all.len() as u64, "scenario"),
+        plural(all.len() as u64, "workload"),
         plural(sum(|one| one.states), "state"),
         plural(sum(|one| one.crash_points), "crash point"),
         grouped(sum(|one| one.distinct_images)),

@@ -70,7 +70,7 @@ impl Text<'_> {
                     }
                     None => state(slot),
                 };
-                let mark = if *is_current { "  counts" } else { "" };
+                let mark = if *is_current { "  current" } else { "" };
                 writeln!(self.out, "  {:>10}  {details}{mark}", number * 512)?;
             }
             Item::Snapshot {
@@ -102,7 +102,7 @@ impl Text<'_> {
             Item::Segment { len, segment } => self.write_segment(*len, segment)?,
             Item::Piece(piece) => self.write_piece(piece)?,
             Item::Unreadable(error) => writeln!(self.out, "              {error}")?,
-            Item::Other { name } => writeln!(self.out, "{name}  no part of the log")?,
+            Item::Other { name } => writeln!(self.out, "{name}  not part of the log")?,
         }
         Ok(())
     }

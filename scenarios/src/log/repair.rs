@@ -50,7 +50,7 @@ pub fn repair(args: &LogRepairArgs) -> Result<Status, Error> {
         let (dir, backup) = (inspector.dir(), backup_of(inspector.dir()));
         writeln!(
             out,
-            "  nothing was changed. With --yes it is done, after a copy of"
+            "  nothing was changed. --yes repairs the log, after a backup of"
         )?;
         writeln!(out, "  {} to {}", dir.display(), backup.display())?;
     }
@@ -85,10 +85,7 @@ fn print(out: &mut Out, repair: &Repair, is_carried_out: bool) -> Result<(), Err
         writeln!(out, "  nothing to repair")?;
     }
     if !repair.is_possible() {
-        writeln!(
-            out,
-            "  no repair would make it open; see the remedies above"
-        )?;
+        writeln!(out, "  the log cannot be repaired; see the remedies above")?;
         return Ok(());
     }
     for action in &repair.actions {
@@ -100,7 +97,7 @@ fn print(out: &mut Out, repair: &Repair, is_carried_out: bool) -> Result<(), Err
     }
     for problem in &repair.unmended {
         let (path, offset) = (problem.path.display(), problem.offset);
-        writeln!(out, "  stays     {path} @{offset}")?;
+        writeln!(out, "  remains   {path} @{offset}")?;
     }
     Ok(())
 }

@@ -54,7 +54,7 @@ pub fn print(out: &mut Out, dir: &Path, verified: &Verified) -> Result<(), Error
                 hard_state.term,
             )?;
         }
-        Err(error) => writeln!(out, "  refuses   {error}")?,
+        Err(error) => writeln!(out, "  refused   {error}")?,
     }
     writeln!(
         out,

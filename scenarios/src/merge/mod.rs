@@ -73,7 +73,10 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
         if is_new {
             merged.add(report);
         } else if merged.contradicts(&report) {
-            let what = format!("another run of shard {} was given", shard.number);
+            let what = format!(
+                "shard {} was given twice, with different results",
+                shard.number
+            );
             return Err(Error::in_file(path, what));
         }
     }
@@ -94,7 +97,7 @@ fn read(path: &Path) -> Result<Value, Error> {
 }
 
 fn not_a_shard(path: &Path) -> Error {
-    let what = "not the report of a shard, as `--shard K/N --json FILE` writes it";
+    let what = "not the report of a shard; write one with `--shard K/N --json FILE`";
     Error::in_file(path, what)
 }
 
@@ -111,7 +114,10 @@ impl Shards {
     /// Returns whether the shard is new.
     fn add(&mut self, path: &Path, shard: Shard) -> Result<bool, Error> {
         if !self.given.is_empty() && self.total != shard.of {
-            let what = format!("a shard of {}, and others are of {}", shard.of, self.total);
+            let what = format!(
+                "one of {} shards, but earlier files are of {}",
+                shard.of, self.total
+            );
             return Err(Error::in_file(path, what));
         }
         self.total = shard.of;

@@ -33,7 +33,7 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
     let name_width = names.map(str::len).max().unwrap_or(0);
 
     let mut report = JsonReport::default();
-    let mut progress = Progress::new("planted bugs", Some(chosen.len() as u64));
+    let mut progress = Progress::new("seeded bugs", Some(chosen.len() as u64));
     for mutant in chosen {
         let clock = Stopwatch::start();
         let explored = hunt::by_exploring(args, mutant)?;
@@ -70,8 +70,8 @@ pub fn mutants(args: &MutantsArgs) -> Result<Status, Error> {
     let survived = report.survived.len() as u64;
     writeln!(
         out,
-        "{} planted: {} caught, {} survived; {} impossible here",
-        plural(planted, "known bug"),
+        "{}: {} caught, {} survived; {} more cannot occur in this design",
+        plural(planted, "seeded bug"),
         grouped(planted - survived),
         grouped(survived),
         grouped(impossible_bugs.len() as u64),

@@ -221,7 +221,7 @@ function draw() {
     const slow = s.kind === 'slow';
     if (slow) { g.fillStyle = ink.line2; g.fillRect(xa, laneY(s.n) + 15, xb - xa, 3); }
     else hatch(xa, y + 2, xb - xa, view.node - 6, ink.line2);
-    spanLabels.push([slow ? 'slow disk' : s.whole ? 'cut off' : 'not heard by the others', X(s.from) < LEFT ? LEFT - 10 : X(s.from), laneY(s.n) - 30, xb]);
+    spanLabels.push([slow ? 'slow disk' : s.whole ? 'partitioned' : 'outgoing messages lost', X(s.from) < LEFT ? LEFT - 10 : X(s.from), laneY(s.n) - 30, xb]);
   }
 
   // Messages and syncs: one by one where there is room, else as density.
@@ -387,7 +387,7 @@ function role(s, xa, xb, y) {
     g.fillStyle = s.term ? c : ink.ink3; g.globalAlpha = .55; g.fillRect(xa, y - 2, Math.max(wide, 1), 4); g.globalAlpha = 1;
   } else {
     g.strokeStyle = s.role === 'refused' ? ink.wrong : ink.ink3; g.setLineDash(s.role === 'opening' ? [5, 3] : [1, 4]); line(xa, y, xb, y); g.setLineDash([]);
-    const word = { down: 'down', opening: 'opens', refused: 'refuses to open' }[s.role];
+    const word = { down: 'down', opening: 'opening', refused: 'refuses to open' }[s.role];
     g.font = '400 12px "Page Sans"';
     if (wide > g.measureText(word).width + 14) { g.fillStyle = ink.paper; const m = g.measureText(word).width; g.fillRect((xa + xb - m) / 2 - 4, y - 8, m + 8, 16); text(word, (xa + xb) / 2, y, s.role === 'refused' ? ink.wrong : ink.ink2, 12, 'center'); }
   }
@@ -470,9 +470,9 @@ function under(x, y) {
 const who = (e) => (e.n ? 'n' + e.n : e.c ? 'c' + e.c : '');
 function hint(i) {
   const e = E[i], more = [];
-  if (e.msg !== undefined) { const s = E[e.msg]; more.push(`n${s.n} ${s.x}`, `${((e.t - s.t) / 1000).toFixed(2)} ms on the way`); }
+  if (e.msg !== undefined) { const s = E[e.msg]; more.push(`n${s.n} ${s.x}`, `${((e.t - s.t) / 1000).toFixed(2)} ms in transit`); }
   if (e.k === 'role' && e.why) more.push(e.why);
-  if (e.k === 'drop') more.push({ partition: 'cut by a partition', loss: 'lost on the way', down: 'its receiver was down' }[e.why] || e.why);
+  if (e.k === 'drop') more.push({ partition: 'dropped by a partition', loss: 'lost in transit', down: 'its receiver was down' }[e.why] || e.why);
   if (e.ask !== undefined) { const a = E[e.ask]; more.push(a.x, e.by ? `answered by n${e.by} after ${((e.t - a.t) / 1000).toFixed(2)} ms` : ''); }
   if (model.was.has(i)) more.push(model.was.get(i));
   return [who(e), e.x, more.filter(Boolean)];
@@ -609,8 +609,8 @@ function logs(head, upto) {
   });
   const sign = (what, words) => { const s = make('span'); s.innerHTML = `<svg width="14" height="11" style="display:inline;vertical-align:-1px;margin-right:5px">${what}</svg>`; s.append(words); return s; };
   head.append(make('span', { className: 'at' }, run.timed ? `at ${ms(E[upto].t)} ms` : ''), make('span', { className: 'push' }), make('span', { className: 'legend' },
-    'number and colour: term', sign('<rect width="14" height="11" rx="2" fill="var(--ink2)"/>', 'durable'), sign('<rect x=".75" y=".75" width="12.5" height="9.5" rx="2" fill="none" stroke="var(--ink2)" stroke-width="1.5"/>', 'not yet'),
-    sign('<rect y="4" width="14" height="2.5" fill="var(--ink)"/>', 'known as committed')));
+    'number and colour: term', sign('<rect width="14" height="11" rx="2" fill="var(--ink2)"/>', 'durable'), sign('<rect x=".75" y=".75" width="12.5" height="9.5" rx="2" fill="none" stroke="var(--ink2)" stroke-width="1.5"/>', 'not yet durable'),
+    sign('<rect y="4" width="14" height="2.5" fill="var(--ink)"/>', 'known to be committed')));
   const body = make('div', { className: 'logs' }), names = make('div');
   for (const [n, s] of state) names.append(make('b', {}, 'n' + n), s.down ? make('span', {}, ' down') : '', make('br'));
   const pic = make('div'); pic.innerHTML = `<svg width="${(last - from + 1) * size}" height="${18 + state.size * (h + 10)}">${out}</svg>`;
@@ -625,7 +625,7 @@ function disk(head, n, upto) {
   const seg = make('div', { className: 'seg' }, ...run.nodes.map((m) => make('button', { 'aria-pressed': m === n, onclick: () => panel(m, upto) }, 'n' + m)));
   const sign = (c, words) => { const s = make('span'); s.innerHTML = `<svg width="11" height="11" style="display:inline;vertical-align:-1px;margin-right:5px">${cell(0, 11, c)}</svg>`; s.append(words); return s; };
   head.append(run.nodes.length > 1 ? seg : `of n${n}`, make('span', { className: 'at' }, run.timed ? `at ${ms(E[upto].t)} ms` : ''), make('span', { className: 'push' }),
-    make('span', { className: 'legend' }, 'a box is a sector', sign(DURABLE, 'durable'), sign(CACHED, 'only cached: a power cut may take it'), sign(LOST, 'lost')));
+    make('span', { className: 'legend' }, 'a box is a sector', sign(DURABLE, 'durable'), sign(CACHED, 'only in the page cache'), sign(LOST, 'lost')));
   const table = make('table');
   for (const f of rows) {
     const cached = f.s.filter((s) => s === CACHED).length, lost = f.s.filter((s) => s === LOST).length;
@@ -636,7 +636,7 @@ function disk(head, n, upto) {
     if (lost) note.append(make('b', {}, `${lost} of ${f.s.length} sectors lost`));
     else if (cached) note.append(make('em', {}, `${cached === f.s.length ? 'nothing' : `${f.s.length - cached} of ${f.s.length} sectors`} synced`));
     else note.append(`${f.size.toLocaleString('en')} bytes`);
-    if (!f.named) note.append(make('em', {}, ', name not synced'));
+    if (!f.named) note.append(make('em', {}, ', directory entry not synced'));
     table.append(make('tr', {}, make('td', { className: 'mono' }, f.name), bar, note));
   }
   if (!rows.length) table.append(make('tr', {}, make('td', {}, 'Nothing written yet.')));
@@ -705,14 +705,14 @@ function beside({ without, i, there }) {
   for (let k = i; k < E.length && here.length < there.length; k++) if (E[k].k !== 'step') here.push(E[k]);
   const column = (name, events) => make('div', {}, make('h3', {}, name), make('pre', {}, events.map((e) =>
     `${run.timed ? ms(e.t).padStart(9) + '  ' : ''}${who(e).padEnd(3)} ${e.x}`).join('\n')));
-  $('#beside').append(make('h2', {}, 'The nearest run that passes is the same without ', ...prose(without), '. Here they part:'),
-    column('This run', here), column('The one that passes', there));
+  $('#beside').append(make('h2', {}, 'The nearest run that passes is the same without ', ...prose(without), '. They diverge here:'),
+    column('This run', here), column('The passing run', there));
   $('#beside').hidden = false;
 }
 const markdown = () => [`**${run.title[0]}** ${run.title[1] || ''}`, '',
-  run.invariant ? `\`${run.invariant}\`: ${run.promise}` : '', `${run.scenario}, seed ${run.seed}${run.planted ? `, with \`${run.planted}\` planted` : ''}`, '', '```text', run.replay, '```', '',
+  run.invariant ? `\`${run.invariant}\`: ${run.promise}` : '', `${run.scenario}, seed ${run.seed}${run.planted ? `, with seeded bug \`${run.planted}\`` : ''}`, '', '```text', run.replay, '```', '',
   ...run.story.map((s, k) => `${k + 1}. ${run.timed ? ms(E[s.i].t) + ' ms: ' : ''}${s.text}`), '', ...(run.fix ? [`Fix: ${run.fix}`, ''] : []),
-  '<details><summary>The same from the trace</summary>', '', '```text', ...run.story.map((s) => `${ms(E[s.i].t).padStart(11)} ${who(E[s.i]).padEnd(4)}${E[s.i].x}`), '```', '', '</details>', '',
+  '<details><summary>Trace of these events</summary>', '', '```text', ...run.story.map((s) => `${ms(E[s.i].t).padStart(11)} ${who(E[s.i]).padEnd(4)}${E[s.i].x}`), '```', '', '</details>', '',
   '<details><summary>The plan</summary>', '', '```text', run.plan, '```', '', '</details>'].join('\n');
 
 /** Every sign of the picture, in words. */
@@ -722,8 +722,8 @@ function legend() {
   $('#signs').replaceChildren(
     sign('<rect y="1" width="22" height="10" rx="2" fill="currentColor"/>', 'leader'), sign(line('stroke-width="3" opacity=".6"'), 'follower'),
     sign('<rect x="1" y="2" width="20" height="8" rx="2" fill="none" stroke="currentColor" stroke-width="1.5"/>', 'candidate'),
-    sign(line('stroke-dasharray="1 4"'), 'down'), sign(line('stroke-dasharray="5 3"'), 'opens'),
-    sign('<path d="M2 11 12 1M8 11 18 1M14 11 22 3M0 7 6 1" stroke="currentColor" opacity=".6"/>', 'cut off'),
+    sign(line('stroke-dasharray="1 4"'), 'down'), sign(line('stroke-dasharray="5 3"'), 'opening'),
+    sign('<path d="M2 11 12 1M8 11 18 1M14 11 22 3M0 7 6 1" stroke="currentColor" opacity=".6"/>', 'partitioned'),
     sign('<path d="M0 8H22" stroke="currentColor" stroke-width="3" opacity=".35"/>', 'slow disk'),
     sign('<path d="M0 11 12 5M9 2l6 6M9 8l6-6" stroke="currentColor"/>', 'lost'),
     sign('<path d="M4 2v8M11 2v8M18 2v8" stroke="currentColor"/>', 'sync'),
@@ -732,9 +732,9 @@ function legend() {
 
 // ------------------------------------------------------------------- keys
 
-const KEYS = [['j k', 'next and previous event of the story'], ['← →', 'move through time'], ['+ −', 'zoom; or ⌘ or Ctrl and the wheel; or a double click'], ['0', 'show all'],
-  ['t', 'story time or real time'], ['n p', 'next and previous event of the same node']];
-const HOW = 'The numbers are those of the story: round for what happened, square for faults, red for what was wrong. The colour of a node is its term. The shaded parts of the time axis are folded: nothing of the story happens there. Zoom in, and everything else appears: all messages, each sync, each operation by name.';
+const KEYS = [['j k', 'next and previous event of the explanation'], ['← →', 'move through time'], ['+ −', 'zoom; or ⌘ or Ctrl and the wheel; or a double click'], ['0', 'show all'],
+  ['t', 'compressed or real time'], ['n p', 'next and previous event of the same node']];
+const HOW = 'The numbers refer to the explanation: round for events, square for faults, red for the cause. The colour of a node shows its term. Shaded parts of the time axis are compressed, because no event of the explanation falls there. Zoom in to see all messages, syncs and file operations.';
 addEventListener('themed', () => { if (model) { measure(); draw(); } });
 function neighbour(d) {
   const lane = E[chosen]?.n && model.nodes.get(E[chosen].n).events;

@@ -68,9 +68,9 @@ impl Explained {
         }
         let has = |tone| story.notes.iter().any(|note| note.tone == tone);
         let marks = match (has(Tone::Mistake), has(Tone::Symptom)) {
-            (true, true) => "! is the mistake, x where it showed.",
-            (true, false) => "! is the mistake.",
-            (false, _) => "x is where it showed.",
+            (true, true) => "! marks the cause, x the violation.",
+            (true, false) => "! marks the cause.",
+            (false, _) => "x marks the violation.",
         };
         lines.push(String::new());
         let legend = format!("{marks} {}", story.notation());

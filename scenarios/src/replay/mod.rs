@@ -93,21 +93,21 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     {
         writeln!(
             out,
-            "  planted   nothing; the file shows a bug with --mutant {mutant}"
+            "  note      no seeded bug is enabled; this file fails with --mutant {mutant}"
         )?;
     }
     if invariant.is_some() {
         writeln!(out, "  replay    {}", run.replay)?;
         if loaded.file.is_some() {
             // The file is local, so also print a command that works on any machine.
-            writeln!(out, "  anywhere  {}", packed_command(report, mutant)?)?;
+            writeln!(out, "  portable  {}", packed_command(report, mutant)?)?;
         }
     }
     write_events(&run, page, events, perfetto)?;
     for (name, path) in [
         ("events", &args.events),
         ("perfetto", &args.perfetto),
-        ("page", &args.html),
+        ("report", &args.html),
     ] {
         if let Some(path) = path {
             writeln!(out, "  {name:<10}{}", path.display())?;
@@ -207,10 +207,10 @@ fn print(
     let verdict = styled(style, &report.verdict.to_string());
     writeln!(out, "{scenario} {seed:#x}: {verdict}")?;
     if let Some(violation) = &report.violation {
-        writeln!(out, "  seen      {}", violation.detail)?;
+        writeln!(out, "  observed  {}", violation.detail)?;
     }
     if let Some(expected) = expected.filter(|expected| *expected != report.verdict) {
-        writeln!(out, "  expected  {expected}, says the file")?;
+        writeln!(out, "  expected  {expected}, according to the file")?;
     }
     writeln!(
         out,

@@ -22,7 +22,7 @@ pub fn read(path: &Path) -> Result<SeedFile, Error> {
         Ok(text) if !text.starts_with(recording::FORMAT) => parse(&text, path),
         _ => Err(Error::in_file(
             path,
-            "this is not a plan; for a recording, say `explore FILE`, or \
+            "this is not a plan; for a recording, use `explore FILE`, or \
                    `replay FILE --crash ID --into DIR`",
         )),
     }

@@ -30,7 +30,7 @@ pub fn keep(args: &KeepArgs) -> Result<Status, Error> {
         ("--profile", args.profile.is_some()),
         ("--mutant", args.mutant.is_some()),
     ]) {
-        let what = format!("the log says what was run: leave out {option}");
+        let what = format!("the log specifies what was run: remove {option}");
         return Err(Error::Other(what));
     }
     let mut log = Vec::new();
@@ -38,7 +38,7 @@ pub fn keep(args: &KeepArgs) -> Result<Status, Error> {
     read.map_err(Error::io("read", "standard input"))?;
     // Other programs write to the same log, and may print any bytes.
     let found = from_log(&String::from_utf8_lossy(&log), args).ok_or_else(|| {
-        let what = "no command in it that replays a failure: `cargo sim replay SEED ...`";
+        let what = "standard input contains no replay command (`... replay SEED ...`)";
         Error::Other(what.to_owned())
     })?;
     keep_one(&found)
@@ -51,8 +51,8 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     let failed = run_fresh(&loaded.plan, RunOptions::with_mutant(mutant));
     let Verdict::Fail(invariant) = failed.verdict else {
         let how = match failed.verdict {
-            Verdict::Pass => "it passes here".to_owned(),
-            other => format!("it is {other} here"),
+            Verdict::Pass => "the run passes".to_owned(),
+            other => format!("the run is {other}"),
         };
         return Err(Error::Other(format!("{how}: nothing to keep")));
     };
@@ -83,7 +83,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     }
     let mut out = Out::stdout();
     if let Some(known) = find_duplicate(&args.dir, &file)? {
-        writeln!(out, "{} has it already", known.display())?;
+        writeln!(out, "{} already has this plan", known.display())?;
         out.flush()?;
         return Ok(Status::Ok);
     }
@@ -94,7 +94,7 @@ fn keep_one(args: &KeepArgs) -> Result<Status, Error> {
     let steps = plural(plan.steps.len() as u64, "step");
     writeln!(out, "{}: {steps}, {invariant}: {detail}", path.display())?;
     if mutant.is_none() {
-        let what = "It expects the engine to pass, so `regress` fails until the bug is fixed.";
+        let what = "The file expects a pass, so `regress` fails until the bug is fixed.";
         writeln!(out, "{what}")?;
     }
     writeln!(

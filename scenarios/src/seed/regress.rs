@@ -53,7 +53,7 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
             if got != case.expected {
                 missed.push(case.missed(got));
             }
-            progress.advance(|| format!(", {} missed", report.failures.len() + missed.len()));
+            progress.advance(|| format!(", {} failed", report.failures.len() + missed.len()));
             if !case.is_last_of_file {
                 return ControlFlow::Continue(());
             }
@@ -72,7 +72,7 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
 
     writeln!(
         out,
-        "{}: {} as expected, {} not",
+        "{}: {} passed, {} failed",
         plural(report.files, "file"),
         report.passed,
         report.files - report.passed
@@ -132,7 +132,7 @@ fn cases(files: &[(PathBuf, SeedFile)]) -> Result<Vec<Case<'_>>, Error> {
     let mut cases = Vec::new();
     for (path, file) in files {
         let find_mutant = |name: &str| {
-            let unknown = format!("unknown mutant `{name}`; `list mutants` names them");
+            let unknown = format!("unknown mutant `{name}`; see `list mutants`");
             mutants::find(name).ok_or_else(|| Error::in_file(path, unknown))
         };
         assert!(!file.expect.is_empty(), "a seed file expects something");

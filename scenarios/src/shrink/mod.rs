@@ -120,7 +120,7 @@ fn choose_goal(loaded: &LoadedPlan, asked: Mutant) -> Result<(Goal, RunReport), 
     }
     let (scenario, seed) = (&loaded.plan.scenario, loaded.plan.seed);
     let with = asked.map_or(String::new(), |mutant| {
-        format!(" with {} planted", mutant.name)
+        format!(" with seeded bug {}", mutant.name)
     });
     let how = match last_verdict {
         Verdict::Pass => "passes".to_owned(),
@@ -144,7 +144,7 @@ fn is_met(plan: &Plan, (mutant, verdict): (Mutant, Verdict)) -> bool {
     if got != verdict {
         let on = mutant.map_or("the engine", |mutant| mutant.name);
         note(&format!(
-            "the file expects {verdict} on {on}, which is {got}: not kept"
+            "the file expects {verdict} on {on} but gets {got}; shrinking ignores this expectation"
         ));
     }
     got == verdict
@@ -192,13 +192,13 @@ fn print(
     let after = &report.resolved;
     let verdict = styled(RED, &report.verdict.to_string());
     let with = goal.mutant.map_or(String::new(), |mutant| {
-        format!(", with {} planted", mutant.name)
+        format!(", with seeded bug {}", mutant.name)
     });
     writeln!(out, "{} {:#x}: {verdict}{with}", after.scenario, after.seed)?;
     for line in after.to_string().lines() {
         writeln!(out, "    {line}")?;
     }
-    writeln!(out, "  seen      {}", report.detail())?;
+    writeln!(out, "  observed  {}", report.detail())?;
     let members = match (before.cluster.nodes, after.cluster.nodes) {
         (before, after) if before == after => String::new(),
         (before, after) => format!(", from {before} to {}", plural(after.into(), "node")),
@@ -206,9 +206,9 @@ fn print(
     let steps = from_to(before.steps.len(), after.steps.len());
     writeln!(out, "  shrunk    {steps}{members}")?;
     let end = match shrunk.end {
-        StopReason::Minimum => "nothing that is left can be left out by itself",
-        StopReason::Budget => "not the smallest, --budget is used up",
-        StopReason::Stopped => "not the smallest, it was stopped",
+        StopReason::Minimum => "minimal, no single part can be removed",
+        StopReason::Budget => "possibly not minimal, --budget is exhausted",
+        StopReason::Stopped => "possibly not minimal, interrupted",
     };
     let tried = plural(shrunk.tried, "candidate");
     writeln!(out, "  tried     {tried} in {}: {end}", seconds(wall))?;

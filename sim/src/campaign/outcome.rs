@@ -2,7 +2,7 @@
 
 use std::{fmt, thread};
 
-use crate::numbers::{grouped, plural};
+use crate::numbers::plural;
 use crate::plan::Plan;
 use crate::report::RunReport;
 use crate::verdict::Verdict;
@@ -56,9 +56,9 @@ impl fmt::Display for Campaigned {
         }
         write!(
             f,
-            "{}: {} answered, {}, {}, {}",
+            "{}: {}, {}, {}, {}",
             plural(self.seeds, "seed"),
-            grouped(self.client_ops),
+            plural(self.client_ops, "client operation"),
             plural(self.elections, "election"),
             plural(self.power_cuts, "power cut"),
             plural(self.kills, "kill"),
@@ -124,7 +124,7 @@ impl fmt::Display for Failure {
         }
         if verdict != Verdict::Nondeterministic {
             let (before, left) = (self.steps, self.plan.steps.len());
-            writeln!(f, "\nthe smallest plan, {left} of {before} steps:")?;
+            writeln!(f, "\nshrunk plan, {left} of {before} steps:")?;
             writeln!(f, "{}", self.plan)?;
         }
         let lines: Vec<&str> = self.trace.lines().collect();
@@ -139,6 +139,6 @@ impl fmt::Display for Failure {
         let thread = thread::current();
         let test = thread.name().filter(|name| *name != "main").unwrap_or("");
         let command = format!("{REPLAY}={seed} cargo test {test} -- --nocapture");
-        write!(f, "\nall of the seed: {command}")
+        write!(f, "\nreplay the original run: {command}")
     }
 }
