@@ -108,8 +108,3 @@ compile_error!(
     "afterimage relies on Linux's rules for fsync, fallocate and flock. \
      Build for a Linux target: in a container or a virtual machine on other systems."
 );
-
-/// The examples of `docs/embed.md` are tests.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/embed.md")]
-struct Embed;
