@@ -110,7 +110,8 @@ fn shows(shown: &str, printed: &str) -> bool {
 
 #[test]
 fn commands_print_what_the_pages_show() {
-    let all = pages(&root().join("docs"));
+    let mut all = pages(&root().join("docs"));
+    all.push(root().join("README.md"));
     let mut commands = 0;
     for block in all.iter().flat_map(|page| blocks(page)) {
         let shell = Shell::with_repository();
