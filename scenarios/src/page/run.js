@@ -683,8 +683,8 @@ function row(i) {
 function header() {
   const [found, why] = run.title;
   $('#title').append(...prose(found), make('span', {}, ...prose(why || '')));
-  $('#run').textContent = `${run.scenario}, seed ${run.seed}` + (run.planted ? `, with ${run.planted} planted` : '');
-  if (run.invariant) fact('Promised', `${run.promise} `, make('b', {}, `${run.invariant} broke`));
+  $('#run').textContent = `${run.scenario}, seed ${run.seed}` + (run.planted ? `, with seeded bug ${run.planted}` : '');
+  if (run.invariant) fact('Invariant', `${run.promise} `, make('b', {}, `${run.invariant} violated`));
   if (run.fix) fact('Fix', run.fix);
   fact('Replay', commandBox(run.replay));
   if (run.beside) beside(run.beside);
