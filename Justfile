@@ -90,9 +90,9 @@ bench-sim:
 book:
     .ci/book
 
-# The crates' interfaces against the last tag, or another revision. Needs cargo-semver-checks.
-semver revision=`git describe --tags --abbrev=0`:
-    cargo semver-checks --workspace --baseline-rev {{revision}}
+# The crates' API against that of the last release: see docs/compatibility.md.
+api *args:
+    .ci/api {{args}}
 
 # The gate's checks of formatting and lints.
 lint:
