@@ -22,6 +22,8 @@ mod out;
 mod page;
 mod pool;
 mod program;
+#[cfg(test)]
+mod released_commands;
 mod replay;
 mod seed;
 mod shrink;

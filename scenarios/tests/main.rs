@@ -3,6 +3,7 @@
 
 mod cli;
 mod docs;
+mod golden;
 mod log;
 mod machine;
 mod page;

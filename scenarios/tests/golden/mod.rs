@@ -1,0 +1,214 @@
+//! Tests against the files in `v1`, which the first released program wrote (see `write`). They must
+//! keep opening, and each report must keep its fields. Never change them to make a test pass.
+#![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use afterimage_disk::recording::Recording;
+use afterimage_prerequisites::require;
+use afterimage_sim::plan::seed_file::SeedFile;
+use serde_json::{Deserializer, Value};
+
+use crate::machine::fuse;
+use crate::shell::Shell;
+
+/// Objects whose keys depend on what a run happened to do.
+const MAPS: [&str; 5] = ["faults", "kinds", "reached", "sometimes", "watermarks"];
+/// Fields whose values scripts compare with a fixed word. Other texts may be reworded.
+const KEYWORDS: &str = "action by effect f format header invariant kind model mutant name profile \
+                        role scenario state type verdict";
+
+fn golden(name: &str) -> PathBuf {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    directory.join(name)
+}
+
+fn read(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// The files of a directory that have this extension. There is at least one.
+fn files(directory: &str, extension: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(golden(directory)).expect(directory);
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|end| end == extension));
+    assert!(!paths.is_empty(), "no {directory}/*.{extension}");
+    paths
+}
+
+/// Runs a helper program, and returns what it printed.
+fn output_of(command: &mut Command) -> String {
+    let output = command.output().expect("it starts");
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+/// What a later report must have in common with a released one.
+#[derive(Clone, Copy, PartialEq)]
+enum Compare {
+    /// The fields and their types, and the values of [`KEYWORDS`].
+    Fields,
+    Values,
+}
+
+fn add_facts(path: &str, value: &Value, compare: Compare, facts: &mut BTreeSet<String>) {
+    let field = path.rsplit('.').next().unwrap_or_default();
+    let is_exact = compare == Compare::Values;
+    facts.insert(path.to_owned());
+    let what = match value {
+        Value::Null => return,
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                let is_data = !is_exact && MAPS.contains(&field);
+                let name = if is_data { "*" } else { name };
+                add_facts(&format!("{path}.{name}"), value, compare, facts);
+            }
+            "an object".to_owned()
+        }
+        Value::Array(elements) => {
+            for value in elements {
+                add_facts(&format!("{path}[]"), value, compare, facts);
+            }
+            "an array".to_owned()
+        }
+        _ if is_exact || KEYWORDS.split(' ').any(|word| word == field) => value.to_string(),
+        Value::Number(number) if number.is_f64() => "a number".to_owned(),
+        Value::Number(_) => "an integer".to_owned(),
+        Value::String(_) => "a string".to_owned(),
+        Value::Bool(_) => "a boolean".to_owned(),
+    };
+    facts.insert(format!("{path} is {what}"));
+}
+
+/// The facts of a file with one JSON value, or with one a line.
+fn facts(file: &Path, compare: Compare) -> BTreeSet<String> {
+    let mut facts = BTreeSet::new();
+    for value in Deserializer::from_str(&read(file)).into_iter::<Value>() {
+        let value = value.expect("JSON");
+        // Each kind of event has fields of its own.
+        let kind = value["k"].as_str().unwrap_or_default();
+        add_facts(kind, &value, compare, &mut facts);
+    }
+    assert!(!facts.is_empty(), "{} is empty", file.display());
+    facts
+}
+
+/// Runs the lines of `cases.txt` whose first argument is selected.
+fn check_cases(is_selected: impl Fn(&str) -> bool) {
+    let shell = Shell::new();
+    let sources = [golden("inputs"), golden("v1/.")];
+    output_of(
+        Command::new("cp")
+            .arg("-r")
+            .args(sources)
+            .arg(shell.path("")),
+    );
+    fs::create_dir(shell.path("out")).expect("a directory");
+
+    let cases = read(&golden("cases.txt"));
+    let mut cases_run = 0;
+    let mut lost = Vec::new();
+    for case in cases
+        .lines()
+        .filter(|line| line.starts_with(char::is_numeric))
+    {
+        let (status, line) = case.split_once(' ').expect("a status and arguments");
+        let command = line.split(' ').next().expect("a word");
+        if !is_selected(command) {
+            continue;
+        }
+        cases_run += 1;
+        shell.text(line, status.parse().expect("a status"));
+        // `merge` reads released reports, and must lose nothing of them.
+        let compare = match command {
+            "merge" => Compare::Values,
+            _ => Compare::Fields,
+        };
+        for name in line.split(' ').filter_map(|word| word.strip_prefix("out/")) {
+            let released = facts(&golden("v1/reports").join(name), compare);
+            let now = facts(&shell.path("out").join(name), compare);
+            lost.extend(
+                released
+                    .difference(&now)
+                    .map(|fact| format!("{name}: {fact}")),
+            );
+        }
+    }
+    assert!(cases_run > 0);
+    assert!(lost.is_empty(), "no longer in the reports: {lost:#?}");
+}
+
+/// The commands that mount a filesystem.
+fn records(command: &str) -> bool {
+    matches!(command, "test" | "record")
+}
+
+#[test]
+fn commands_keep_their_statuses_and_report_fields() {
+    check_cases(|command| !records(command) && command != "merge");
+}
+
+#[test]
+fn commands_that_record_keep_their_statuses_and_report_fields() {
+    require!(fuse());
+    check_cases(records);
+}
+
+#[test]
+fn released_shard_reports_merge_to_the_same_values() {
+    check_cases(|command| command == "merge");
+}
+
+#[test]
+fn released_seed_files_and_plans_are_read_whole() {
+    for path in [files("v1/seeds", "toml"), files("v1/plans", "toml")].concat() {
+        let text = read(&path);
+        let file = SeedFile::parse(&text).expect("a seed file");
+        assert_eq!(file.to_string(), text);
+        let bare = text.split("'''\n").nth(1).expect("a plan");
+        assert_eq!(bare.parse(), Ok(file.plan));
+    }
+}
+
+/// Reports name their recording by its fingerprint, and `merge` compares it.
+#[test]
+fn released_recordings_keep_their_fingerprints() {
+    for path in files("v1/recordings", "rec") {
+        let recording = Recording::load(&path).expect("a recording");
+        let fingerprint = format!("{:#018x}\n", recording.fingerprint());
+        assert_eq!(fingerprint, read(&path.with_extension("fingerprint")));
+    }
+}
+
+#[test]
+fn a_released_recording_keeps_what_its_fingerprint_leaves_out() {
+    let recording = Recording::load(&golden("v1/recordings/operations.rec")).expect("a recording");
+    assert_eq!(recording.command, ["operations"]);
+    assert_eq!(recording.end, afterimage_disk::recording::End::Exit(0));
+    let write = &recording.events[0];
+    assert_eq!(write.process.as_deref(), Some("operations"));
+    let stack = &recording.stacks[write.stack.expect("a stack") as usize];
+    let own = stack.iter().find(|frame| !frame.library).expect("a frame");
+    assert!(own.place.ends_with("operations.c:14 in fill"), "{own:?}");
+}
+
+#[test]
+fn released_crash_ids_give_the_same_files() {
+    for path in files("v1/recordings", "crashes") {
+        let released = read(&path);
+        let mut script = Command::new("sh");
+        script
+            .arg(golden("crash-files"))
+            .arg(env!("CARGO_BIN_EXE_afterimage"))
+            .arg(path.with_extension("rec"))
+            .args(released.lines().filter_map(|l| l.strip_prefix("crash ")));
+        let now = output_of(&mut script);
+        for (now, released) in now.split("crash ").zip(released.split("crash ")) {
+            assert_eq!(now, released, "{}", path.display());
+        }
+        assert_eq!(now.len(), released.len());
+    }
+}
