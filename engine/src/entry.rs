@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::Membership;
 use crate::ids::{Index, NodeId, Term};
-use crate::membership::Membership;
 
 /// What an entry is for. The discriminant is the on-disk value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -149,5 +151,5 @@ pub struct HardState {
 pub struct SnapshotMeta {
     pub last_index: Index,
     pub last_term: Term,
-    pub membership: Membership,
+    pub membership: crate::Membership,
 }

@@ -65,6 +65,7 @@
 
 mod bytes;
 mod commit_hint;
+mod deprecated;
 mod dir;
 pub mod entry;
 pub mod error;

@@ -5,6 +5,7 @@ mod blame;
 mod campaign;
 pub mod check;
 mod contents;
+mod deprecated;
 pub mod driver;
 mod engine;
 mod env;
@@ -32,3 +33,6 @@ pub mod world;
 pub use afterimage_disk::{disk, fs, rng};
 use afterimage_disk::{explain, numbers, panics, parallel, recording};
 pub use campaign::{Campaign, Campaigned, Failure};
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use deprecated::litmus;

@@ -13,6 +13,9 @@ mod status;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{Hinter, Preparer};
 pub use crate::options::Options;
 pub use crate::report::Report;
 pub use crate::shared::Ticket;

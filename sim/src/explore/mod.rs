@@ -11,6 +11,9 @@ use std::sync::Arc;
 
 use afterimage_engine::store::Options;
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::{Acks, Explore, Failure, Outcome};
 use crate::disk::SimFs;
 use crate::mutants::MutantInfo;
 use crate::plan::{Plan, StoreEntry};
