@@ -11,10 +11,14 @@
 pub mod disk;
 pub mod explain;
 pub mod explore;
+#[doc(hidden)]
 pub mod lines;
 pub mod litmus;
+#[doc(hidden)]
 pub mod numbers;
+#[doc(hidden)]
 pub mod panics;
+#[doc(hidden)]
 pub mod parallel;
 pub mod recording;
 pub mod rng;

@@ -84,9 +84,11 @@ mod planted;
 pub mod raft;
 mod recovery;
 mod report;
+#[doc(hidden)]
 pub mod rule;
 mod shared;
 mod snapshot;
+#[doc(hidden)]
 pub mod sometimes;
 pub mod store;
 mod sync;

@@ -14,6 +14,7 @@ mod mount;
 mod recovery;
 mod report;
 mod run;
+#[doc(hidden)]
 pub mod source;
 mod sys;
 mod test;

@@ -3,13 +3,17 @@
 mod ambient;
 mod blame;
 mod campaign;
+#[doc(hidden)]
 pub mod check;
 mod contents;
 mod deprecated;
+#[doc(hidden)]
 pub mod driver;
 mod engine;
 mod env;
+#[doc(hidden)]
 pub mod explore;
+#[doc(hidden)]
 pub mod kv;
 pub mod linear;
 pub mod member;
@@ -22,12 +26,16 @@ pub mod report;
 pub mod run;
 mod run_options;
 mod scenario;
+#[doc(hidden)]
 pub mod shrink;
+#[doc(hidden)]
 pub mod single;
 pub mod trace;
 pub mod verdict;
+#[doc(hidden)]
 pub mod walkthrough;
 mod watchdog;
+#[doc(hidden)]
 pub mod world;
 
 pub use afterimage_disk::{disk, fs, rng};
