@@ -8,6 +8,7 @@
 //! - [`disk::SimFs`] is the simulated disk, for tests that choose their own crashes and faults.
 //! - [`explain`] finds out which sync is missing in a recorded run of a store or program.
 
+mod choices;
 pub mod disk;
 pub mod explain;
 pub mod explore;

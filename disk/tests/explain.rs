@@ -345,7 +345,7 @@ fn a_kill_does_harm_until_the_end() {
         }
     }
     let text = report_on(program, check, Profile::EXT4_ORDERED);
-    let when = "right after creating lock\n(1), or at any time after that.";
+    let when = "right after creating\nlock (1), or at any time after that.";
     assert!(text.contains(when), "{text}");
 }
 

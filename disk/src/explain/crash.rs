@@ -64,6 +64,20 @@ impl Crash {
         };
     }
 
+    /// The same crash, except that these effects persist.
+    pub(super) fn keeping(&self, is_kept: impl Fn(Effect) -> bool) -> Self {
+        let mut crash = self.clone();
+        crash.lost.retain(|effect| !is_kept(*effect));
+        crash.garbage.retain(|effect| !is_kept(*effect));
+        crash
+    }
+
+    /// The events of which a part is lost or shows garbage.
+    pub(super) fn damaged_events(&self) -> BTreeSet<usize> {
+        let effects = self.lost.iter().chain(&self.garbage);
+        effects.map(|effect| effect.event).collect()
+    }
+
     /// Whether nothing is lost, so that a kill of the process is enough.
     pub fn is_kill(&self) -> bool {
         self.lost.is_empty() && self.lost_events.is_empty() && self.garbage.is_empty()

@@ -116,12 +116,11 @@ fn disks_before_crashes(
 ) -> io::Result<DisksBeforeCrashes> {
     let mut wanted: BTreeMap<&str, (Profile, BTreeSet<usize>)> = BTreeMap::new();
     for found in findings {
-        for profile in [found.smallest.profile, found.profile] {
-            let (_, moments) = wanted
-                .entry(profile.name)
-                .or_insert((profile, BTreeSet::new()));
-            moments.insert(found.smallest.at);
-        }
+        let Crash { profile, at, .. } = found.smallest;
+        let (_, moments) = wanted
+            .entry(profile.name)
+            .or_insert((profile, BTreeSet::new()));
+        moments.insert(at);
     }
     let mut disks = BTreeMap::new();
     for (profile, moments) in wanted.into_values() {
@@ -143,25 +142,13 @@ struct ShownCrash<'a> {
 }
 
 impl<'a> ShownCrash<'a> {
-    /// Shrinking may have moved the crash to a more permissive filesystem profile. Shows it on the
-    /// profile of the finding instead, if it leaves the same files there.
     fn of(found: &Finding, disks: &'a DisksBeforeCrashes) -> Self {
-        let on = |profile: Profile| {
-            let mut crash = found.smallest.clone();
-            crash.profile = profile;
-            let before = &disks[&(profile.name, crash.at)];
-            let after = before.crashed(&crash);
-            ShownCrash {
-                crash,
-                before,
-                after,
-            }
-        };
-        let (smallest, chosen) = (on(found.smallest.profile), on(found.profile));
-        if smallest.after.image_hash() == chosen.after.image_hash() {
-            chosen
-        } else {
-            smallest
+        let crash = found.smallest.clone();
+        let before = &disks[&(crash.profile.name, crash.at)];
+        ShownCrash {
+            after: before.crashed(&crash),
+            crash,
+            before,
         }
     }
 }
@@ -182,7 +169,7 @@ fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Valu
     let state = |loss: &Loss| format!("`{}` {}", named(&loss.path), loss.state);
     let lost = BTreeMap::from_iter(found.lost.iter().map(|loss| (loss.event, state(loss))));
     json!({
-        "kind": found.kind.as_str(),
+        "kind": found.kind_name(),
         "title": teller.title(found),
         "harm": teller.harm(found),
         "why": teller.why(found),

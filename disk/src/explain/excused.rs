@@ -1,67 +1,191 @@
-//! Remembers which failures the search for missing syncs skips. A failure that no sync prevents can
-//! recur at every later crash point. So it is explained a few times, and then *excused*: skipped.
+//! Remembers the failures that no sync prevents, so that the search can pass over their repeats.
+//!
+//! Such a failure needs no loss, or only one within its last *step*: the last event, or the mapped
+//! pages that were written back with it. That loss stays possible until the next sync, in
+//! combination with any other. And a program repeats its steps. So the failure is explained a few
+//! times, and then *excused*. Repeats are recognized by the crash, never by the check's message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::Arc;
 
-/// After this many failures of one kind on one file, further ones are excused.
+use super::checker::Verdict;
+use super::checks::StateKey;
+use super::crash::{Crash, Effect};
+use super::search::{Failure, Search};
+use super::timeline::ReplayedDisk;
+
+/// After this many failures of one [`Class`], further ones are not explained.
 const REPEATS_MAX: usize = 3;
-/// After this many of one kind on any files, all further ones of that kind are excused.
-const ALL_REPEATS_MAX: usize = 12;
 
-/// All that the result of a check depends on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct StateKey {
-    /// The hash of the disk.
-    pub image: u64,
-    /// The number of promises (printed lines) that the program had made before the crash.
-    pub promised: usize,
-}
-
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(super) struct Excused {
-    /// These exact states are skipped, however few failures there were.
+    /// These exact states are skipped.
     pub states: BTreeSet<StateKey>,
-    /// The file of each failure so far, by `kind_of` its message and by whether anything had been
-    /// promised. So failures before the first promise do not excuse those that may break one.
-    paths: BTreeMap<(String, bool), Vec<Arc<str>>>,
-    pub kill_windows: Vec<KillWindow>,
+    /// The *kill windows*: the moments at which even a kill of the process fails, each with the
+    /// check's message. A power cut there would show nothing new.
+    pub kills: BTreeMap<usize, String>,
+    /// The losses that fail by themselves, by their first event. Each has what was acknowledged.
+    harmful: BTreeMap<usize, Vec<(Crash, usize)>>,
+    counts: BTreeMap<Class, usize>,
 }
 
-/// A range of crash points at which even a kill of the process, which loses no data, makes the
-/// check fail. A power cut there would show nothing new.
-pub(super) struct KillWindow {
-    pub message: String,
-    pub moments: Range<usize>,
+/// Failures after the same kind of operation on the same kind of file.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Class {
+    shape: Option<u32>,
+    is_kill: bool,
+    /// Failures before the first acknowledgement do not excuse those that may break one.
+    is_acknowledged: bool,
 }
 
 impl Excused {
-    /// Adds a failure that was explained. `path`: the file that it is about.
-    pub fn add(&mut self, state: StateKey, message: &str, path: Arc<str>) {
-        self.states.insert(state);
-        let kind = (kind_of(message), state.promised > 0);
-        self.paths.entry(kind).or_default().push(path);
-    }
-
-    /// Whether to skip this failure: its state was added, or enough similar failures were.
-    pub fn has(&self, state: StateKey, message: &str, path: &Arc<str>) -> bool {
-        let paths = self.paths.get(&(kind_of(message), state.promised > 0));
-        let is_repeated = paths.is_some_and(|paths| {
-            let on_path = paths.iter().filter(|other| *other == path);
-            paths.len() >= ALL_REPEATS_MAX || on_path.count() >= REPEATS_MAX
-        });
-        is_repeated || self.states.contains(&state)
-    }
-
     pub fn is_in_kill_window(&self, moment: usize) -> bool {
-        let mut windows = self.kill_windows.iter();
-        windows.any(|window| window.moments.contains(&moment))
+        self.kills.contains_key(&moment)
+    }
+
+    /// Whether this very loss is known to fail by itself.
+    pub fn has_loss(&self, crash: &Crash) -> bool {
+        let known = crash
+            .damaged_events()
+            .first()
+            .and_then(|first| self.harmful.get(first));
+        known.is_some_and(|known| known.iter().any(|(loss, _)| loss == crash))
+    }
+
+    /// Whether a crash during this event or right after it is known to fail.
+    pub fn has_event(&self, event: usize) -> bool {
+        self.harmful.contains_key(&event) || self.is_in_kill_window(event + 1)
     }
 }
 
-/// The kind of a failure: the beginning of the checker's message, without its numbers.
-pub fn kind_of(message: &str) -> String {
-    let letters = message.chars().filter(|c| !c.is_ascii_digit());
-    letters.take(60).collect()
+impl Search<'_> {
+    /// The events of the last step before a crash. No sync can come in the middle of them.
+    pub fn last_step(&self, crash: &Crash) -> Range<usize> {
+        let Some(last) = crash.at.checked_sub(1) else {
+            return 0..0;
+        };
+        self.recording.written_back_with(last).start..crash.at
+    }
+
+    /// Whether the crash keeps everything before its last step.
+    pub fn is_within_last_step(&self, crash: &Crash) -> bool {
+        let start = self.last_step(crash).start;
+        crash
+            .damaged_events()
+            .first()
+            .is_none_or(|first| *first >= start)
+    }
+
+    fn class_of(&self, failure: &Failure) -> Class {
+        let last = failure.crash.at.checked_sub(1);
+        Class {
+            shape: last.map(|event| self.outline.steps[event].shape),
+            is_kill: failure.crash.is_kill(),
+            is_acknowledged: failure.state.promised > 0,
+        }
+    }
+
+    /// Whether no sync can prevent the failure, and enough like it were explained.
+    pub fn is_routine(&self, failure: &Failure) -> bool {
+        let count = self.excused.counts.get(&self.class_of(failure));
+        count.is_some_and(|count| *count >= REPEATS_MAX) && self.is_within_last_step(&failure.crash)
+    }
+
+    /// Makes the search skip a failure for which no sync is added. `found` was shrunk to `smallest`.
+    pub fn excuse(&mut self, found: &Failure, smallest: &Failure) {
+        // If `smallest` is new, `found` may have a second cause, which shrinking finds next time.
+        if !self.remember(smallest) {
+            self.excused.states.insert(found.state);
+        } else if self.is_within_last_step(&smallest.crash) {
+            *self
+                .excused
+                .counts
+                .entry(self.class_of(smallest))
+                .or_default() += 1;
+        }
+    }
+
+    /// Returns whether the failure is new.
+    fn remember(&mut self, failure: &Failure) -> bool {
+        let Failure { crash, state, .. } = failure;
+        let excused = &mut self.excused;
+        excused.states.insert(*state);
+        let Some(first) = crash.damaged_events().pop_first() else {
+            return excused
+                .kills
+                .insert(crash.at, failure.message.clone())
+                .is_none();
+        };
+        let is_new = !excused.has_loss(crash);
+        if is_new {
+            excused
+                .harmful
+                .entry(first)
+                .or_default()
+                .push((crash.clone(), state.promised));
+        }
+        is_new
+    }
+
+    /// Whether a failure that a walk has found needs no explanation of its own.
+    pub fn is_repeat(&mut self, moment: &ReplayedDisk, failure: &Failure) -> bool {
+        let crash = &failure.crash;
+        if self.excused.is_in_kill_window(crash.at) {
+            return true;
+        }
+        let continues_window =
+            crash.is_kill() && crash.at > 0 && self.excused.is_in_kill_window(crash.at - 1);
+        if continues_window || self.is_routine(failure) {
+            self.remember(failure);
+            return true;
+        }
+        if self.excused.states.contains(&failure.state) {
+            // The same state at a later moment: a kill is a new kill window there.
+            if crash.is_kill() {
+                self.remember(failure);
+            }
+            return true;
+        }
+        self.has_harmful_loss(moment, failure)
+    }
+
+    /// Whether the state shows a loss that is known to fail by itself.
+    pub fn has_harmful_loss(&mut self, moment: &ReplayedDisk, failure: &Failure) -> bool {
+        let Failure { crash, state, .. } = failure;
+        let events = crash.damaged_events();
+        let mut known = events
+            .iter()
+            .filter_map(|event| self.excused.harmful.get(event))
+            .flatten()
+            .peekable();
+        if known.peek().is_none() {
+            return false;
+        }
+        let mut predictor = moment.predictor();
+        let shown = known.find(|(loss, _)| {
+            let of_loss = loss.damaged_events();
+            let without = crash.keeping(|effect| of_loss.contains(&effect.event));
+            let mut with = without.clone();
+            with.lost.extend(&loss.lost);
+            with.garbage.extend(&loss.garbage);
+            let image_without = predictor.image(&without);
+            if loss.at > crash.at
+                || predictor.image(&with) != state.image
+                || image_without == state.image
+            {
+                return false;
+            }
+            // An earlier loss may force this one, and leave quite other files than it does alone.
+            let is_earlier = |effect: Effect| Some(&effect.event) < of_loss.first();
+            predictor.image(&crash.keeping(is_earlier)) == state.image
+                || predictor.image(&without.keeping(is_earlier)) != image_without
+        });
+        let Some(&(_, promised)) = shown else {
+            return false;
+        };
+        // If the state fails only because more was acknowledged since, a sync is missing too.
+        let earlier = StateKey { promised, ..*state };
+        self.check_all(vec![(earlier, moment, predictor.keep(crash))]);
+        matches!(self.results.get(&earlier), Some(Verdict::Fail(_)))
+    }
 }

@@ -4,18 +4,19 @@
 //! Events are given by their index in the recording. The *fatal* event is the one that makes a
 //! loss harmful, for example a rename that persists without the content of the renamed file.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::cause::{Cause, Reason};
 use super::crash::Crash;
-use super::places::parent;
+use super::damage::losses;
+use super::places::{changes_content, changes_name, parent};
 use super::search::Search;
-use super::timeline::{Syncs, Timeline, Timelines};
-use crate::disk::{self, Part, Profile};
-use crate::recording::{Allocate, FileNames, Op, Recording, Scope};
+use super::timeline::{Syncs, Timelines};
+use crate::disk::Profile;
+use crate::recording::{Op, Outline, Recording, Scope, role};
 
 /// How many events after the fatal one are searched for the program's own sync.
 const LATE_SYNC_WINDOW: usize = 5_000;
@@ -30,14 +31,16 @@ pub struct Finding {
     pub also: Vec<String>,
     /// How many more failures with this cause were looked at.
     pub repeated: usize,
-    /// What the crash lost, in the order of the events.
+    /// The losses that do the harm, in the order of the events. The filesystem may force the crash
+    /// to lose later changes with them.
     pub lost: Vec<Loss>,
     /// The event that makes the loss harmful: an operation that may persist before what was lost,
     /// or a printed promise.
     pub fatal: Option<usize>,
     /// Whether a kill of the process is enough: nothing has to be lost.
     pub kill: bool,
-    /// Whether there was no time to find out if a sync would help.
+    /// Whether it is unknown if a sync would help, for example because the search was stopped.
+    /// `kind` then means nothing: see [`Finding::kind_name`].
     pub unexplained: bool,
     /// The syncs to add.
     pub missing: Vec<Missing>,
@@ -54,9 +57,9 @@ pub struct Finding {
     pub harmless_after: Option<usize>,
     /// The kind of filesystem on which it was found.
     pub profile: Profile,
-    /// The crash as it was found, to reproduce it.
+    /// The crash that reproduces it, on `profile`. `says`, `lost` and `fatal` describe this one.
     pub crash: Crash,
-    /// The smallest crash that does the same harm. `lost` and `fatal` describe this one.
+    /// The same as `crash`: each failure is shrunk before it is reported.
     pub smallest: Crash,
 }
 
@@ -109,6 +112,44 @@ pub struct Missing {
 }
 
 impl Finding {
+    /// [`Kind::as_str`], or `unexplained`.
+    pub fn kind_name(&self) -> &'static str {
+        if self.unexplained {
+            "unexplained"
+        } else {
+            self.kind.as_str()
+        }
+    }
+
+    /// The other files or directories that lack the same sync, because the program treats them like
+    /// the one in `missing`. `outline` is that of the recording.
+    pub fn other_paths(&self, recording: &Recording, outline: &Outline) -> Vec<Arc<str>> {
+        let Some(first) = self.missing.first().filter(|first| !first.pages) else {
+            return Vec::new();
+        };
+        let first_role = role(&first.path);
+        let synced_path = |event: usize| {
+            let (op, path) = (&recording.events[event].op, &*outline.steps[event].path);
+            let paths = match (first.dir, op) {
+                (false, op) if changes_content(op) => vec![path],
+                (true, Op::Rename { from, .. }) => vec![parent(path), parent(from)],
+                (true, op) if changes_name(op) => vec![parent(path)],
+                _ => Vec::new(),
+            };
+            paths.into_iter().find(|path| role(path) == first_role)
+        };
+        let mut seen: BTreeSet<&str> = self.missing.iter().map(|sync| &*sync.path).collect();
+        // A place is right after the last change that its sync covers.
+        let paths = self
+            .places
+            .iter()
+            .filter_map(|place| synced_path(place.checked_sub(1)?));
+        paths
+            .filter(|path| seen.insert(path))
+            .map(Arc::from)
+            .collect()
+    }
+
     /// How many different syncs have to be added.
     pub(super) fn sync_count(&self) -> usize {
         if self.one_is_enough {
@@ -152,9 +193,9 @@ impl Finding {
                 Reason::OneSyncMissing | Reason::SyncsMissing => Kind::MissingSync,
                 Reason::Torn => Kind::Torn,
                 Reason::InPlace => Kind::InPlace,
-                Reason::NothingLost | Reason::NoSyncHelps | Reason::Unknown => Kind::Logic,
+                Reason::NothingLost | Reason::BetweenPages | Reason::Unknown => Kind::Logic,
             },
-            lost: losses(search, &cause)?,
+            lost: losses(search, timelines, &cause)?,
             kill: cause.smallest.crash.is_kill(),
             places: all_syncs
                 .iter()
@@ -172,43 +213,14 @@ impl Finding {
             // `kill_window_end` counts the events before the first harmless kill; 0 for no kill.
             harmless_after: cause.kill_window_end.checked_sub(1),
             missing,
+            profile: cause.smallest.crash.profile,
+            crash: cause.smallest.crash.clone(),
             smallest: cause.smallest.crash,
             says: cause.smallest.message,
             also: cause.also,
             repeated: cause.repeated,
-            profile: cause.found.crash.profile,
-            crash: cause.found.crash,
         })
     }
-}
-
-/// What the smallest crash of this cause does to the files.
-fn losses(search: &Search<'_>, cause: &Cause) -> io::Result<Vec<Loss>> {
-    let crash = &cause.smallest.crash;
-    let events = crash.parts_by_event();
-    let names = FileNames::at(search.recording, crash.at);
-    let loses_new_length = |(event, parts): (&usize, &Vec<Part>)| {
-        matches!(search.recording.events[*event].op, Op::Write { .. })
-            && parts.contains(&Part::Size)
-    };
-    let lens = if events.iter().any(loses_new_length) {
-        lens_after(search.recording, crash)?
-    } else {
-        BTreeMap::new()
-    };
-    let lost = events.into_iter().map(|(event, parts)| {
-        if let Some(path) = old_name_back(search, cause, event) {
-            let state = "is back";
-            return Loss { event, path, state };
-        }
-        let path = match search.recording.events[event].op.file() {
-            Some(file) => names.last(file),
-            None => search.outline.steps[event].path.clone(),
-        };
-        let state = file_state(search, event, &parts, lens.get(&event).copied());
-        Loss { event, path, state }
-    });
-    Ok(lost.collect())
 }
 
 /// Describes the sync of `scope` that must make `event` durable before the event `before`. It has
@@ -225,17 +237,6 @@ fn missing_sync(search: &Search<'_>, scope: &Scope, event: usize, before: usize)
         after: (event..before).rfind(covers).unwrap_or(event),
         before,
     }
-}
-
-/// The old name of a file that was moved to another directory. Without a sync of the old directory,
-/// a crash brings this name back.
-fn old_name_back(search: &Search<'_>, cause: &Cause, event: usize) -> Option<Arc<str>> {
-    let Op::Rename { from, to } = &search.recording.events[event].op else {
-        return None;
-    };
-    let old_dir = Scope::Dir(parent(from).into());
-    let is_back = parent(from) != parent(to) && cause.syncs.contains(&(old_dir, event));
-    is_back.then(|| from.as_str().into())
 }
 
 /// The program's own sync of a file, if it came before the write and after the last promise.
@@ -255,7 +256,7 @@ fn late_own_sync(
     fatal: usize,
 ) -> io::Result<Option<usize>> {
     let mut late = None;
-    let lost = &cause.smallest.crash.lost;
+    let lost = &cause.blamed;
     let range = fatal + 1..fatal + LATE_SYNC_WINDOW;
     // Replays with no sync added, on a disk where a sync persists only its own file or directory.
     timelines.unordered.walk(&Syncs::new(), range, |moment| {
@@ -266,67 +267,4 @@ fn late_own_sync(
         ControlFlow::Break(())
     })?;
     Ok(late.filter(|late| *late > fatal))
-}
-
-/// For each event that lost something, the length of its file after the crash. Files that have no
-/// name then are left out.
-fn lens_after(recording: &Recording, crash: &Crash) -> io::Result<BTreeMap<usize, u64>> {
-    let timeline = Timeline::new(recording, crash.profile)?;
-    let moment = timeline.moment(&Syncs::new(), crash.at)?;
-    let mut file_lens = BTreeMap::new();
-    for entry in moment.crashed(crash).entries() {
-        if let disk::Kind::File { len, .. } = entry.kind {
-            file_lens.insert(entry.id, len);
-        }
-    }
-    let with_len = |event| Some((event, *file_lens.get(&moment.file_of(event)?)?));
-    let lost_events = crash.lost.iter().map(|effect| effect.event);
-    Ok(lost_events.filter_map(with_len).collect())
-}
-
-/// The state of an event's file after a crash that lost these parts of the event. `len`: the file's
-/// length after the crash. `None` if it has no name then.
-fn file_state(search: &Search<'_>, event: usize, parts: &[Part], len: Option<u64>) -> &'static str {
-    let in_place = search.outline.steps[event].in_place;
-    let has_garbage = parts.iter().any(|part| part.is_garbage());
-    match &search.recording.events[event].op {
-        Op::Create { .. }
-        | Op::CreateDir { .. }
-        | Op::Symlink { .. }
-        | Op::Link { .. }
-        | Op::Fifo { .. }
-        | Op::Socket { .. } => "is missing",
-        Op::Unlink { .. } | Op::RemoveDir { .. } => "is back",
-        Op::Rename { to, .. } => match FileNames::at(search.recording, event).get(to) {
-            Some(_) => "is still the old one",
-            None => "is missing",
-        },
-        Op::Exchange { .. } => "is still the old one",
-        Op::Allocate {
-            how: Allocate::PunchHole | Allocate::ZeroRange { keep_len: true },
-            ..
-        } => "has its old bytes",
-        Op::Allocate { .. } if !parts.contains(&Part::Size) => "has its old bytes",
-        Op::SetLen { .. } | Op::Allocate { .. } => "has its old length",
-        Op::Write { .. } if has_garbage => "shows old bytes of a deleted file",
-        Op::Write { offset, data, .. } if parts.contains(&Part::Size) => match len {
-            Some(0) => "is empty",
-            None if *offset == 0 && !in_place => "is empty",
-            // Still long enough: a later write extended it, or an earlier truncation is lost.
-            Some(len) if len >= offset + data.len() as u64 => "lacks new bytes",
-            _ => "lacks its new end",
-        },
-        Op::Write { offset, data, .. } => {
-            let lost_sectors = parts.iter().filter(|part| matches!(part, Part::Sector(_)));
-            let sectors = (offset + data.len() as u64).div_ceil(512) - offset / 512;
-            if (lost_sectors.count() as u64) < sectors {
-                "is half written"
-            } else if in_place {
-                "has its old bytes"
-            } else {
-                "is long enough, but has zeros"
-            }
-        }
-        _ => "is as before",
-    }
 }

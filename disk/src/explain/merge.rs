@@ -2,19 +2,22 @@
 //! findings of the report. A program repeats its steps, so one bug is often found several times.
 //! Such causes have the same `Search::merge_key`, and are merged.
 //!
+//! The check's messages choose which examples are shown. They never decide whether a state fails,
+//! or which syncs are missing.
+//!
 //! A cause's `fatal` event makes its loss harmful. Its `needs` are the places that lack a sync.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 
 use super::cause::{Cause, Reason};
-use super::excused::kind_of;
 use super::finding::Finding;
 use super::places::{parent, syncs_for};
 use super::search::Search;
 use super::teller::frame_of;
 use super::timeline::Timelines;
-use crate::recording::{Op, Scope, role};
+use crate::recording::{FileNames, Op, Scope, role};
 
 impl Search<'_> {
     /// One finding for each cause, however often it was found.
@@ -23,7 +26,7 @@ impl Search<'_> {
         timelines: &Timelines<'_>,
         causes: Vec<Cause>,
     ) -> io::Result<Vec<Finding>> {
-        let path_of = |cause: &Cause| self.path_of(&cause.smallest.crash);
+        let path_of = |cause: &Cause| self.path_of(cause);
         let in_place = causes.iter().filter(|one| one.reason == Reason::InPlace);
         let changed_in_place: BTreeSet<_> = in_place.map(path_of).collect();
         let mut shown: Vec<(String, Cause)> = Vec::new();
@@ -68,7 +71,7 @@ impl Search<'_> {
     fn merge(&self, known: &mut Cause, mut cause: Cause) {
         let repeated = known.repeated + 1 + cause.repeated;
         let is_on_chosen_profile =
-            |cause: &Cause| cause.found.crash.profile == self.options.profile;
+            |cause: &Cause| cause.smallest.crash.profile == self.options.profile;
         if is_on_chosen_profile(&cause) && !is_on_chosen_profile(known) {
             std::mem::swap(known, &mut cause);
         }
@@ -80,23 +83,27 @@ impl Search<'_> {
             (
                 !is_on_chosen_profile(cause),
                 !crash.garbage.is_empty(),
-                cause.found.state.promised == 0,
+                cause.smallest.state.promised == 0,
                 crash.lost.len(),
             )
         };
         if !cause.is_missing_sync() && rank(&cause) < rank(known) {
-            std::mem::swap(&mut known.found, &mut cause.found);
+            std::mem::swap(&mut known.blamed, &mut cause.blamed);
             std::mem::swap(&mut known.smallest, &mut cause.smallest);
             std::mem::swap(&mut known.fatal, &mut cause.fatal);
             std::mem::swap(&mut known.reason, &mut cause.reason);
             std::mem::swap(&mut known.kill_window_end, &mut cause.kill_window_end);
         }
-        known.needs.extend(cause.needs);
-        // `also` gets one message of each further kind (its beginning, without digits). With
-        // `messages_vary`, even one state gives different kinds, so a new kind means nothing.
-        let messages = std::iter::once(&known.smallest.message).chain(&known.also);
-        let mut kinds = messages.map(|message| kind_of(message));
-        if !self.messages_vary && !kinds.any(|kind| kind == kind_of(&cause.smallest.message)) {
+        if known.reason == Reason::OneSyncMissing {
+            // The alternatives were proved for one of the two causes only.
+            known.syncs.truncate(1);
+        }
+        // A sync that only POSIX needs is not missing on the chosen profile.
+        if is_on_chosen_profile(&cause) == is_on_chosen_profile(known) {
+            known.needs.extend(cause.needs);
+        }
+        let mut quoted = std::iter::once(&known.smallest.message).chain(&known.also);
+        if !quoted.any(|message| self.read_alike(message, &cause.smallest.message)) {
             known.also.push(cause.smallest.message);
         }
     }
@@ -104,7 +111,7 @@ impl Search<'_> {
     /// A key that two causes share if the program does the same in both places, whatever its files
     /// are called. `role` masks the varying words of a path: `wal-1` becomes `wal-*`. `frame_of`
     /// gives the place in the program's source, if a stack was recorded.
-    fn merge_key(&self, cause: &Cause) -> String {
+    pub fn merge_key(&self, cause: &Cause) -> String {
         let describe = |event: usize| {
             let kind = self.recording.events[event].op.kind();
             let path = &*self.outline.steps[event].path;
@@ -117,9 +124,11 @@ impl Search<'_> {
         let fatal = cause.fatal.map_or(String::new(), describe);
         match cause.syncs.first() {
             // An unsynced name is one finding, whichever event makes its loss harmful.
-            Some((Scope::Dir(_), event)) => format!("name {}", describe(*event)),
-            Some((Scope::File(_) | Scope::Pages { .. }, event)) => {
-                format!("data {} {fatal}", describe(*event))
+            Some((Scope::Dir(dir), event)) => format!("name {} {}", role(dir), describe(*event)),
+            Some((Scope::File(file) | Scope::Pages { file, .. }, event)) => {
+                // The name that the file has by then: a temporary one may be random letters.
+                let path = FileNames::at(self.recording, cause.smallest.crash.at).last(*file);
+                format!("data {} {} {fatal}", role(&path), describe(*event))
             }
             None => {
                 let fatal = match cause.reason {
@@ -127,9 +136,31 @@ impl Search<'_> {
                     Reason::Torn | Reason::InPlace => String::new(),
                     _ => fatal,
                 };
-                let path = role(&self.path_of(&cause.smallest.crash));
+                let path = role(&self.path_of(cause));
                 format!("{:?} {fatal} {path}", cause.reason)
             }
         }
     }
+
+    /// The file to attribute a cause to: that of the last event or, if that is an acknowledgement,
+    /// that of the last lost effect.
+    fn path_of(&self, cause: &Cause) -> Arc<str> {
+        let is_file_op = |event: &usize| !self.recording.events[*event].op.is_print();
+        let last_lost = cause.blamed.last().map(|effect| effect.event);
+        let last = cause.smallest.crash.at.checked_sub(1);
+        let event = last.filter(is_file_op).or(last_lost);
+        event.map_or("".into(), |event| self.outline.steps[event].path.clone())
+    }
+
+    /// Whether a report gains nothing by quoting both messages.
+    pub fn read_alike(&self, one: &str, other: &str) -> bool {
+        self.messages_vary || kind_of(one) == kind_of(other)
+    }
+}
+
+/// The beginning of a check's message, without its numbers. A report quotes one message of each
+/// kind.
+pub fn kind_of(message: &str) -> String {
+    let letters = message.chars().filter(|c| !c.is_ascii_digit());
+    letters.take(60).collect()
 }

@@ -1,79 +1,60 @@
-//! Finds the sync that prevents a failure: searches again with each candidate in place.
+//! Finds the sync that prevents a failure: repeats the crash with each candidate in place.
 //!
 //! `cause.rs` calls this with a shrunk failure. The *fatal* event makes the loss harmful (a rename
 //! of an unsynced file, for example), so the sync must come before it. A [`Need`] is a place in the
-//! recording where the sync is missing. A [`Scope`] is the file or directory to sync. Every search
+//! recording where the sync is missing. A [`Scope`] is the file or directory to sync. Every crash
 //! here also has the syncs that were found for earlier failures in place (`trial.known`).
+//!
+//! That the syncs prevent all failures, and not only this one, is proved later (`run.rs`).
 
 use std::collections::BTreeSet;
 use std::io;
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 
 use super::cause::{Cause, Reason, Trial};
-use super::crash::Effect;
+use super::crash::{Crash, Effect};
 use super::places::{Need, syncs_for};
 use super::search::Search;
 use crate::recording::Scope;
 
-/// While a sync is tried, this many failures with other causes are ignored. One more rejects it.
-const OTHERS_MAX: usize = 20;
-
 /// A sync that may be the missing one.
-struct Candidate {
-    needs: Vec<Need>,
-    scope: Scope,
+#[derive(Debug, Clone)]
+pub(super) struct Candidate {
+    pub needs: Vec<Need>,
+    pub scope: Scope,
     /// The event that the sync makes durable.
-    event: usize,
-}
-
-#[derive(PartialEq)]
-pub(super) enum Helps {
-    Yes,
-    No,
-    /// The search was stopped before it could tell.
-    Unknown,
+    pub event: usize,
 }
 
 impl<'a> Search<'a> {
-    /// Tries each sync that would save a lost effect, then all of them together, and stores the
-    /// result in `cause`. `lost_before`: the lost effects of the events before `fatal`; not empty.
+    /// Tries each sync that would save one of `lost` before the event `deadline`, then all of them
+    /// together. If that prevents the failure, stores the syncs in `cause`.
     pub fn look_for_sync(
         &mut self,
         cause: &mut Cause,
-        fatal: usize,
-        lost_before: &[Effect],
+        deadline: usize,
+        lost: &[Effect],
         trial: Trial<'_, 'a>,
     ) -> io::Result<()> {
-        let candidates = self.candidates(fatal, lost_before, trial)?;
-        // Crash point n comes after n events. Try those from the first lost event up to the crash
-        // as it was found, before shrinking. The options allow no crash before `safe_events`.
-        let from = (lost_before[0].event + 1).max(self.options.safe_events);
-        let to = cause.found.crash.at.max(fatal + 1) + 1;
-        let message = &cause.smallest.message;
-        let mut is_stopped = false;
-        let mut helps = |needs: &[Need]| -> io::Result<bool> {
-            let answer = self.prevents(trial, needs, lost_before, from..to, message)?;
-            is_stopped |= answer == Helps::Unknown;
-            Ok(answer == Helps::Yes)
-        };
+        let candidates = self.candidates(deadline, lost, trial)?;
+        let crash = [cause.smallest.crash.clone()];
         let mut helpful = Vec::new();
         for candidate in &candidates {
-            if helps(&candidate.needs)? {
-                helpful.push(candidate);
+            if self.prevents(trial, &candidate.needs, &crash)? {
+                helpful.push(candidate.clone());
             }
         }
         let sync_of = |candidate: &Candidate| (candidate.scope.clone(), candidate.event);
         let all_needs: Vec<Need> = candidates.iter().flat_map(|c| c.needs.clone()).collect();
-        if let Some(first) = helpful.first() {
+        if let Some((first, others)) = helpful.split_first() {
             cause.reason = Reason::OneSyncMissing;
             cause.needs.clone_from(&first.needs);
-            cause.syncs = helpful.into_iter().map(sync_of).collect();
-        } else if candidates.len() > 1 && helps(&all_needs)? {
+            cause.syncs = vec![sync_of(first)];
+            cause.alternatives = others.to_vec();
+        } else if candidates.len() > 1 && self.prevents(trial, &all_needs, &crash)? {
             cause.reason = Reason::SyncsMissing;
             cause.needs = all_needs;
             cause.syncs = candidates.iter().map(sync_of).collect();
-        } else if is_stopped {
-            cause.reason = Reason::Unknown;
         }
         Ok(())
     }
@@ -129,54 +110,22 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Whether adding the syncs of `extra` prevents the failure caused by losing `lost`, at the
-    /// crash points in `range`. Failures from other losses are ignored, even if they have the same
-    /// `message`.
+    /// Whether it is shown that these crashes, all at one moment, do no new harm once the syncs of
+    /// `extra` are added.
     pub fn prevents(
         &mut self,
         trial: Trial<'_, 'a>,
         extra: &[Need],
-        lost: &[Effect],
-        range: Range<usize>,
-        message: &str,
-    ) -> io::Result<Helps> {
+        crashes: &[Crash],
+    ) -> io::Result<bool> {
         let syncs = syncs_for(trial.known.iter().chain(extra));
-        let mut set_aside = BTreeSet::new();
-        let mut from = range.start;
-        let answer = loop {
-            let moments = from..range.end;
-            let result = self.find_failure(
-                trial.timeline,
-                &syncs,
-                moments,
-                trial.strategy,
-                Some(message),
-            )?;
-            let Some(mut failure) = result.failure else {
-                break if result.is_stopped {
-                    Helps::Unknown
-                } else {
-                    Helps::Yes
-                };
-            };
-            let state = failure.state;
-            let moment = trial.timeline.moment(&syncs, failure.crash.at)?;
-            self.shrink(&moment, &mut failure);
-            let was_lost = |effect: &Effect| lost.iter().any(|one| one.event == effect.event);
-            let is_same_loss = failure.crash.lost.iter().any(was_lost);
-            let needs_no_loss = failure.crash.lost.is_empty();
-            if needs_no_loss || is_same_loss || set_aside.len() >= OTHERS_MAX {
-                break Helps::No;
-            }
-            // Another loss causes this failure. Go on from here: the search skips excused states.
-            from = failure.crash.at;
-            self.excused.states.insert(state);
-            set_aside.insert(state);
-        };
-        // The failures that were set aside count again.
-        self.excused
-            .states
-            .retain(|state| !set_aside.contains(state));
-        Ok(answer)
+        // Syncs that are in place already would have prevented the failure.
+        if self.is_stopped || syncs == syncs_for(trial.known) {
+            return Ok(false);
+        }
+        let moment = trial.timeline.moment(&syncs, crashes[0].at)?;
+        let mut crashes = crashes.iter();
+        let fails = crashes.any(|crash| self.new_failure_of(&moment, crash).is_some());
+        Ok(!fails && !self.is_stopped)
     }
 }

@@ -3,24 +3,33 @@
 //! The recording is replayed on a simulated disk. The power is cut after each event, with many
 //! choices of what persists. If a check fails on what is left, the failure is explained:
 //!
-//! 1. The *loss* (the unsynced changes that did not persist) is reduced as far as the check still
+//! 1. The *loss* (the unsynced changes that did not persist) is shrunk as far as the check still
 //!    fails (`shrink`). The crash is moved to the first moment at which this loss does harm.
 //! 2. The last event before that moment is the *fatal* one: an operation that persisted too early,
-//!    or a printed line, which promises something. A sync of what was lost has to come before it.
+//!    or an acknowledgement. A sync of what was lost has to come before it.
 //! 3. That sync is added to the recording, wherever the program repeats the step (`places`), and
-//!    those crashes are tried again. It is called missing only if they pass now (`missing_sync`).
+//!    the crash is tried again. It is called missing only if that passes now (`missing_sync`).
 //! 4. With that sync in place the search goes on. So one run finds several causes, each once.
 //!
-//! If no sync helps, that is the result: the write was torn, or the file was changed in place, or
-//! the order of the operations is wrong.
+//! If the check fails although everything before the fatal event is durable, no sync can help: the
+//! write was torn, or the file was changed in place, or the order of the operations is wrong.
 //!
-//! `run` is the whole search, `search` finds the next failure, and `cause` explains it. `refine`
-//! drops the syncs that are not needed, and `merge` makes one `finding` of all causes that are
-//! alike. `text`, `headline` and `data` put a finding into words and into JSON. `pages` deals with
-//! memory maps, and `excused` skips repeats of a failure that no sync prevents.
+//! A failure is identified by its crash state. The check's message is only quoted, and used to
+//! choose which examples a report shows.
+//!
+//! `run` is the whole search, `search` finds the next failure, `checks` calls the `checker`, and
+//! `cause` explains a failure. `refine` drops the syncs that are not needed, and `merge` makes one
+//! `finding` of all causes that are alike. `coverage` says what was searched. `text`, `headline`
+//! and `data` put a finding into words and into JSON. `pages` deals with memory maps, `setup` with
+//! a check that rejects the initial files, and `excused` with repeats of a failure that no sync
+//! prevents.
 
 mod cause;
+mod checker;
+mod checks;
+mod coverage;
 mod crash;
+mod damage;
 mod data;
 mod excused;
 mod file_changes;
@@ -28,30 +37,34 @@ mod finding;
 mod headline;
 mod merge;
 mod missing_sync;
+mod outcome;
 mod pages;
 mod places;
 mod refine;
 mod run;
 mod search;
+mod setup;
 mod shrink;
 mod states;
 mod teller;
 mod text;
 mod timeline;
 
+use crate::choices::Level;
 use crate::disk::{Profile, SimFs};
-use crate::explore::Level;
 use crate::shard::Shard;
 
+pub use checker::{CheckError, CheckRequest, StateChecker, Verdict};
+pub use coverage::Coverage;
 pub use crash::{Crash, Effect};
-pub use excused::kind_of;
 pub use finding::{Finding, Kind, Loss, Missing};
-pub use run::explain;
+pub use merge::kind_of;
+pub use outcome::{SearchError, SearchOutcome, explain, search_recording};
 pub use teller::user_frame;
 pub use text::Report;
 pub use timeline::CrashState;
 
-/// Checks the files that a crash left.
+/// Checks the files that a crash left, for [`explain`]. See also [`StateChecker`].
 pub trait CrashChecker: Sync {
     /// Checks whether a process that starts on `disk` after the crash finds sound files, with
     /// everything that had been promised by then. The error says what is wrong.
@@ -68,7 +81,7 @@ pub trait CrashChecker: Sync {
         printed
     }
 
-    /// Whether there is time to go on. Asked before each batch of checks.
+    /// Whether there is time to go on. Asked before each check. The first `false` ends the search.
     fn go_on(&self, _progress: &Progress) -> bool {
         true
     }
@@ -133,7 +146,8 @@ pub struct Progress {
 pub struct Explained {
     pub findings: Vec<Finding>,
     pub progress: Progress,
-    /// Whether all states of the chosen level were checked, on the chosen profile.
+    /// Whether all states of the chosen level were checked, on the chosen profile: see
+    /// [`Coverage::is_complete`].
     pub complete: bool,
     /// Set if the check is flaky: the message for a state that failed once and then passed.
     pub flaky: Option<String>,
@@ -141,7 +155,8 @@ pub struct Explained {
     pub sound: Vec<(Crash, usize)>,
     /// The passes that were begun, each with how much of it was searched.
     pub passes: Vec<Pass>,
-    /// What was searched with all missing syncs in place, if any are missing.
+    /// What was searched with all missing syncs in place, if any are missing. It is about the
+    /// findings on the chosen profile only.
     pub proof: Option<Proof>,
 }
 

@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::cause::{Cause, Reason, Trial};
-use super::crash::Effect;
-use super::missing_sync::Helps;
+use super::crash::{Crash, Effect};
 use super::places::{Need, syncs_for};
 use super::search::Search;
 use crate::recording::{FileId, Recording, Scope};
@@ -29,7 +28,7 @@ impl<'a> Search<'a> {
         };
         let pages = self.recording.written_back_with(fatal);
         let smallest = cause.smallest.clone();
-        let mut lost: Vec<Effect> = smallest.crash.lost.iter().copied().collect();
+        let mut lost: Vec<Effect> = cause.blamed.clone();
         lost.retain(|effect| pages.contains(&effect.event));
         let Some(first_lost) = lost.first().map(|effect| effect.event) else {
             return Ok(());
@@ -44,7 +43,7 @@ impl<'a> Search<'a> {
         for event in pages.start..smallest.crash.at {
             let mut crash = smallest.crash.clone();
             crash.lost_events.insert(event);
-            let still_fails = self.fails_like(&before_crash, &crash, &smallest).is_some();
+            let still_fails = self.failure_of(&before_crash, &crash).is_some();
             if !still_fails && let Some(page) = self.recording.events[event].op.page() {
                 harmful.insert(page, event);
             }
@@ -56,10 +55,14 @@ impl<'a> Search<'a> {
         let mut needs = needs_between_pages(self.recording, file, &harmful);
         // Earlier write-backs have already passed the check without the sync.
         needs.retain(|need| need.before > fatal);
-        // The sync must help at the crash point that ends this write-back: none comes within it.
-        let range = (pages.start + 1).max(self.options.safe_events)..pages.end + 1;
+        // Neither may any other page do harm when it is lost alone: then one sync is not enough.
+        let mut crashes = vec![smallest.crash.clone()];
+        crashes.extend(pages.map(|page| Crash {
+            lost_events: BTreeSet::from([page]),
+            ..Crash::kill(smallest.crash.profile, smallest.crash.at)
+        }));
         if let Some(need) = needs.first()
-            && self.prevents(trial, &needs, &lost, range, &smallest.message)? == Helps::Yes
+            && self.prevents(trial, &needs, &crashes)?
         {
             cause.reason = Reason::OneSyncMissing;
             cause.fatal = Some(first_harmful);

@@ -104,31 +104,37 @@ impl Search<'_> {
         let op = &self.recording.events[event].op;
         match scope {
             Scope::File(file) | Scope::Pages { file, .. } => {
-                let changes_content = matches!(
-                    op,
-                    Op::Write { .. } | Op::SetLen { .. } | Op::Allocate { .. }
-                );
-                changes_content && op.file() == Some(*file)
+                changes_content(op) && op.file() == Some(*file)
             }
             Scope::Dir(_) => {
-                let changes_name = matches!(
-                    op,
-                    Op::Create { .. }
-                        | Op::CreateDir { .. }
-                        | Op::Symlink { .. }
-                        | Op::Fifo { .. }
-                        | Op::Socket { .. }
-                        | Op::Link { .. }
-                        | Op::Rename { .. }
-                        | Op::Exchange { .. }
-                        | Op::Unlink { .. }
-                        | Op::RemoveDir { .. }
-                );
                 let part = Part::Name;
-                changes_name && self.scopes(Effect { event, part }).contains(scope)
+                changes_name(op) && self.scopes(Effect { event, part }).contains(scope)
             }
         }
     }
+}
+
+pub(super) fn changes_content(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::Write { .. } | Op::SetLen { .. } | Op::Allocate { .. }
+    )
+}
+
+pub(super) fn changes_name(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::Create { .. }
+            | Op::CreateDir { .. }
+            | Op::Symlink { .. }
+            | Op::Fifo { .. }
+            | Op::Socket { .. }
+            | Op::Link { .. }
+            | Op::Rename { .. }
+            | Op::Exchange { .. }
+            | Op::Unlink { .. }
+            | Op::RemoveDir { .. }
+    )
 }
 
 /// The directory of a path. The recorded directory itself is the empty string.

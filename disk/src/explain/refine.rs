@@ -15,8 +15,9 @@ use std::io;
 use super::cause::Cause;
 use super::places::{Need, syncs_for};
 use super::run::Run;
-use super::search::{Failure, Moments, Search};
-use super::timeline::{ReplayedDisk, Syncs};
+use super::search::{Search, Walk};
+use super::shrink::Shrunk;
+use super::timeline::{Syncs, Timelines};
 use super::{Pass, Strategy};
 use crate::disk::Profile;
 use crate::recording::{Scope, Step};
@@ -30,22 +31,58 @@ const HARM_EVENTS_MAX: usize = 32;
 /// With more needs than this, it is not checked whether each one does harm.
 const NEEDS_MAX: usize = 64;
 
-impl Run<'_> {
+impl Run<'_, '_> {
+    /// Whether it is shown that these syncs prevent all that syncs can prevent.
+    fn are_enough(&mut self, syncs: &Syncs, strategies: &[Strategy]) -> io::Result<bool> {
+        for strategy in strategies {
+            let walk = Walk {
+                shard: self.search.options.shard,
+                ..Walk::of(self.all_moments(), *strategy)
+            };
+            let failure = self.search.find_preventable(&self.timelines, syncs, walk)?;
+            if failure.is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(!self.search.is_stopped)
+    }
+
     /// Drops the needs of a cause if the syncs for the other causes are enough.
-    pub fn drop_superfluous(&mut self, strategy: Strategy) -> io::Result<()> {
+    pub fn drop_superfluous(&mut self, strategies: &[Strategy]) -> io::Result<()> {
         for index in 0..self.causes.len() {
-            let is_included = |cause: &Cause| cause.is_missing_sync() && self.is_on_chosen(cause);
-            let other_syncs = self.syncs_of_others(index, is_included);
-            if other_syncs.is_empty() || !is_included(&self.causes[index]) {
+            let cause = &self.causes[index];
+            let is_own = cause.smallest.crash.profile == self.timelines.chosen.profile;
+            let other_syncs = self.syncs_of_others(index, |cause| self.is_on_chosen(cause));
+            if is_own
+                && !cause.needs.is_empty()
+                && !other_syncs.is_empty()
+                && self.are_enough(&other_syncs, strategies)?
+            {
+                self.causes[index].needs.clear();
+            }
+        }
+        Ok(())
+    }
+
+    /// Offers another sync in place of a cause's own, if the whole search passes with that one.
+    pub fn prove_alternatives(&mut self, strategies: &[Strategy]) -> io::Result<()> {
+        for index in 0..self.causes.len() {
+            let cause = &self.causes[index];
+            if cause.needs.is_empty() || !self.is_on_chosen(cause) {
                 continue;
             }
-            let moments = Moments {
-                range: self.search.options.safe_events..self.search.recording.events.len() + 1,
-                shard: self.search.options.shard,
-            };
-            let result = self.find_failure(&other_syncs, moments, strategy)?;
-            if result.failure.is_none() && !result.is_stopped {
-                self.causes[index].needs.clear();
+            for other in cause.alternatives.clone() {
+                let mut syncs = self.syncs_of_others(index, |cause| self.is_on_chosen(cause));
+                // As late as the report allows.
+                syncs.extend(
+                    other
+                        .needs
+                        .iter()
+                        .map(|need| (need.before, need.scope.clone())),
+                );
+                if self.are_enough(&syncs, strategies)? {
+                    self.causes[index].syncs.push((other.scope, other.event));
+                }
             }
         }
         Ok(())
@@ -57,9 +94,10 @@ impl Run<'_> {
         syncs_for(included.flat_map(|cause| &cause.needs))
     }
 
-    /// Checks the needs whose deadline is a printed line (a promise). Only the explained need is
-    /// known to matter: at similar places, another thread may have promised something else. Drops a
-    /// need if nothing fails without it, and otherwise moves its deadline to the failure.
+    /// Only the explained need of a cause is known to matter. At a similar place, another thread
+    /// may have acknowledged something else, or a file may only have a similar name. Drops such a
+    /// need if nothing fails without it. If its deadline is an acknowledgement, moves that to the
+    /// failure.
     pub fn drop_harmless(&mut self) -> io::Result<()> {
         if self.needs().len() > NEEDS_MAX {
             return Ok(());
@@ -68,23 +106,39 @@ impl Run<'_> {
         let events = &self.search.recording.events;
         for index in 0..self.causes.len() {
             let cause = &self.causes[index];
-            // `fatal` made the loss harmful in the explained failure: it is that need's deadline.
-            let is_promise = cause.fatal.is_some_and(|event| events[event].op.is_print());
-            if !is_promise || !self.is_on_chosen(cause) {
+            let Some((_, lost)) = cause.syncs.first().filter(|_| self.is_on_chosen(cause)) else {
                 continue;
-            }
+            };
+            // `fatal` made the loss harmful in the explained failure: it is that need's deadline.
+            let (fatal, syncs) = (cause.fatal, cause.syncs.clone());
+            let is_acknowledgement = fatal.is_some_and(|event| events[event].op.is_print());
+            let path = self.search.outline.steps[*lost].path.clone();
             let mut next = 0;
             while let Some(mut need) = self.causes[index].needs.get(next).cloned() {
-                let is_explained = self.causes[index].fatal == Some(need.before);
+                let is_explained = fatal.is_none_or(|fatal| need.before <= fatal)
+                    && syncs.iter().any(|(scope, _)| *scope == need.scope);
+                let is_other_file = matches!(need.scope, Scope::File(_))
+                    && self.search.outline.steps[need.after].path != path;
+                if is_explained || !is_acknowledgement && !is_other_file {
+                    next += 1;
+                    continue;
+                }
                 // Search without this need. It is put back below unless it is harmless.
                 self.causes[index].needs.remove(next);
                 let other_syncs = syncs_for(&self.needs());
                 let moments = (need.after + 1).max(first)..need.before + HARM_EVENTS_MAX;
-                let result = self.find_failure(&other_syncs, moments, Strategy::Likely)?;
-                match result.failure {
-                    _ if is_explained => {}
-                    Some(failure) => need.before = failure.crash.at - 1,
-                    None if result.is_stopped => {} // An unfinished search proves nothing.
+                let walk = Walk::of(moments, Strategy::Likely);
+                match self
+                    .search
+                    .find_preventable(&self.timelines, &other_syncs, walk)?
+                {
+                    Some(Shrunk { failure, .. }) => {
+                        if is_acknowledgement && failure.crash.at > need.after + 1 {
+                            need.before = failure.crash.at - 1;
+                            need.added_before = need.added_before.min(need.before);
+                        }
+                    }
+                    None if self.search.is_stopped => {} // An unfinished search proves nothing.
                     None => continue,
                 }
                 self.causes[index].needs.insert(next, need);
@@ -130,11 +184,10 @@ impl Run<'_> {
         let is_on_unordered =
             |pass: &Pass| (pass.profile, pass.events) == (Profile::POSIX_WORST, event_count);
         let is_portable = self.passes.iter().any(is_on_unordered);
-        let timeline = if is_portable {
-            &self.timelines.unordered
-        } else {
-            &self.timelines.chosen
-        };
+        let mut timelines = self.timelines.clone();
+        if is_portable {
+            timelines.chosen = timelines.unordered.clone();
+        }
         let (tried, untried) = cause.needs.split_at(cause.needs.len().min(TRIED_NEEDS_MAX));
         let (Some(first), Some(last)) = (tried.first(), tried.last()) else {
             return Ok(false);
@@ -147,14 +200,11 @@ impl Run<'_> {
         added.extend(tried.iter().map(|need| (need.before, need.scope.clone())));
         added.extend(syncs_for(untried));
         for strategy in [Strategy::Likely, Strategy::Pairs] {
-            let result = self
-                .search
-                .find_failure(timeline, &added, start..end, strategy, None)?;
-            let Some(failure) = result.failure else {
+            let walk = Walk::of(start..end, strategy);
+            let Some(shrunk) = self.search.find_preventable(&timelines, &added, walk)? else {
                 continue;
             };
-            let moment = timeline.moment(&added, failure.crash.at)?;
-            let Some(fatal) = self.search.earlier_deadline(&moment, failure, cause) else {
+            let Some(fatal) = self.search.earlier_deadline(&shrunk, cause) else {
                 return Ok(false);
             };
             let steps = &self.search.outline.steps;
@@ -165,19 +215,40 @@ impl Run<'_> {
     }
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    /// The first failure of this walk that a sync may prevent. It passes over the others, but does
+    /// not excuse them for good, because they may not have been reported.
+    fn find_preventable(
+        &mut self,
+        timelines: &Timelines<'a>,
+        syncs: &Syncs,
+        mut walk: Walk,
+    ) -> io::Result<Option<Shrunk>> {
+        let excused = self.excused.clone();
+        let preventable = loop {
+            let Some(found) = self.find_failure(&timelines.chosen, syncs, &walk)?.failure else {
+                break None;
+            };
+            let shrunk = self.smallest(&found, timelines, syncs)?;
+            if self.is_stopped {
+                break None;
+            }
+            if self.is_preventable(&shrunk) {
+                break Some(shrunk);
+            }
+            walk.range.start = found.crash.at;
+            self.excuse(&found, &shrunk.failure);
+        };
+        self.excused = excused;
+        Ok(preventable)
+    }
+
     /// Whether the failure shows that a sync of this cause comes too late. If so, returns the event
     /// before which it must come.
-    fn earlier_deadline(
-        &mut self,
-        moment: &ReplayedDisk,
-        mut failure: Failure,
-        cause: &Cause,
-    ) -> Option<usize> {
-        self.shrink(moment, &mut failure);
-        let fatal = failure.crash.at.checked_sub(1)?;
+    fn earlier_deadline(&self, shrunk: &Shrunk, cause: &Cause) -> Option<usize> {
+        let fatal = shrunk.failure.crash.at.checked_sub(1)?;
         let mut lost = BTreeSet::new();
-        for effect in failure.crash.lost {
+        for &effect in &shrunk.blamed {
             // A sync before `fatal` can't save what `fatal` itself did.
             if effect.event != fatal {
                 lost.extend(self.scopes(effect));

@@ -5,20 +5,25 @@
 //! syncs are added to the recording, and the pass goes on. So each cause is found once.
 //!
 //! The *chosen* disk has the filesystem profile that the user asked for. The *unordered* disk
-//! may lose anything that POSIX permits. A *moment* is a crash point between two
-//! events, and a *promise* is something that the program printed. Moment `n` comes after `n`
-//! events, and the search begins at moment `safe_events`. `refine.rs` has more methods of `Run`.
+//! may lose anything that POSIX permits. A *moment* is a crash point between two events. Moment `n`
+//! comes after `n` events, and the search begins at moment `safe_events`. `refine.rs` has more
+//! methods of `Run`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 
 use super::cause::{Cause, Reason};
+use super::coverage::Coverage;
+use super::excused::Excused;
+use super::finding::Finding;
 use super::places::{Need, syncs_for};
-use super::search::{Failure, Moments, Search, WalkResult};
+use super::search::{Failure, Search, Walk};
+use super::states::Cap;
 use super::timeline::{Syncs, Timeline, Timelines};
-use super::{CrashChecker, Explained, Options, Pass, Proof, Strategy};
+use super::{Pass, Proof, Strategy};
 use crate::disk::Profile;
-use crate::recording::Recording;
+use crate::numbers::{grouped, plural};
 
 /// The first passes go over this many events, the next ones over eight times as many, and so on.
 /// Programs repeat their steps. So bugs are found in all kinds of states before a slow check has
@@ -28,91 +33,74 @@ const GROWTH_FACTOR: usize = 8;
 /// In longer recordings, it is not checked whether one sync makes another superfluous: that takes a
 /// whole search for each.
 const PRUNE_EVENTS_MAX: usize = 20_000;
+/// The pass that tries the whole level on the unordered disk may make as many checks as all passes
+/// before it, or this many. Its findings do not change the verdict, so it must not take all the time.
+const POSIX_CHECKS_MIN: u64 = 1_000;
 
-/// Cuts the power everywhere in a recording, and explains each failure of the checker.
-///
-/// # Errors
-///
-/// If the recording can't be played: it has an operation that the simulated disk refuses.
-pub fn explain(
-    recording: &Recording,
-    options: Options,
-    checker: &dyn CrashChecker,
-) -> io::Result<Explained> {
-    let chosen = Timeline::new(recording, options.profile)?;
-    let unordered = match options.profile {
-        Profile::POSIX_WORST => chosen.clone(),
-        _ => Timeline::new(recording, Profile::POSIX_WORST)?,
-    };
-    let mut run = Run {
-        search: Search::new(recording, options, checker),
-        timelines: Timelines { chosen, unordered },
-        causes: Vec::new(),
-        passes: Vec::new(),
-        flaky: None,
-    };
-    let event_count = recording.events.len();
-    let level = Strategy::Level(options.level);
-    let mut complete = run.all_passes()?;
-    let is_last_pass = |pass: &Pass| (pass.strategy, pass.events) == (level, event_count);
-    // Unlike `complete`, this also holds if the passes reached the end but left out some states.
-    let is_level_finished = run.passes.iter().any(is_last_pass);
-    // Prove the syncs now: the time may run out in the passes below (unordered disk, `Pairs`).
-    let mut proof = None;
-    if complete {
-        proof = run.prove(&[Strategy::Likely, level])?;
-        complete = proof.is_some() || run.needs().is_empty();
-    }
-    if is_level_finished && options.then_posix && options.profile != Profile::POSIX_WORST {
-        // Search the unordered disk too, for syncs that only other filesystems would need.
-        // Passes always run on `timelines.chosen`, so it is swapped for this one pass.
-        let chosen = std::mem::replace(&mut run.timelines.chosen, run.timelines.unordered.clone());
-        run.pass(Strategy::Likely, event_count)?;
-        run.retry_on(&chosen)?;
-        run.timelines.chosen = chosen;
-    }
-    if complete {
-        // Two losses at once may show further causes, and then the proof must be repeated.
-        let causes_before = run.causes.len();
-        run.pass(Strategy::Pairs, event_count)?;
-        if run.causes.len() > causes_before {
-            proof = run.prove(&[Strategy::Likely, level, Strategy::Pairs])?;
-            complete = proof.is_some() || run.needs().is_empty();
-        }
-    }
-    // For the report, find each sync's *deadline*: the first event at which it would be too late.
-    run.move_deadlines()?;
-    complete &= run.flaky.is_none();
-    Ok(Explained {
-        findings: run.search.findings(&run.timelines, run.causes)?,
-        proof,
-        flaky: run.flaky,
-        sound: run.search.sound,
-        progress: run.search.progress,
-        complete,
-        passes: run.passes,
-    })
-}
-
-pub(super) struct Run<'a> {
-    pub search: Search<'a>,
+pub(super) struct Run<'s, 'a> {
+    pub search: &'s mut Search<'a>,
     pub timelines: Timelines<'a>,
     pub causes: Vec<Cause>,
     pub passes: Vec<Pass>,
-    /// The message of a failure that did not repeat on the same state: the check is flaky.
-    flaky: Option<String>,
+    /// The `merge_key` of each cause: one for each finding.
+    keys: BTreeSet<String>,
+    /// The passes that have reached the end, each with the caps of its latest run.
+    finished: BTreeMap<(&'static str, Strategy), BTreeSet<Cap>>,
+    /// What is excused on the unordered disk. That must not hide a failure on the chosen one.
+    posix_excused: Option<Excused>,
+    /// The syncs with which the search was last repeated, and how many states that took.
+    proved: Option<(Syncs, u64)>,
+    checks_max: u64,
 }
 
-enum PassResult {
-    Finished {
-        /// Every state of this kind was tried, at every crash point.
-        complete: bool,
-    },
-    /// The search was cut short: by a limit, or by a flaky check.
-    Stopped,
+impl<'s, 'a> Run<'s, 'a> {
+    pub fn new(search: &'s mut Search<'a>) -> io::Result<Self> {
+        let chosen = Timeline::new(search.recording, search.options.profile)?;
+        let unordered = match chosen.profile {
+            Profile::POSIX_WORST => chosen.clone(),
+            _ => Timeline::new(search.recording, Profile::POSIX_WORST)?,
+        };
+        Ok(Run {
+            search,
+            timelines: Timelines { chosen, unordered },
+            causes: Vec::new(),
+            passes: Vec::new(),
+            keys: BTreeSet::new(),
+            finished: BTreeMap::new(),
+            posix_excused: None,
+            proved: None,
+            checks_max: u64::MAX,
+        })
+    }
+
+    /// Runs all passes, the most useful first. Once the search is stopped, the rest do nothing.
+    pub fn finish(mut self) -> io::Result<(Vec<Finding>, Vec<Pass>, Option<Proof>, Coverage)> {
+        self.search.find_setup(&self.timelines.chosen)?;
+        self.growing_passes()?;
+        self.prove()?;
+        // For the report, find each sync's *deadline*: the first event at which it would be too late.
+        self.move_deadlines()?;
+        self.posix_pass(Strategy::Likely)?;
+        self.prove()?;
+        let caps = self.caps(self.search.options.profile, self.level());
+        // The wide pass takes long. It is worth that only if it can complete the search.
+        if caps.is_some_and(|caps| caps.iter().eq([&Cap::Narrow])) {
+            self.search.is_wide = true;
+            self.whole_pass(self.level())?;
+        }
+        self.whole_pass(Strategy::Pairs)?;
+        self.prove()?;
+        self.posix_pass(self.level())?;
+        self.move_deadlines()?;
+        self.prove()?;
+        self.prove_alternatives(&self.strategies())?;
+        let (proof, coverage) = (self.proof(), self.coverage());
+        let findings = self.search.findings(&self.timelines, self.causes)?;
+        Ok((findings, self.passes, proof, coverage))
+    }
 }
 
-impl Run<'_> {
+impl Run<'_, '_> {
     /// Where syncs are missing on the chosen disk.
     pub fn needs(&self) -> Vec<Need> {
         let causes = self.causes.iter().filter(|cause| self.is_on_chosen(cause));
@@ -122,38 +110,116 @@ impl Run<'_> {
     /// Whether a failure shows on the chosen disk. The unordered disk shows all failures.
     pub fn is_on_chosen(&self, cause: &Cause) -> bool {
         let chosen = self.timelines.chosen.profile;
-        chosen == Profile::POSIX_WORST || cause.found.crash.profile == chosen
+        chosen == Profile::POSIX_WORST || cause.smallest.crash.profile == chosen
     }
 
-    /// Runs all passes on one profile. Returns whether nothing was left out.
-    fn all_passes(&mut self) -> io::Result<bool> {
-        let level = Strategy::Level(self.search.options.level);
+    pub fn all_moments(&self) -> Range<usize> {
+        self.search.options.safe_events..self.search.recording.events.len() + 1
+    }
+
+    fn level(&self) -> Strategy {
+        Strategy::Level(self.search.options.level)
+    }
+
+    /// The kinds of states that have been searched on the chosen disk.
+    fn strategies(&self) -> Vec<Strategy> {
+        let mut strategies = vec![Strategy::Likely, self.level(), Strategy::Pairs];
+        strategies.retain(|strategy| {
+            self.caps(self.timelines.chosen.profile, *strategy)
+                .is_some()
+        });
+        strategies
+    }
+
+    /// What a pass has left out. `None` if it has not reached the end.
+    fn caps(&self, profile: Profile, strategy: Strategy) -> Option<&BTreeSet<Cap>> {
+        self.finished.get(&(profile.name, strategy))
+    }
+
+    fn has_enough_findings(&self) -> bool {
+        self.keys.len() >= self.search.options.findings_max.max(1)
+    }
+
+    fn is_over(&self) -> bool {
+        self.search.is_stopped || self.has_enough_findings()
+    }
+
+    fn has_posix_passes(&self) -> bool {
+        self.search.options.then_posix && self.search.options.profile != Profile::POSIX_WORST
+    }
+
+    /// Searches the chosen level, and the likelier states before it, on ever more of the recording.
+    fn growing_passes(&mut self) -> io::Result<()> {
         let event_count = self.search.recording.events.len();
         let first = self.search.options.safe_events;
         let mut span = FIRST_EVENTS;
         loop {
-            let events = (first + span).min(event_count);
-            let mut all_complete = true;
-            // `Whole` loses nothing, like a kill. `Likely` tries a few common losses, and
-            // `Promised` tries them only right after promises. `level` tries all states of the
-            // user's level.
-            for strategy in [Strategy::Whole, Strategy::Promised, Strategy::Likely, level] {
-                match self.pass(strategy, events)? {
-                    PassResult::Finished { complete } => all_complete &= complete,
-                    PassResult::Stopped => return Ok(false),
-                }
+            let events = first.saturating_add(span).min(event_count);
+            for strategy in [
+                Strategy::Whole,
+                Strategy::Promised,
+                Strategy::Likely,
+                self.level(),
+            ] {
+                self.pass(strategy, events)?;
             }
-            if events == event_count {
-                return Ok(all_complete);
+            if events == event_count || self.is_over() {
+                return Ok(());
             }
             span = span.saturating_mul(GROWTH_FACTOR);
         }
     }
 
-    /// Runs one pass over the first `events` events, and records in `passes` how far it got.
-    fn pass(&mut self, strategy: Strategy, events: usize) -> io::Result<PassResult> {
+    /// Searches the unordered disk, for syncs that only other filesystems would need.
+    fn posix_pass(&mut self, strategy: Strategy) -> io::Result<()> {
+        if !self.has_posix_passes() || self.is_over() {
+            return Ok(());
+        }
+        if strategy == self.level() {
+            let checks = self.search.progress.checks;
+            self.checks_max = checks + checks.max(POSIX_CHECKS_MIN);
+        }
+        // Passes always run on `timelines.chosen`, so it is swapped for this one.
+        let unordered = self.timelines.unordered.clone();
+        let chosen = std::mem::replace(&mut self.timelines.chosen, unordered);
+        let excused = self.posix_excused.take();
+        let excused = excused.unwrap_or_else(|| self.search.excused.clone());
+        let excused = std::mem::replace(&mut self.search.excused, excused);
+        let known = self.causes.len();
+        if self.whole_pass(strategy)? && self.causes.len() > known {
+            self.drop_superfluous(&self.strategies())?;
+        }
+        self.posix_excused = Some(std::mem::replace(&mut self.search.excused, excused));
+        self.timelines.chosen = chosen;
+        self.checks_max = u64::MAX;
+        // The new causes may do harm on the chosen disk too, by a loss that was not tried there.
+        for index in known..self.causes.len() {
+            let mut crash = self.causes[index].smallest.crash.clone();
+            crash.profile = self.timelines.chosen.profile;
+            let moment = self
+                .timelines
+                .chosen
+                .moment(&syncs_for(&self.needs()), crash.at)?;
+            if let Some(failure) = self.search.failure_of(&moment, &crash)
+                && !self.search.is_repeat(&moment, &failure)
+            {
+                self.explain(&failure)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn whole_pass(&mut self, strategy: Strategy) -> io::Result<bool> {
+        self.pass(strategy, self.search.recording.events.len())
+    }
+
+    /// Runs one pass over the first `events` events. Returns whether it got to the last of them.
+    fn pass(&mut self, strategy: Strategy, events: usize) -> io::Result<bool> {
+        if self.is_over() {
+            return Ok(false);
+        }
         self.search.progress.pass += 1;
-        let (result, searched) = self.search_pass(strategy, events)?;
+        let (caps, searched) = self.search_pass(strategy, events)?;
         let profile = self.timelines.chosen.profile;
         let mut passes = self.passes.iter_mut();
         match passes.find(|pass| (pass.profile, pass.strategy) == (profile, strategy)) {
@@ -164,76 +230,59 @@ impl Run<'_> {
                 events: searched,
             }),
         }
-        Ok(result)
+        let Some(caps) = caps else {
+            return Ok(false);
+        };
+        if events == self.search.recording.events.len() {
+            self.finished.insert((profile.name, strategy), caps);
+        }
+        Ok(true)
     }
 
-    /// Searches these moments on the chosen disk.
-    pub fn find_failure(
-        &mut self,
-        syncs: &Syncs,
-        moments: impl Into<Moments>,
-        strategy: Strategy,
-    ) -> io::Result<WalkResult> {
-        let timeline = &self.timelines.chosen;
-        self.search
-            .find_failure(timeline, syncs, moments, strategy, None)
-    }
-
-    /// Finds and explains one failure after another. Also returns how many events were searched.
+    /// Finds and explains one failure after another. Returns the caps that it met, or `None` if it
+    /// was stopped, and how many events were searched.
     fn search_pass(
         &mut self,
         strategy: Strategy,
         events: usize,
-    ) -> io::Result<(PassResult, usize)> {
-        let end = events + 1;
+    ) -> io::Result<(Option<BTreeSet<Cap>>, usize)> {
         let first = self.search.options.safe_events;
-        let mut from = first;
+        let mut walk = Walk {
+            range: first..events + 1,
+            strategy,
+            shard: self.search.options.shard,
+            checks_max: self.checks_max,
+        };
+        let mut caps = BTreeMap::new();
         loop {
-            let needs = self.needs();
-            let needed_syncs = syncs_for(&needs);
-            let moments = Moments {
-                range: from..end,
-                shard: self.search.options.shard,
-            };
-            let result = self.find_failure(&needed_syncs, moments, strategy)?;
+            let (timeline, syncs) = (&self.timelines.chosen, syncs_for(&self.needs()));
+            let result = self.search.find_failure(timeline, &syncs, &walk)?;
+            caps.extend(result.caps);
             let Some(mut failure) = result.failure else {
-                let complete = result.is_complete;
                 return Ok(if result.is_stopped {
-                    (PassResult::Stopped, result.events)
+                    (None, result.events)
                 } else {
-                    (PassResult::Finished { complete }, events)
+                    (Some(caps.into_values().collect()), events)
                 });
             };
-            from = failure.crash.at;
-            let mut strategy = strategy;
+            let at = failure.crash.at;
             if strategy == Strategy::Promised {
                 // This pass has skipped moments, and the loss may already do harm at one of them.
-                strategy = Strategy::Likely;
-                let earlier =
-                    self.find_failure(&needed_syncs, self.since_last_promise(from), strategy)?;
+                let skipped = Walk::of(self.since_last_promise(at), Strategy::Likely);
+                let earlier = self.search.find_failure(timeline, &syncs, &skipped)?;
                 failure = earlier.failure.unwrap_or(failure);
             }
-            if !self.fails_again(&failure, &needed_syncs)? {
-                self.flaky = Some(failure.message);
-                return Ok((PassResult::Stopped, from));
-            }
-            let Some(cause) = self.cause_of(failure, &needs, strategy)? else {
-                continue;
-            };
-            match cause.needs.iter().map(|need| need.after).min() {
-                // The new syncs change the disk states from there on, so search those again.
-                Some(after) => from = from.min(after).max(first),
-                None => self.excuse(&cause.found),
-            }
-            self.causes.push(cause);
-            self.search.progress.findings = self.causes.len();
-            if self.causes.len() >= self.search.options.findings_max {
-                return Ok((PassResult::Stopped, from));
+            // New syncs change the disk states from there on, so search those again.
+            let first_synced = self.explain(&failure)?;
+            walk.range.start = first_synced.map_or(at, |event| event.min(at).max(first));
+            caps.retain(|at, _| *at < walk.range.start);
+            if self.is_over() {
+                return Ok((None, walk.range.start.saturating_sub(1)));
             }
         }
     }
 
-    /// The moments from the previous promise up to `at`, which itself comes right after a promise.
+    /// The moments from the previous acknowledgement up to `at`, which comes right after one.
     fn since_last_promise(&self, at: usize) -> Range<usize> {
         let before = &self.search.recording.events[..at.saturating_sub(1)];
         let promise = before.iter().rposition(|event| event.op.is_print());
@@ -241,104 +290,122 @@ impl Run<'_> {
         start.max(self.search.options.safe_events)..at
     }
 
-    /// Explains a failure that was found with the syncs of `needs` in place. `None`: the lost data
-    /// was written in a kill window, so this is the same bug again. It is ignored from now on.
-    fn cause_of(
-        &mut self,
-        failure: Failure,
-        needs: &[Need],
-        strategy: Strategy,
-    ) -> io::Result<Option<Cause>> {
-        let (search, timelines) = (&mut self.search, &self.timelines);
-        let mut cause = search.explain(failure, timelines, needs, strategy)?;
-        if cause.reason == Reason::NothingLost {
-            // The check fails even if the process is only killed here. The search will skip the
-            // *kill window*: the moments from here on at which a kill fails in the same way.
-            let window =
-                search.kill_window(&timelines.chosen, &syncs_for(needs), &cause.smallest)?;
-            cause.kill_window_end = window.moments.end;
-            search.excused.kill_windows.push(window);
-        } else if search.is_loss_in_kill_window(&cause) {
-            self.excuse(&cause.found);
-            return Ok(None);
-        }
-        if !cause.needs.is_empty() && cause.needs.iter().all(|need| needs.contains(need)) {
-            // These syncs were in place all the time, and did not prevent the failure.
-            cause.needs.clear();
-            cause.syncs.clear();
-            cause.reason = Reason::NoSyncHelps;
-        }
-        Ok(Some(cause))
+    /// Adds the cause of a failure. Returns the first event after which a sync is added for it.
+    fn explain(&mut self, failure: &Failure) -> io::Result<Option<usize>> {
+        let needs = self.needs();
+        self.search.progress.explaining = true;
+        let causes = self.search.explain(failure, &self.timelines, &needs)?;
+        self.search.progress.explaining = false;
+        let new_needs = causes.iter().flat_map(|cause| &cause.needs);
+        let first_synced = new_needs.map(|need| need.after).min();
+        self.keys
+            .extend(causes.iter().map(|cause| self.search.merge_key(cause)));
+        self.search.progress.findings = self.keys.len();
+        self.causes.extend(causes);
+        Ok(first_synced)
     }
 
-    /// Tries the causes that were found on the unordered disk on the chosen disk, too. They may
-    /// do harm there by a loss that was not tried.
-    fn retry_on(&mut self, chosen: &Timeline<'_>) -> io::Result<()> {
-        let profile = chosen.profile;
-        let is_on_chosen = |cause: &Cause| cause.found.crash.profile == profile;
-        let on_chosen = self.causes.iter().filter(|cause| is_on_chosen(cause));
-        let syncs = syncs_for(on_chosen.flat_map(|cause| &cause.needs));
-        for cause in &mut self.causes {
-            if is_on_chosen(cause) {
-                continue;
+    /// Whether syncs are missing, and the search has not been repeated with exactly these.
+    fn needs_proof(&self) -> bool {
+        let syncs = syncs_for(&self.needs());
+        !syncs.is_empty()
+            && self
+                .proved
+                .as_ref()
+                .is_none_or(|(proved, _)| *proved != syncs)
+    }
+
+    /// Repeats the whole search with all syncs in place.
+    fn prove(&mut self) -> io::Result<()> {
+        if self.is_over() || !self.needs_proof() {
+            return Ok(());
+        }
+        let strategies = self.strategies();
+        if self.search.recording.events.len() <= PRUNE_EVENTS_MAX {
+            self.drop_superfluous(&strategies)?;
+            if self.proved.is_none() {
+                self.drop_harmless()?;
             }
-            let mut smallest = cause.smallest.clone(); // the smallest loss that fails the check
-            smallest.crash.profile = profile;
-            let moment = chosen.moment(&syncs, smallest.crash.at)?;
-            let alike = self.search.fails_like(&moment, &smallest.crash, &smallest);
-            if alike.is_some() {
-                // `found` now has the chosen profile, so the cause counts for that disk.
-                cause.found = smallest;
+        }
+        // A new cause on the way was hidden by another one.
+        while self.needs_proof() {
+            let (syncs, states) = (syncs_for(&self.needs()), self.search.progress.states);
+            for strategy in &strategies {
+                if !self.whole_pass(*strategy)? {
+                    return Ok(());
+                }
             }
+            self.proved = Some((syncs, self.search.progress.states - states));
         }
         Ok(())
     }
 
-    /// Checks the same state again, to detect a flaky check. A different message still counts.
-    fn fails_again(&mut self, failure: &Failure, syncs: &Syncs) -> io::Result<bool> {
-        let moment = self.timelines.chosen.moment(syncs, failure.crash.at)?;
-        let Some(message) = self.search.check_crash_again(&moment, &failure.crash) else {
-            return Ok(false);
+    fn proof(&self) -> Option<Proof> {
+        let (syncs, states) = self.proved.as_ref()?;
+        let mut causes = self.causes.iter().filter(|cause| self.is_on_chosen(cause));
+        let is_explained = causes.all(|cause| cause.reason != Reason::Unknown);
+        (is_explained && !self.needs_proof()).then_some(Proof {
+            syncs: syncs.len(),
+            states: *states,
+        })
+    }
+
+    fn coverage(&self) -> Coverage {
+        let mut coverage = self.search.coverage();
+        let (profile, level) = (self.search.options.profile, self.search.options.level);
+        let why = if self.has_enough_findings() {
+            format!(
+                "the search ended after {}",
+                plural(self.keys.len() as u64, "finding")
+            )
+        } else {
+            "the search was stopped".to_owned()
         };
-        if !self.search.are_alike(&message, &failure.message) {
-            self.search.messages_vary = true;
+        match self.caps(profile, self.level()) {
+            None => coverage.leave_out(format!("{}: {why}", self.unreached(profile))),
+            Some(caps) => caps
+                .iter()
+                .for_each(|cap| coverage.leave_out(cap.describe(level))),
         }
-        Ok(true)
+        if self.needs_proof() {
+            coverage.leave_out(format!("the search with the missing syncs added: {why}"));
+        }
+        let extras = &mut coverage.extras_left_out;
+        if self.caps(profile, Strategy::Pairs).is_none() {
+            extras.push(format!(
+                "some torn writes together with a second loss: {why}"
+            ));
+        }
+        if self.has_posix_passes() {
+            let posix = Profile::POSIX_WORST;
+            let left_out = match (
+                self.caps(posix, Strategy::Likely),
+                self.caps(posix, self.level()),
+            ) {
+                (None, _) => vec![why],
+                (Some(_), None) => vec![format!(
+                    "only its likely losses were tried everywhere; --profile {posix} tries all of \
+                     level {level}"
+                )],
+                (_, Some(caps)) => caps.iter().map(|cap| cap.describe(level)).collect(),
+            };
+            let describe = |what| format!("a part of what only POSIX permits: {what}");
+            extras.extend(left_out.into_iter().map(describe));
+        }
+        coverage
     }
 
-    /// Makes the search skip this state and, after a few such calls, all similar failures. No sync
-    /// prevents them, so they would be reported again at later crash points.
-    fn excuse(&mut self, found: &Failure) {
-        let path = self.search.path_of(&found.crash);
-        self.search.excused.add(found.state, &found.message, path);
-    }
-
-    /// Repeats the whole search with all syncs in place. `None`: no sync is missing, or not all
-    /// states could be tried.
-    fn prove(&mut self, strategies: &[Strategy]) -> io::Result<Option<Proof>> {
-        if self.needs().is_empty() {
-            return Ok(None);
-        }
+    /// The crash points that the level has not reached.
+    fn unreached(&self, profile: Profile) -> String {
+        let mut passes = self.passes.iter();
+        let pass = passes.find(|pass| (pass.profile, pass.strategy) == (profile, self.level()));
         let events = self.search.recording.events.len();
-        if events <= PRUNE_EVENTS_MAX {
-            self.drop_superfluous(Strategy::Level(self.search.options.level))?;
-            self.drop_harmless()?;
-        }
-        loop {
-            let causes_before = self.causes.len();
-            let states_before = self.search.progress.states;
-            for strategy in strategies {
-                let PassResult::Finished { complete: true } = self.pass(*strategy, events)? else {
-                    return Ok(None);
-                };
-            }
-            // If there is a new cause now, another one was hiding it.
-            if self.causes.len() == causes_before {
-                return Ok(Some(Proof {
-                    syncs: syncs_for(&self.needs()).len(),
-                    states: self.search.progress.states - states_before,
-                }));
-            }
-        }
+        let left = (events - pass.map_or(0, |pass| pass.events).min(events)).max(1);
+        format!(
+            "states of level {} after the last {} of {} operations and acknowledgements",
+            self.search.options.level,
+            grouped(left as u64),
+            grouped(events as u64)
+        )
     }
 }

@@ -1,9 +1,12 @@
-//! Reduces a failure to the smallest loss that makes the check fail in the same way, and to the
-//! first moment of the recording at which it does.
+//! Shrinks a failure to the smallest loss that makes the check fail, and to the first moment of the
+//! recording at which it does. The crash stays on its profile, so that filesystem can leave it.
 //!
 //! The *loss* of a crash is the effects that did not persist. An *effect* is a part of what an
 //! event did to the disk: a name, a length, or one sector. The *moment* `at` is the disk after `at`
 //! events. `cause.rs` calls `smallest` before it looks for the missing sync.
+//!
+//! Any failure counts, whatever its message. So shrinking may end at another bug than it began
+//! with. The search then comes back to the first one.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,10 +14,17 @@ use std::io;
 use super::crash::{Crash, Effect};
 use super::search::{Failure, Search};
 use super::timeline::{ReplayedDisk, Syncs, Timeline, Timelines};
-use crate::disk::Class;
+use crate::disk::{Class, Part};
 
 /// How many copies of the disk are kept at a time during the search for the first moment.
 const COPIES_MAX: usize = 16;
+
+pub(super) struct Shrunk {
+    pub failure: Failure,
+    /// The lost effects that do the harm. A filesystem that persists in order loses later,
+    /// unrelated ones with them.
+    pub blamed: Vec<Effect>,
+}
 
 impl<'a> Search<'a> {
     /// The smallest form of a failure that was found with these syncs added to the recording.
@@ -23,80 +33,91 @@ impl<'a> Search<'a> {
         found: &Failure,
         timelines: &Timelines<'a>,
         syncs: &Syncs,
-    ) -> io::Result<Failure> {
-        // On a disk that persists in order, losing one effect also loses later, unrelated ones. So
-        // use the unordered disk if the failure reproduces there.
-        let moment = timelines.unordered.moment(syncs, found.crash.at)?;
-        let timeline = match self.fails_like(&moment, &found.crash, found) {
-            Some(_) => &timelines.unordered,
-            None => &timelines.chosen,
-        };
-        let mut smallest = found.clone();
-        smallest.crash.profile = timeline.profile;
+    ) -> io::Result<Shrunk> {
+        let mut failure = found.clone();
         // An earlier crash may need a smaller loss, and a smaller loss may do harm earlier.
         loop {
-            let before = (smallest.crash.at, smallest.crash.lost.len());
-            self.shrink(&timeline.moment(syncs, smallest.crash.at)?, &mut smallest);
-            self.move_to_first_moment(timeline, syncs, &mut smallest)?;
-            if (smallest.crash.at, smallest.crash.lost.len()) == before {
-                return Ok(smallest);
+            let before = failure.crash.clone();
+            self.shrink(&timelines.chosen.moment(syncs, before.at)?, &mut failure);
+            let blamed = self.blame(&timelines.unordered, syncs, &failure.crash)?;
+            self.move_to_first_moment(&timelines.chosen, syncs, &mut failure, &blamed)?;
+            if failure.crash == before {
+                return Ok(Shrunk { failure, blamed });
             }
         }
     }
 
-    /// Removes from the loss the effects that are not needed for the check to fail.
-    pub fn shrink(&mut self, moment: &ReplayedDisk, failure: &mut Failure) {
-        // Try without *garbage*: new sectors that show old bytes. `go_on` is false if time is up.
-        if !failure.crash.garbage.is_empty() && self.checker.go_on(&self.progress) {
-            let mut without = failure.crash.clone();
-            without.garbage.clear();
-            self.take_if_alike(moment, failure, &without);
-        }
-        // Whole events first, many at a time.
-        let mut size = failure.crash.lost.len().next_power_of_two();
-        while size >= 1 {
-            let events = events(&failure.crash.lost);
-            for chunk in events.chunks(size) {
-                self.try_to_keep(moment, failure, |effect| chunk.contains(&effect.event));
+    /// Removes from the loss the events that are not needed for the check to fail.
+    fn shrink(&mut self, moment: &ReplayedDisk, failure: &mut Failure) {
+        // Try without *garbage*: new sectors that show old bytes.
+        if !failure.crash.garbage.is_empty() {
+            let without = failure.crash.keeping(|effect| effect.part.is_garbage());
+            if let Some(smaller) = self.new_failure_of(moment, &without) {
+                *failure = smaller;
             }
-            size /= 2;
         }
-        // Then the parts of one event: its name, its data, its length.
-        for event in events(&failure.crash.lost) {
+        for size in chunk_sizes(&failure.crash) {
+            for chunk in Vec::from_iter(failure.crash.damaged_events()).chunks(size) {
+                let less = failure
+                    .crash
+                    .keeping(|effect| chunk.contains(&effect.event));
+                if self.go_on()
+                    && let Some(smaller) = self.new_failure_of(moment, &less)
+                {
+                    *failure = smaller;
+                }
+            }
+        }
+        // Of an event, only the parts that make no difference to the image are taken out. Keeping
+        // just its length, say, would turn a lost write into a torn one, which is another bug.
+        let mut predictor = moment.predictor();
+        for event in failure.crash.damaged_events() {
             for class in [Class::Name, Class::Data, Class::Size] {
-                self.try_to_keep(moment, failure, |effect| {
-                    effect.event == event && effect.part.class() == class
-                });
+                let is_part =
+                    |effect: Effect| effect.event == event && effect.part.class() == class;
+                let less = failure.crash.keeping(is_part);
+                if less != failure.crash && predictor.image(&less) == failure.state.image {
+                    failure.crash = less;
+                }
             }
         }
     }
 
-    /// Takes these effects out of the loss if the failure stays the same.
-    fn try_to_keep(
+    /// The lost effects without which the check passes even on a disk that keeps no order.
+    fn blame(
         &mut self,
-        moment: &ReplayedDisk,
-        failure: &mut Failure,
-        is_kept: impl Fn(Effect) -> bool,
-    ) {
-        let mut less = failure.crash.clone();
-        less.lost.retain(|effect| !is_kept(*effect));
-        if less.lost.len() < failure.crash.lost.len() && self.checker.go_on(&self.progress) {
-            self.take_if_alike(moment, failure, &less);
-        }
-    }
-
-    /// Replaces the failure by that of `crash` if that fails in the same way. Returns whether so.
-    fn take_if_alike(
-        &mut self,
-        moment: &ReplayedDisk,
-        failure: &mut Failure,
+        unordered: &Timeline<'a>,
+        syncs: &Syncs,
         crash: &Crash,
-    ) -> bool {
-        let Some(alike) = self.fails_like(moment, crash, failure) else {
-            return false;
-        };
-        *failure = alike;
-        true
+    ) -> io::Result<Vec<Effect>> {
+        let mut needed = crash.damaged_events();
+        if needed.len() > 1 && crash.profile != unordered.profile {
+            let moment = unordered.moment(syncs, crash.at)?;
+            let mut loss = crash.clone();
+            // That disk has more lengths from the middle of a write. They go with its last one.
+            for effect in moment.pending() {
+                let part = Part::Size;
+                if matches!(effect.part, Part::PartialSize(_))
+                    && crash.lost.contains(&Effect { part, ..effect })
+                {
+                    loss.add(effect);
+                }
+            }
+            for size in chunk_sizes(crash) {
+                // The latest first: they are the ones that an earlier loss takes with it.
+                for chunk in Vec::from_iter(loss.damaged_events()).rchunks(size) {
+                    let less = loss.keeping(|effect| chunk.contains(&effect.event));
+                    if !less.is_kill() && self.go_on() && self.failure_of(&moment, &less).is_some()
+                    {
+                        loss = less;
+                    }
+                }
+            }
+            needed = loss.damaged_events();
+        }
+        let effects: BTreeSet<Effect> = crash.lost.union(&crash.garbage).copied().collect();
+        let is_needed = |effect: &Effect| needed.contains(&effect.event);
+        Ok(effects.into_iter().filter(is_needed).collect())
     }
 
     /// Moves the crash to the first moment at which this loss makes the checker fail.
@@ -105,22 +126,27 @@ impl<'a> Search<'a> {
         timeline: &Timeline<'a>,
         syncs: &Syncs,
         failure: &mut Failure,
+        blamed: &[Effect],
     ) -> io::Result<()> {
-        let Some(last) = failure.crash.lost.last() else {
+        let Some(last) = blamed.last() else {
             return Ok(());
         };
         // The check fails at `high`. Before `low` it does not, or not everything in the loss had
-        // happened yet, or the options allow no crash (`safe_events`).
-        let mut low = (last.event + 1).max(self.options.safe_events);
+        // happened yet, or the options allow no crash (`safe_events`). To lose all of the last
+        // event is the same as a crash before it, so that moment is always tried.
         let mut high = failure.crash.at;
-        while low < high {
+        let mut low = (last.event + 1).min(high - 1).max(self.options.safe_events);
+        while low < high && self.go_on() {
             // A moment is reached only by a replay from the start. So each round replays once, and
             // bisects over copies of the disk. This assumes that a harmful loss stays harmful.
             let step = (high - low).div_ceil(COPIES_MAX);
-            // `next_moment` skips to the end of a memory map's write-back: no crash comes within.
+            // Where even a kill fails, a failure says nothing about this loss.
+            let is_crash_point = |at: &usize| {
+                !self.is_within_write_back(*at) && !self.excused.is_in_kill_window(*at)
+            };
             let mut probes: Vec<usize> = (low..high)
                 .step_by(step)
-                .filter_map(|at| self.next_moment(at..high))
+                .filter_map(|at| (at..high).find(is_crash_point))
                 .collect();
             probes.dedup();
             if probes.is_empty() {
@@ -129,9 +155,10 @@ impl<'a> Search<'a> {
             let moments = timeline.moments(syncs, &probes)?;
             // Each probe that fails replaces `failure`, and the last of them is the earliest.
             let first_failing = partition_point(&moments, |moment| {
-                let mut crash = failure.crash.clone();
+                let mut crash = failure.crash.keeping(|effect| effect.event >= moment.at);
                 crash.at = moment.at;
-                !self.take_if_alike(moment, failure, &crash)
+                let earlier = self.failure_of(moment, &crash);
+                earlier.map(|earlier| *failure = earlier).is_none()
             });
             high = moments.get(first_failing).map_or(high, |moment| moment.at);
             if let Some(last_passing) = first_failing.checked_sub(1) {
@@ -142,9 +169,10 @@ impl<'a> Search<'a> {
     }
 }
 
-fn events(lost: &BTreeSet<Effect>) -> Vec<usize> {
-    let events: BTreeSet<usize> = lost.iter().map(|effect| effect.event).collect();
-    events.into_iter().collect()
+/// How many events are taken out of the loss at a time: first all, and at last one.
+fn chunk_sizes(crash: &Crash) -> impl Iterator<Item = usize> + use<> {
+    let all = crash.damaged_events().len().next_power_of_two();
+    std::iter::successors(Some(all), |size| (*size > 1).then_some(size / 2))
 }
 
 /// Like `slice::partition_point`, which does not specify which items it probes. Here each probe

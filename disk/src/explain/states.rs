@@ -9,92 +9,180 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Strategy;
 use super::crash::Effect;
+use crate::choices::{EXHAUSTIVE_MAX, Level, Limits, choices, group_count};
 use crate::disk::{Class, Part, Unit};
-use crate::explore::{Level, choices_of};
-use crate::recording::FileId;
+use crate::numbers::grouped;
+use crate::recording::{FileId, Op, Recording};
 
 /// If more events are pending than this, only the latest are tried as likely losses.
 const LIKELY_MAX: usize = 200;
 /// A group is the name, the data or the length that one event has changed. If more groups than this
-/// are pending, `Strategy::Level` keeps or loses the oldest ones together: some programs leave
-/// hundreds of writes unsynced, and trying all pairs of them would take too long.
-const GROUPS_MAX: usize = 24;
+/// are pending, the first passes of `Strategy::Level` keep or lose the oldest ones together: some
+/// programs leave hundreds of writes unsynced, and trying all pairs of them takes long.
+const NARROW_GROUPS_MAX: usize = 24;
+/// The *wide* pass then tries the whole level, up to this many groups. At level 2, they have almost
+/// `CHOICES_MAX` choices.
+const WIDE_GROUPS_MAX: usize = 48;
+/// The same for level 1, which has only one choice for each group.
+const WIDE_PREFIXES_MAX: usize = 1_000;
 /// The most choices of `Strategy::Level` at one crash point. A long write can tear in many places.
 const CHOICES_MAX: usize = 20_000;
 /// Two losses at once are tried among at most this many events, the latest ones.
 const PAIRS_MAX: usize = 8;
 /// At most this many files, those written last, are each lost together with a torn write.
 const FILES_MAX: usize = 8;
+const SECTOR: u64 = 512;
+const SECTORS_PER_BLOCK: u64 = 8;
 
 /// What is pending at a crash point. Each list has one item for each unit, in the same order.
-pub(super) struct Pending {
-    pub units: Vec<Unit>,
+pub(super) struct Pending<'a> {
+    pub recording: &'a Recording,
+    pub units: &'a [Unit],
     /// The index of the event that the unit comes from, and which part of the event it is.
-    pub effects: Vec<Effect>,
-    /// The file whose content the unit belongs to.
-    pub files: Vec<Option<FileId>>,
-    /// Whether it is an older version of a memory-mapped page that was written back again later.
-    /// `Strategy::Level` always loses those, to have fewer choices.
-    pub superseded: Vec<bool>,
+    pub effects: &'a [Effect],
 }
 
 /// What is new since the previous crash point, so that states that were tried there can be skipped.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SinceLast {
-    /// The program printed a line, which is a promise: a state that passed before may fail now.
+    /// The program made an acknowledgement: a state that passed before may fail now.
     pub has_promise: bool,
     /// The events from this index on are new.
     pub first_event: usize,
+    /// An earlier change is not pending any more. The level then has new choices among the others.
+    pub has_sync: bool,
+}
+
+/// Why the choices at a crash point are not all those of the level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cap {
+    /// The wide pass has more of them.
+    Narrow,
+    Groups,
+    Choices,
+    Subsets,
+}
+
+impl Cap {
+    /// What is left out, for [`Coverage::left_out`](super::Coverage::left_out).
+    pub fn describe(self, level: Level) -> String {
+        match self {
+            Cap::Narrow => format!(
+                "some states of level {level} where more than {NARROW_GROUPS_MAX} changes, or \
+                 several versions of a mapped page, were unsynced"
+            ),
+            Cap::Groups => format!(
+                "some states of level {level} where more than {} changes were unsynced: the \
+                 oldest were kept or lost together",
+                grouped(wide_groups_max(level) as u64)
+            ),
+            Cap::Choices => format!(
+                "the states of level {level} beyond {} at one crash point",
+                grouped(CHOICES_MAX as u64)
+            ),
+            Cap::Subsets => format!(
+                "some subsets of level {level} where more than {EXHAUSTIVE_MAX} sectors, lengths \
+                 and directory entries were unsynced"
+            ),
+        }
+    }
+}
+
+fn wide_groups_max(level: Level) -> usize {
+    match level {
+        Level::Prefixes => WIDE_PREFIXES_MAX,
+        _ => WIDE_GROUPS_MAX,
+    }
 }
 
 pub(super) struct Choices {
     pub choices: Vec<Vec<bool>>,
-    /// False if the list was cut off at `CHOICES_MAX`.
-    pub is_complete: bool,
+    /// Only `Strategy::Level` claims to try a defined set of states, so only it has a cap.
+    pub cap: Option<Cap>,
 }
 
 impl Choices {
-    pub fn of(pending: &Pending, strategy: Strategy, since_last: SinceLast) -> Self {
+    pub fn of(
+        pending: &Pending<'_>,
+        strategy: Strategy,
+        since_last: SinceLast,
+        is_wide: bool,
+    ) -> Self {
         let choices = match strategy {
             Strategy::Whole => vec![pending.losing(|_| false)],
             // These differ in their crash points: `Promised` has only those right after a promise.
             Strategy::Promised | Strategy::Likely => likely(pending, since_last),
             Strategy::Pairs => pairs(pending, since_last),
-            Strategy::Level(level) => return Self::of_level(pending, level, since_last),
+            Strategy::Level(level) => return Self::of_level(pending, level, since_last, is_wide),
         };
-        Choices {
-            choices,
-            is_complete: true,
-        }
+        Choices { choices, cap: None }
     }
 
-    fn of_level(pending: &Pending, level: Level, since_last: SinceLast) -> Self {
+    fn of_level(pending: &Pending<'_>, level: Level, since_last: SinceLast, is_wide: bool) -> Self {
         let count = pending.units.len();
-        let current: Vec<usize> = (0..count).filter(|i| !pending.superseded[*i]).collect();
-        let units: Vec<Unit> = current.iter().map(|index| pending.units[*index]).collect();
-        let among_current = choices_of(&units, level, GROUPS_MAX, CHOICES_MAX);
-        let is_complete = among_current.len() < CHOICES_MAX;
+        let fits_wide = group_count(pending.units) <= wide_groups_max(level);
+        let (groups, varied) = if is_wide && fits_wide {
+            (wide_groups_max(level), (0..count).collect())
+        } else {
+            (NARROW_GROUPS_MAX, pending.current())
+        };
+        let units: Vec<Unit> = varied.iter().map(|index| pending.units[*index]).collect();
+        let limits = Limits {
+            groups,
+            choices: CHOICES_MAX,
+        };
+        let among_varied = choices(&units, level, limits);
+        let is_narrowed = among_varied.has_merged_groups || varied.len() < count;
+        let cap = match () {
+            () if is_narrowed && !fits_wide => Some(Cap::Groups),
+            () if among_varied.is_truncated => Some(Cap::Choices),
+            () if among_varied.lacks_subsets => Some(Cap::Subsets),
+            () => is_narrowed.then_some(Cap::Narrow),
+        };
+        let is_new = |index: usize| pending.effects[index].event >= since_last.first_event;
         let mut choices = Vec::new();
-        for choice in among_current {
+        for choice in among_varied.subsets {
             let mut kept = vec![false; count];
-            for (index, is_kept) in current.iter().zip(choice) {
-                kept[*index] = is_kept;
+            for (unit, index) in varied.iter().enumerate() {
+                kept[*index] = choice.contains(unit);
             }
-            // A choice that keeps nothing new leaves a state of an earlier crash point.
-            let keeps_new =
-                |i: usize| kept[i] && pending.effects[i].event >= since_last.first_event;
-            if since_last.has_promise || (0..count).any(keeps_new) {
+            // Otherwise, a choice that keeps nothing new is one of the previous crash point.
+            let are_all_new = since_last.has_promise || since_last.has_sync;
+            if are_all_new || (0..count).any(|index| kept[index] && is_new(index)) {
                 choices.push(kept);
             }
         }
-        Choices {
-            choices,
-            is_complete,
-        }
+        Choices { choices, cap }
     }
 }
 
-impl Pending {
+impl Pending<'_> {
+    fn op(&self, index: usize) -> &Op {
+        &self.recording.events[self.effects[index].event].op
+    }
+
+    /// For a written sector, the number of its block in the file.
+    fn block(&self, index: usize) -> Option<u64> {
+        match (self.op(index), self.units[index].part) {
+            (Op::Write { offset, .. }, Part::Sector(sector)) => {
+                Some((offset / SECTOR + u64::from(sector)) / SECTORS_PER_BLOCK)
+            }
+            _ => None,
+        }
+    }
+
+    /// The indexes of the units, without mapped pages that were written back again later. A narrow
+    /// pass always loses those, which leaves fewer choices. An example is SQLite's shared memory:
+    /// it is written back before each operation, and means nothing after a crash.
+    fn current(&self) -> Vec<usize> {
+        let indexes = 0..self.units.len();
+        let version = |index| Some((self.op(index).page()?, self.effects[index].event));
+        let latest: BTreeMap<_, usize> = indexes.clone().filter_map(version).collect();
+        let is_current =
+            |index: &usize| version(*index).is_none_or(|(page, at)| latest[&page] == at);
+        indexes.filter(is_current).collect()
+    }
+
     /// The choice that loses each unit whose index `is_lost` accepts. It keeps no garbage unit.
     fn losing(&self, is_lost: impl Fn(usize) -> bool) -> Vec<bool> {
         let is_kept = |index: usize| !self.units[index].part.is_garbage() && !is_lost(index);
@@ -114,11 +202,11 @@ impl Pending {
 }
 
 /// Each of the latest events torn or partly lost, and any two such losses.
-fn pairs(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
+fn pairs(pending: &Pending<'_>, since_last: SinceLast) -> Vec<Vec<bool>> {
     let latest: Vec<_> = pending
         .latest_events()
         .take(PAIRS_MAX)
-        .map(|(event, indexes)| (event, losses(&pending.units, &indexes)))
+        .map(|(event, indexes)| (event, losses(pending.units, &indexes)))
         .collect();
     // Pairing a loss with this empty one tries it alone.
     let no_loss = Vec::new();
@@ -173,7 +261,7 @@ fn sectors(units: &[Unit], indexes: &[usize]) -> Vec<usize> {
 /// After a promise, each suffix of the events is lost. The latest write is torn, by itself and
 /// together with the loss of all unsynced changes to another file: that file may be the copy that
 /// was to replace the torn one.
-fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
+fn likely(pending: &Pending<'_>, since_last: SinceLast) -> Vec<Vec<bool>> {
     let Pending { units, effects, .. } = pending;
     let (mut choices, mut seen) = (Vec::new(), BTreeSet::new());
     let mut lose = |is_lost: &dyn Fn(usize) -> bool| {
@@ -184,9 +272,12 @@ fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
     };
     lose(&|_| false);
     let mut latest_files: Vec<FileId> = Vec::new();
-    for file in pending.files.iter().rev().flatten() {
-        if latest_files.len() < FILES_MAX && !latest_files.contains(file) {
-            latest_files.push(*file);
+    for file in (0..units.len())
+        .rev()
+        .filter_map(|index| pending.op(index).file())
+    {
+        if latest_files.len() < FILES_MAX && !latest_files.contains(&file) {
+            latest_files.push(file);
         }
     }
     let is_class = |index: usize, class| units[index].part.class() == class;
@@ -218,9 +309,25 @@ fn likely(pending: &Pending, since_last: SinceLast) -> Vec<Vec<bool>> {
         for is_torn in &torn {
             lose(is_torn);
         }
+        // A record with a header and a footer looks whole if only its middle is lost.
+        if let Some(blocks) = pending.block(first).zip(pending.block(last))
+            && blocks.1 - blocks.0 >= 2
+        {
+            let lose_blocks = |lost: std::ops::Range<u64>| {
+                move |index: usize| {
+                    let block = pending
+                        .block(index)
+                        .filter(|_| effects[index].event == event);
+                    block.is_some_and(|block| lost.contains(&block))
+                }
+            };
+            let middle = u64::midpoint(blocks.0, blocks.1);
+            lose(&lose_blocks(middle..middle + 1));
+            lose(&lose_blocks(blocks.0 + 1..blocks.1));
+        }
         for file in &latest_files {
             let is_earlier_content = |index: usize| {
-                pending.files[index] == Some(*file)
+                pending.op(index).file() == Some(*file)
                     && effects[index].event < event
                     && !is_class(index, Class::Name)
             };

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 
+use super::crash::Effect;
 use super::finding::{Finding, Kind};
+use crate::disk::Part;
 use crate::recording::{Frame, Op, Outline, Recording, named};
 
 /// Puts findings, and the events of their recording, into words.
@@ -55,6 +57,12 @@ impl<'a> Teller<'a> {
             states.push((path, loss.state));
         }
         if let Some(Op::Unlink { path }) = self.fatal_op(found)
+            && found.fatal.is_some_and(|event| {
+                found.crash.keeps(Effect {
+                    event,
+                    part: Part::Name,
+                })
+            })
             && !states.iter().any(|(other, _)| other == path)
         {
             states.push((path, "is gone"));
@@ -113,8 +121,9 @@ impl<'a> Teller<'a> {
     /// Says at which points a kill of the process, without a power cut, causes the failure.
     pub fn kill_sentence(&self, found: &Finding) -> String {
         let fatal = self.refer_to_fatal(found);
-        let dies =
-            format!("Nothing is lost. It is enough that the process dies right after {fatal}");
+        let dies = format!(
+            "No power cut is needed. It is enough that the process dies right after {fatal}"
+        );
         // A kill does harm until the event `end` is done; `events.len()` if it always does.
         let harms_later_too = |end: &usize| found.fatal.is_none_or(|event| event + 1 < *end);
         match found.harmless_after.filter(harms_later_too) {
@@ -130,8 +139,8 @@ impl<'a> Teller<'a> {
     pub fn advice(&self, found: &Finding) -> &'static str {
         match (found.kind, self.fatal_op(found)) {
             _ if found.unexplained => {
-                "There was no time to find out whether a missing fsync is the cause. More --time\n\
-                 tells."
+                "UNEXPLAINED: it is not known whether an fsync prevents this. If the search ran out\n\
+                 of time, more --time may tell."
             }
             _ if !found.crash.garbage.is_empty() => {
                 "No fsync prevents this. It takes a filesystem that shows the bytes of deleted files\n\
@@ -153,8 +162,8 @@ impl<'a> Teller<'a> {
                  replaces in a journal first."
             }
             (_, Some(Op::Print { .. })) if found.kill => {
-                "No fsync prevents this: it is promised before it is written. Perhaps the program\n\
-                 still has it in a buffer of its own. Write it, fsync it, and then promise it."
+                "No fsync prevents this: it is acknowledged before it is written. Perhaps it is\n\
+                 still in a buffer of the program. Write it, fsync it, and then acknowledge it."
             }
             (_, Some(Op::Create { .. })) if self.harms_until_deleted(found) => {
                 "No fsync prevents this: the file that a dead process leaves stops the next one.\n\

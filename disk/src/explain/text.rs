@@ -13,6 +13,8 @@ use crate::recording::{Op, Recording, named, quoted, short};
 const SHOWN_MAX: usize = 8;
 /// The width of the column that describes an operation.
 const OP_WIDTH: usize = 52;
+/// How many other files that lack the same sync are named.
+const OTHER_PATHS_MAX: usize = 12;
 
 /// All findings of one recording, as text.
 pub struct Report<'a> {
@@ -69,7 +71,7 @@ impl Teller<'_> {
             let Missing { after, before, .. } = *missing;
             let (call, after, before) = (missing.call(), self.refer(after), self.refer(before));
             let when = format!("after {after}, before {before}");
-            let line = format!("{lead:<3}{call}   {when}");
+            let line = one_line(&format!("{lead:<3}{call}   {when}"));
             if line.chars().count() <= WIDTH {
                 writeln!(f, "{line}")?;
             } else {
@@ -77,6 +79,7 @@ impl Teller<'_> {
                 wrapped(f, "   ", "      ", &when)?;
             }
         }
+        self.write_other_paths(f, found)?;
         let harm = format!("else: {}: {}", self.damage(found), quoted(&found.says));
         wrapped(f, "   ", "         ", &harm)?;
         for says in &found.also {
@@ -84,7 +87,7 @@ impl Teller<'_> {
         }
         let first = found.missing.first();
         if let Some(place) = first.and_then(|first| self.source(first.after)) {
-            writeln!(f, "   in:   {place}")?;
+            writeln!(f, "   in:   {}", one_line(place))?;
         }
         for sentence in self.mistimed_syncs(found) {
             wrapped(f, "   ", "   ", &sentence)?;
@@ -93,7 +96,23 @@ impl Teller<'_> {
         self.write_operations(f, found)
     }
 
-    /// Describes a failure that no sync can prevent.
+    fn write_other_paths(&self, f: &mut fmt::Formatter<'_>, found: &Finding) -> fmt::Result {
+        let paths = found.other_paths(self.recording, &self.outline);
+        for (index, path) in paths.iter().take(OTHER_PATHS_MAX).enumerate() {
+            let lead = if index == 0 { "also:" } else { "" };
+            let same = Missing {
+                path: path.clone(),
+                ..found.missing[0]
+            };
+            writeln!(f, "   {lead:<6}{}", same.call())?;
+        }
+        match paths.len().saturating_sub(OTHER_PATHS_MAX) {
+            0 => Ok(()),
+            more => writeln!(f, "         and {more} more like these"),
+        }
+    }
+
+    /// Describes a failure that no sync can prevent, or that is unexplained.
     fn write_other(&self, f: &mut fmt::Formatter<'_>, found: &Finding) -> fmt::Result {
         let crash = if found.kill {
             "when the process is killed"
@@ -113,7 +132,7 @@ impl Teller<'_> {
         wrapped(f, "", "", &moment)?;
         writeln!(f, "{}", self.advice(found))?;
         if let Some(place) = found.fatal.and_then(|fatal| self.source(fatal)) {
-            writeln!(f, "The last operation came from {place}.")?;
+            writeln!(f, "The last operation came from {}.", one_line(place))?;
         }
         match found.repeated {
             0 => Ok(()),
@@ -164,6 +183,9 @@ impl Teller<'_> {
     ) -> fmt::Result {
         let line = self.line(event);
         match found.lost.iter().find(|loss| loss.event == event) {
+            Some(loss) if line.chars().count() > OP_WIDTH => {
+                writeln!(f, "   {line}\n   {:OP_WIDTH$} <- {}", "", loss.state)
+            }
             Some(loss) => writeln!(f, "   {line:<OP_WIDTH$} <- {}", loss.state),
             None => writeln!(f, "   {line}"),
         }
@@ -193,8 +215,9 @@ impl Teller<'_> {
             Op::Print { .. } if self.recording.is_of_library() => "ack",
             op => op.kind(),
         };
-        let mut line = format!("{number:>5} {kind:<9} {what}");
-        if line.chars().count() > OP_WIDTH {
+        let mut line = one_line(&format!("{number:>5} {kind:<9} {what}"));
+        // Paths stay whole: any part of one may be all that tells it from another.
+        if op.is_print() && line.chars().count() > OP_WIDTH {
             line = line.chars().take(OP_WIDTH - 3).collect::<String>() + "...";
         }
         line
@@ -202,18 +225,24 @@ impl Teller<'_> {
 }
 
 fn wrapped(f: &mut fmt::Formatter<'_>, first: &str, next: &str, text: &str) -> fmt::Result {
-    let lines = lines::wrapped(first, next, text);
+    let lines = lines::wrapped(first, next, &one_line(text));
     lines.iter().try_for_each(|line| writeln!(f, "{line}"))
+}
+
+/// A path may contain line breaks and commands for the terminal.
+fn one_line(text: &str) -> String {
+    lines::printable(text).replace('\n', "\\n")
 }
 
 impl Missing {
     fn call(&self) -> String {
+        let path = one_line(named(&self.path));
         if self.dir {
-            format!("fsync directory {}", named(&self.path))
+            format!("fsync directory {path}")
         } else if self.pages {
-            format!("msync {}", self.path)
+            format!("msync {path}")
         } else {
-            format!("fsync {}", self.path)
+            format!("fsync {path}")
         }
     }
 }

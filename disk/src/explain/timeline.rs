@@ -8,8 +8,8 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 
 use super::crash::{Crash, Effect};
-use crate::disk::{Fates, Keep, Profile, SimFs, Unit};
-use crate::recording::{Player, Recording, Scope, prepare};
+use crate::disk::{CrashPredictor, Fates, Keep, Profile, SimFs, Unit};
+use crate::recording::{Op, Player, Recording, Scope, prepare};
 
 /// Syncs to add to a recording, each right before the event with this number.
 pub(super) type Syncs = BTreeSet<(usize, Scope)>;
@@ -20,9 +20,12 @@ pub(super) struct Timeline<'a> {
     pub profile: Profile,
     /// The disk as the program found it.
     start: SimFs,
+    /// Everything is synced right before this event.
+    all_synced_before: Option<usize>,
 }
 
 /// The same recording on two filesystem profiles, for examining a failure.
+#[derive(Clone)]
 pub(super) struct Timelines<'a> {
     pub chosen: Timeline<'a>,
     /// A disk without ordering guarantees: losing one write does not force the loss of others.
@@ -36,7 +39,7 @@ pub(super) struct ReplayedDisk {
     pub promised: usize,
     pub disk: SimFs,
     /// Leads from the disk's operation n (a change or a sync) back to its event: `origins[n - 1]`.
-    origins: Vec<Origin>,
+    origins: imbl::Vector<Origin>,
 }
 
 #[derive(Clone, Copy)]
@@ -52,7 +55,16 @@ impl<'a> Timeline<'a> {
             recording,
             profile,
             start: prepare(recording, profile)?,
+            all_synced_before: None,
         })
+    }
+
+    /// The same timeline, with everything made durable right before this event.
+    pub fn with_all_synced_before(&self, event: usize) -> Self {
+        Timeline {
+            all_synced_before: Some(event),
+            ..self.clone()
+        }
     }
 
     /// Plays the recording with these syncs. Calls `visit` at each moment of the range, in order,
@@ -70,7 +82,7 @@ impl<'a> Timeline<'a> {
             at: 0,
             promised: 0,
             disk,
-            origins: Vec::new(),
+            origins: imbl::Vector::new(),
         };
         let mut syncs = syncs.iter().peekable();
         let mut write_back = WriteBack::default();
@@ -81,6 +93,9 @@ impl<'a> Timeline<'a> {
             }
             if at == self.recording.events.len() {
                 break;
+            }
+            if self.all_synced_before == Some(at) {
+                player.play(&Op::SyncAll)?;
             }
             let mut page_syncs = Vec::new();
             while let Some((_, scope)) = syncs.next_if(|(before, _)| *before <= at) {
@@ -163,7 +178,7 @@ impl CrashState {
 
 impl ReplayedDisk {
     /// A copy that later events do not change.
-    fn fork(&self) -> ReplayedDisk {
+    pub fn fork(&self) -> ReplayedDisk {
         ReplayedDisk {
             disk: self.disk.fork(),
             origins: self.origins.clone(),
@@ -184,12 +199,10 @@ impl ReplayedDisk {
         units.iter().map(effect).collect()
     }
 
-    /// What this crash keeps, and the hash of the image that it leaves.
-    pub fn predict(&self, crash: &Crash) -> (Keep, u64) {
-        let mut predictor = self.disk.predictor();
-        let effects = self.effects(predictor.units());
-        let kept: Vec<bool> = effects.iter().map(|effect| crash.keeps(*effect)).collect();
-        (predictor.keep(&kept), predictor.hash(&kept))
+    pub fn predictor(&self) -> Predictor {
+        let disk = self.disk.predictor();
+        let effects = self.effects(disk.units());
+        Predictor { disk, effects }
     }
 
     /// The file that an earlier event was on, as in [`Entry::id`](crate::disk::Entry::id).
@@ -204,10 +217,39 @@ impl ReplayedDisk {
 
     /// The disk after this crash.
     pub fn crashed(&self, crash: &Crash) -> SimFs {
-        let (keep, _) = self.predict(crash);
+        self.crashed_keeping(self.predictor().keep(crash))
+    }
+
+    /// The disk after a power cut that keeps this.
+    pub fn crashed_keeping(&self, keep: Keep) -> SimFs {
         let disk = self.disk.fork();
         disk.power_cut_unreported(&Fates::Explicit(keep));
         disk
+    }
+}
+
+/// Predicts what the crashes at one moment leave, without carrying them out.
+pub(super) struct Predictor {
+    pub disk: CrashPredictor,
+    /// One for each of the disk's pending units.
+    pub effects: Vec<Effect>,
+}
+
+impl Predictor {
+    fn kept(&self, crash: &Crash) -> Vec<bool> {
+        let effects = self.effects.iter();
+        effects.map(|effect| crash.keeps(*effect)).collect()
+    }
+
+    /// The hash of the image that this crash leaves.
+    pub fn image(&mut self, crash: &Crash) -> u64 {
+        let kept = self.kept(crash);
+        self.disk.hash(&kept)
+    }
+
+    /// The crash in the form that the disk takes.
+    pub fn keep(&self, crash: &Crash) -> Keep {
+        self.disk.keep(&self.kept(crash))
     }
 }
 

@@ -13,14 +13,11 @@
 //! Many choices leave the same files. Such a state is checked again only if the store had
 //! acknowledged different data by then.
 
-mod level;
 mod own;
 mod point;
 mod search;
-mod subset;
 
-pub use level::Level;
+pub use crate::choices::Level;
 pub use own::{Acks, Explore, Explored, Failure, Outcome};
 pub use point::{CrashKind, Op, Place, Point, RecoveryRun, Trail};
 pub use search::{Bounds, Counts, FailedRecovery, SearchResult, SystemUnderTest, search};
-pub(crate) use subset::choices_of;

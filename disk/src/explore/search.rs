@@ -5,9 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::level::Level;
 use super::point::{CrashKind, Point, RecoveryRun, Trail};
-use super::subset::choices;
+use crate::choices::{Level, Limits, choices};
 use crate::disk::{Fates, SimFs, Unit};
 use crate::parallel;
 use crate::rng::hash;
@@ -85,7 +84,8 @@ pub struct FailedRecovery<V> {
 pub struct SearchResult<V> {
     pub counts: Counts,
     pub found: Vec<FailedRecovery<V>>,
-    /// The search was not stopped, and did not end after too many violations.
+    /// The search was not stopped, did not end after too many violations, and no crash point had
+    /// too many unsynced changes for the level.
     pub complete: bool,
 }
 
@@ -108,6 +108,7 @@ struct TaskResult<P, V> {
     counts: Counts,
     new_tasks: Vec<Task<P>>,
     found: Option<FailedRecovery<V>>,
+    is_capped: bool,
 }
 
 impl<P, V> Default for TaskResult<P, V> {
@@ -116,6 +117,7 @@ impl<P, V> Default for TaskResult<P, V> {
             counts: Counts::default(),
             new_tasks: Vec::new(),
             found: None,
+            is_capped: false,
         }
     }
 }
@@ -136,10 +138,11 @@ pub fn search<S: SystemUnderTest>(
         counts: Counts::default(),
         found: Vec::new(),
         stack: Vec::new(),
+        is_capped: false,
     };
     let numbered = points.into_iter().enumerate();
     let of_shard = numbered.filter_map(|(number, point)| bounds.shard.has(number).then_some(point));
-    let complete = search.run(of_shard.collect(), watch);
+    let complete = search.run(of_shard.collect(), watch) && !search.is_capped;
     SearchResult {
         counts: search.counts,
         found: search.found,
@@ -157,6 +160,8 @@ struct Search<'a, S: SystemUnderTest> {
     counts: Counts,
     found: Vec<FailedRecovery<S::Violation>>,
     stack: Vec<Task<S::Promised>>,
+    /// Whether states of the level were left out at some crash point.
+    is_capped: bool,
 }
 
 impl<S: SystemUnderTest> Search<'_, S> {
@@ -203,6 +208,7 @@ impl<S: SystemUnderTest> Search<'_, S> {
             self.counts.crash_points += result.counts.crash_points;
             self.counts.states += result.counts.states;
             self.counts.recoveries += result.counts.recoveries;
+            self.is_capped |= result.is_capped;
             if self.found.len() < self.bounds.violations {
                 self.found.extend(result.found);
             }
@@ -288,10 +294,11 @@ impl<S: SystemUnderTest> Search<'_, S> {
                 crashes_left,
             });
         };
-        let choices = choices(predictor.units(), self.bounds.level);
-        result.counts.states += choices.len() as u64;
+        let choices = choices(predictor.units(), self.bounds.level, Limits::WIDEST);
+        result.is_capped |= choices.has_merged_groups;
+        result.counts.states += choices.subsets.len() as u64;
         let mut kept = vec![false; predictor.units().len()];
-        for choice in choices {
+        for choice in choices.subsets {
             choice.write(&mut kept);
             let image = predictor.hash(&kept);
             let crash_kind = || CrashKind::Cut(predictor.keep(&kept));

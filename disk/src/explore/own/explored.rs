@@ -6,11 +6,17 @@ use super::REPLAY;
 use crate::explore::search::Counts;
 use crate::numbers::plural;
 
+/// In [`Explored::not_covered`] if states of the level were left out.
+pub(super) const CAPPED: &str =
+    "separate losses among the oldest of more than 120 unsynced changes";
+const _: () = assert!(crate::choices::GROUPS_MAX == 120);
+
 /// The result of an exploration.
 #[derive(Debug)]
 pub struct Explored {
     pub counts: Counts,
     /// Common kinds of file operations that the workload never used, and so were not tested.
+    /// If too much was unsynced to try all states of the level, the last item says so.
     pub not_covered: Vec<&'static str>,
     /// The simplest failure that was found.
     pub failure: Option<Failure>,
@@ -51,8 +57,13 @@ impl fmt::Display for Explored {
             plural(self.counts.crash_points, "crash point"),
             plural(self.counts.recoveries, "check"),
         )?;
-        if !self.not_covered.is_empty() {
-            let kinds = self.not_covered.join(", ");
+        let mut kinds = &self.not_covered[..];
+        if let Some(others) = kinds.strip_suffix(&[CAPPED]) {
+            write!(f, "\nINCOMPLETE, not tried: {CAPPED}")?;
+            kinds = others;
+        }
+        if !kinds.is_empty() {
+            let kinds = kinds.join(", ");
             write!(f, "\nnot covered, because it did not happen: {kinds}")?;
         }
         Ok(())

@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use afterimage_fs::Fs;
 
-use super::level::Level;
 use super::point::{CrashKind, Place};
 use super::search::{Bounds, Counts, search};
+use crate::choices::Level;
 use crate::disk::Profile;
 pub use explored::{Explored, Failure};
 use store::{Closures, Recorders, Store};
@@ -189,9 +189,13 @@ impl Explore {
             },
             ..under_test.failure(crashes)
         });
+        let mut not_covered = recording.never_happened();
+        if failure.is_none() && !searched.complete {
+            not_covered.push(explored::CAPPED);
+        }
         Explored {
             counts: searched.counts,
-            not_covered: recording.never_happened(),
+            not_covered,
             failure,
         }
     }

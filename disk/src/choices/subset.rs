@@ -25,15 +25,14 @@ use crate::disk::{Part, Unit};
 
 /// With more units than this, level 4 does not try all subsets: 2^16 of them take a tenth of a
 /// second at each crash point.
-const EXHAUSTIVE_MAX: usize = 16;
+pub(crate) const EXHAUSTIVE_MAX: usize = 16;
 
-/// A set of groups is a `u128`, with a bit for each. If there are more groups than this, the oldest
-/// are merged into one.
-const GROUPS_MAX: usize = 120;
+/// Above level 1, a set of groups is a `u128` with a bit for each. So there are at most this many.
+pub(crate) const GROUPS_MAX: usize = 120;
 
 /// A set of units, with a bit for each unit of [`SimFs::pending`](crate::disk::SimFs::pending).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) struct Subset(Vec<u64>);
+pub(crate) struct Subset(Vec<u64>);
 
 impl Subset {
     fn none(units: usize) -> Self {
@@ -57,7 +56,7 @@ impl Subset {
         }
     }
 
-    fn contains(&self, unit: usize) -> bool {
+    pub fn contains(&self, unit: usize) -> bool {
         self.0[unit / 64] & 1 << (unit % 64) != 0
     }
 
@@ -69,31 +68,57 @@ impl Subset {
     }
 }
 
-/// All choices among `units`, each once, in the order in which they should be tried: the simple
-/// ones first.
-pub(super) fn choices(units: &[Unit], level: Level) -> Vec<Subset> {
-    first_choices(units, level, GROUPS_MAX, usize::MAX)
+/// Caps on the choices at one crash point.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    /// With more groups than this, the oldest are merged into one.
+    pub groups: usize,
+    pub choices: usize,
 }
 
-/// The first `max` of the choices, with one `bool` for each unit. If there are more groups than
-/// `max_groups`, the oldest are merged.
-pub(crate) fn choices_of(
-    units: &[Unit],
-    level: Level,
-    max_groups: usize,
-    max: usize,
-) -> Vec<Vec<bool>> {
-    let as_bools = |choice: Subset| (0..units.len()).map(|unit| choice.contains(unit)).collect();
-    let choices = first_choices(units, level, max_groups, max);
-    choices.into_iter().map(as_bools).collect()
+impl Limits {
+    /// The widest that every level supports.
+    pub const WIDEST: Limits = Limits {
+        groups: GROUPS_MAX,
+        choices: usize::MAX,
+    };
 }
 
-fn first_choices(units: &[Unit], level: Level, max_groups: usize, max: usize) -> Vec<Subset> {
-    let pending = Pending::of(units, max_groups);
+/// The choices at one crash point, and what they lack of the level.
+pub(crate) struct Enumeration {
+    /// Each once, in the order in which they should be tried: the simple ones first.
+    pub subsets: Vec<Subset>,
+    /// [`Limits::groups`] was exceeded.
+    pub has_merged_groups: bool,
+    /// [`Limits::choices`] was reached.
+    pub is_truncated: bool,
+    /// The level is 4, and there are too many units for all their subsets.
+    pub lacks_subsets: bool,
+}
+
+/// The number of groups that these units form.
+pub(crate) fn group_count(units: &[Unit]) -> usize {
+    let plain = units.iter().filter_map(|unit| match unit.part {
+        Part::Name | Part::Size => Some(*unit),
+        Part::Sector(_) => Some(Unit {
+            part: Part::Sector(0),
+            ..*unit
+        }),
+        Part::PartialSize(_) | Part::Garbage(_) => None,
+    });
+    let mut groups: Vec<Unit> = plain.collect();
+    groups.dedup();
+    groups.len()
+}
+
+/// The choices of a level among `units`.
+pub(crate) fn choices(units: &[Unit], level: Level, limits: Limits) -> Enumeration {
+    assert!(level == Level::Prefixes || limits.groups <= GROUPS_MAX);
+    let pending = Pending::of(units, limits.groups);
     let mut chosen = Choices {
         list: Vec::new(),
         seen: BTreeSet::new(),
-        max,
+        max: limits.choices,
     };
     pending.add_prefixes(&mut chosen);
     if level >= Level::TwoFlips {
@@ -106,7 +131,12 @@ fn first_choices(units: &[Unit], level: Level, max_groups: usize, max: usize) ->
     if level >= Level::All {
         pending.add_all_subsets(&mut chosen);
     }
-    chosen.list
+    Enumeration {
+        has_merged_groups: group_count(units) > limits.groups,
+        is_truncated: chosen.is_full(),
+        lacks_subsets: level == Level::All && pending.plain.len() > EXHAUSTIVE_MAX,
+        subsets: chosen.list,
+    }
 }
 
 /// The choices that were added so far: at most `max`, and each once.
@@ -241,8 +271,11 @@ impl Pending {
     }
 
     fn add_prefixes(&self, chosen: &mut Choices) {
-        for len in 0..=self.groups.len() {
-            chosen.add(self.subset(prefix(len)));
+        let mut subset = Subset::none(self.unit_count);
+        chosen.add(subset.clone());
+        for group in &self.groups {
+            subset.insert_all(&group.units);
+            chosen.add(subset.clone());
         }
     }
 
@@ -368,7 +401,8 @@ mod tests {
     fn shown(level: Level) -> Vec<String> {
         let units = pending();
         let mut kept = vec![false; units.len()];
-        let choices = choices(&units, level).into_iter().map(|choice| {
+        let choices = choices(&units, level, Limits::WIDEST).subsets;
+        let choices = choices.into_iter().map(|choice| {
             choice.write(&mut kept);
             let units = units.iter().zip(&kept).filter(|(_, kept)| **kept);
             let keep: crate::disk::Keep = units.map(|(unit, _)| *unit).collect();
@@ -428,16 +462,23 @@ mod tests {
     #[test]
     fn with_nothing_pending_there_is_one_choice() {
         for level in [Level::Prefixes, Level::All] {
-            assert_eq!(choices(&[], level).len(), 1);
+            assert_eq!(choices(&[], level, Limits::WIDEST).subsets.len(), 1);
         }
     }
 
-    /// There are more groups than bits in a word, so the oldest are merged.
     #[test]
     fn hundreds_of_groups_are_a_bounded_number_of_choices() {
         let units: Vec<Unit> = (1..=300).map(|n| unit(n, Part::Name)).collect();
-        let choices = choices(&units, Level::Prefixes);
-        assert_eq!(choices.len(), GROUPS_MAX + 1);
+        let merged = choices(&units, Level::Prefixes, Limits::WIDEST);
+        assert_eq!(merged.subsets.len(), GROUPS_MAX + 1);
+        assert!(merged.has_merged_groups);
+        let limits = Limits {
+            groups: 300,
+            ..Limits::WIDEST
+        };
+        let all = choices(&units, Level::Prefixes, limits);
+        assert_eq!(all.subsets.len(), 301);
+        assert!(!all.has_merged_groups);
     }
 
     #[test]
@@ -445,8 +486,11 @@ mod tests {
         let write = [Part::Sector(0), Part::PartialSize(0), Part::Size];
         let mut units = write.map(|part| unit(1, part)).to_vec();
         units.extend((2..=5).map(|n| unit(n, Part::Name)));
-        let choices = choices_of(&units, Level::Torn, 3, usize::MAX);
-        let keeps_middle_length = |kept: &Vec<bool>| kept[1];
-        assert!(choices.iter().any(keeps_middle_length));
+        let limits = Limits {
+            groups: 3,
+            ..Limits::WIDEST
+        };
+        let choices = choices(&units, Level::Torn, limits).subsets;
+        assert!(choices.iter().any(|kept| kept.contains(1)));
     }
 }

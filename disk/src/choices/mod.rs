@@ -1,0 +1,8 @@
+//! Enumerates the states that a power cut may leave at one crash point. `explore` and `explain`
+//! both search these.
+
+mod level;
+mod subset;
+
+pub use level::Level;
+pub(crate) use subset::{EXHAUSTIVE_MAX, GROUPS_MAX, Limits, choices, group_count};

@@ -1,0 +1,181 @@
+//! Says in a few words what a crash has done to each file. The words are chosen by looking at the
+//! disk that the crash leaves, so that they are true of the files that `replay` writes out.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
+
+use super::cause::Cause;
+use super::finding::Loss;
+use super::places::parent;
+use super::search::Search;
+use super::timeline::{ReplayedDisk, Syncs, Timelines};
+use crate::disk::{Entry, Kind, Part, SimFs};
+use crate::recording::{FileNames, Op, Scope};
+
+const SECTOR: usize = 512;
+
+/// What the smallest crash of this cause does to the files.
+pub(super) fn losses(
+    search: &Search<'_>,
+    timelines: &Timelines<'_>,
+    cause: &Cause,
+) -> io::Result<Vec<Loss>> {
+    let crash = &cause.smallest.crash;
+    let timeline = if crash.profile == timelines.chosen.profile {
+        &timelines.chosen
+    } else {
+        &timelines.unordered
+    };
+    let before = timeline.moment(&Syncs::new(), crash.at)?;
+    let after = before.crashed(crash);
+    let damage = Damage {
+        search,
+        cause,
+        names: FileNames::at(search.recording, crash.at),
+        entries: after.entries(),
+        before,
+        after,
+    };
+    let blamed: BTreeSet<usize> = cause.blamed.iter().map(|effect| effect.event).collect();
+    let mut events = crash.parts_by_event();
+    events.retain(|event, _| blamed.contains(event));
+    let lost = events.into_iter().map(|(event, parts)| {
+        let (path, state) = if parts.contains(&Part::Name) {
+            damage.of_entry(event)
+        } else {
+            damage.of_content(event, &parts)
+        };
+        Loss { event, path, state }
+    });
+    Ok(lost.collect())
+}
+
+struct Damage<'s> {
+    search: &'s Search<'s>,
+    cause: &'s Cause,
+    /// The names of the files as the program last saw them.
+    names: FileNames,
+    before: ReplayedDisk,
+    after: SimFs,
+    /// Those of `after`.
+    entries: Vec<Entry>,
+}
+
+impl Damage<'_> {
+    fn has(&self, path: &str) -> bool {
+        self.entries.iter().any(|entry| entry.path == path)
+    }
+
+    /// For an event that changed a directory entry.
+    fn of_entry(&self, event: usize) -> (Arc<str>, &'static str) {
+        let op = &self.search.recording.events[event].op;
+        let mut path = self.search.outline.steps[event].path.clone();
+        if let Op::Rename { from, to } = op {
+            // A move to another directory, without a sync of the old one.
+            let old_dir = (Scope::Dir(parent(from).into()), event);
+            if parent(from) != parent(to) && self.cause.syncs.contains(&old_dir) && self.has(from) {
+                return (from.as_str().into(), "is back");
+            }
+        }
+        if let Some(last) = op.file().map(|file| self.names.last(file))
+            && !self.has(&last)
+        {
+            path = last;
+        }
+        let state = match op {
+            _ if !self.has(&path) => "is missing",
+            Op::Unlink { .. } | Op::RemoveDir { .. } => "is back",
+            _ => "is still the old one",
+        };
+        (path, state)
+    }
+
+    /// For an event that changed the bytes or the length of a file, and lost these parts.
+    fn of_content(&self, event: usize, parts: &[Part]) -> (Arc<str>, &'static str) {
+        let op = &self.search.recording.events[event].op;
+        let step = &self.search.outline.steps[event];
+        let last_name = op
+            .file()
+            .map_or(step.path.clone(), |file| self.names.last(file));
+        let id = self.before.file_of(event);
+        let links = self.entries.iter().filter(|entry| Some(entry.id) == id);
+        let Some(entry) = links.min_by_key(|entry| entry.path != *last_name) else {
+            let is_replaced = self.has(&last_name);
+            let state = if is_replaced {
+                "is another file"
+            } else {
+                "is missing"
+            };
+            return (last_name, state);
+        };
+        let len = match entry.kind {
+            Kind::File { len, .. } => len,
+            _ => 0,
+        };
+        let loses_length = parts.contains(&Part::Size);
+        let state = match op {
+            _ if len == 0 => "is empty",
+            Op::Write { offset, data, .. } if len < offset + data.len() as u64 => {
+                "lacks its new end"
+            }
+            Op::Write { .. } if parts.iter().any(|part| part.is_garbage()) => {
+                "shows old bytes of a deleted file"
+            }
+            Op::Write { offset, data, .. } => {
+                let written = &self.search.recording.data[data.clone()];
+                let left = bytes(
+                    &self.after,
+                    entry.id,
+                    *offset..offset + written.len() as u64,
+                );
+                state_of_write(*offset, written, &left, step.in_place)
+            }
+            _ if loses_length => "has its old length",
+            _ => "has its old bytes",
+        };
+        (entry.path.as_str().into(), state)
+    }
+}
+
+/// `left`: what the file has where `written` belongs.
+fn state_of_write(offset: u64, written: &[u8], left: &[u8], is_in_place: bool) -> &'static str {
+    let is_zeros = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
+    let head = (SECTOR - offset as usize % SECTOR).min(written.len());
+    let sectors = |bytes| {
+        let (first, rest) = <[u8]>::split_at(bytes, head);
+        std::iter::once(first).chain(rest.chunks(SECTOR))
+    };
+    let mut pairs = sectors(written).zip(sectors(left));
+    if pairs.any(|(written, left)| written == left && !is_zeros(written)) {
+        "is half written"
+    } else if is_in_place {
+        "has its old bytes"
+    } else if is_zeros(left) {
+        "is long enough, but has zeros"
+    } else {
+        "lacks new bytes"
+    }
+}
+
+/// A range of a file's bytes.
+fn bytes(disk: &SimFs, file: u64, range: Range<u64>) -> Vec<u8> {
+    let mut bytes = vec![0; (range.end - range.start) as usize];
+    // `Break` only means that the file goes on after the range.
+    let _ = disk.extents(file, 1 << 20, |offset, piece| {
+        let (from, to) = (
+            offset.max(range.start),
+            (offset + piece.len() as u64).min(range.end),
+        );
+        if offset >= range.end {
+            return ControlFlow::Break(());
+        }
+        if from < to {
+            let shared = &piece[(from - offset) as usize..(to - offset) as usize];
+            bytes[(from - range.start) as usize..][..shared.len()].copy_from_slice(shared);
+        }
+        ControlFlow::Continue(())
+    });
+    bytes
+}

@@ -1,0 +1,92 @@
+//! The entry points of the search, and the one value that it returns.
+
+use std::io;
+
+use super::checker::{CheckError, Infallible, StateChecker};
+use super::coverage::Coverage;
+use super::run::Run;
+use super::search::Search;
+use super::{CrashChecker, Explained, Options};
+use crate::recording::Recording;
+
+/// All that a search has to say.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct SearchOutcome {
+    /// What was found, up to the `error` if there is one.
+    pub explained: Explained,
+    /// What was tested, and what was left out.
+    pub coverage: Coverage,
+    /// How many failing states did not count: see [`StateChecker::may_reject_initial_files`].
+    pub suppressed: u64,
+    /// What ended the search, unless it finished or was told to stop.
+    pub error: Option<SearchError>,
+}
+
+/// An error that ends a search. It is not a crash bug.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SearchError {
+    /// The recording has an operation that the simulated disk refuses.
+    #[error("the recording can't be played: {0}")]
+    Play(io::Error),
+    /// The check could not be run.
+    #[error("{0}")]
+    Check(CheckError),
+    /// A state failed with this message, and then passed.
+    #[error("the check is flaky: it failed ({0}), and then passed on the same files")]
+    Flaky(String),
+}
+
+/// Cuts the power everywhere in a recording, and explains each failure of the checker.
+pub fn search_recording(
+    recording: &Recording,
+    options: Options,
+    checker: &dyn StateChecker,
+) -> SearchOutcome {
+    let mut search = Search::new(recording, options, checker);
+    let searched = Run::new(&mut search).and_then(Run::finish);
+    let (findings, passes, proof, mut coverage) = searched.unwrap_or_else(|error| {
+        search.fail(SearchError::Play(error));
+        (Vec::new(), Vec::new(), None, search.coverage())
+    });
+    if search.error.is_some() {
+        coverage.leave_out("all that came after an error");
+    }
+    let flaky = match &search.error {
+        Some(SearchError::Flaky(message)) => Some(message.clone()),
+        _ => None,
+    };
+    SearchOutcome {
+        explained: Explained {
+            findings,
+            progress: search.progress,
+            complete: coverage.is_complete(),
+            flaky,
+            sound: search.sound,
+            passes,
+            proof,
+        },
+        coverage,
+        suppressed: search.tally.suppressed.len() as u64,
+        error: search.error,
+    }
+}
+
+/// [`search_recording`] for a check that can always be run, without the coverage.
+///
+/// # Errors
+///
+/// If the recording can't be played: it has an operation that the simulated disk refuses.
+pub fn explain(
+    recording: &Recording,
+    options: Options,
+    checker: &dyn CrashChecker,
+) -> io::Result<Explained> {
+    let outcome = search_recording(recording, options, &Infallible(checker));
+    match outcome.error {
+        Some(SearchError::Play(error)) => Err(error),
+        Some(SearchError::Check(error)) => Err(io::Error::other(error)),
+        Some(SearchError::Flaky(_)) | None => Ok(outcome.explained),
+    }
+}
