@@ -43,7 +43,7 @@ pub struct Counterexample {
     pub plan: Plan,
     /// The verdict of a replay of `plan`. It should name the same invariant as `violation`.
     pub replayed: Verdict,
-    /// The plan without its last crash, to be [`explained`]. `None` if the power was also cut
+    /// The plan without its last crash, to be [`explained()`]. `None` if the power was also cut
     /// before that crash, because a recording does not contain what an earlier cut left.
     pub plan_before_crash: Option<Plan>,
 }
