@@ -39,9 +39,13 @@ pub struct Lab {
 impl Lab {
     /// A cluster of these voters, and `spares` more servers that may join it.
     pub fn new(voters: u64, spares: u64) -> Self {
-        let membership = Membership::of((1..=voters).map(NodeId));
+        Lab::founded_by(&Membership::of((1..=voters).map(NodeId)), voters, spares)
+    }
+
+    /// A cluster whose first `founders` servers are configured with this membership.
+    pub fn founded_by(membership: &Membership, founders: u64, spares: u64) -> Self {
         let start = |id| {
-            let joins = id > voters;
+            let joins = id > founders;
             let mut member = Member::new(Config {
                 id: NodeId(id),
                 membership: if joins {
@@ -58,7 +62,7 @@ impl Lab {
             (id, member)
         };
         Lab {
-            members: (1..=voters + spares).map(start).collect(),
+            members: (1..=founders + spares).map(start).collect(),
             wire: Vec::new(),
             isolated: BTreeSet::new(),
             slow: BTreeSet::new(),

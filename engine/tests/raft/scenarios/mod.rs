@@ -1,5 +1,6 @@
 //! Scripted tests of the Raft core. Each drives a cluster (`lab.rs`) through one situation.
 
+mod config;
 mod elections;
 mod members;
 mod reads;
