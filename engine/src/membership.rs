@@ -2,8 +2,8 @@
 
 use crate::ids::NodeId;
 
-/// The members of a cluster. Learners receive the log but do not vote. Both lists must be sorted
-/// and without duplicates. Raft checks that in log entries, not in its `Config` or a snapshot.
+/// The members of a cluster. Learners receive the log but do not vote. In a log entry both lists
+/// are sorted and without duplicates. For the initial members, see [`Config`](crate::raft::Config).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     pub voters: Vec<NodeId>,

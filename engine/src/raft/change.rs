@@ -132,7 +132,7 @@ impl Raft {
                 if quorum::is_member(&next, id) {
                     return Err(Refused::IsMember(id));
                 }
-                insert_sorted(&mut next.learners, id);
+                next.learners.push(id);
             }
             Change::Promote(id) => {
                 if !next.learners.contains(&id) {
@@ -142,7 +142,7 @@ impl Raft {
                     return Err(Refused::NotCaughtUp(id));
                 }
                 next.learners.retain(|&other| other != id);
-                insert_sorted(&mut next.voters, id);
+                next.voters.push(id);
             }
             Change::Remove(id) => {
                 if !quorum::is_member(&next, id) {
@@ -155,6 +155,10 @@ impl Raft {
                 next.voters.retain(|&other| other != id);
             }
         }
+        // An entry must be sorted. The configured membership, and a snapshot of it, need not be.
+        next.voters.sort_unstable();
+        next.learners.sort_unstable();
+        next.learners.dedup();
         Ok(next)
     }
 
@@ -220,9 +224,4 @@ impl Raft {
     pub fn snapshot_saved(&mut self, last_index: Index) {
         self.members.forget_before(last_index);
     }
-}
-
-fn insert_sorted(ids: &mut Vec<NodeId>, id: NodeId) {
-    ids.push(id);
-    ids.sort_unstable();
 }

@@ -9,7 +9,8 @@ use crate::membership::Membership;
 pub struct Config {
     pub id: NodeId,
     /// The initial members, unless the snapshot or the log has a membership. Empty for a server
-    /// that joins later: it learns the members from a leader.
+    /// that joins later: it learns the members from a leader. The order does not matter, but a
+    /// voter must not be listed twice, or as a learner too.
     pub membership: Membership,
     /// An election starts after `election_ticks .. 2 * election_ticks` without a leader.
     pub election_ticks: u32,
@@ -42,6 +43,20 @@ impl Config {
             "election_ticks must be above heartbeat_ticks"
         } else if self.inflight_max == 0 {
             "inflight_max must not be 0"
+        } else {
+            return Ok(());
+        };
+        Err(Error::Misuse(misuse))
+    }
+
+    /// Refuses a membership in which someone would have a vote that it should not have.
+    pub(super) fn validate_membership(&self) -> Result<()> {
+        let Membership { voters, learners } = &self.membership;
+        let is_repeated = |(index, id)| voters[..index].contains(id);
+        let misuse = if voters.iter().enumerate().any(is_repeated) {
+            "the configured membership lists a voter twice"
+        } else if voters.iter().any(|id| learners.contains(id)) {
+            "the configured membership lists a member as a voter and as a learner"
         } else {
             return Ok(());
         };

@@ -107,6 +107,10 @@ impl Raft {
             "there is a gap between the snapshot and the log"
         );
         let members = recover_members(commit_index, membership, log)?;
+        // Once the snapshot or the log has a membership, the configured one can't prevent a start.
+        if members.changed_at() == Index(0) {
+            config.validate_membership()?;
+        }
         let mut raft = Raft {
             members,
             hard_state,
