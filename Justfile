@@ -56,6 +56,11 @@ openraft-sim-test *args:
 oracle *args:
     cargo test --manifest-path oracle/Cargo.toml {{args}}
 
+# The simulated disks for madsim, and then the same crate on real tokio.
+madsim *args:
+    cargo madsim {{args}}
+    cargo test --manifest-path madsim/Cargo.toml --target-dir target/madsim-real {{args}}
+
 # A real log directory: `just log verify DIR`.
 log *args:
     cargo sim log {{args}}

@@ -1,0 +1,23 @@
+#![doc = include_str!("../README.md")]
+
+#[cfg(madsim)]
+pub mod fs;
+#[cfg(not(madsim))]
+mod real;
+#[cfg(madsim)]
+mod sim;
+
+#[cfg(madsim)]
+pub use afterimage_disk::disk::{CrashPoint, CrashReport, FaultKind, Profile};
+pub use afterimage_fs::Fs;
+#[cfg(not(madsim))]
+pub use real::*;
+#[cfg(madsim)]
+pub use sim::{
+    Crash, DiskConfig, Error, Failure, NodeDisk, Report, Stats, Test, blocking, disk, stop_faults,
+    test,
+};
+
+#[cfg(all(doctest, madsim))]
+#[doc = include_str!("../../docs/madsim.md")]
+struct Guide;

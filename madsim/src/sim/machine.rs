@@ -1,0 +1,288 @@
+//! The disk of one node, and the life cycle of the processes that run on it.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use afterimage_disk::disk::{CrashReport, Fates, OpKind, OpOutcome, Profile, SimFs};
+use afterimage_disk::rng::SimRng;
+use madsim::runtime::Handle;
+use madsim::task::{JoinHandle, NodeId};
+use madsim::time::TimeHandle;
+use tokio::sync::Notify;
+
+use super::faults::{Faults, Fired, Rates, duration, is_sync};
+use super::log::Log;
+use super::process::Process;
+use super::{Crash, DiskConfig, Disks, Stats, lock};
+
+pub(super) struct Machine {
+    pub node: NodeId,
+    supervisor: NodeId,
+    time: TimeHandle,
+    /// Locked after `state`.
+    log: Arc<Mutex<Log>>,
+    state: Mutex<State>,
+    /// Notified when the test's crash point may no longer be armed.
+    pub crash_disarmed: Notify,
+}
+
+pub(super) struct State {
+    pub fs: SimFs,
+    pub profile: Profile,
+    pub config: DiskConfig,
+    pub faults: Faults,
+    /// The node's own stream, so that its disk does not depend on how much other nodes draw.
+    pub rng: SimRng,
+    pub stats: Stats,
+    pub power_cuts: Vec<CrashReport>,
+    /// The profile if the configuration leaves it to the seed.
+    random_profile: Profile,
+    /// Whether `fs` has files or triggers, which a change of the profile would drop.
+    is_used: bool,
+    /// Whether a process has run since the last power cut. If not, a kill is not counted.
+    is_powered: bool,
+    process: Option<Process>,
+    /// The number of processes so far, which is also the number of the latest.
+    boots: u64,
+    /// Overrides `config.on_kill` for the kill that is under way.
+    next_kill: Option<Crash>,
+    /// The task that restarts the node after a random crash.
+    restart: Option<JoinHandle<()>>,
+    /// Whether the latest crash point fired in a destructor, during a panic.
+    pub crashed_while_panicking: bool,
+}
+
+impl Machine {
+    pub fn new(disks: &Disks, node: NodeId, supervisor: NodeId, time: TimeHandle) -> Self {
+        let mut config = lock(&disks.config).clone();
+        if node == supervisor {
+            config.rates = Rates::default();
+        }
+        let mut rng = SimRng::new(disks.seed, &format!("disk of node {node}"));
+        let random_profile = *rng.pick(&Profile::ALL);
+        let profile = config.profile.unwrap_or(random_profile);
+        let state = State {
+            fs: empty_disk(&mut rng, profile),
+            profile,
+            config,
+            faults: Faults::default(),
+            rng,
+            stats: Stats::default(),
+            power_cuts: Vec::new(),
+            random_profile,
+            is_used: false,
+            is_powered: false,
+            process: None,
+            boots: 0,
+            next_kill: None,
+            restart: None,
+            crashed_while_panicking: false,
+        };
+        Machine {
+            node,
+            supervisor,
+            time,
+            log: disks.log.clone(),
+            state: Mutex::new(state),
+            crash_disarmed: Notify::new(),
+        }
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    pub fn is_supervisor(&self) -> bool {
+        self.node == self.supervisor
+    }
+
+    #[track_caller]
+    pub fn configure(&self, config: DiskConfig) {
+        let state = &mut *self.state();
+        let profile = config.profile.unwrap_or(state.random_profile);
+        if profile != state.profile {
+            assert!(
+                !state.is_used,
+                "the disk of node {} is in use as {}: change the profile to {profile} before the \
+                 node runs, and before arming faults",
+                self.node, state.profile
+            );
+            state.fs = empty_disk(&mut state.rng, profile);
+            state.profile = profile;
+        }
+        config.rates.expect(&mut lock(&self.log));
+        state.config = config;
+    }
+
+    pub fn arm(&self, arm: impl FnOnce(&mut Faults, &SimFs, &mut Log)) {
+        let state = &mut *self.state();
+        state.is_used = true;
+        arm(&mut state.faults, &state.fs, &mut lock(&self.log));
+    }
+
+    pub fn stop_faults(&self) {
+        let state = &mut *self.state();
+        state.config.rates = Rates::default();
+        state.faults.clear(&state.fs);
+        self.crash_disarmed.notify_waiters();
+    }
+
+    /// madsim's `restart` kills the node's tasks without telling its plugins. This makes up for that
+    /// kill, and must precede every use or inspection of the disk. Not for destructors: madsim
+    /// may run them while it holds the lock that this needs.
+    pub fn notice_restart(&self) {
+        let process = self.state().process.clone();
+        // madsim does not count the supervisor's tasks, and never restarts it.
+        if !self.is_supervisor() && process.is_some_and(|process| process.is_replaced()) {
+            self.on_kill();
+        }
+    }
+
+    /// The process of the calling task, which must be a live one of this node. Starts the process
+    /// if this is its first use of the disk.
+    pub fn process(self: &Arc<Self>) -> Process {
+        self.notice_restart();
+        let mut state = self.state();
+        if let Some(process) = &state.process {
+            return process.clone();
+        }
+        state.boots += 1;
+        (state.is_used, state.is_powered) = (true, true);
+        let process = Process::start(self.clone(), state.boots, state.fs.boot());
+        state.process.insert(process).clone()
+    }
+
+    pub fn kill(&self, crash: Crash) {
+        self.state().next_kill = Some(crash);
+        Handle::current().kill(self.node);
+    }
+
+    /// Ends the process. Its destructors run later, and find their files fenced.
+    pub fn on_kill(&self) {
+        let state = &mut *self.state();
+        // Whoever kills the node now decides when it comes back.
+        if let Some(restart) = state.restart.take() {
+            restart.abort();
+        }
+        let was_running = state.process.take().is_some();
+        let (now, mut log) = (self.time.elapsed(), lock(&self.log));
+        match state.next_kill.take().unwrap_or(state.config.on_kill) {
+            Crash::PowerCut if state.is_powered => {
+                let report = state.fs.power_cut(&Fates::Random(state.rng.next_u64()));
+                state.is_powered = false;
+                state.stats.power_cuts += 1;
+                state.stats.lost_changes += report.lost as u64;
+                state.stats.torn_files += report.torn.len() as u64;
+                log.power_cut(now, self.node, &report);
+                state.power_cuts.push(report);
+            }
+            Crash::Process if was_running => {
+                state.fs.kill();
+                state.stats.process_crashes += 1;
+                log.event(now, self.node, "process crash: the page cache survives");
+            }
+            Crash::PowerCut | Crash::Process => {}
+        }
+        log.mix(state.fs.image_hash());
+    }
+
+    /// Carries out an operation of the process with this number. If a crash point fires in it, the
+    /// node is dead when this returns.
+    pub fn operate<T>(&self, process: u64, kind: OpKind, operation: impl FnOnce() -> T) -> T {
+        let mut guard = self.state();
+        let (state, now) = (&mut *guard, self.time.elapsed());
+        if !state.is_current(process) {
+            // The disk refuses it, and no fault is wasted on it.
+            return operation();
+        }
+        let State { fs, faults, .. } = state;
+        faults.expire(fs, now);
+        faults.draw(fs, kind, &state.config, &mut state.rng, now);
+        let result = operation();
+        let fired = self.record(state, now);
+        let on_kill = state.config.on_kill;
+        drop(guard);
+        match fired {
+            None => {}
+            Some(Fired::Armed) => {
+                self.kill(on_kill);
+                self.crash_disarmed.notify_waiters();
+            }
+            Some(Fired::Drawn(crash)) => {
+                self.kill(crash);
+                self.restart_later();
+            }
+        }
+        result
+    }
+
+    fn record(&self, state: &mut State, now: Duration) -> Option<Fired> {
+        let log = &mut lock(&self.log);
+        for op in state.fs.take_ops() {
+            match op.outcome {
+                OpOutcome::Fenced => continue,
+                OpOutcome::Injected(fault) => {
+                    state.faults.injected(&op, fault, &mut state.stats, log);
+                }
+                OpOutcome::Crash(_) => {
+                    state.stats.crash_points += 1;
+                    state.crashed_while_panicking = std::thread::panicking();
+                }
+                OpOutcome::Ok | OpOutcome::Refused(_) => {}
+            }
+            state.stats.operations += 1;
+            state.stats.syncs += u64::from(is_sync(op.kind));
+            log.operation(now, self.node, &op);
+        }
+        state.faults.finish(&state.fs, log)
+    }
+
+    fn restart_later(&self) {
+        let state = &mut *self.state();
+        let (node, outage) = (self.node, duration(&mut state.rng, &state.config.outage));
+        let supervisor = Handle::current().get_node(self.supervisor);
+        let restart = supervisor.expect("it is never removed").spawn(async move {
+            madsim::time::sleep(outage).await;
+            let handle = Handle::current();
+            if handle.is_exit(node) {
+                handle.restart(node);
+            }
+        });
+        state.restart = Some(restart);
+    }
+
+    /// Ends a full disk's outage if it is due, which otherwise waits for the next operation.
+    pub fn expire_faults(&self) {
+        let state = &mut *self.state();
+        state.faults.expire(&state.fs, self.time.elapsed());
+    }
+
+    /// Ends the run for this disk: nothing later is counted.
+    pub fn close(&self) -> Stats {
+        let mut state = self.state();
+        let mut log = lock(&self.log);
+        log.mix(state.fs.image_hash());
+        // It explains a run that waited for this crash until its time limit.
+        if let Some(name) = state.faults.armed_crash() {
+            let text = format!("{name} has not fired");
+            log.event(self.time.elapsed(), self.node, &text);
+        }
+        state.fs.kill();
+        // This also breaks the reference cycle between the machine and its process.
+        state.process = None;
+        state.is_powered = false;
+        state.stats
+    }
+}
+
+impl State {
+    fn is_current(&self, process: u64) -> bool {
+        self.process.is_some() && self.boots == process
+    }
+}
+
+fn empty_disk(rng: &mut SimRng, profile: Profile) -> SimFs {
+    let fs = SimFs::with_profile(rng.next_u64(), profile);
+    fs.record_ops(true);
+    fs
+}

@@ -1,0 +1,111 @@
+//! The simulation. `runner` starts a madsim runtime for each seed, and plugs [`Disks`] into it.
+//! Each node has a `machine`: its disk and the `process` that runs on it. `call` gives operations
+//! their simulated time, `faults` injects failures, and `log` records what happened.
+
+pub(crate) mod call;
+mod config;
+mod faults;
+mod log;
+mod machine;
+mod node_disk;
+mod process;
+mod report;
+mod runner;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use madsim::plugin::Simulator;
+use madsim::rand::GlobalRng;
+use madsim::task::NodeId;
+use madsim::time::TimeHandle;
+
+pub use call::{blocking, disk};
+pub use config::{Crash, DiskConfig};
+pub use node_disk::{NodeDisk, stop_faults};
+pub use report::{Error, Failure, Report, Stats};
+pub use runner::{Test, test};
+
+use log::Log;
+use machine::Machine;
+
+thread_local! {
+    /// madsim's own `simulator()` panics without saying what is missing, so the disks are here.
+    static CURRENT: RefCell<Option<Arc<Disks>>> = const { RefCell::new(None) };
+}
+
+/// The disks of one run.
+struct Disks {
+    seed: u64,
+    /// What a new node starts with.
+    config: Mutex<DiskConfig>,
+    log: Arc<Mutex<Log>>,
+    /// The first is the supervisor's: the node of the test's own future, which can't be killed.
+    machines: Mutex<BTreeMap<NodeId, Arc<Machine>>>,
+}
+
+impl Disks {
+    /// Makes empty disks the current ones of this thread.
+    fn install(seed: u64, config: DiskConfig, mut log: Log) -> Arc<Disks> {
+        config.rates.expect(&mut log);
+        let disks = Arc::new(Disks {
+            seed,
+            config: Mutex::new(config),
+            log: Arc::new(Mutex::new(log)),
+            machines: Mutex::default(),
+        });
+        CURRENT.set(Some(disks.clone()));
+        disks
+    }
+
+    #[track_caller]
+    fn current() -> Arc<Disks> {
+        CURRENT.with_borrow(Clone::clone).expect(
+            "no simulated disks: run this test with `afterimage_madsim::test` or `Test::run` \
+             instead of `#[madsim::test]`",
+        )
+    }
+
+    fn machine(&self, node: NodeId) -> Arc<Machine> {
+        lock(&self.machines)[&node].clone()
+    }
+
+    fn machines(&self) -> Vec<Arc<Machine>> {
+        lock(&self.machines).values().cloned().collect()
+    }
+}
+
+/// Tells [`Disks`] about madsim's nodes. madsim holds spin locks during these calls, so they must
+/// not call back into its `Handle`.
+struct Plugin {
+    disks: Arc<Disks>,
+    time: TimeHandle,
+}
+
+impl Simulator for Plugin {
+    fn new(_: &GlobalRng, time: &TimeHandle, _: &madsim::Config) -> Self {
+        Plugin {
+            disks: Disks::current(),
+            time: time.clone(),
+        }
+    }
+
+    fn create_node(&self, node: NodeId) {
+        let disks = &self.disks;
+        let mut machines = lock(&disks.machines);
+        let supervisor = machines.keys().next().copied().unwrap_or(node);
+        let machine = Machine::new(disks, node, supervisor, self.time.clone());
+        machines.insert(node, Arc::new(machine));
+    }
+
+    /// madsim calls this in `kill`, but not in `restart`: see [`Machine::notice_restart`].
+    fn reset_node(&self, node: NodeId) {
+        self.disks.machine(node).on_kill();
+    }
+}
+
+/// Ignores poisoning: the run that panicked still needs its report.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

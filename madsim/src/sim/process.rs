@@ -1,0 +1,149 @@
+//! One run of a node's program, from its first use of the disk until it is killed. Its [`Fs`]
+//! passes every operation through the [`Machine`], which injects faults and records them.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use afterimage_disk::disk::OpKind;
+use afterimage_disk::std_fs;
+use afterimage_fs::{File, Fs, Lock, SyncMode};
+use madsim::runtime::{Handle, NodeHandle};
+
+use super::machine::Machine;
+
+#[derive(Clone)]
+pub(super) struct Process {
+    pub fs: Arc<dyn Fs>,
+    /// The same disk for `std_fs`, which keeps the process's file locks in it.
+    pub std: std_fs::Disk,
+    /// madsim's handle of the node, which is tied to this run of it.
+    node: NodeHandle,
+}
+
+impl Process {
+    pub fn start(machine: Arc<Machine>, number: u64, inner: Arc<dyn Fs>) -> Self {
+        let node = Handle::current().get_node(machine.node);
+        let fs: Arc<dyn Fs> = Arc::new(Observed {
+            machine,
+            process: number,
+            inner,
+        });
+        Process {
+            std: fs.clone().into(),
+            fs,
+            node: node.expect("nodes are never removed"),
+        }
+    }
+
+    /// Whether the node was restarted since this process began. madsim has no call for that, but
+    /// it counts a new task only if it belongs to the latest run of its node.
+    pub fn is_replaced(&self) -> bool {
+        let metrics = Handle::current().metrics();
+        let before = metrics.num_tasks();
+        self.node.spawn(async {});
+        metrics.num_tasks() == before
+    }
+}
+
+/// A filesystem or a file of a process.
+struct Observed<T> {
+    machine: Arc<Machine>,
+    process: u64,
+    inner: T,
+}
+
+impl<T> Observed<T> {
+    fn operate<R>(&self, kind: OpKind, operation: impl FnOnce(&T) -> R) -> R {
+        self.machine
+            .operate(self.process, kind, || operation(&self.inner))
+    }
+
+    fn file(&self, inner: Box<dyn File>) -> Box<dyn File> {
+        Box::new(Observed {
+            machine: self.machine.clone(),
+            process: self.process,
+            inner,
+        })
+    }
+}
+
+impl<T> fmt::Debug for Observed<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "process {} of node {}", self.process, self.machine.node)
+    }
+}
+
+impl Fs for Observed<Arc<dyn Fs>> {
+    fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        Ok(self.file(self.operate(OpKind::Open, |fs| fs.open(path))?))
+    }
+
+    fn create_new(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        Ok(self.file(self.operate(OpKind::Create, |fs| fs.create_new(path))?))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.operate(OpKind::Rename, |fs| fs.rename(from, to))
+    }
+
+    fn unlink(&self, path: &Path) -> io::Result<()> {
+        self.operate(OpKind::Unlink, |fs| fs.unlink(path))
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<OsString>> {
+        self.operate(OpKind::List, |fs| fs.list(dir))
+    }
+
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        self.operate(OpKind::CreateDir, |fs| fs.create_dir(dir))
+    }
+
+    fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.operate(OpKind::RemoveDir, |fs| fs.remove_dir(dir))
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.operate(OpKind::Link, |fs| fs.link(from, to))
+    }
+
+    fn free_space(&self, dir: &Path) -> Option<u64> {
+        self.machine.expire_faults();
+        self.inner.free_space(dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.operate(OpKind::SyncDir, |fs| fs.sync_dir(dir))
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Lock>> {
+        self.operate(OpKind::Lock, |fs| fs.lock(path))
+    }
+}
+
+impl File for Observed<Box<dyn File>> {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.operate(OpKind::Read, |file| file.read_at(buf, offset))
+    }
+
+    fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<usize> {
+        self.operate(OpKind::Write, |file| file.write_at(buf, offset))
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.operate(OpKind::Len, |file| file.len())
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.operate(OpKind::SetLen, |file| file.set_len(len))
+    }
+
+    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.operate(OpKind::Allocate, |file| file.allocate(offset, len))
+    }
+
+    fn sync(&self, mode: SyncMode) -> io::Result<()> {
+        self.operate(OpKind::Sync, |file| file.sync(mode))
+    }
+}

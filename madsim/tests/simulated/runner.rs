@@ -1,0 +1,136 @@
+//! Verdicts, replay and determinism. The tests that need environment variables run this binary
+//! again, filtered to `child`.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
+use std::time::Duration;
+
+use afterimage_madsim::{CrashPoint, DiskConfig, Error, FaultKind, Test, fs};
+
+use crate::seeded_bugs::scenario;
+use crate::service::{Bug, save};
+use crate::{Node, failure};
+
+/// The verdict of a campaign with every fault.
+fn campaign(bug: Option<Bug>) -> String {
+    let disks = DiskConfig::faulty().random_profile();
+    let test = Test::new().seeds(30).disks(disks);
+    format!("verdict: {:?}\n", test.try_run(|| scenario(bug)))
+}
+
+#[test]
+fn child() {
+    let bug = std::env::var_os("SEEDED_BUG").map(|_| Bug::IgnoredSyncError);
+    let verdict = campaign(bug);
+    assert_eq!(verdict.contains("Ok(Report"), bug.is_none(), "{verdict}");
+    print!("{verdict}");
+}
+
+/// Standard output and standard error of `child`.
+fn run_child(variables: &[(&str, &str)]) -> (String, String) {
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "runner::child", "--nocapture"])
+        .envs(variables.iter().copied())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    (text(output.stdout), text(output.stderr))
+}
+
+#[test]
+fn another_process_gives_the_same_result_with_any_number_of_jobs() {
+    let here = campaign(None);
+    for variable in [
+        ("MADSIM_TEST_JOBS", "1"),
+        ("MADSIM_TEST_JOBS", "4"),
+        ("MADSIM_TEST_CHECK_DETERMINISM", "1"),
+    ] {
+        let (there, _) = run_child(&[variable]);
+        assert!(there.contains(&here), "{here}{there}");
+    }
+    let (shifted, _) = run_child(&[("MADSIM_TEST_SEED", "1"), ("MADSIM_TEST_NUM", "30")]);
+    assert!(shifted.contains("seeds: 30") && !shifted.contains(&here));
+}
+
+#[test]
+fn a_seed_replays_its_failure_and_prints_what_each_power_cut_lost() {
+    let bug = Some(Bug::IgnoredSyncError);
+    let disks = DiskConfig::faulty().random_profile();
+    let failure = failure(Test::new().disks(disks).try_run(|| scenario(bug)));
+    assert!(failure.seed > 0, "seed 0 would fail without the variable");
+    assert!(failure.stats.lost_changes > 0, "{failure}");
+    let seed = failure.seed.to_string();
+    let hint = format!("MADSIM_TEST_SEED={seed}");
+    assert!(failure.to_string().ends_with(&hint));
+
+    let (verdict, trace) = run_child(&[("SEEDED_BUG", "1"), ("MADSIM_TEST_SEED", &seed)]);
+    assert!(verdict.contains(&campaign(bug)), "{verdict}");
+    for event in &failure.events {
+        assert!(trace.contains(event), "{event} is not in\n{trace}");
+    }
+    let cuts = trace.matches("power cut: ").count() as u64;
+    assert_eq!(cuts, failure.stats.power_cuts);
+    let operations = trace.lines().filter(|line| line.contains("s  node 1  "));
+    let crashes = cuts + failure.stats.process_crashes;
+    assert_eq!(
+        operations.count() as u64,
+        failure.stats.operations + crashes
+    );
+}
+
+#[test]
+fn a_test_that_is_not_deterministic_is_found_out() {
+    let runs = AtomicU8::new(0);
+    let result = Test::new().check_determinism().try_run(|| async {
+        // The same operations at the same times, with other data.
+        fs::write("file", [runs.fetch_add(1, SeqCst)])
+            .await
+            .unwrap();
+    });
+    assert_eq!(result, Err(Error::Nondeterministic(0)));
+}
+
+#[test]
+fn a_test_that_uses_no_disk_does_not_pass() {
+    let result = Test::new()
+        .seeds(3)
+        .try_run(|| async { Node::new().kill() });
+    assert_eq!(result, Err(Error::DiskUnused));
+}
+
+#[test]
+fn a_test_whose_faults_never_fire_does_not_pass() {
+    let disks = DiskConfig::new().io_errors(1e-12);
+    let result = Test::new().seeds(3).disks(disks).try_run(|| async {
+        let node = Node::new();
+        node.disk.crash_at(CrashPoint::Before, "rename:typo");
+        node.disk.fail(FaultKind::Eio, "sync:typo");
+        node.disk.fail(FaultKind::Eio, "sync_dir");
+        node.disk.limit_space(Some(1 << 20));
+        assert!(node.run(save(Path::new("."), 1, None)).await.is_err());
+    });
+    let unfired = [
+        "a full disk",
+        "random I/O errors",
+        "the crash point `before rename:typo`",
+        "the failure `eio sync:typo`",
+    ];
+    let unfired = unfired.map(String::from).into();
+    assert_eq!(result, Err(Error::Unfired(unfired)));
+}
+
+#[test]
+fn waiting_for_a_crash_that_never_comes_fails_and_names_it() {
+    let test = Test::new().time_limit(Duration::from_secs(1));
+    let failure = failure(test.try_run(|| async {
+        let node = Node::new();
+        node.disk.crash_at(CrashPoint::Before, "unlink");
+        node.spawn(async { while save(Path::new("."), 1, None).await.is_ok() {} });
+        node.disk.crashed().await;
+    }));
+    let text = failure.to_string();
+    assert!(text.contains("time limit exceeded"), "{text}");
+    assert!(text.contains("`before unlink` has not fired"), "{text}");
+}
