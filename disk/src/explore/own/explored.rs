@@ -52,7 +52,7 @@ impl fmt::Display for Explored {
         }
         write!(
             f,
-            "sound after {} on {}: {}",
+            "consistent after {} at {}: {}",
             plural(self.counts.states, "crash").replace("crashs", "crashes"),
             plural(self.counts.crash_points, "crash point"),
             plural(self.counts.recoveries, "check"),
