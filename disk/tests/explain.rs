@@ -327,7 +327,9 @@ fn a_promise_is_made_while_a_kill_is_fatal() {
             _ => Ok(()),
         }
     }
-    insta::assert_snapshot!(report_on(program, check, Profile::EXT4_ORDERED));
+    let text = report_on(program, check, Profile::EXT4_ORDERED);
+    assert!(text.contains("1. fsync log"), "{text}");
+    insta::assert_snapshot!(text);
 }
 
 /// The lock file is never deleted, so a kill at any later point blocks the next process.

@@ -13,9 +13,12 @@ use super::checks::StateKey;
 use super::crash::{Crash, Effect};
 use super::search::{Failure, Search};
 use super::timeline::ReplayedDisk;
+use crate::disk;
 
 /// After this many failures of one [`Class`], further ones are not explained.
 const REPEATS_MAX: usize = 3;
+/// The parts of an event that a filesystem may persist in order.
+const PARTS: [disk::Class; 2] = [disk::Class::Name, disk::Class::Size];
 
 #[derive(Default, Clone)]
 pub(super) struct Excused {
@@ -176,9 +179,15 @@ impl Search<'_> {
                 return false;
             }
             // An earlier loss may force this one, and leave quite other files than it does alone.
-            let is_earlier = |effect: Effect| Some(&effect.event) < of_loss.first();
-            predictor.image(&crash.keeping(is_earlier)) == state.image
-                || predictor.image(&without.keeping(is_earlier)) != image_without
+            let earlier = events.iter().filter(|event| Some(*event) < of_loss.first());
+            let mut parts = earlier.flat_map(|event| PARTS.map(|class| (*event, class)));
+            !parts.any(|(event, class)| {
+                let is_part = |lost: Effect| lost.event == event && lost.part.class() == class;
+                let less = crash.keeping(is_part);
+                less != *crash
+                    && predictor.image(&less) != state.image
+                    && predictor.image(&without.keeping(is_part)) == image_without
+            })
         });
         let Some(&(_, promised)) = shown else {
             return false;
