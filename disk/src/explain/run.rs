@@ -33,9 +33,9 @@ const GROWTH_FACTOR: usize = 8;
 /// In longer recordings, it is not checked whether one sync makes another superfluous: that takes a
 /// whole search for each.
 const PRUNE_EVENTS_MAX: usize = 20_000;
-/// The pass that tries the whole level on the unordered disk may make as many checks as all passes
-/// before it, or this many. Its findings do not change the verdict, so it must not take all the time.
-const POSIX_CHECKS_MIN: u64 = 1_000;
+/// The pass that tries the whole level on the unordered disk may make half as many checks as all
+/// passes before it, or this many. Its findings do not change the verdict, so it must not take long.
+const POSIX_CHECKS_MIN: u64 = 200;
 
 pub(super) struct Run<'s, 'a> {
     pub search: &'s mut Search<'a>,
@@ -177,7 +177,7 @@ impl Run<'_, '_> {
         }
         if strategy == self.level() {
             let checks = self.search.progress.checks;
-            self.checks_max = checks + checks.max(POSIX_CHECKS_MIN);
+            self.checks_max = checks + (checks / 2).max(POSIX_CHECKS_MIN);
         }
         // Passes always run on `timelines.chosen`, so it is swapped for this one.
         let unordered = self.timelines.unordered.clone();
