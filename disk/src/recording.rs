@@ -430,15 +430,20 @@ impl Recording {
         let renames = count(|op| matches!(op, Op::Rename { .. }));
         let truncations = count(|op| matches!(op, Op::SetLen { .. }));
         let deletions = count(|op| matches!(op, Op::Unlink { .. }));
-        let creations = count(|op| matches!(op, Op::Create { .. }));
+        // A file from before the start counts too: a program may only read it, as gzip does.
+        let old = self
+            .before
+            .iter()
+            .filter(|old| matches!(old.node, Node::File { .. }));
+        let files = old.count() + count(|op| matches!(op, Op::Create { .. }));
         let syncs = count(|op| matches!(op, Op::Sync { .. } | Op::SyncDir { .. } | Op::SyncAll));
         let happened = [
             ("a rename", renames > 0),
             ("a truncation", truncations > 0),
             ("a deletion", deletions > 0),
-            ("a second file", creations > 1),
+            ("a second file", files > 1),
             ("a sync", syncs > 0),
-            ("a promise", count(Op::is_print) > 0),
+            ("an acknowledgement", count(Op::is_print) > 0),
         ];
         let never = happened.into_iter().filter(|(_, happened)| !happened);
         never.map(|(what, _)| what).collect()
