@@ -9,3 +9,4 @@ mod programs;
 mod redb;
 #[cfg(unix)]
 mod std_fs;
+mod verdicts;

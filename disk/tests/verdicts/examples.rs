@@ -1,0 +1,240 @@
+//! Programs that once got a wrong verdict or wrong advice. The check has one message for all.
+
+use afterimage_disk::disk::{Profile, SimFs};
+use afterimage_disk::explain::{
+    CheckError, CheckRequest, Coverage, Options, Report, SearchError, SearchOutcome, StateChecker,
+    Verdict, search_recording,
+};
+use afterimage_disk::explore::Level;
+use afterimage_disk::fs::FsExt;
+use afterimage_disk::shard::Shard;
+
+use super::program::Program;
+use super::{Check, Passes, on};
+
+fn read(disk: &SimFs, path: &str) -> Vec<u8> {
+    disk.fork().boot().read(path.as_ref()).unwrap_or_default()
+}
+
+fn search(program: &Program, passes: Passes<'_>) -> (SearchOutcome, String) {
+    let recording = &program.recording;
+    let outcome = Check::new(passes).search(recording, Options::default());
+    let findings = &outcome.explained.findings;
+    let text = Report {
+        recording,
+        findings,
+    }
+    .to_string();
+    (outcome, text)
+}
+
+/// Overwrites this many files, and syncs none.
+fn overwrites(count: usize) -> Program {
+    let mut program = Program::default();
+    for n in 0..count {
+        program
+            .existing(&format!("f{n}"), 1)
+            .write(&format!("f{n}"), 0, b'1', 1);
+    }
+    program.ack();
+    program
+}
+
+#[test]
+fn two_losses_among_the_oldest_of_many_changes_are_found() {
+    let kept: Vec<String> = (0..26)
+        .filter(|n| ![0, 2].contains(n))
+        .map(|n| format!("f{n}"))
+        .collect();
+    let passes = |disk: &SimFs, _| {
+        let files = super::files(disk);
+        let new = files["f1"];
+        files["f0"] == new
+            || files["f2"] == new
+            || kept.iter().any(|name| files[name] != new)
+            || read(disk, "f1") != b"1"
+    };
+    let (outcome, _) = search(&overwrites(26), &passes);
+    assert!(!outcome.explained.findings.is_empty());
+}
+
+#[test]
+fn a_file_from_before_the_start_counts_as_a_second_file() {
+    let mut program = Program::default();
+    program.existing("f", 1).append("f.gz", b'z', 1).unlink("f");
+    assert!(
+        !program
+            .recording
+            .never_happened()
+            .contains(&"a second file")
+    );
+}
+
+#[test]
+fn a_cap_is_reported() {
+    let options = Options {
+        level: Level::All,
+        safe_events: 3,
+        ..Options::default()
+    };
+    let mut program = Program::default();
+    program
+        .existing("f", 9_000)
+        .write("f", 0, b'1', 9_000)
+        .ack()
+        .ack();
+    let coverage = Check::new(&|_, _| true)
+        .search(&program.recording, options)
+        .coverage;
+    assert!(
+        coverage.left_out[0].contains("more than 16"),
+        "{coverage:?}"
+    );
+}
+
+#[test]
+fn a_lost_block_in_the_middle_of_a_write_is_found() {
+    let mut program = Program::default();
+    program
+        .existing("db", 12_288)
+        .write("db", 0, b'x', 12_288)
+        .sync("db")
+        .ack();
+    let (_, text) = search(&program, &|disk, _| {
+        let db = read(disk, "db");
+        db[0] != b'x' || db[12_287] != b'x' || !db.contains(&b'0')
+    });
+    assert!(text.contains("db is half written"), "{text}");
+}
+
+#[test]
+fn a_check_that_rejects_the_initial_files_hides_nothing_after_the_setup() {
+    let passes = |disk: &SimFs, _| !read(disk, "conf").is_empty();
+    let mut program = Program::default();
+    program
+        .append("t", b'1', 4)
+        .sync("t")
+        .rename("t", "conf")
+        .sync_dir();
+    let (outcome, text) = search(&program, &passes);
+    assert!(
+        text.is_empty() && outcome.coverage.is_complete() && outcome.suppressed > 0,
+        "{text}"
+    );
+    program
+        .truncate("conf")
+        .append("conf", b'2', 4)
+        .sync("conf");
+    assert!(search(&program, &passes).1.contains("changed in place"));
+
+    let mut unsynced = Program::default();
+    unsynced.append("t", b'1', 4).rename("t", "conf");
+    assert!(search(&unsynced, &passes).1.contains("1. fsync t"));
+
+    let mut undecided = Program::default();
+    undecided.append("conf", b'1', 4);
+    assert!(!search(&undecided, &passes).0.coverage.is_complete());
+}
+
+#[test]
+fn an_unrelated_log_does_not_change_the_advice() {
+    let mut program = Program::default();
+    for _ in 0..6 {
+        program.append("log", b'x', 30);
+    }
+    program
+        .append("n.tmp", b'h', 5)
+        .rename("n.tmp", "n.txt")
+        .append("log", b'x', 30)
+        .ack();
+    let (_, text) = search(&program, &|disk, acks| {
+        acks == 0 || read(disk, "n.txt") == b"hhhhh"
+    });
+    assert!(
+        text.contains("fsync n.tmp") && !text.contains("No fsync") && !text.contains("log"),
+        "{text}"
+    );
+}
+
+#[test]
+fn every_file_that_lacks_a_sync_is_named_in_full() {
+    let long = "a-name-that-is-longer-than-the-column-of-operations\n";
+    for names in [
+        ["meta.inf", "meta.sum"],
+        ["f1", "f2"],
+        [&format!("{long}a"), &format!("{long}b")],
+    ] {
+        let mut program = Program::default();
+        program
+            .append(names[0], b'x', 8)
+            .append(names[1], b'x', 8)
+            .ack();
+        let passes = |disk: &SimFs, acks| {
+            acks == 0 || names.iter().all(|name| read(disk, name) == [b'x'; 8])
+        };
+        let (_, text) = search(&program, &passes);
+        for name in names {
+            assert!(
+                text.contains(&format!("fsync {}", name.replace('\n', "\\n"))),
+                "{text}"
+            );
+        }
+        assert!(text.contains("8 bytes at 0"), "{text}");
+    }
+}
+
+#[test]
+fn a_failure_without_time_to_explain_it_is_unexplained() {
+    let (program, passes) = (overwrites(1), |disk: &SimFs, acks| {
+        acks == 0 || read(disk, "f0") == b"1"
+    });
+    let mut kinds = (0..10).filter_map(|checks_max| {
+        let check = Check {
+            checks_max,
+            ..Check::new(&passes)
+        };
+        let explained = check
+            .search(&program.recording, Options::default())
+            .explained;
+        explained.findings.first().map(|found| found.kind_name())
+    });
+    assert_eq!(
+        (kinds.next(), kinds.next_back()),
+        (Some("unexplained"), Some("missing-sync"))
+    );
+}
+
+#[test]
+fn an_error_of_the_check_is_returned_and_is_no_pass() {
+    struct Broken;
+    impl StateChecker for Broken {
+        fn check(&self, _: &CheckRequest<'_>) -> Result<Verdict, CheckError> {
+            Err("no such command".into())
+        }
+    }
+    let outcome = search_recording(&overwrites(1).recording, Options::default(), &Broken);
+    assert!(matches!(outcome.error, Some(SearchError::Check(_))));
+    assert!(outcome.coverage.tested_nothing() && outcome.explained.findings.is_empty());
+}
+
+#[test]
+fn the_coverage_of_shards_adds_up_through_json() {
+    let mut program = overwrites(2);
+    program.append("f0", b'2', 1).ack().ack();
+    let mut merged = Coverage::default();
+    for number in 0..3 {
+        let options = Options {
+            shard: Shard { number, of: 3 },
+            ..on(Profile::XFS)
+        };
+        let coverage = Check::new(&|_, _| true)
+            .search(&program.recording, options)
+            .coverage;
+        assert!(coverage.acknowledgements_tested < 3 && !coverage.tested_nothing());
+        merged.merge(&serde_json::from_value(serde_json::to_value(coverage).unwrap()).unwrap());
+    }
+    assert_eq!(
+        (merged.acknowledgements, merged.acknowledgements_tested),
+        (3, 3)
+    );
+}
