@@ -3,6 +3,8 @@
 //! 1 a bug was found, 2 an error, 3 inconclusive, 130 interrupted.
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
+mod verdicts;
+
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -63,6 +65,7 @@ impl Shell {
             .args(["-c", &line])
             .current_dir(self.path())
             .env_remove("CARGO") // Otherwise its reports would suggest cargo commands.
+            .env("XDG_STATE_HOME", self.path().join("state"))
             .stdin(Stdio::null())
             .output()
             .expect("it starts")

@@ -43,6 +43,7 @@ impl Shell {
         command
             .args(line.split_whitespace())
             .env("CARGO", "cargo") // so the commands that it prints begin with `cargo sim`
+            .env("XDG_STATE_HOME", self.path("state"))
             .current_dir(self.0.path())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
