@@ -54,6 +54,10 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
         prefix: failure.as_ref().map(prefix),
     };
     json::write(json, &json_report)?;
+    if operations == 0 {
+        crate::error::print("the history has no operations, so nothing was checked");
+        return Ok(Status::Unproven);
+    }
     Ok(Status::broken_if(failure.is_some()))
 }
 

@@ -25,6 +25,7 @@ pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
     for of_test in rows.chunk_by(|a, b| a.name == b.name) {
         table(&mut out, of_test)?;
     }
+    let is_empty = rows.iter().all(|row| row.observed == 0);
     let missing: usize = rows.iter().map(|row| row.missing.len()).sum();
     writeln!(
         out,
@@ -45,6 +46,10 @@ pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
         tests: tests.collect(),
     };
     json::write(json, &report)?;
+    if is_empty {
+        crate::error::print("the file has no observed outcomes, so nothing was compared");
+        return Ok(Status::Unproven);
+    }
     Ok(Status::broken_if(missing > 0))
 }
 
