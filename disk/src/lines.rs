@@ -16,6 +16,25 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
+/// [`printable`], for whole lines that may end up in the log of a CI job. GitHub Actions, Azure
+/// Pipelines and TeamCity obey commands in that log, so a backslash is put into each.
+pub fn safe_for_logs(text: &str) -> String {
+    let mut safe = String::with_capacity(text.len());
+    for line in printable(text).split_inclusive('\n') {
+        let (indent, rest) = line.split_at(line.len() - line.trim_start().len());
+        safe.push_str(indent);
+        if rest.starts_with("::") {
+            safe.push('\\');
+        }
+        safe.push_str(rest);
+    }
+    // These count anywhere in a line.
+    for command in ["[", "vso[", "teamcity["] {
+        safe = safe.replace(&format!("##{command}"), &format!("##\\{command}"));
+    }
+    safe
+}
+
 /// Breaks a text into lines of at most [`WIDTH`] columns, unless a word is longer. The first line
 /// begins with `first`, and each further one with `next`.
 pub fn wrapped(first: &str, next: &str, text: &str) -> Vec<String> {

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use afterimage_disk::lines::safe_for_logs;
+
 use crate::out;
 use crate::out::style::RED;
 
@@ -75,7 +77,9 @@ impl Error {
 
 /// Prints an error message on standard error, as a single line.
 pub fn print(message: &str) {
-    out::note(&format!("{RED}afterimage{RED:#}: {}", one_line(message)));
+    // The message may quote a check's output, or a file name from a recording.
+    let message = safe_for_logs(&one_line(message));
+    out::note(&format!("{RED}afterimage{RED:#}: {message}"));
 }
 
 /// Puts a message of several lines (such as that of a parser) on one line.

@@ -43,10 +43,17 @@ impl Page<'_> {
             ("<!--DATA-->", &packed::for_page(&data.to_string())?),
             ("/*JS*/", &format!("{SCRIPT}\n{}", self.script)),
         ];
-        Ok(parts.iter().fold(SHELL.to_owned(), |page, (mark, part)| {
-            page.replacen(mark, part, 1)
-        }))
+        Ok(filled(SHELL, &parts))
     }
+}
+
+/// Replaces each placeholder. Only the template is searched: a user's text may look like one.
+fn filled(template: &str, parts: &[(&str, &str)]) -> String {
+    let Some(((mark, part), others)) = parts.split_first() else {
+        return template.to_owned();
+    };
+    let pieces = template.split(mark).map(|piece| filled(piece, others));
+    pieces.collect::<Vec<_>>().join(part)
 }
 
 fn escaped(text: &str) -> String {
