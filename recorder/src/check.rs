@@ -3,7 +3,9 @@
 //! [`Checker`] writes each state of the simulated disk to real files. [`CheckRunner`] runs the
 //! check on them. The modules `verdicts` and `unchanged` avoid redundant work.
 
+mod budget;
 mod checker;
+mod message;
 mod process;
 mod runner;
 mod server;
@@ -16,7 +18,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-pub(crate) use checker::Checker;
+pub(crate) use budget::Budget;
+pub(crate) use checker::{Checker, trouble_in};
 pub use process::kill_checks_and_exit;
 pub(crate) use runner::CheckRunner;
 
@@ -24,7 +27,7 @@ pub(crate) use runner::CheckRunner;
 /// program printed before the crash. The check should verify that they are still true.
 #[derive(Clone)]
 pub enum Check {
-    /// Runs as `COMMAND DIR ACKS`, once for each state. Status 0: the files are sound.
+    /// Runs as `COMMAND DIR ACKS`, once for each state. Status 0: the files are consistent.
     Command(String),
     /// Runs as `COMMAND`, reads lines `DIR<TAB>ACKS`, and answers each with `ok` or with
     /// what is wrong.
@@ -36,7 +39,7 @@ pub enum Check {
 }
 
 /// The result of a check. The error says what is wrong with the files.
-type Verdict = Result<(), String>;
+type Verdict = Result<(), message::Failure>;
 
 /// A check in the same process.
 pub type Function = dyn Fn(&Path, &[String]) -> Result<(), String> + Send + Sync;
@@ -60,7 +63,7 @@ pub enum Trouble {
         command: String,
         source: std::io::Error,
     },
-    #[error("the files of a crash can't be laid out in {}: {source}", dir.display())]
+    #[error("the files of a crash can't be written to {}: {source}", dir.display())]
     LayOut {
         dir: PathBuf,
         source: std::io::Error,

@@ -1,24 +1,19 @@
 //! The step after `run.rs` has recorded a program: searches the recording for crashes after which
 //! the user's check fails, and explains them.
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use afterimage_disk::explain::{Explained, Options, Progress, explain};
-use afterimage_disk::recording::{finished, prepare};
+use afterimage_disk::explain::{Explained, Options, Progress, search_recording};
+use afterimage_disk::recording::finished;
+use afterimage_disk::shard::Shard;
 
-use crate::check::{Check, Checker, Trouble};
-use crate::lock;
+use crate::check::{Budget, Check, Checker, Trouble, trouble_in};
 use crate::recording::Recording;
 use crate::recovery::{SecondCrashes, crash_recoveries};
-use crate::sys::now;
+use crate::report::{TestReport, TestResult};
 
 /// At most this many *sound* states (which passed the check) are kept for a second crash.
 const SOUND_MAX: usize = 10_000;
-
-/// Extra time to explain what was found when the time was up.
-const GRACE: Duration = Duration::from_secs(5);
 
 /// How to explore a recording.
 #[derive(Debug, Clone)]
@@ -31,11 +26,11 @@ pub struct Explore {
     /// Any earlier state of the files is accepted, but not a mixture of several. This is for
     /// programs that promise no durability.
     pub integrity: bool,
-    /// A check that takes longer than this has failed.
+    /// A check that takes longer than this, twice on the same files, has failed.
     pub check_limit: Duration,
     /// A failure is ignored if the check's message contains one of these strings.
     pub known: Vec<String>,
-    /// The search ends after this time. With a depth of 2, its last third is kept for the second
+    /// No check starts after this time. With a depth of 2, its last third is kept for the second
     /// crashes.
     pub time: Duration,
 }
@@ -53,6 +48,23 @@ impl Explore {
             time: Duration::from_mins(1),
         }
     }
+
+    /// The settings on which shards must agree, besides the recording and the profile.
+    fn describe(&self) -> String {
+        let check = match &self.check {
+            Check::Command(check) => format!("check {check}"),
+            Check::Server(server) => format!("server {server}"),
+            Check::Restart(_) => "restart".to_owned(),
+            Check::Function(_) => "function".to_owned(),
+        };
+        let (level, depth) = (self.options.level, self.depth);
+        let integrity = if self.integrity { ", integrity" } else { "" };
+        let mut text = format!("{check}, level {level}, depth {depth}{integrity}");
+        for known in &self.known {
+            text += &format!(", known {known:?}");
+        }
+        text
+    }
 }
 
 /// The result of a search.
@@ -63,8 +75,8 @@ pub struct Found {
     pub second: SecondCrashes,
     /// How long the search took.
     pub wall: Duration,
-    /// Failures that did not count: the program had printed no line yet, and the check fails in the
-    /// same way on the files from before the program started.
+    /// Failures that did not count: the program had printed no line yet, and the check also rejects
+    /// the files from before the program started.
     pub as_before: u64,
     /// Failures that did not count because they are known, see [`Explore::known`].
     pub set_aside: u64,
@@ -77,67 +89,72 @@ impl Found {
     }
 }
 
-/// Cuts the power everywhere in a recording. `watch` is called with the progress, and returns
-/// whether to go on.
+/// [`search`], without the report.
 pub fn explore(
     recording: &Recording,
     explore: &Explore,
     watch: &(dyn Fn(&Progress) -> bool + Sync),
 ) -> Result<Found, Trouble> {
+    search(recording, explore, watch).map(|result| result.found)
+}
+
+/// Cuts the power everywhere in a recording. `watch` is called with the progress, and returns
+/// whether to go on.
+pub fn search<'a>(
+    recording: &'a Recording,
+    explore: &Explore,
+    watch: &(dyn Fn(&Progress) -> bool + Sync),
+) -> Result<TestResult<'a>, Trouble> {
     let profile = explore.options.profile;
     let no_scratch = |source| Trouble::LayOut {
         dir: std::env::temp_dir(),
         source,
     };
-    let began = now();
-    let kept_for_second = if explore.depth > 1 {
-        explore.time / 3
-    } else {
-        Duration::ZERO
+    let (sound_max, kept_for_second) = match explore.depth {
+        ..=1 => (0, Duration::ZERO),
+        _ => (SOUND_MAX, explore.time / 3),
     };
-    let limit = Mutex::new(explore.time - kept_for_second); // raised for the second crashes
-    let is_cancelled = AtomicBool::new(false);
-    let go_on = |progress: &Progress| {
-        if !watch(progress) {
-            is_cancelled.store(true, Ordering::Relaxed);
-            return false;
-        }
-        let grace = if progress.explaining {
-            GRACE
-        } else {
-            Duration::ZERO
-        };
-        began.elapsed().saturating_sub(grace) < *lock(&limit)
-    };
-    let mut checker = Checker::new(explore, recording, &go_on).map_err(no_scratch)?;
-    // First try the check without a crash, on the disk as the program found it and as it left it.
-    let before = prepare(recording, profile).map_err(Trouble::Play)?;
-    let after = finished(recording, profile).map_err(Trouble::Play)?;
-    checker.begin(&before, &after)?;
+    let budget = Budget::new(explore.time - kept_for_second, watch);
+    let checker = Checker::new(explore, recording, &budget).map_err(no_scratch)?;
+    checker.begin(&finished(recording, profile).map_err(Trouble::Play)?)?;
     let options = Options {
-        sound_max: if explore.depth > 1 { SOUND_MAX } else { 0 },
+        sound_max,
         ..explore.options
     };
-    let explained = explain(recording, options, &checker).map_err(Trouble::Play)?;
-    checker.take_trouble()?;
-    // A flaky check: it failed and then passed on the same state.
-    if let Some(message) = explained.flaky {
-        return Err(Trouble::Flaky(message));
-    }
+    let outcome = search_recording(recording, options, &checker);
+    trouble_in(outcome.error)?;
+    let (explained, mut coverage) = (outcome.explained, outcome.coverage);
     // Second crashes get their share of the time even if the first search used up its own.
-    if !is_cancelled.load(Ordering::Relaxed) {
-        *lock(&limit) = explore.time;
-        checker.resume();
-    }
-    let mut second = crash_recoveries(recording, explore, &checker, &explained)?;
-    // If the limit was reached, some sound states may have had no second crash.
+    budget.raise_limit(explore.time);
+    let (mut second, left_out) = crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
-    checker.take_trouble()?;
-    Ok(Found {
+    for what in left_out {
+        coverage.leave_out(what);
+    }
+    let warnings = Vec::from_iter(checker.warning()?);
+    let found = Found {
         explained,
         second,
-        wall: began.elapsed(),
-        as_before: checker.as_before(),
+        wall: budget.elapsed(),
+        as_before: outcome.suppressed,
         set_aside: checker.set_aside(),
+    };
+    let report = TestReport {
+        search: explore.describe(),
+        complete: coverage.is_complete(),
+        coverage: Some(coverage),
+        level: Some(options.level.number()),
+        depth: Some(explore.depth.clamp(1, 2)),
+        slow_checks: checker.slow_checks(),
+        restarts: matches!(explore.check, Check::Restart(_)),
+        integrity: explore.integrity,
+        warnings,
+        shard: Some(options.shard).filter(|shard| *shard != Shard::ALL),
+        ..TestReport::of(recording, &found, profile.name)
+    };
+    Ok(TestResult {
+        recording,
+        found,
+        report,
     })
 }

@@ -24,11 +24,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use afterimage_disk::recording;
 
 pub use check::{Check, Function, Trouble, kill_checks_and_exit};
-pub use explore::{Explore, Found, explore};
+pub use explore::{Explore, Found, explore, search};
 pub use layout::lay_out;
 pub use mount::{Changes, Dir, Mount, MountError, TreeError};
 pub use recovery::{Recovery, SecondCrashes};
-pub use report::{ProgramReport, set_aside, size, sound_headline};
+pub use report::{
+    Outcome, ProgramReport, TestReport, TestResult, cause, set_aside, size, sound_headline,
+};
 pub use run::{Program, RecordError, name_of, record};
 pub use test::{Test, TestError, succeeded};
 

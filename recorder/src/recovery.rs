@@ -9,16 +9,19 @@ use std::io::Write;
 use std::ops::ControlFlow;
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use afterimage_disk::disk::{Entry, Kind, SimFs};
 use afterimage_disk::explain::{
-    Crash, CrashChecker, CrashState, Explained, Options, Progress, explain,
+    CheckError, CheckRequest, Crash, CrashState, Explained, Options, Progress, StateChecker,
+    Verdict, search_recording,
 };
 use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{FileNames, Outline};
 use afterimage_disk::shard::Shard;
 
-use crate::check::{CheckRunner, Checker, Trouble};
+use crate::check::{CheckRunner, Checker, Trouble, trouble_in};
 use crate::explore::Explore;
 use crate::mount::{Changes, Mount};
 use crate::recording::{Existing, FileId, Node, Op, Recording, Rights};
@@ -60,12 +63,13 @@ impl Recovery {
 }
 
 /// Cuts the power in the recovery from each crash in `first.sound`: those that passed the check.
+/// Also returns what was left out.
 pub(crate) fn crash_recoveries(
     recording: &Recording,
     explore: &Explore,
     checker: &Checker<'_>,
     first: &Explained,
-) -> Result<SecondCrashes, Trouble> {
+) -> Result<(SecondCrashes, BTreeSet<String>), Trouble> {
     let mut second = SecondCrashes {
         recoveries: 0,
         failed: None,
@@ -75,24 +79,30 @@ pub(crate) fn crash_recoveries(
     let is_on_profile = |(crash, _): &&(Crash, usize)| crash.profile == explore.options.profile;
     let mut crashes = first.sound.iter().filter(is_on_profile).peekable();
     if crashes.peek().is_none() {
-        return Ok(second);
+        return Ok((second, BTreeSet::new()));
     }
     // A crash that loses nothing is treated as a kill: the program's unsynced data is still cached
     // during the recovery, and the second crash may lose it. This is off if the first search had
     // findings, because a missing sync would be reported again after each kill.
-    let with_kills = first.findings.is_empty();
+    let mut profiles = first.findings.iter().map(|found| found.profile);
+    let with_kills = profiles.all(|profile| profile != explore.options.profile);
     let mount = Mount::new()?;
+    let lacks_library = AtomicBool::new(false);
     let preload = |command: &mut Command| {
-        // A failure is tolerable: without the preloaded library, fewer calls are recorded.
-        let _ = mount.preload(command);
+        lacks_library.fetch_or(!mount.preload(command), Ordering::Relaxed);
     };
     let mut recorder = RecoveryRecorder {
         program: recording,
         rights: recording.rights(),
         checker,
         mount: &mount,
-        runner: CheckRunner::new(&explore.check, explore.check_limit, &preload),
+        runner: CheckRunner::new(&explore.check, &preload),
+        check_limit: explore.check_limit,
+        left_out: BTreeSet::new(),
     };
+    if !with_kills {
+        recorder.leave_out("a power cut in the recovery from a kill, until the failures are fixed");
+    }
     let mut progress = Progress {
         explaining: false,
         ..first.progress
@@ -100,7 +110,7 @@ pub(crate) fn crash_recoveries(
     // `crash.at` counts the events before the crash, and `promised` the lines printed by then.
     for (crash, promised) in crashes {
         if !checker.go_on(&progress) {
-            second.is_complete = false;
+            recorder.leave_out(STOPPED);
             break;
         }
         progress.events = crash.at;
@@ -125,12 +135,9 @@ pub(crate) fn crash_recoveries(
             promised: *promised,
             before: progress,
         };
-        let explained = explain(&recovery, options, &second_check).map_err(Trouble::Play)?;
-        // `explain` sees only verdicts. If a check could not be run, the checker has the error.
-        checker.take_trouble()?;
-        if let Some(message) = explained.flaky {
-            return Err(Trouble::Flaky(message));
-        }
+        let outcome = search_recording(&recovery, options, &second_check);
+        trouble_in(outcome.error)?;
+        let explained = outcome.explained;
         if !explained.findings.is_empty() {
             second.failed = Some(Recovery {
                 first: crash.clone(),
@@ -141,10 +148,22 @@ pub(crate) fn crash_recoveries(
             break;
         }
         progress.checks += explained.progress.checks;
-        second.is_complete &= explained.complete;
+        if !explained.complete && !checker.go_on(&progress) {
+            recorder.leave_out(STOPPED);
+        } else {
+            for what in &outcome.coverage.left_out {
+                recorder.leave_out(&format!("in a second power cut, {what}"));
+            }
+        }
     }
-    Ok(second)
+    if lacks_library.load(Ordering::Relaxed) {
+        recorder.leave_out("the sync_file_range, syncfs and sync calls of recoveries: not seen");
+    }
+    second.is_complete = recorder.left_out.is_empty();
+    Ok((second, recorder.left_out))
 }
+
+const STOPPED: &str = "second power cuts in some recoveries: the search was stopped";
 
 /// Records what the user's check does to the files that a crash of the program left.
 struct RecoveryRecorder<'a, 'c> {
@@ -153,9 +172,15 @@ struct RecoveryRecorder<'a, 'c> {
     checker: &'a Checker<'c>,
     mount: &'a Mount,
     runner: CheckRunner<'a>,
+    check_limit: Duration,
+    left_out: BTreeSet<String>,
 }
 
 impl RecoveryRecorder<'_, '_> {
+    fn leave_out(&mut self, what: &str) {
+        self.left_out.insert(what.to_owned());
+    }
+
     /// After a kill, the result continues the program's own recording. `None`: the check changed
     /// nothing, so a second crash would leave the same as the first.
     fn record(
@@ -177,7 +202,15 @@ impl RecoveryRecorder<'_, '_> {
         let mut acks = tempfile::NamedTempFile::new().map_err(Trouble::Play)?;
         acks.write_all(text.as_bytes()).map_err(Trouble::Play)?;
         // This state has already passed. The check is run only to record its file operations.
-        let _verdict = self.runner.run(dir.path(), acks.path(), printed)?;
+        let limit = self.check_limit;
+        if self
+            .runner
+            .run(dir.path(), acks.path(), printed, limit)?
+            .is_err()
+        {
+            // It may have needed an operation that the recorder refuses, or more time.
+            self.leave_out("the rest of some recoveries: the check failed while it was recorded");
+        }
         let changes = dir.take();
         if changes.events.iter().all(|event| event.op.is_print()) {
             return Ok(None);
@@ -217,13 +250,17 @@ struct SecondCheck<'a, 'c> {
     before: Progress,
 }
 
-impl CrashChecker for SecondCheck<'_, '_> {
-    fn check(&self, disk: &SimFs, _: usize) -> Result<(), String> {
-        self.checker.check(disk, self.promised)
+impl StateChecker for SecondCheck<'_, '_> {
+    fn check(&self, request: &CheckRequest<'_>) -> Result<Verdict, CheckError> {
+        self.checker.check(request)
     }
 
-    fn check_again(&self, disk: &SimFs, _: usize) -> Result<(), String> {
-        self.checker.check_again(disk, self.promised)
+    fn acknowledged(&self, _events: usize, _printed: usize) -> usize {
+        self.promised
+    }
+
+    fn may_reject_initial_files(&self) -> bool {
+        true
     }
 
     fn go_on(&self, progress: &Progress) -> bool {

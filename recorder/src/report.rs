@@ -1,292 +1,243 @@
-//! Writes the report on a program's crashes: what fails, and how much was searched.
+//! The result of crash-testing a program, as data. The terminal report, the HTML report, the JSON
+//! report, `merge` and [`Test`](crate::Test) all take their verdict from a [`TestReport`].
+//!
+//! `text` renders it, and `cause` has its findings. `program` is the same text for callers that
+//! have only a [`Found`].
 
-use std::fmt::{self, Write};
+pub mod cause;
+mod program;
+mod text;
 
-use afterimage_disk::disk::Profile;
-use afterimage_disk::explain::{Finding, Kind, Proof, Report, Strategy};
-use afterimage_disk::lines::{printable, wrapped};
-use afterimage_disk::numbers::{grouped, plural, seconds};
+use afterimage_disk::explain::{Coverage, Finding};
 use afterimage_disk::shard::Shard;
+use serde::{Deserialize, Serialize};
 
-use crate::check::Check;
-use crate::explore::{Explore, Found};
+use crate::explore::Found;
 use crate::recording::Recording;
+use cause::Cause;
 
-/// The results that a report is made of.
-pub struct ProgramReport<'a> {
-    pub recording: &'a Recording,
-    /// `explained` is about the first crash, and `second` about a second one, during the check.
-    pub found: &'a Found,
-    /// The chosen kind of filesystem.
-    pub profile: Profile,
-    /// Whether to report on what only POSIX permits, too.
-    pub then_posix: bool,
+pub use program::{ProgramReport, sound_headline};
+pub use text::{set_aside, size};
+
+/// What a search found, and what it covered. Serialized, it is the JSON report of
+/// `afterimage test`, whose fields are a stable interface.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TestReport {
+    /// A hash of what was recorded. Only shards of the same recording can be merged.
+    pub recording: String,
+    /// The check and the limits of the search. Shards must agree on this too.
+    pub search: String,
+    pub operations: u64,
+    pub crash_points: u64,
+    pub states: u64,
+    pub checks: u64,
+    /// Whether nothing that was asked for was left out.
+    pub complete: bool,
+    /// `None` in a report of a version that did not record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub coverage: Option<Coverage>,
+    pub profile: String,
+    /// The search's level and depth. `None`: see `coverage`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub level: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub depth: Option<u32>,
+    pub causes: Vec<Cause>,
+    /// Failures that only POSIX permits: no filesystem of the chosen kind shows them.
+    pub posix_only: Vec<Cause>,
+    /// Recoveries in which the power was cut a second time.
+    pub recoveries: u64,
+    /// The failures after the second power cut.
+    pub second_crash: Vec<Cause>,
+    /// Failed checks that did not count because `--known` names the failure.
+    #[serde(default)]
+    pub set_aside: u64,
+    /// Failed checks that did not count because they precede the first acknowledgement, and the
+    /// check rejects the initial files too.
+    #[serde(default)]
+    pub suppressed_initial: u64,
+    /// Checks that timed out, and passed when they were repeated.
+    #[serde(default)]
+    pub slow_checks: u64,
     /// Whether the only check was that the program starts again.
+    #[serde(default)]
     pub restarts: bool,
-    /// The part of the search that was made.
-    pub shard: Shard,
+    /// Whether a state passed if it was right for fewer acknowledgements (`--integrity`).
+    #[serde(default)]
+    pub integrity: bool,
+    /// The common kinds of operation that the recording lacks.
+    #[serde(default)]
+    pub not_exercised: Vec<String>,
+    /// Reasons to doubt the check.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// What the recorder refused or could not see.
+    pub notes: Vec<String>,
+    pub wall_s: f64,
+    /// The file in which the recording is, if a finding refers to it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recording_file: Option<String>,
+    /// The part of the search that was made, if it was divided.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard: Option<Shard>,
 }
 
-impl<'a> ProgramReport<'a> {
-    pub fn new(recording: &'a Recording, explore: &Explore, found: &'a Found) -> Self {
-        ProgramReport {
-            recording,
-            found,
-            profile: explore.options.profile,
-            then_posix: explore.options.then_posix,
-            restarts: matches!(explore.check, Check::Restart(_)),
-            shard: explore.options.shard,
+/// The verdict of a crash test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outcome {
+    Passed,
+    /// The check fails after a crash on the chosen filesystem.
+    Failed,
+    /// Nothing was found, but too little was tested.
+    Inconclusive,
+}
+
+impl TestReport {
+    /// The part of the report that a [`Found`] has. It does not say what was covered.
+    pub(crate) fn of(recording: &Recording, found: &Found, profile: &str) -> Self {
+        let (on_profile, posix_only) = by_profile(found, profile);
+        let progress = &found.explained.progress;
+        let failed_recovery = found.second.failed.as_ref();
+        let not_exercised = recording.never_happened().into_iter();
+        TestReport {
+            recording: format!("{:#018x}", recording.fingerprint()),
+            operations: operations(recording),
+            crash_points: progress.crash_points,
+            states: progress.states,
+            checks: progress.checks,
+            complete: found.is_complete(),
+            profile: profile.to_owned(),
+            causes: Cause::all(recording, &on_profile),
+            posix_only: Cause::all(recording, &posix_only),
+            recoveries: found.second.recoveries,
+            second_crash: failed_recovery.map_or(Vec::new(), |recovery| {
+                Cause::all(&recovery.recording, &recovery.explained.findings)
+            }),
+            set_aside: found.set_aside,
+            suppressed_initial: found.as_before,
+            not_exercised: not_exercised.map(str::to_owned).collect(),
+            notes: recording.notes.keys().cloned().collect(),
+            wall_s: found.wall.as_micros() as f64 / 1e6,
+            ..TestReport::default()
         }
     }
 
+    /// With `require_complete`, only a report that shows that nothing was left out passes.
+    pub fn outcome(&self, require_complete: bool) -> Outcome {
+        let is_shown_complete = self.complete && self.coverage.is_some();
+        if self.has_failures() {
+            Outcome::Failed
+        } else if self.tested_nothing() || (require_complete && !is_shown_complete) {
+            Outcome::Inconclusive
+        } else {
+            Outcome::Passed
+        }
+    }
+
+    /// What only POSIX permits does not count.
+    fn has_failures(&self) -> bool {
+        !self.causes.is_empty() || !self.second_crash.is_empty()
+    }
+
+    fn tested_nothing(&self) -> bool {
+        let is_whole = self.shard.is_none_or(|shard| shard.of == 1);
+        match &self.coverage {
+            // A shard may finish without a power cut to its name. A whole search may not.
+            Some(coverage) => {
+                coverage.tested_nothing() || (is_whole && coverage.power_cut_states == 0)
+            }
+            None => self.checks == 0,
+        }
+    }
+
+    /// Marks the search as incomplete. `what` is a clause in lower case.
+    pub fn leave_out(&mut self, what: impl Into<String>) {
+        self.complete = false;
+        if let Some(coverage) = &mut self.coverage {
+            coverage.leave_out(what);
+        }
+    }
+
+    /// Adds the report of another shard of the same search.
+    pub fn merge(&mut self, other: TestReport) {
+        for (sum, more) in [
+            (&mut self.crash_points, other.crash_points),
+            (&mut self.states, other.states),
+            (&mut self.checks, other.checks),
+            (&mut self.recoveries, other.recoveries),
+            (&mut self.set_aside, other.set_aside),
+            (&mut self.suppressed_initial, other.suppressed_initial),
+            (&mut self.slow_checks, other.slow_checks),
+        ] {
+            *sum = sum.saturating_add(more);
+        }
+        self.complete &= other.complete;
+        match (&mut self.coverage, other.coverage) {
+            (Some(ours), Some(theirs)) => ours.merge(&theirs),
+            (None, None) => (),
+            (ours, theirs) => {
+                *ours = ours.take().or(theirs);
+                self.leave_out(
+                    "unknown: a shard of an earlier version did not record its coverage",
+                );
+            }
+        }
+        self.level = self.level.or(other.level);
+        self.depth = self.depth.or(other.depth);
+        self.integrity |= other.integrity;
+        self.wall_s = self.wall_s.max(other.wall_s);
+        self.recording_file = None;
+        for (texts, more) in [
+            (&mut self.not_exercised, other.not_exercised),
+            (&mut self.warnings, other.warnings),
+            (&mut self.notes, other.notes),
+        ] {
+            add_new(texts, more);
+        }
+        cause::merge(&mut self.causes, other.causes);
+        cause::merge(&mut self.posix_only, other.posix_only);
+        cause::merge(&mut self.second_crash, other.second_crash);
+    }
+}
+
+/// A finished search: its report, and what is needed to explain the findings in full. It displays
+/// as the terminal report.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct TestResult<'a> {
+    pub recording: &'a Recording,
+    pub found: Found,
+    pub report: TestReport,
+}
+
+impl TestResult<'_> {
     /// The findings on the chosen filesystem, and those that only POSIX permits.
     pub fn findings(&self) -> (Vec<Finding>, Vec<Finding>) {
-        let findings = self.found.explained.findings.iter().cloned();
-        findings.partition(|found| found.profile == self.profile)
-    }
-
-    /// Whether nothing fails on the chosen filesystem, except for what `--known` sets aside.
-    pub fn is_sound(&self) -> bool {
-        let (findings, _only_posix) = self.findings();
-        findings.is_empty() && self.found.second.failed.is_none()
-    }
-}
-
-impl fmt::Display for ProgramReport<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut text = String::new();
-        self.write(&mut text)?;
-        // A file's name may contain anything, even commands for the terminal.
-        f.write_str(&printable(&text))
-    }
-}
-
-impl ProgramReport<'_> {
-    fn write(&self, f: &mut String) -> fmt::Result {
-        let (findings, posix) = self.findings();
-        let report = |findings| Report {
-            recording: self.recording,
-            findings,
-        };
-        if !findings.is_empty() {
-            writeln!(f, "{}", report(&findings))?;
-        }
-        if let Some(recovery) = &self.found.second.failed {
-            let report = Report {
-                recording: &recovery.recording,
-                findings: &recovery.explained.findings,
-            };
-            // `Some` if the first crash was a kill, and not a power cut.
-            match recovery.of_kill() {
-                Some((last, next)) => {
-                    let how = format!(
-                        "The program is killed right after {last}. The check recovers: operations \
-                         from {next} on. Then the power goes:"
-                    );
-                    let how = wrapped("", "", &how).join("\n");
-                    writeln!(f, "A POWER CUT AFTER A KILL does harm.\n{how}\n\n{report}")?;
-                }
-                None => writeln!(
-                    f,
-                    "A SECOND POWER CUT, in the recovery from the first, does harm. Of what the \
-                     check\ndid to the files:\n\n{report}"
-                )?,
-            }
-        }
-        let sound = self.is_sound() && self.found.is_complete();
-        if sound && self.shard != Shard::ALL {
-            writeln!(
-                f,
-                "NOTHING FOUND in shard {}. Others may find something.",
-                self.shard
-            )?;
-        } else if sound {
-            let headline = sound_headline(self.profile.name, self.restarts, self.found.set_aside);
-            writeln!(f, "{headline}")?;
-        }
-        if !posix.is_empty() {
-            if sound {
-                writeln!(f)?;
-            }
-            writeln!(
-                f,
-                "ONLY POSIX PERMITS WHAT FOLLOWS: {} does not do it, another filesystem\nmay.\n\n{}",
-                self.profile,
-                report(&posix)
-            )?;
-        }
-        self.write_coverage(f)?;
-        for (note, times) in &self.recording.notes {
-            match times {
-                1 => paragraph(f, &format!("Note: {note}"))?,
-                times => paragraph(f, &format!("Note: {note} ({} times)", grouped(*times)))?,
-            }
-        }
-        Ok(())
-    }
-
-    /// The search makes a pass over the events for each `Strategy`: `Whole` loses nothing, `Likely`
-    /// tries the likeliest losses, and `Level` all of the chosen level. `Pairs` (two losses at
-    /// once) and the POSIX pass are optional: a search can be `complete` without them.
-    fn write_coverage(&self, f: &mut String) -> fmt::Result {
-        let complete = self.found.explained.complete;
-        if !complete {
-            self.write_unsearched(f)?;
-        }
-        if !self.found.second.is_complete {
-            writeln!(
-                f,
-                "NOT ALL RECOVERIES WERE SEARCHED for a second power cut."
-            )?;
-        }
-        if let Some(proof) = self.proof() {
-            paragraph(f, &format!("Checked: {proof}"))?;
-        }
-        writeln!(f, "{}", self.searched())?;
-        if self.restarts {
-            writeln!(
-                f,
-                "Without a check, all that was asked is whether the program starts again."
-            )?;
-        }
-        match self.found.second.recoveries {
-            0 => (),
-            1 => writeln!(f, "The power was also cut in one recovery.")?,
-            more => writeln!(f, "The power was also cut in {} recoveries.", grouped(more))?,
-        }
-        if self.is_posix_pass_unfinished() {
-            writeln!(f, "There was no time to try all that only POSIX permits.")?;
-        }
-        if complete && self.reached(self.profile, Strategy::Pairs) < self.recording.events.len() {
-            writeln!(f, "There was no time to try all losses two at a time.")?;
-        }
-        // Failures before the first printed line are ignored if the initial files fail alike.
-        if self.found.as_before > 0 {
-            writeln!(
-                f,
-                "Note: what the check says of the files from before the start does not count until\n\
-                 a line is printed ({} times here). A check that accepts those files finds more.",
-                grouped(self.found.as_before)
-            )?;
-        }
-        if self.found.set_aside > 0 {
-            writeln!(f, "{}", set_aside(self.found.set_aside))?;
-        }
-        let missing = self.recording.never_happened();
-        if self.is_sound() && !missing.is_empty() {
-            let missing = missing.join(", ");
-            let text = format!("Not covered, because it did not happen: {missing}");
-            paragraph(f, &text)?;
-        }
-        Ok(())
+        by_profile(&self.found, &self.report.profile)
     }
 
     /// Says what was shown to work once the missing syncs are in place.
     pub fn proof(&self) -> Option<String> {
-        let Proof { syncs, states } = self.found.explained.proof?;
-        let syncs = match syncs {
-            1 => "that sync".to_owned(),
-            syncs => format!("all {syncs} syncs"),
-        };
-        let states = grouped(states);
-        let (findings, _only_posix) = self.findings();
-        let syncs_fix_all = findings.iter().all(|found| found.kind == Kind::MissingSync);
-        Some(if syncs_fix_all {
-            format!("with {syncs}, none of {states} disk states fails.")
-        } else {
-            format!(
-                "with {syncs}, the only failures are those that no fsync prevents ({states} \
-                 disk states)."
-            )
-        })
+        text::proof(&self.found, &self.report.profile)
     }
+}
 
-    /// How much was recorded and tried.
-    pub fn searched(&self) -> String {
-        let progress = &self.found.explained.progress;
-        format!(
-            "{}; {} on {} disk states in {}",
-            size(self.recording),
-            plural(progress.checks, "check"),
-            grouped(progress.states),
-            seconds(self.found.wall)
-        )
-    }
+fn by_profile(found: &Found, profile: &str) -> (Vec<Finding>, Vec<Finding>) {
+    let findings = found.explained.findings.iter().cloned();
+    findings.partition(|found| found.profile.name == profile)
+}
 
-    /// Whether the search for what only POSIX permits was requested, but not finished in time.
-    fn is_posix_pass_unfinished(&self) -> bool {
-        let events = self.recording.events.len();
-        self.then_posix && self.reached(Profile::POSIX_WORST, Strategy::Likely) < events
-    }
+fn operations(recording: &Recording) -> u64 {
+    let events = recording.events.iter();
+    events.filter(|event| !event.op.is_print()).count() as u64
+}
 
-    /// The number of events that were searched with this strategy.
-    fn reached(&self, profile: Profile, strategy: Strategy) -> usize {
-        let mut passes = self.found.explained.passes.iter();
-        let pass = passes.find(|pass| (pass.profile, pass.strategy) == (profile, strategy));
-        pass.map_or(0, |pass| pass.events)
-    }
-
-    /// Says what there was no time for.
-    fn write_unsearched(&self, f: &mut String) -> fmt::Result {
-        let events = self.recording.events.len();
-        let reached = |strategy| self.reached(self.profile, strategy);
-        let mut passes = self.found.explained.passes.iter();
-        let level = passes.find_map(|pass| match pass.strategy {
-            Strategy::Level(_) if pass.profile == self.profile => Some(pass.events),
-            _ => None,
-        });
-        let level = level.unwrap_or(0);
-        // All events were reached, but the number of states for each crash point is limited, too.
-        if level >= events {
-            return writeln!(
-                f,
-                "NOT ALL WAS SEARCHED: where much was unsynced, only the likeliest losses were\n\
-                 tried."
-            );
+fn add_new<T: PartialEq>(items: &mut Vec<T>, more: impl IntoIterator<Item = T>) {
+    for item in more {
+        if !items.contains(&item) {
+            items.push(item);
         }
-        writeln!(
-            f,
-            "NOT ALL WAS SEARCHED. Of {} operations and lines\n\
-             {:>9} were followed by a kill of the process,\n\
-             {:>9} by power cuts with the likeliest losses,\n\
-             {:>9} by power cuts with all others.\n\
-             More --time finds more.",
-            grouped(events as u64),
-            grouped(reached(Strategy::Whole) as u64),
-            grouped(reached(Strategy::Likely) as u64),
-            grouped(level as u64),
-        )
     }
-}
-
-/// Writes a text in lines that fit a terminal.
-fn paragraph(f: &mut String, text: &str) -> fmt::Result {
-    writeln!(f, "{}", wrapped("", "", text).join("\n"))
-}
-
-/// The headline of a complete search without findings. `restarts`: the only check was that the
-/// program starts again. `set_aside`: how many failures did not count because they are known.
-pub fn sound_headline(profile: &str, restarts: bool, set_aside: u64) -> String {
-    if set_aside > 0 {
-        return format!("ONLY KNOWN FAILURES FOUND, whatever a power cut leaves on {profile}.");
-    }
-    let sound = if restarts {
-        "the program starts again"
-    } else {
-        "the files are sound"
-    };
-    format!("NOTHING FOUND: whatever a power cut leaves on {profile}, {sound}.")
-}
-
-/// Says how many failures did not count because they are known.
-pub fn set_aside(failures: u64) -> String {
-    format!("Set aside as known: {}.", plural(failures, "failed check"))
-}
-
-/// How much a recording has in it.
-pub fn size(recording: &Recording) -> String {
-    let operations = recording.events.iter().filter(|event| !event.op.is_print());
-    let operations = plural(operations.count() as u64, "file operation");
-    let lines = plural(recording.printed().count() as u64, "printed line");
-    format!("{operations}, {lines}")
 }

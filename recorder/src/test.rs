@@ -10,9 +10,9 @@ use afterimage_disk::disk::Profile;
 use afterimage_disk::explore::Level;
 
 use crate::check::{Check, Trouble};
-use crate::explore::{Explore, explore};
+use crate::explore::{Explore, search};
 use crate::recording::{End, Recording};
-use crate::report::ProgramReport;
+use crate::report::{Outcome, TestReport};
 use crate::run::{Program, RecordError, record};
 
 /// Records a program, simulates a power cut at each file operation, and explains what fails.
@@ -36,6 +36,7 @@ use crate::run::{Program, RecordError, record};
 pub struct Test {
     program: Program,
     explore: Explore,
+    require_complete: bool,
 }
 
 impl Test {
@@ -47,6 +48,7 @@ impl Test {
         Test {
             program: Program::new(&program),
             explore: Explore::new(Check::Restart(program)),
+            require_complete: false,
         }
     }
 
@@ -97,20 +99,34 @@ impl Test {
         self
     }
 
-    /// Runs the test. Returns whether the check passed after every crash tried, and the report.
+    /// Makes the test fail if the search left anything out, for example at its time limit.
+    pub fn require_complete(mut self) -> Self {
+        self.require_complete = true;
+        self
+    }
+
+    /// Runs the test. Returns whether it passed, and the report as text. It does not pass if the
+    /// check fails after some crash, or if nothing was tested.
     pub fn run(&self) -> Result<(bool, String), TestError> {
+        let (report, text) = self.report()?;
+        let outcome = report.outcome(self.require_complete);
+        Ok((outcome == Outcome::Passed, text))
+    }
+
+    /// Runs the test. Returns the report as data, and as text with each finding explained.
+    pub fn report(&self) -> Result<(TestReport, String), TestError> {
         let recording = record(&self.program, /* stop */ &AtomicBool::new(false))?;
         succeeded(&recording)?;
-        let found = explore(&recording, &self.explore, /* go on? */ &|_| true)?;
-        let report = ProgramReport::new(&recording, &self.explore, &found);
-        Ok((report.is_sound(), report.to_string()))
+        let result = search(&recording, &self.explore, /* go on? */ &|_| true)?;
+        let text = result.to_string();
+        Ok((result.report, text))
     }
 
     /// Prints the report, which says how much was searched.
     ///
     /// # Panics
     ///
-    /// If the check fails after some crash, with the report; or if the test can't be run.
+    /// If the test does not pass, with the report; or if it can't be run.
     #[track_caller]
     pub fn assert(&self) {
         match self.run() {

@@ -3,7 +3,6 @@
 //! and `afterimage_recorder` tests real programs.
 
 mod campaign;
-mod causes;
 mod check;
 mod cli;
 mod clock;
@@ -31,6 +30,7 @@ mod status;
 
 use std::process::ExitCode;
 
+use afterimage_recorder::cause as causes;
 use afterimage_sim::member::Member;
 use afterimage_sim::run::set_protocol;
 use cli::Command;

@@ -1,10 +1,11 @@
 //! Checks the states of a simulated disk: writes each one to real files, and runs the user's check
 //! on them.
 //!
-//! A *state* is what one crash left on the disk. Each line that the program printed is a promise:
-//! `promised` is the number of lines before the crash, and the check gets them in the file `acks`.
+//! A *state* is what one crash left on the disk. Each line that the program printed is an
+//! acknowledgement: `acknowledged` is the number of lines before the crash, and the check gets them
+//! in the file `acks`.
 //!
-//! `explore.rs` makes the checker and calls `begin`. The search then uses it as a [`CrashChecker`].
+//! `explore.rs` makes the checker and calls `begin`. The search then uses it as a [`StateChecker`].
 //! A [`Trouble`] means that checking itself does not work, not that a state is bad.
 
 use std::fs::Permissions;
@@ -12,15 +13,19 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use afterimage_disk::disk::{Entry, SimFs};
-use afterimage_disk::explain::{CrashChecker, Progress, kind_of};
+use afterimage_disk::explain::{
+    self, CheckError, CheckRequest, Progress, SearchError, StateChecker,
+};
 use tempfile::TempDir;
 
+use super::message::Failure;
 use super::unchanged::UnchangedFiles;
 use super::verdicts::Verdicts;
 use super::watch::Watch;
-use super::{Check, CheckRunner, Trouble, Verdict};
+use super::{Budget, Check, CheckRunner, Trouble, Verdict};
 use crate::explore::Explore;
 use crate::layout::lay_out_with;
 use crate::lock;
@@ -31,25 +36,35 @@ pub(crate) struct Checker<'a> {
     /// Every line that the program printed.
     printed: Vec<String>,
     rights: Rights<'a>,
-    /// The check's message about the files from before the program started, if it rejects them.
-    initial_failure: Option<String>,
-    /// How many failures were ignored as like `initial_failure`. `set_aside` counts the `--known`.
-    as_before: AtomicU64,
+    /// How many failures were suppressed because they match a `--known` text.
     set_aside: AtomicU64,
+    /// How many checks timed out, and passed when they were repeated.
+    slow_checks: AtomicU64,
+    /// Whether the check was seen to open a file of a state.
+    has_opened: AtomicBool,
+    /// Whether the check has failed, has used a directory, or may have done so unobserved.
+    may_use_files: AtomicBool,
     root: TempDir,
     idle: Mutex<Vec<Slot<'a>>>,
     /// How many slots and states there have been. Their files are named by these numbers.
     slots: AtomicU64,
     states: AtomicU64,
     verdicts: Mutex<Verdicts>,
-    trouble: Mutex<Option<Trouble>>,
-    /// Once `go_on` has returned false, it keeps doing so until `resume`.
-    is_stopped: AtomicBool,
-    progress: &'a OnProgress<'a>,
+    budget: &'a Budget<'a>,
 }
 
-/// Called with the progress. Returns whether to go on.
-pub(crate) type OnProgress<'a> = dyn Fn(&Progress) -> bool + Sync + 'a;
+/// The error that ended a search, if there was one.
+pub(crate) fn trouble_in(error: Option<SearchError>) -> Result<(), Trouble> {
+    match error {
+        None => Ok(()),
+        Some(SearchError::Flaky(message)) => Err(Trouble::Flaky(message)),
+        Some(SearchError::Play(error)) => Err(Trouble::Play(error)),
+        Some(SearchError::Check(error)) => {
+            Err(*error.downcast().expect("`check` returns no other"))
+        }
+        Some(other) => Err(Trouble::Play(std::io::Error::other(other))),
+    }
+}
 
 /// The resources for checking one state at a time. A thread takes one from `idle` for each check.
 struct Slot<'a> {
@@ -70,7 +85,7 @@ impl<'a> Checker<'a> {
     pub fn new(
         explore: &'a Explore,
         recording: &'a Recording,
-        progress: &'a OnProgress<'a>,
+        budget: &'a Budget<'a>,
     ) -> std::io::Result<Self> {
         let root = scratch()?;
         if !recording.owners.is_empty() {
@@ -81,67 +96,90 @@ impl<'a> Checker<'a> {
             explore,
             rights: recording.rights(),
             printed: recording.printed().map(str::to_owned).collect(),
-            initial_failure: None,
-            as_before: AtomicU64::new(0),
             set_aside: AtomicU64::new(0),
+            slow_checks: AtomicU64::new(0),
+            has_opened: AtomicBool::new(false),
+            may_use_files: AtomicBool::new(false),
             root,
             idle: Mutex::default(),
             slots: AtomicU64::new(0),
             states: AtomicU64::new(0),
             verdicts: Mutex::default(),
-            trouble: Mutex::default(),
-            is_stopped: AtomicBool::new(false),
-            progress,
+            budget,
         })
     }
 
-    /// Tries the check without a crash. It must accept `after`, the program's final files, twice.
-    /// If it rejects `before`, the initial files, that failure is ignored until the first promise.
-    pub fn begin(&mut self, before: &SimFs, after: &SimFs) -> Result<(), Trouble> {
-        let promised = self.printed.len();
-        let first = self.check_again(after, promised);
-        let again = self.check_again(after, promised);
-        self.take_trouble()?;
+    /// Tries the check without a crash. It must accept the program's final files, twice.
+    pub fn begin(&self, files: &SimFs) -> Result<(), Trouble> {
+        use explain::Verdict::{Fail, Pass, Stopped};
+        let check = || self.verdict(files, self.printed.len(), Cache::Bypass);
+        let first = check()?;
+        let again = if self.budget.has_time() {
+            check()?
+        } else {
+            Stopped
+        };
         match (first, again) {
-            (Ok(()), Ok(())) => (),
-            (Ok(()), Err(message)) | (Err(message), Ok(())) => {
-                return Err(Trouble::Flaky(message));
+            (Pass, Fail(message)) | (Fail(message), Pass) => Err(Trouble::Flaky(message)),
+            (Fail(message), _) | (_, Fail(message)) => Err(match self.explore.check {
+                Check::Restart(_) => Trouble::NoRestart(message),
+                _ => Trouble::Refused(message),
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// After the search: a warning if the check's verdicts do not seem to depend on the files.
+    #[allow(clippy::disallowed_methods)] // A check reads real files.
+    pub fn warning(&self) -> Result<Option<String>, Trouble> {
+        let advice = match &self.explore.check {
+            Check::Restart(_) => return Ok(None),
+            _ if self.may_use_files.load(Ordering::Relaxed) => return Ok(None),
+            Check::Command(_) => {
+                "DIR and ACKS are appended to the command, so in `A && B` only B gets them; \
+                 write `A \"$1\" \"$2\" && B`"
             }
-            (Err(message), Err(_)) => {
-                return Err(match self.explore.check {
-                    Check::Restart(_) => Trouble::NoRestart(message),
-                    _ => Trouble::Refused(message),
-                });
+            Check::Server(_) | Check::Function(_) => {
+                "It has to read the directory that it is given"
+            }
+        };
+        // inotify does not see `stat`, which is all that `test -s FILE` does.
+        if self.budget.has_time() {
+            let mut slot = self.slot();
+            let (printed, acks) = self.acks(self.printed.len());
+            let empty = self.root.path().join("empty");
+            let made = std::fs::create_dir(&empty).and_then(|()| std::fs::write(&slot.acks, acks));
+            made.map_err(|source| self.cannot_write(source))?;
+            let limit = self.explore.check_limit;
+            let verdict = slot.runner.run(&empty, &slot.acks, printed, limit)?;
+            if verdict.is_err_and(|failure| !failure.is_timeout) {
+                return Ok(None);
             }
         }
-        self.initial_failure = self.check(before, 0).err();
-        self.take_trouble()
+        Ok(Some(format!(
+            "the check never opened anything in DIR and never failed, so this pass may mean \
+             nothing. {advice}"
+        )))
     }
 
-    /// Lets the search for second crashes begin, even if the first search ran out of time.
-    pub fn resume(&self) {
-        self.is_stopped.store(false, Ordering::Relaxed);
-    }
-
-    pub fn take_trouble(&self) -> Result<(), Trouble> {
-        lock(&self.trouble).take().map_or(Ok(()), Err)
-    }
-
-    /// How many failures were ignored because the initial files fail in the same way.
-    pub fn as_before(&self) -> u64 {
-        self.as_before.load(Ordering::Relaxed)
-    }
-
-    /// How many failures were ignored because they match a `--known` text.
     pub fn set_aside(&self) -> u64 {
         self.set_aside.load(Ordering::Relaxed)
     }
 
-    /// The first `promised` printed lines, and the text of an ACKS file with them.
-    pub fn acks(&self, promised: usize) -> (&[String], String) {
-        let printed = &self.printed[..promised];
+    pub fn slow_checks(&self) -> u64 {
+        self.slow_checks.load(Ordering::Relaxed)
+    }
+
+    /// The first `acknowledged` printed lines, and the text of an ACKS file with them.
+    pub fn acks(&self, acknowledged: usize) -> (&[String], String) {
+        let printed = &self.printed[..acknowledged];
         let lines = printed.iter().flat_map(|line| [&**line, "\n"]);
         (printed, lines.collect())
+    }
+
+    fn cannot_write(&self, source: std::io::Error) -> Trouble {
+        let dir = self.root.path().to_owned();
+        Trouble::LayOut { dir, source }
     }
 
     fn slot(&self) -> Slot<'a> {
@@ -152,31 +190,70 @@ impl<'a> Checker<'a> {
                 watch: Watch::new(),
                 unchanged: UnchangedFiles::new(self.root.path().join(format!("{number}.kept"))),
                 acks: self.root.path().join(format!("{number}.acks")),
-                runner: CheckRunner::new(
-                    &self.explore.check,
-                    self.explore.check_limit,
-                    /* prepare */ &|_command| (),
-                ),
+                runner: CheckRunner::new(&self.explore.check, /* prepare */ &|_command| ()),
             }
         })
     }
 
-    /// Runs the check on a state, or returns a cached verdict.
-    #[allow(clippy::disallowed_methods)] // A check reads real files.
+    /// Runs the check on a state, or returns a cached verdict. A timeout counts only if it recurs:
+    /// the machine may have been busy.
     fn ask(
         &self,
         slot: &mut Slot<'_>,
         disk: &SimFs,
-        promised: usize,
+        acknowledged: usize,
         cache: Cache,
     ) -> Result<Verdict, Trouble> {
         let entries = disk.entries();
-        if cache == Cache::Use
-            && let Some(verdict) = lock(&self.verdicts).get(&entries, promised)
+        // A cached timeout has been repeated already, and once more would take long.
+        if let Some(verdict) = lock(&self.verdicts).get(&entries, acknowledged)
+            && (cache == Cache::Use || verdict.as_ref().is_err_and(|failure| failure.is_timeout))
         {
             return Ok(verdict);
         }
-        let (printed, acks) = self.acks(promised);
+        let limit = self.explore.check_limit;
+        let (mut verdict, mut opened) = self.run(slot, disk, &entries, acknowledged, limit)?;
+        if let Err(
+            timeout @ Failure {
+                is_timeout: true, ..
+            },
+        ) = &verdict
+        {
+            let unconfirmed = format!("{} (no time was left to confirm it)", timeout.message);
+            let left = self.budget.limit_of_repeat(limit);
+            if let Some(left) = left {
+                (verdict, opened) = self.run(slot, disk, &entries, acknowledged, left)?;
+            }
+            match &mut verdict {
+                Ok(()) => drop(self.slow_checks.fetch_add(1, Ordering::Relaxed)),
+                Err(again) if again.is_timeout && left != Some(limit) => {
+                    again.message = unconfirmed
+                }
+                Err(_) => (),
+            }
+        }
+        if verdict.is_err() {
+            self.may_use_files.store(true, Ordering::Relaxed);
+        }
+        if let Some(opened) = opened {
+            // The verdict also holds for states that differ only in the bytes of unopened files.
+            lock(&self.verdicts).add(&entries, acknowledged, opened, verdict.clone());
+        }
+        Ok(verdict)
+    }
+
+    /// Writes a state out and runs the check on it. Also returns the files that the check opened,
+    /// if they are known.
+    #[allow(clippy::disallowed_methods)] // A check reads real files.
+    fn run(
+        &self,
+        slot: &mut Slot<'_>,
+        disk: &SimFs,
+        entries: &[Entry],
+        acknowledged: usize,
+        limit: Duration,
+    ) -> Result<(Verdict, Option<Vec<u64>>), Trouble> {
+        let (printed, acks) = self.acks(acknowledged);
         // Never reuse a directory name: a long-running check (`--server`) may close its files only
         // when it gets the next state, and then delete some of them by name.
         let state = self.states.fetch_add(1, Ordering::Relaxed);
@@ -187,83 +264,97 @@ impl<'a> Checker<'a> {
             self.rights.owners.is_empty() && slot.unchanged.move_to(entry, to)
         };
         std::fs::create_dir(&dir)
-            .and_then(|()| lay_out_with(disk, entries.clone(), &self.rights, &dir, &mut reuse))
+            .and_then(|()| lay_out_with(disk, entries.to_vec(), &self.rights, &dir, &mut reuse))
             .and_then(|()| std::fs::write(&slot.acks, acks))
-            .map_err(|source| Trouble::LayOut {
-                dir: self.root.path().to_owned(),
-                source,
-            })?;
-        let is_watched = slot
-            .watch
-            .as_mut()
-            .is_some_and(|watch| watch.begin(&dir, &entries));
-        let verdict = slot.runner.run(&dir, &slot.acks, printed)?;
+            .map_err(|source| self.cannot_write(source))?;
+        let mut watch = slot.watch.as_mut();
+        let are_files_watched = watch.as_mut().is_some_and(|w| w.begin(&dir, entries));
+        // Directories are watched only until it is clear that the check uses them.
+        let are_dirs_watched = !self.may_use_files.load(Ordering::Relaxed)
+            && watch
+                .as_mut()
+                .is_some_and(|w| w.add_directories(&dir, entries));
+        let verdict = slot.runner.run(&dir, &slot.acks, printed, limit)?;
         // A server may keep files open, so each file that it opened counts as changed.
         let has_ended = !matches!(self.explore.check, Check::Server(_));
-        if is_watched
-            && let Some(watch) = &mut slot.watch
-            && let Some(touched) = watch.touched(has_ended)
+        let touched = watch.and_then(|watch| watch.touched(has_ended));
+        if !are_dirs_watched || touched.as_ref().is_none_or(|touched| touched.anything) {
+            self.may_use_files.store(true, Ordering::Relaxed);
+        }
+        let touched = touched.filter(|_| are_files_watched);
+        if touched
+            .as_ref()
+            .is_some_and(|files| !files.opened.is_empty())
         {
-            slot.unchanged.keep(&dir, &entries, &touched.changed);
-            // The verdict also holds for states that differ only in the bytes of unopened files.
-            lock(&self.verdicts).add(&entries, promised, touched.opened, verdict.clone());
+            self.has_opened.store(true, Ordering::Relaxed);
+        }
+        // inotify is trusted only once it has seen this check open a file: one that reads through
+        // another filesystem, such as an overlay, may cause no events at all.
+        let touched = touched.filter(|_| self.has_opened.load(Ordering::Relaxed));
+        if let Some(touched) = &touched {
+            slot.unchanged.keep(&dir, entries, &touched.changed);
         }
         // If something still writes there, a part may remain. It is removed with `root`.
         let _ = std::fs::remove_dir_all(&dir);
-        Ok(verdict)
+        Ok((verdict, touched.map(|touched| touched.opened)))
     }
 
-    /// Like `ask`, but ignored failures pass. So does a `Trouble`, which is kept to end the search.
-    fn verdict(&self, disk: &SimFs, promised: usize, cache: Cache) -> Verdict {
+    /// Like `ask`, but with `--integrity` and `--known` applied.
+    fn verdict(
+        &self,
+        disk: &SimFs,
+        acknowledged: usize,
+        cache: Cache,
+    ) -> Result<explain::Verdict, Trouble> {
         let mut slot = self.slot();
-        let mut ask = |promised| {
-            self.ask(&mut slot, disk, promised, cache)
-                .unwrap_or_else(|trouble| {
-                    lock(&self.trouble).get_or_insert(trouble);
-                    Ok(())
-                })
-        };
-        let failure = ask(promised).err().filter(|message| {
-            // `--integrity` accepts a state that is right for fewer promises.
-            let is_earlier_state =
-                self.explore.integrity && (0..promised).any(|earlier| ask(earlier).is_ok());
-            !is_earlier_state && !self.is_excused(message, promised)
-        });
+        let verdict = self.verdict_in(&mut slot, disk, acknowledged, cache);
         lock(&self.idle).push(slot);
-        failure.map_or(Ok(()), Err)
+        verdict
     }
 
-    /// Whether a failure does not count: it is `--known`, or the initial files fail alike.
-    fn is_excused(&self, message: &str, promised: usize) -> bool {
-        let mut known = self.explore.known.iter();
-        if known.any(|text| message.contains(text)) {
+    fn verdict_in(
+        &self,
+        slot: &mut Slot<'_>,
+        disk: &SimFs,
+        acknowledged: usize,
+        cache: Cache,
+    ) -> Result<explain::Verdict, Trouble> {
+        let Err(failure) = self.ask(slot, disk, acknowledged, cache)? else {
+            return Ok(explain::Verdict::Pass);
+        };
+        // `--integrity` accepts a state that is right for fewer acknowledgements.
+        for earlier in (0..acknowledged).take_while(|_| self.explore.integrity) {
+            if !self.budget.has_time() {
+                return Ok(explain::Verdict::Stopped);
+            }
+            if self.ask(slot, disk, earlier, cache)?.is_ok() {
+                return Ok(explain::Verdict::Pass);
+            }
+        }
+        if self.explore.known.iter().any(|text| failure.mentions(text)) {
             self.set_aside.fetch_add(1, Ordering::Relaxed);
-            return true;
+            return Ok(explain::Verdict::Suppressed);
         }
-        // A failure's kind is the beginning of its message, without digits.
-        let initial_kind = self.initial_failure.as_deref().map(kind_of);
-        if promised == 0 && initial_kind.is_some_and(|kind| kind == kind_of(message)) {
-            self.as_before.fetch_add(1, Ordering::Relaxed);
-            return true;
-        }
-        false
+        Ok(explain::Verdict::Fail(failure.message))
     }
 }
 
-impl CrashChecker for Checker<'_> {
-    fn check(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
-        self.verdict(disk, promised, Cache::Use)
-    }
-
-    fn check_again(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
-        self.verdict(disk, promised, Cache::Bypass)
+impl StateChecker for Checker<'_> {
+    fn check(&self, request: &CheckRequest<'_>) -> Result<explain::Verdict, CheckError> {
+        let cache = if request.is_repeat {
+            Cache::Bypass
+        } else {
+            Cache::Use
+        };
+        Ok(self.verdict(request.disk, request.acknowledged, cache)?)
     }
 
     fn go_on(&self, progress: &Progress) -> bool {
-        if lock(&self.trouble).is_some() || !(self.progress)(progress) {
-            self.is_stopped.store(true, Ordering::Relaxed);
-        }
-        !self.is_stopped.load(Ordering::Relaxed)
+        self.budget.go_on(progress)
+    }
+
+    fn may_reject_initial_files(&self) -> bool {
+        true
     }
 }
 

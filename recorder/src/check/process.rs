@@ -1,5 +1,5 @@
 //! Runs the user's check command with a timeout, and kills its process group afterwards. If it
-//! fails, the last line of its output is the failure message.
+//! fails, `message.rs` finds the reason in its output.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -15,11 +15,14 @@ use rustix::process::{
 };
 
 use super::Verdict;
+use super::message::Failure;
 use crate::lock;
 use crate::sys::now;
 
 /// Only this many bytes are read of a check's output, those at its end.
-const OUTPUT_MAX: u64 = 1 << 16;
+const OUTPUT_MAX: u64 = 1 << 20;
+/// A longer time limit is none at all, and might not fit into an `Instant`.
+const LIMIT_MAX: Duration = Duration::from_hours(24 * 365 * 100);
 
 /// The leaders of the groups that were not killed yet.
 static RUNNING: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
@@ -47,11 +50,20 @@ pub(super) fn run(command: &mut Command, limit: Duration) -> io::Result<Verdict>
     let mut output = tempfile::tempfile()?;
     command.stdout(output.try_clone()?);
     command.stderr(output.try_clone()?);
-    Ok(match ProcessGroup::start(command)?.finish(now() + limit)? {
-        None => Err(format!("it does not end within {limit:?}")),
+    let mut processes = ProcessGroup::start(command)?;
+    Ok(match processes.finish(deadline_after(limit))? {
+        None => Err(Failure::timeout(&format!(
+            "it does not end within {limit:?}"
+        ))),
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(last_line(&mut output)?.unwrap_or_else(|| ending(status))),
+        Some(status) => {
+            Err(failure_in(&mut output)?.unwrap_or_else(|| Failure::new(&ending(status))))
+        }
     })
+}
+
+pub(super) fn deadline_after(limit: Duration) -> Instant {
+    now() + limit.min(LIMIT_MAX)
 }
 
 impl ProcessGroup {
@@ -119,15 +131,13 @@ pub(super) fn is_readable_before(file: impl AsFd, deadline: Instant) -> io::Resu
     }
 }
 
-/// The last line of a check's output that is not empty.
-pub(super) fn last_line(output: &mut File) -> io::Result<Option<String>> {
+/// What a failed check has printed about it, if anything.
+pub(super) fn failure_in(output: &mut File) -> io::Result<Option<Failure>> {
     let len = output.seek(SeekFrom::End(0))?;
     output.seek(SeekFrom::Start(len.saturating_sub(OUTPUT_MAX)))?;
     let mut text = Vec::new();
     output.read_to_end(&mut text)?;
-    let text = String::from_utf8_lossy(&text);
-    let last = text.lines().map(str::trim).rfind(|line| !line.is_empty());
-    Ok(last.map(str::to_owned))
+    Ok(Failure::from_output(&String::from_utf8_lossy(&text)))
 }
 
 /// How a process ended, in words.

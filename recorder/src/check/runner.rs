@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use afterimage_disk::panics;
 
+use super::message::Failure;
 use super::process::run;
 use super::server::{Answer, Server};
 use super::{Check, Trouble, Verdict};
 
 pub(crate) struct CheckRunner<'a> {
     check: &'a Check,
-    limit: Duration,
     /// Changes each command before it is started.
     prepare: &'a (dyn Fn(&mut Command) + Sync),
     /// The process of a `Check::Server`, which is kept running between states.
@@ -23,23 +23,24 @@ pub(crate) struct CheckRunner<'a> {
 }
 
 impl<'a> CheckRunner<'a> {
-    /// A check that takes longer than `limit` has failed.
-    pub fn new(
-        check: &'a Check,
-        limit: Duration,
-        prepare: &'a (dyn Fn(&mut Command) + Sync),
-    ) -> Self {
+    pub fn new(check: &'a Check, prepare: &'a (dyn Fn(&mut Command) + Sync)) -> Self {
         CheckRunner {
             check,
-            limit,
             prepare,
             server: None,
         }
     }
 
     /// `printed`: the program's output up to the crash. `acks`: a file with the same lines.
+    /// A command that takes longer than `limit` is killed; a function can't be.
     /// `Ok(Err(..))` means that the check failed; `Err`, that it could not be run properly.
-    pub fn run(&mut self, dir: &Path, acks: &Path, printed: &[String]) -> Result<Verdict, Trouble> {
+    pub fn run(
+        &mut self,
+        dir: &Path,
+        acks: &Path,
+        printed: &[String],
+        limit: Duration,
+    ) -> Result<Verdict, Trouble> {
         let cannot_start = |command: &str| {
             let command = command.to_owned();
             move |source| Trouble::Start { command, source }
@@ -49,7 +50,7 @@ impl<'a> CheckRunner<'a> {
                 let mut command = shell(check);
                 command.arg(dir).arg(acks).stdin(Stdio::null());
                 (self.prepare)(&mut command);
-                run(&mut command, self.limit).map_err(cannot_start(check))?
+                run(&mut command, limit).map_err(cannot_start(check))?
             }
             Check::Server(check) => {
                 let mut server = if let Some(server) = self.server.take() {
@@ -59,10 +60,7 @@ impl<'a> CheckRunner<'a> {
                     (self.prepare)(&mut command);
                     Server::start(command).map_err(cannot_start(check))?
                 };
-                match server
-                    .ask(dir, acks, self.limit)
-                    .map_err(cannot_start(check))?
-                {
+                match server.ask(dir, acks, limit).map_err(cannot_start(check))? {
                     Answer::Verdict(verdict) => {
                         self.server = Some(server);
                         verdict
@@ -79,12 +77,17 @@ impl<'a> CheckRunner<'a> {
                     .map_or("".into(), |name| name.to_string_lossy());
                 let mut command = restart_command(program, dir).map_err(cannot_start(&name))?;
                 (self.prepare)(&mut command);
-                run(&mut command, self.limit).map_err(cannot_start(&name))?
+                run(&mut command, limit).map_err(cannot_start(&name))?
             }
-            Check::Function(check) => panics::caught(|| check(dir, printed)).flatten(),
+            Check::Function(check) => {
+                let verdict = panics::caught(|| check(dir, printed)).flatten();
+                verdict.map_err(|message| Failure::new(&message))
+            }
         };
-        // Mask the temporary path, so that equal failures have equal messages.
-        Ok(verdict.map_err(|message| message.replace(&*dir.to_string_lossy(), "DIR")))
+        // Mask the temporary paths, which differ from run to run and from job to job.
+        let (dir, acks) = (dir.to_string_lossy(), acks.to_string_lossy());
+        let masked = |text: &str| text.replace(&*dir, "DIR").replace(&*acks, "ACKS");
+        Ok(verdict.map_err(|failure| failure.map(masked)))
     }
 }
 

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::Verdict;
-use super::process::{ProcessGroup, ending, is_readable_before, last_line};
+use super::message::Failure;
+use super::process::{ProcessGroup, deadline_after, ending, failure_in, is_readable_before};
 use crate::sys::now;
 
 pub(super) struct Server {
@@ -27,7 +28,7 @@ pub(super) struct Server {
 pub(super) enum Answer {
     Verdict(Verdict),
     /// The server died or timed out, which counts as a failed check. It can't be asked again.
-    Broken(String),
+    Broken(Failure),
     /// The server printed an extra line, which would be mistaken for the next answer.
     Surplus(String),
 }
@@ -52,18 +53,18 @@ impl Server {
         if let Some(surplus) = self.next_line(now())? {
             return Ok(Answer::Surplus(surplus));
         }
-        let deadline = now() + limit;
+        let deadline = deadline_after(limit);
         let question = format!("{}\t{}\n", dir.display(), acks.display());
         // If the server has died, no answer comes, and that is reported.
         let _ = self.questions.write_all(question.as_bytes());
         let Some(answer) = self.next_line(deadline)? else {
             let status = self.processes.finish(deadline)?;
-            let message = match (status, last_line(&mut self.errors)?) {
-                (None, _) => format!("it does not answer within {limit:?}"),
-                (Some(status), None) => ending(status),
-                (Some(status), Some(why)) => format!("{}: {why}", ending(status)),
+            let failure = match (status, failure_in(&mut self.errors)?) {
+                (None, _) => Failure::timeout(&format!("it does not answer within {limit:?}")),
+                (Some(status), None) => Failure::new(&ending(status)),
+                (Some(status), Some(why)) => why.map(|why| format!("{}: {why}", ending(status))),
             };
-            return Ok(Answer::Broken(message));
+            return Ok(Answer::Broken(failure));
         };
         if let Some(surplus) = self.next_line(now())? {
             return Ok(Answer::Surplus(surplus));
@@ -71,8 +72,11 @@ impl Server {
         if self.errors.metadata()?.len() > 0 {
             self.errors.set_len(0)?;
         }
-        let verdict = if answer == "ok" { Ok(()) } else { Err(answer) };
-        Ok(Answer::Verdict(verdict))
+        Ok(Answer::Verdict(match &*answer {
+            "ok" => Ok(()),
+            "" => Err(Failure::new("it answers with an empty line")),
+            answer => Err(Failure::new(answer)),
+        }))
     }
 
     /// The next line that the server prints. `None`: it has ended, or the time is up. With the

@@ -19,6 +19,8 @@ pub(super) struct Touched {
     pub opened: Vec<u64>,
     /// Files that may have other bytes now, or another path, or may be open for writing.
     pub changed: Vec<u64>,
+    /// Whether any watched file or directory was used.
+    pub anything: bool,
 }
 
 /// Watches the files themselves, not their names, because a check may move them.
@@ -32,8 +34,19 @@ impl Watch {
     /// `None`: the system can't watch files.
     pub fn new() -> Option<Self> {
         let events = init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).ok()?;
-        let files = BTreeMap::new();
-        Some(Watch { events, files })
+        Some(Watch {
+            events,
+            files: BTreeMap::new(),
+        })
+    }
+
+    /// After `begin`: also watches the directories, which report the use of any file in them, new
+    /// ones included. Returns whether all of them are watched.
+    pub fn add_directories(&mut self, dir: &Path, entries: &[Entry]) -> bool {
+        let dirs = entries.iter().filter(|entry| entry.kind == Kind::Dir);
+        let mut dirs = std::iter::once("").chain(dirs.map(|entry| &*entry.path));
+        let uses = WatchFlags::OPEN | WatchFlags::CREATE | WatchFlags::MOVE | WatchFlags::DELETE;
+        dirs.all(|path| add_watch(&self.events, dir.join(path), uses).is_ok())
     }
 
     /// Starts to watch the files of a state. Returns whether all of them are watched.
@@ -66,6 +79,8 @@ impl Watch {
         let mut touched = Touched::default();
         let files = std::mem::take(&mut self.files);
         let is_complete = self.drain_events(|watch, what| {
+            // `IGNORED` says that the file of an earlier watch is gone.
+            touched.anything |= what != ReadFlags::IGNORED;
             let Some(file) = files.get(&watch) else {
                 return;
             };

@@ -313,9 +313,30 @@ fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
 fn without_a_check_only_the_restart_is_called_sound() {
     require!(fuse());
     let (sound, output) = Test::new(["sh", "-c", "echo 1 > a"]).run().unwrap();
-    let headline = "NOTHING FOUND: whatever a power cut leaves on ext4-ordered, the program starts \
-                    again.\n";
-    assert!(sound && output.starts_with(headline), "{output}");
+    assert!(sound && output.starts_with("NOTHING FOUND: "), "{output}");
+    let scope = "\nTested: only that the program starts again";
+    assert!(output.contains(scope), "{output}");
+}
+
+#[test]
+fn a_test_that_checked_no_power_cut_does_not_pass() {
+    require!(fuse());
+    let test = Test::new(["sh", "-c", "echo 1 > a; echo saved"]).time(Duration::ZERO);
+    let (passed, output) = test.run().unwrap();
+    assert!(!passed && output.contains("NOTHING TESTED"), "{output}");
+}
+
+/// The check fails while it is recorded for the second crash, which leaves that recovery untested.
+#[test]
+fn an_incomplete_test_passes_unless_it_requires_to_be_complete() {
+    require!(fuse());
+    let test = Test::new(["touch", "a"]).depth(2).check(|dir, _| {
+        let is_recorded = dir.iter().any(|part| part == "files");
+        (!is_recorded).then_some(()).ok_or("refused".to_owned())
+    });
+    let (passed, output) = test.run().unwrap();
+    assert!(passed && output.starts_with("INCOMPLETE: "), "{output}");
+    assert!(!test.require_complete().run().unwrap().0);
 }
 
 #[test]
@@ -334,10 +355,10 @@ fn files_with_known_failures_are_not_called_sound() {
     let found = afterimage_recorder::explore(&recording, &explore, &|_| true).unwrap();
     let report = ProgramReport::new(&recording, &explore, &found);
     let output = report.to_string();
-    let headline = "ONLY KNOWN FAILURES FOUND, whatever a power cut leaves on ext4-ordered.\n";
+    let headline = "ONLY KNOWN FAILURES FOUND: ext4-ordered.\n";
     assert!(report.is_sound(), "{output}");
     assert!(output.starts_with(headline), "{output}");
-    assert!(output.contains("\nSet aside as known: "), "{output}");
+    assert!(output.contains("\nSuppressed as known: "), "{output}");
 }
 
 pub fn record_until_killed() {

@@ -39,7 +39,7 @@ const EXAMPLES: [&str; 31] = [
     "check history.jsonl --model kv",
     "merge part-*.json --json all.json",
     "test --check ./check.sh -- ./my-program",
-    "test --setup ./init.sh --server ./checks.py --depth 2 -- ./my-db",
+    "test --setup ./init.sh --server ./checks.py --require-complete -- ./my-db",
     "record --out run.rec -- ./my-program",
     "explore run.rec --check ./check.sh --level 3",
     "explore append --level 4 --depth 1",

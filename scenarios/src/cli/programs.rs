@@ -21,21 +21,21 @@ pub struct TestArgs {
     pub checks: CrashCheckArgs,
     #[command(flatten)]
     pub search: SearchArgs,
-    /// Prepare the directory with this shell command. What it leaves there is durable
+    /// Shell command that prepares the directory; its files count as durable
     #[arg(long, value_name = "CMD")]
     pub setup: Option<String>,
-    /// The program and its arguments. It runs in a directory of its own. With {} in the
-    /// arguments it runs here, and gets the directory's path instead
+    /// The program and its arguments. It runs in a new, recorded directory. If an argument
+    /// contains {}, it runs in the current directory and {} is replaced by the recorded one
     #[arg(trailing_var_arg = true, required = true, value_name = "PROGRAM")]
     pub program: Vec<OsString>,
 }
 
 #[derive(Debug, Args)]
 pub struct RecordArgs {
-    /// Where the recording goes
+    /// Save the recording to this file
     #[arg(short, long, value_name = "FILE")]
     pub out: PathBuf,
-    /// Prepare the directory with this shell command. What it leaves there is durable
+    /// Shell command that prepares the directory; its files count as durable
     #[arg(long, value_name = "CMD")]
     pub setup: Option<String>,
     /// The program and its arguments, as for `test`
@@ -45,7 +45,7 @@ pub struct RecordArgs {
 
 #[derive(Debug, Args)]
 pub struct KillArgs {
-    /// The number of the file operation, as reports have it: it does not happen any more
+    /// Kill the program just before file operation N, as numbered in reports
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub at: u32,
     /// The program and its arguments
@@ -55,40 +55,44 @@ pub struct KillArgs {
 
 #[derive(Debug, Args)]
 pub struct ExploreArgs {
-    /// Workloads of one store, or a recorded program [default: all workloads]
+    /// Built-in storage workloads, or one recording of a program [default: all workloads]
     #[arg(value_name = "SCENARIO|FILE", value_parser = workload_or_file)]
     pub scenarios: Vec<String>,
     #[command(flatten)]
     pub checks: CrashCheckArgs,
     #[command(flatten)]
     pub search: SearchArgs,
+    /// Without --check or --server, run the command stored in a recording that you did not make
+    /// on this machine
+    #[arg(long)]
+    pub trust_recording: bool,
     #[command(flatten)]
     pub planted: MutantOption,
-    /// Where the plans of a workload's violations go
+    /// Directory for the plans that reproduce a workload's violations
     #[arg(long, value_name = "DIR", default_value = "target/afterimage")]
     pub out: PathBuf,
 }
 
-/// What says whether the files of a program are sound after a crash.
+/// How the files of a program are checked after a crash.
 #[derive(Debug, Args)]
 pub struct CrashCheckArgs {
-    /// Runs as `CMD DIR ACKS` on the files of each crash. ACKS is a file with the lines
-    /// that the program had printed by then. Status 0: all is well; else its last line
-    /// says what is wrong [default: the program must start again]
+    /// Run `CMD DIR ACKS` on each crash state. DIR has the files, and ACKS is a file with the
+    /// lines printed before the crash (acknowledgements). Exit status 0 passes [default: restart
+    /// the program]
     #[arg(long, value_name = "CMD", conflicts_with = "server")]
     pub check: Option<String>,
-    /// The same, started once: reads lines `DIR<TAB>ACKS`, answers each with `ok` or with
-    /// what is wrong. A hundred times as fast
+    /// A faster --check that is started once per job: it reads lines `DIR<TAB>ACKS` and answers
+    /// each with `ok` or an error message
     #[arg(long, value_name = "CMD")]
     pub server: Option<String>,
-    /// Accept any earlier state of the files, but no mixture of several: for programs that
-    /// promise no durability
+    /// Test consistency but not durability: a state passes if the check accepts it with any
+    /// prefix of ACKS
     #[arg(long)]
     pub integrity: bool,
-    /// A check that takes longer has failed
+    /// Timeout of one check. A check that times out is repeated once before it counts as failed
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "20s")]
     pub check_limit: Duration,
-    /// Set a known failure aside: what the check says has this text in it
+    /// Suppress failures whose message contains TEXT; may be repeated
     #[arg(long, value_name = "TEXT")]
     pub known: Vec<String>,
 }
@@ -96,30 +100,32 @@ pub struct CrashCheckArgs {
 /// How far to search the crashes of a program.
 #[derive(Debug, Args)]
 pub struct SearchArgs {
-    /// What kind of filesystem the disk has [default for a program: ext4-ordered, then what
-    /// only POSIX permits; for a workload: posix-worst]
+    /// Filesystem to simulate [default for a program: ext4-ordered, then what only POSIX
+    /// permits; for a workload: posix-worst]
     #[arg(long, value_name = "P", value_parser = profile_names())]
     pub profile: Option<Profile>,
-    /// 1: prefixes of what is pending; 2: with two exceptions; 3: and writes torn at every
-    /// sector; 4: all subsets [default: 2 for a program, 3 for a workload]
+    /// Which unsynced changes persist. 1: prefixes; 2: prefixes with up to two exceptions; 3: also
+    /// writes torn at every sector; 4: all subsets [default: 2 for a program, 3 for a workload]
     #[arg(long, value_name = "1..4")]
     pub level: Option<Level>,
-    /// Crashes in a row: 2 also cuts the power in the recovery from the first [default: 1
-    /// for a program, 2 for a workload]
+    /// Number of crashes in a row: 2 also cuts the power during recovery [default: 1 for a
+    /// program, 2 for a workload]
     #[arg(long, value_name = "D", value_parser = clap::value_parser!(u32).range(1..=9))]
     pub depth: Option<u32>,
-    /// Checks at a time [default: one a core]
+    /// Number of checks to run in parallel [default: one per core]
     #[arg(long, value_name = "J", value_parser = job_numbers())]
     pub jobs: Option<usize>,
-    /// Cut the power only at every N-th crash point, from the K-th on: the N searches with K from
-    /// 0 to N-1 are this one, and `merge` adds up their reports
+    /// Run shard K of N, counted from 0; combine the reports with `merge`
     #[arg(long, value_name = "K/N")]
     pub shard: Option<Shard>,
-    /// Stop the search after this long [default: 60s for a program]
+    /// Time limit of the search; checks that are running then may finish [default: 60s for a
+    /// program]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub time: Option<Duration>,
-    /// Write one page that explains what was found in a program: what is lost, which sync is
-    /// missing, what happened, and the files after the power cut
+    /// Exit with status 3 if nothing was found and the search is incomplete
+    #[arg(long)]
+    pub require_complete: bool,
+    /// Write a program's findings as a self-contained HTML report
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
     #[command(flatten)]

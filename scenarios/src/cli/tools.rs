@@ -14,6 +14,9 @@ pub struct MergeArgs {
     /// Reports written by `run`, `explore` or `test` with `--shard K/N --json FILE`, one per shard
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
+    /// Exit with status 3 unless the reports show that a crash search left nothing out
+    #[arg(long)]
+    pub require_complete: bool,
     #[command(flatten)]
     pub json: JsonOption,
 }

@@ -46,6 +46,7 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
             ("--integrity", args.checks.integrity),
             ("--known", !args.checks.known.is_empty()),
             ("--html", args.search.html.is_some()),
+            ("--trust-recording", args.trust_recording),
         ]);
         return match misplaced {
             Some(name) => Err(format!(
@@ -145,6 +146,9 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
     print_total(&mut out, &reports, clock.elapsed())?;
     out.flush()?;
     json::write(json, &reports)?;
+    if search.require_complete && reports.iter().any(|workload| !workload.complete) {
+        return Ok(status(&reports).or(Status::Unproven));
+    }
     Ok(status(&reports))
 }
 

@@ -12,6 +12,7 @@ use std::path::Path;
 
 use afterimage_disk::numbers::plural;
 use afterimage_disk::shard::Shard;
+use afterimage_recorder::TestReport;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -22,7 +23,6 @@ use crate::error::Error;
 use crate::explore::report::WorkloadReport;
 use crate::json;
 use crate::out::Out;
-use crate::program::json::TestReport;
 use crate::status::Status;
 
 pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
@@ -50,6 +50,10 @@ trait Report: Serialize + DeserializeOwned {
         false
     }
     fn add(&mut self, other: Self);
+    /// Whether the report satisfies `--require-complete`. `None`: it is not that of a search.
+    fn is_conclusive(&self) -> Option<bool> {
+        None
+    }
     /// Turns the sum into the report of the whole, and prints it.
     fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error>;
 }
@@ -61,7 +65,12 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
     let mut merged: Option<R> = None;
     for (path, report) in args.files.iter().zip(reports) {
         let report: R = serde_json::from_value(report).map_err(|_| not_a_shard(path))?;
-        let shard = report.shard().ok_or_else(|| not_a_shard(path))?;
+        let shard = report.shard().filter(|shard| shard.number < shard.of);
+        let shard = shard.ok_or_else(|| not_a_shard(path))?;
+        if args.require_complete && report.is_conclusive().is_none() {
+            let what = "--require-complete is for crash searches, and this is a campaign";
+            return Err(Error::in_file(path, what));
+        }
         let is_new = shards.add(path, shard)?;
         let Some(merged) = &mut merged else {
             merged = Some(report);
@@ -84,10 +93,11 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
     let status = merged.conclude(&shards, &mut out)?;
     out.flush()?;
     json::write(json, &merged)?;
-    Ok(match shards.absent() {
-        Some(_) => status.or(Status::Unproven),
-        None => status,
-    })
+    let is_incomplete = args.require_complete && merged.is_conclusive() == Some(false);
+    if is_incomplete || shards.absent().is_some() {
+        return Ok(status.or(Status::Unproven));
+    }
+    Ok(status)
 }
 
 #[allow(clippy::disallowed_methods)] // The command line's own files are real.
@@ -102,6 +112,9 @@ fn not_a_shard(path: &Path) -> Error {
 }
 
 const ANOTHER_SEARCH: &str = "not a shard of the same run as the first file";
+
+/// N may be any `u64`.
+const ABSENT_NAMED_MAX: usize = 100;
 
 #[derive(Default)]
 struct Shards {
@@ -127,8 +140,10 @@ impl Shards {
     /// Those that are missing: `1/8, 5/8`. `None` if all were given.
     fn absent(&self) -> Option<String> {
         let total = self.total;
-        let absent = (0..total).filter(|number| !self.given.contains(number));
-        let absent: Vec<String> = absent.map(|number| format!("{number}/{total}")).collect();
+        let mut numbers = (0..total).filter(|number| !self.given.contains(number));
+        let named = numbers.by_ref().take(ABSENT_NAMED_MAX);
+        let mut absent: Vec<String> = named.map(|number| format!("{number}/{total}")).collect();
+        absent.extend(numbers.next().map(|_| "and more".to_owned()));
         (!absent.is_empty()).then(|| absent.join(", "))
     }
 }

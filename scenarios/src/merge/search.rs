@@ -5,16 +5,14 @@
 use std::io::Write;
 use std::time::Duration;
 
-use afterimage_disk::numbers::{plural, seconds};
 use afterimage_disk::shard::Shard;
-use afterimage_recorder::{set_aside, sound_headline};
+use afterimage_recorder::{Outcome, TestReport};
 
 use super::{ANOTHER_SEARCH, Report, Shards};
-use crate::causes::Cause;
 use crate::error::Error;
 use crate::explore::report::{WorkloadReport, print_total, status};
 use crate::out::Out;
-use crate::program::json::TestReport;
+use crate::program;
 use crate::status::Status;
 
 impl Report for Vec<WorkloadReport> {
@@ -56,9 +54,17 @@ impl Report for Vec<WorkloadReport> {
             entry.print(out, width.unwrap_or(0))?;
         }
         let wall = self.iter().map(|entry| entry.wall_s).sum();
-        print_total(out, self, Duration::from_secs_f64(wall))?;
+        print_total(
+            out,
+            self,
+            Duration::try_from_secs_f64(wall).unwrap_or_default(),
+        )?;
         writeln!(out, "{shards}")?;
         Ok(status(self))
+    }
+
+    fn is_conclusive(&self) -> Option<bool> {
+        Some(self.iter().all(|entry| entry.complete))
     }
 }
 
@@ -77,38 +83,25 @@ impl Report for TestReport {
         (self.profile != other.profile || self.search != other.search).then_some(ANOTHER_SEARCH)
     }
 
+    /// A second run of a shard is not added, so it must not be the only one with a failure.
+    fn contradicts(&self, repeated: &Self) -> bool {
+        repeated.outcome(false) == Outcome::Failed && self.outcome(false) != Outcome::Failed
+    }
+
     fn add(&mut self, other: Self) {
-        TestReport::add(self, other);
+        self.merge(other);
+    }
+
+    fn is_conclusive(&self) -> Option<bool> {
+        Some(self.outcome(/* require_complete */ true) != Outcome::Inconclusive)
     }
 
     fn conclude(&mut self, shards: &Shards, out: &mut Out) -> Result<Status, Error> {
         self.shard = None;
-        self.complete &= shards.absent().is_none();
-        let second = "After a second power cut, in the recovery";
-        let posix = "Only POSIX permits what follows";
-        print_causes(out, &format!("On {}", self.profile), &self.causes)?;
-        print_causes(out, second, &self.second_crash)?;
-        print_causes(out, posix, &self.posix_only)?;
-        let is_sound = self.causes.is_empty() && self.second_crash.is_empty();
-        if !self.complete {
-            writeln!(out, "NOT ALL WAS SEARCHED.")?;
-        } else if is_sound {
-            // `restarts`: the only check was that the program starts again. `set_aside`: the number
-            // of failed checks that `--known` excused.
-            let headline = sound_headline(&self.profile, self.restarts, self.set_aside);
-            writeln!(out, "{headline}")?;
+        if let Some(absent) = shards.absent() {
+            self.leave_out(format!("the shards whose reports are absent: {absent}"));
         }
-        writeln!(
-            out,
-            "{}, {} on {} in {}",
-            plural(self.operations, "file operation"),
-            plural(self.checks, "check"),
-            plural(self.states, "disk state"),
-            seconds(Duration::from_secs_f64(self.wall_s)),
-        )?;
-        if self.set_aside > 0 {
-            writeln!(out, "{}", set_aside(self.set_aside))?;
-        }
+        write!(out, "{self}")?;
         let command = crate::cli::program_name();
         if !self.causes.is_empty() || !self.posix_only.is_empty() {
             writeln!(out, "The files after one of these crashes:")?;
@@ -122,29 +115,6 @@ impl Report for TestReport {
             writeln!(out, "  {command} replay RECOVERY --crash ID --into DIR")?;
         }
         writeln!(out, "{shards}")?;
-        Ok(Status::broken_if(!is_sound))
+        Ok(program::status(self, /* require_complete */ false))
     }
-}
-
-/// Lists causes under a title, each in a few lines.
-fn print_causes(out: &mut Out, title: &str, causes: &[Cause]) -> Result<(), Error> {
-    if !causes.is_empty() {
-        writeln!(out, "{title}:\n")?;
-    }
-    for (number, cause) in causes.iter().enumerate() {
-        write!(out, "{}. ", number + 1)?;
-        match &cause.missing {
-            Some(missing) => {
-                let what = if missing.directory { "directory " } else { "" };
-                writeln!(out, "fsync {what}{missing}")?;
-                if let more @ 1.. = cause.places.saturating_sub(1) {
-                    writeln!(out, "   and at {}", plural(more as u64, "more place"))?;
-                }
-            }
-            None => writeln!(out, "{}", cause.kind)?,
-        }
-        writeln!(out, "   else: {}: {:?}", cause.lost.join(", "), cause.says)?;
-        writeln!(out, "   crash {}\n", cause.crash)?;
-    }
-    Ok(())
 }

@@ -15,14 +15,14 @@ const many = (n, one) => `${n.toLocaleString('en')} ${one}${n === 1 ? '' : 's'}`
 const capital = (s) => s[0].toUpperCase() + s.slice(1);
 const WORDS = {
   create: (e) => `creates \`${e.f}\``, mkdir: (e) => `creates the directory \`${e.f}\``, mkfifo: (e) => `creates the pipe \`${e.f}\``, bind: (e) => `creates the socket \`${e.f}\``,
-  symlink: (e) => `makes \`${e.f}\` a link to \`${e.to}\``, link: (e) => `gives a file the second name \`${e.f}\``,
+  symlink: (e) => `makes \`${e.f}\` a link to \`${e.to}\``, link: (e) => `creates the hard link \`${e.f}\``,
   rename: (e) => `renames \`${e.f}\` to \`${e.to}\``, exchange: (e) => `exchanges \`${e.f}\` and \`${e.to}\``,
   delete: (e) => `deletes \`${e.f}\``, rmdir: (e) => `deletes the directory \`${e.f}\``,
   write: (e) => `writes ${many(e.len, 'byte')} to \`${e.f}\`` + (e.at ? `, from byte ${e.at.toLocaleString('en')} on` : ''),
   store: (e) => `a store to the memory map of \`${e.f}\`, from byte ${e.at.toLocaleString('en')} on`,
-  truncate: (e) => `sets the length of \`${e.f}\` to ${many(e.len, 'byte')}`, fallocate: (e) => `changes the space that \`${e.f}\` has`, chmod: (e) => `changes who may use \`${e.f}\``,
+  truncate: (e) => `sets the length of \`${e.f}\` to ${many(e.len, 'byte')}`, fallocate: (e) => `calls fallocate on \`${e.f}\``, chmod: (e) => `changes the permissions of \`${e.f}\``,
   fsync: (e) => `syncs \`${e.f}\``, 'failed fsync': (e) => `tries to sync \`${e.f}\`, and gets an error`, 'fsync directory': (e) => `syncs the directory \`${e.f}\``, sync: () => 'syncs everything',
-  sync_file_range: (e) => `has the system begin to write \`${e.f}\`, which promises nothing`,
+  sync_file_range: (e) => `starts write-back of \`${e.f}\`, which guarantees nothing`,
   print: (e) => `prints “${e.f}”`,
 };
 const told = (e) => (e.p ? `${e.p} ${WORDS[e.k](e)}` : capital(WORDS[e.k](e)));
@@ -34,7 +34,7 @@ const KINDS = {
   syncs: ['fsync', 'fsync directory', 'sync', 'failed fsync', 'sync_file_range'], printed: ['print'],
 };
 const CHANGES = new Set([...KINDS.writes, ...KINDS.names]), SYNCS = new Set(['fsync', 'fsync directory', 'sync']);
-const FATES = { disk: [DURABLE, 'on the disk'], kept: [CACHED, 'kept by chance'], lost: [LOST, 'lost'], part: [LOST, 'half lost'], never: [NONE, 'never done'] };
+const FATES = { disk: [DURABLE, 'durable'], kept: [CACHED, 'kept by chance'], lost: [LOST, 'lost'], part: [LOST, 'partly lost'], never: [NONE, 'not reached'] };
 function fate(i) {
   const is = fates[i], box = make('span', { className: 'fate ' + (is || '') });
   if (!is) return box;
@@ -59,13 +59,13 @@ function pick(k) {
 }
 /** Also changes the address. */
 function go(k) { pick(k); history.replaceState(null, '', '#' + (number + 1)); }
-const SHORT = { kill: 'a kill of the process is enough', torn: 'a torn write', 'in-place': 'changed in place', logic: 'no sync helps' };
+const SHORT = { kill: 'a kill of the process is enough', torn: 'a torn write', 'in-place': 'changed in place', logic: 'no sync helps', unexplained: 'cause unknown' };
 function findings() {
   if (all.length < 2) return;
   $('.bar').after($('#findings'));
   $('#findings').hidden = false;
   $('#findings ol').replaceChildren(...all.map((f, k) => make('li', {}, make('button', { onclick: () => go(k), title: f.harm.replaceAll('`', '') }, make('span', { className: 'pin end' }, String(k + 1)), make('b', {}, ...prose(f.harm)),
-    make('small', {}, ...prose(f.missing.length ? `no sync of ${synced(f.missing[0])}` : SHORT[f.kill ? 'kill' : f.kind]), f.profile === doc.profile ? '' : ', by POSIX alone')))));
+    make('small', {}, ...prose(f.missing.length ? `no sync of ${synced(f.missing[0])}` : SHORT[f.kill ? 'kill' : f.kind]), f.profile === doc.profile ? '' : ', POSIX only')))));
 }
 
 // ------------------------------------------------------------------ story
@@ -107,7 +107,7 @@ function story() {
 function step(s) {
   const row = (className, pin, what, end = '') => make('li', { className }, make('span', { className: 'pin' }, pin), make('p', {}, ...what), end);
   if (s.cut) return row('cut', '×', [found.kill ? 'The process is killed' : 'The power fails']);
-  if (s.after) return row('gap after', '', [`${many(s.after, 'more event')} of the recording never came.`]);
+  if (s.after) return row('gap after', '', [`${many(s.after, 'more event')} of the recording not reached.`]);
   if (s.missing) return row('missing', '+', [found.any && s.missing !== found.missing[0] ? 'Or here: ' : 'Missing here: ', ...prose(`a sync of ${synced(s.missing)}`)]);
   const act = (li, does) => { li.tabIndex = 0; li.onclick = does; li.onkeydown = (ev) => { if (ev.key === 'Enter') does(); }; return li; };
   if (s.hidden) return act(row('gap', '⋮', [many(s.hidden.length, 'other event')]), () => { if (s.hidden.length > OPEN_MAX) choose(s.first, true); else { opened.add(s.first); story(); } });
@@ -154,7 +154,7 @@ function pending() {
   some.sort((a, b) => rank[fates[a]] - rank[fates[b]] || b - a);
   const list = make('ul', {}, ...some.slice(0, 6).map((i) => make('li', {}, make('span', {}, ...prose(told(E[i]))), fate(i))));
   const rest = some.length > 6 ? [make('button', { className: 'more', onclick: () => { for (const is of ['lost', 'kept']) if (!filter.fates.has(is)) document.querySelector(`#fates button:nth-child(${is === 'lost' ? 1 : 2})`).click(); $('#all').scrollIntoView(); } }, `Show all ${some.length.toLocaleString('en')}`)] : [];
-  return [make('h2', {}, 'Only in memory when the power failed'), list, ...rest];
+  return [make('h2', {}, 'Unsynced when the power failed'), list, ...rest];
 }
 
 // ------------------------------------------------------------------- list
@@ -202,34 +202,43 @@ function header() {
   $('#title').replaceChildren(...prose(f.title), make('span', {}, ...prose(f.why)));
   $('#facts').replaceChildren();
   if (f.part.about) fact('When', f.part.about);
-  if (f.profile !== doc.profile) fact('Where', `Only POSIX permits this: ${doc.profile} does not do it, another filesystem may.`);
+  if (f.profile !== doc.profile) fact('Where', `Only POSIX permits this: it was not found on ${doc.profile}, but another filesystem may do it.`);
   const again = f.again ? p(`The same is missing ${f.again === 1 ? 'once' : many(f.again, 'time')} more in this run.`) : '';
   if (f.missing.length) fact('Fix', ...f.missing.map((m, k) => p(k ? (f.any ? 'Or: ' : 'And: ') : '', make('b', {}, ...prose(m.text)), source(m.source))), again);
   else fact('Fix', p(f.advice, source(f.source)));
-  fact('Again', commandBox(doc.again));
+  fact('Rerun', commandBox(doc.again));
   fact('Files', commandBox(filesOf(f)));
-  if (doc.proof && f.missing.length && f.profile === doc.profile) fact('Proof', capital(doc.proof));
+  if (doc.proof && f.missing.length && f.profile === doc.profile && !f.part.about) fact('Proof', capital(doc.proof));
+  if (doc.headline) fact('Search', doc.headline);
+  remarks();
+}
+/** What limits the verdict. */
+function remarks() {
+  for (const [label, text] of doc.remarks) fact(label, `${capital(text)}.`);
 }
 const filesOf = (f) => `${f.part.replay} --crash ${f.crash} --into DIR`;
 /** Without a finding there is only the list. */
 function sound() {
   E = doc.parts[0].events;
   $('main').hidden = $('#fates').hidden = true;
-  const left = `Whatever a power cut left on ${doc.profile}`;
-  const [nothing, title, more] = doc.known ? ['Only known failures were found', 'Only known failures were found.', `${many(doc.known, 'failed check')} did not count.`]
-    : doc.restarts ? ['Nothing was found', 'The program starts again.', `${left}, it did so.`] : ['Nothing was found', 'Nothing is lost.', `${left}, the files were sound.`];
-  $('#title').append(doc.complete ? title : `${nothing}, and not all was searched.`, make('span', {}, more));
-  fact('Searched', doc.searched); fact('Again', commandBox(doc.again));
+  $('#title').append(doc.headline);
+  remarks();
+  fact('Searched', doc.searched); fact('Rerun', commandBox(doc.again));
   sift(); about();
 }
-const markdown = () => (!found ? [doc.searched] : [`**${found.title}** ${found.why}`, '', ...(found.missing.length ? found.missing.map((m) => `Fix: ${m.text}${m.source ? ` In \`${m.source}\`.` : ''}`) : [`Fix: ${found.advice}`]), '',
+/** A code block that no backticks in its text can end. */
+function fenced(text) {
+  const fence = '`'.repeat(Math.max(2, ...(text.match(/`+/g) ?? []).map((run) => run.length)) + 1);
+  return `${fence}text\n${text}\n${fence}`;
+}
+const markdown = () => (!found ? [doc.headline, '', ...doc.remarks.map(([label, text]) => `- ${label}: ${text}.`), '', doc.searched] : [`**${found.title}** ${found.why}`, '', ...(found.missing.length ? found.missing.map((m) => `Fix: ${m.text}${m.source ? ` In \`${m.source}\`.` : ''}`) : [`Fix: ${found.advice}`]), '',
   ...steps().filter((s) => s.i !== undefined || s.missing || s.cut).map((s) => (s.cut ? `- **${found.kill ? 'The process is killed' : 'The power fails'}**` : s.missing ? `- **Missing here: a sync of ${synced(s.missing)}**` :
-    `- ${E[s.i].n ? `(${E[s.i].n}) ` : ''}${told(E[s.i])}${fates[s.i] ? `: ${FATES[fates[s.i]][1]}` : ''}`)), '', 'The check says:', '', '```text', found.says, '```', '', '```text', doc.again, filesOf(found), '```']).join('\n');
+    `- ${E[s.i].n ? `(${E[s.i].n}) ` : ''}${told(E[s.i])}${fates[s.i] ? `: ${FATES[fates[s.i]][1]}` : ''}`)), '', 'The check says:', '', fenced(found.says), '', fenced(`${doc.again}\n${filesOf(found)}`)]).join('\n');
 
 // ------------------------------------------------------------------- keys
 
-const HOW = 'What a program writes is at first only in the memory of the system. A sync brings it to the disk. When the power fails, each thing that was not synced may be lost or kept, whatever came first. The numbers are those of the file operations, as in reports. Along the dashed red line, what will be lost is only in memory.';
-const KEYS = [['j k', 'next and previous event of the story'], ['n p', 'next and previous finding']];
+const HOW = 'Writes and directory entries stay in the page cache until they are synced. At a power cut, any of them may be lost or kept. File operations are numbered as in the terminal report. The dashed red line marks where the lost data is still unsynced.';
+const KEYS = [['j k', 'next and previous event of the explanation'], ['n p', 'next and previous finding']];
 function walk(d) {
   const told = steps().filter((s) => s.i !== undefined).map((s) => s.i), at = told.indexOf(chosen);
   if (told.length) choose(told[clamp(at + d, 0, told.length - 1)], true);
@@ -249,7 +258,7 @@ function follow() {
   all = doc.parts.flatMap((part) => part.findings.map((f) => ({ ...f, part })));
   $('#run').textContent = doc.program;
   $('#all .tools').after(make('div', { id: 'chosen' }));
-  switches('fates', 'Fates', [['lost', 'lost'], ['kept', 'kept'], ['disk', 'on the disk'], ['never', 'never done']], filter.fates, sift);
+  switches('fates', 'Fates', [['lost', 'lost'], ['kept', 'kept'], ['disk', 'durable'], ['never', 'not reached']], filter.fates, sift);
   switches('kinds', 'Kinds', Object.keys(KINDS).map((k) => [k, k]), filter.kinds, sift);
   onSearch('Search: rename, journal, 57', (words) => { filter.words = words; sift(); });
   if (doc.notes.length) $('#all').append(...doc.notes.map((n) => make('p', { className: 'note' }, `Note: ${n}`)));

@@ -4,7 +4,7 @@
 use afterimage_disk::explain::{Finding, Kind, Report};
 use afterimage_disk::numbers::plural;
 use afterimage_disk::recording::Recording;
-use afterimage_recorder::ProgramReport;
+use afterimage_recorder::TestResult;
 use serde_json::{Value, json};
 
 use super::Page;
@@ -22,17 +22,18 @@ pub struct Commands {
     pub replay_recovery: Option<String>,
 }
 
-pub fn of_program(report: &ProgramReport<'_>, commands: &Commands) -> Result<String, Error> {
-    let program = report.recording.command.join(" ");
-    let (mut findings, mut posix_only) = report.findings();
+pub fn of_program(result: &TestResult<'_>, commands: &Commands) -> Result<String, Error> {
+    let report = &result.report;
+    let program = result.recording.command.join(" ");
+    let (mut findings, mut posix_only) = result.findings();
     // As in the terminal: the chosen filesystem's findings first, and missing syncs first in each.
     for part in [&mut findings, &mut posix_only] {
         part.sort_by_key(|found| found.kind != Kind::MissingSync);
     }
     findings.extend(posix_only);
-    let mut parts = vec![part(report.recording, &findings, None, &commands.replay)?];
+    let mut parts = vec![part(result.recording, &findings, None, &commands.replay)?];
     let mut count = findings.len();
-    if let Some(recovery) = &report.found.second.failed {
+    if let Some(recovery) = &result.found.second.failed {
         let about = match recovery.of_kill() {
             Some((last, next)) => format!(
                 "The program was killed right after {last}. The check recovers, from operation \
@@ -47,23 +48,21 @@ pub fn of_program(report: &ProgramReport<'_>, commands: &Commands) -> Result<Str
         parts.push(part(&recovery.recording, findings, Some(about), replay)?);
         count += findings.len();
     }
-    let notes = report.recording.notes.keys();
     let document = json!({
         "program": program,
         "again": commands.again,
-        "profile": report.profile.name,
+        "profile": report.profile,
         "restarts": report.restarts,
-        // How many failed checks did not count because the failure is known.
-        "known": report.found.set_aside,
-        "complete": report.found.is_complete(),
-        "proof": report.proof(),
-        "searched": report.searched(),
-        "notes": notes.collect::<Vec<_>>(),
+        "headline": report.headline(),
+        "remarks": report.remarks(),
+        "proof": result.proof(),
+        "searched": report.totals(),
+        "notes": report.notes,
         "parts": parts,
     });
     let page = Page {
         title: &format!("{program}: {}", plural(count as u64, "finding")),
-        text: &report.to_string(),
+        text: &result.to_string(),
         body: include_str!("program.html"),
         style: include_str!("program.css"),
         script: include_str!("program.js"),

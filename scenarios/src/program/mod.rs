@@ -2,9 +2,9 @@
 //! simulates power cuts in that recording, and `test` does both. `replay` writes out the files of
 //! one crash, and `kill` kills the real program. `afterimage_recorder` does the work.
 
-pub mod json;
 mod kill;
 mod replay;
+mod trust;
 
 pub use kill::kill;
 pub use replay::replay;
@@ -17,13 +17,16 @@ use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explain::{Crash, Finding, Kind, Options};
+use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
 use afterimage_recorder::recording::{End, ReadError, Recording};
 use afterimage_recorder::{
-    Check, Explore, Found, Program, ProgramReport, TestError, Trouble, name_of, size, succeeded,
+    Check, Explore, Outcome, Program, TestError, TestReport, TestResult, Trouble, name_of, size,
+    succeeded,
 };
 use afterimage_sim::explore::Level;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cli::{self, CrashCheckArgs, ExploreArgs, RecordArgs, SearchArgs, TestArgs};
 use crate::error::Error;
@@ -38,6 +41,8 @@ use crate::status::Status;
 const DEFAULT_TIME: Duration = Duration::from_secs(60);
 /// A report has at most this many causes.
 const FINDINGS_MAX: usize = 40;
+/// A saved recording has this many characters of its program's name.
+const NAME_MAX: usize = 60;
 
 /// Where the results go.
 struct Outputs {
@@ -62,11 +67,12 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
     };
-    let file = Path::new(DEFAULT_DIR).join(name_of(&args.program) + ".rec");
     search_and_report(&recording, &args.checks, &args.search, outputs, &|| {
         files::prepare_dir(Path::new(DEFAULT_DIR))?;
-        save(&recording, &file)?;
-        Ok(file.clone())
+        let stem = Path::new(DEFAULT_DIR).join(plain_name(&args.program));
+        let file = save_under_own_name(&recording, &stem)?;
+        trust::remember(&file);
+        Ok(file)
     })
 }
 
@@ -75,8 +81,10 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
     };
-    save(&recording, &args.out)?;
-    crate::out::note(&format!("{}: {}", args.out.display(), size(&recording)));
+    let file = &args.out;
+    recording.save(file).map_err(Error::io("write", file))?;
+    trust::remember(file);
+    crate::out::note(&format!("{}: {}", file.display(), size(&recording)));
     Ok(Status::Ok)
 }
 
@@ -84,6 +92,10 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
 pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
     let recording = load(file)?;
+    let runs_stored_command = args.checks.check.is_none() && args.checks.server.is_none();
+    if runs_stored_command && !args.trust_recording {
+        trust::require_own(file, &recording)?;
+    }
     search_and_report(&recording, &args.checks, &args.search, outputs, &|| {
         Ok(file.to_owned())
     })
@@ -107,63 +119,75 @@ fn search_and_report(
 ) -> Result<Status, Error> {
     let explore = search_settings(recording, checks, args);
     if explore.depth > 2 {
-        crate::out::note("the power of a program is cut at most twice in a row, as with --depth 2");
+        crate::out::note("a program is crashed at most twice in a row, as with --depth 2");
     }
-    let found = match search_with_progress(recording, &explore) {
-        Ok(found) => found,
+    let mut result = match search_with_progress(recording, &explore) {
+        Ok(result) => result,
         Err(trouble @ Trouble::Flaky(_)) => {
             crate::error::print(&trouble.to_string());
             return Ok(Status::Unproven);
         }
         Err(trouble) => return Err(Error::Other(trouble.to_string())),
     };
-    let report = ProgramReport::new(recording, &explore, &found);
-    write!(outputs.out, "{report}")?;
+    result.report.shard = args.shard; // `merge` takes even `--shard 0/1`
+    write!(outputs.out, "{result}")?;
     // Failures on the chosen filesystem, and those that only POSIX permits. The latter are
     // reported, but do not change the exit status.
-    let (on_profile, posix_only) = report.findings();
+    let (on_profile, posix_only) = result.findings();
     // The crash that comes first in the report, which begins with the missing syncs.
     let first_crash = |findings: &[Finding]| {
         let missing_sync = findings.iter().find(|f| f.kind == Kind::MissingSync);
         Some(missing_sync.or(findings.first())?.crash.clone())
     };
     let mut commands = Commands::default();
-    if let Some(crash) = first_crash(&on_profile).or_else(|| first_crash(&posix_only)) {
-        let replay = replay_command(&ensure_saved()?);
-        let what = "The files after the first crash";
+    let crash = first_crash(&on_profile).or_else(|| first_crash(&posix_only));
+    let needs_file = crash.is_some() || result.found.second.failed.is_some();
+    let file = needs_file.then(ensure_saved).transpose()?;
+    result.report.recording_file = file.as_ref().map(|file| file.display().to_string());
+    if let (Some(crash), Some(file)) = (crash, &file) {
+        let replay = replay_command(file);
+        let what = "To write out the files of the first finding";
         print_replay(&mut outputs.out, what, &replay, &crash)?;
         commands.replay = Some(replay);
     }
     // With `--depth 2`, the check's own recovery is recorded and crashed too. Such a crash refers
     // to that second recording, so it needs a file of its own.
-    if let Some(recovery) = &found.second.failed
+    if let Some(recovery) = &result.found.second.failed
         && let Some(first) = recovery.explained.findings.first()
+        && let Some(file) = &file
     {
-        let shard = args.shard.map_or(String::new(), Shard::in_file_name);
-        let file = ensure_saved()?.with_extension(format!("recovery{shard}.rec"));
-        save(&recovery.recording, &file)?;
+        // It is not noted as the user's own: its command may be that of a stranger's recording.
+        let file = save_under_own_name(&recovery.recording, &file.with_extension("recovery"))?;
         let replay = replay_command(&file);
-        let what = "After the second one";
+        let what = "To write out the files after the second power cut";
         print_replay(&mut outputs.out, what, &replay, &first.crash)?;
         commands.replay_recovery = Some(replay);
     }
     if let (Some(page), Some(path)) = (outputs.page, &args.html) {
         commands.again = cli::command_line();
-        page.write(page::of_program(&report, &commands)?.as_bytes())?;
-        writeln!(outputs.out, "All of it on one page:\n  {}", path.display())?;
+        page.write(page::of_program(&result, &commands)?.as_bytes())?;
+        writeln!(outputs.out, "HTML report:\n  {}", path.display())?;
     }
     outputs.out.flush()?;
-    crate::json::write(
-        outputs.json,
-        &json::TestReport::of(&report, describe_settings(&explore), args.shard),
-    )?;
-    Ok(Status::broken_if(!report.is_sound()))
+    crate::json::write(outputs.json, &result.report)?;
+    Ok(status(&result.report, args.require_complete))
 }
 
-fn search_with_progress(recording: &Recording, explore: &Explore) -> Result<Found, Trouble> {
+pub fn status(report: &TestReport, require_complete: bool) -> Status {
+    match report.outcome(require_complete) {
+        Outcome::Passed => Status::Ok,
+        Outcome::Failed => Status::Broken,
+        _ => Status::Unproven,
+    }
+}
+
+fn search_with_progress<'a>(
+    recording: &'a Recording,
+    explore: &Explore,
+) -> Result<TestResult<'a>, Trouble> {
     let progress = Mutex::new(Progress::new("checks", None));
     let total = grouped(recording.events.len() as u64);
-    afterimage_recorder::explore(recording, explore, &|done| {
+    afterimage_recorder::search(recording, explore, &|done| {
         let mut progress = progress.lock().unwrap_or_else(|e| e.into_inner());
         progress.set_done(done.checks, || {
             let (pass, current) = (done.pass, grouped(done.events as u64));
@@ -184,7 +208,8 @@ fn replay_command(file: &Path) -> String {
 }
 
 fn print_replay(out: &mut Out, what: &str, replay: &str, crash: &Crash) -> Result<(), Error> {
-    writeln!(out, "{what}:\n  {replay} --crash {crash} --into DIR")?;
+    let command = safe_for_logs(&format!("{replay} --crash {crash} --into DIR"));
+    writeln!(out, "{what}:\n  {command}")?;
     Ok(())
 }
 
@@ -215,22 +240,6 @@ fn search_settings(recording: &Recording, checks: &CrashCheckArgs, args: &Search
     }
 }
 
-/// The settings on which shards must agree, besides the recording and the profile.
-fn describe_settings(explore: &Explore) -> String {
-    let check = match &explore.check {
-        Check::Command(check) => format!("check {check}"),
-        Check::Server(server) => format!("server {server}"),
-        Check::Restart(_) | Check::Function(_) => "restart".to_owned(),
-    };
-    let (level, depth) = (explore.options.level.number(), explore.depth);
-    let integrity = if explore.integrity { ", integrity" } else { "" };
-    let mut text = format!("{check}, level {level}, depth {depth}{integrity}");
-    for known in &explore.known {
-        text += &format!(", known {known:?}");
-    }
-    text
-}
-
 /// Records one run. `Ok(Err(status))`: it was interrupted or changed no file, so exit with that.
 fn record_program(
     program: &[OsString],
@@ -254,6 +263,31 @@ fn record_program(
     }
 }
 
-fn save(recording: &Recording, file: &Path) -> Result<(), Error> {
-    recording.save(file).map_err(Error::io("write", file))
+/// The program's name, as a part of a file name that needs no quotes.
+fn plain_name(program: &[OsString]) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let name = name_of(program).replace(|c| !is_plain(c), "_");
+    match name.trim_start_matches('.') {
+        "" => "program".to_owned(),
+        name => name.chars().take(NAME_MAX).collect(),
+    }
+}
+
+/// Saves a recording as `STEM-HASH.rec`. Many programs are called `sh` or `java`, and the `replay`
+/// command of an earlier report must keep meaning the same files.
+#[allow(clippy::disallowed_methods)] // The command line's own files are real.
+fn save_under_own_name(recording: &Recording, stem: &Path) -> Result<PathBuf, Error> {
+    let rest = format!("{:?} {:?}", recording.command, recording.owners);
+    let hash = xxh3_64_with_seed(rest.as_bytes(), recording.fingerprint());
+    let mut file = stem.as_os_str().to_owned();
+    file.push(format!("-{hash:016x}.rec"));
+    let file = PathBuf::from(file);
+    // Shards that run side by side save the same recording under the same name.
+    let partial = file.with_extension(format!("{}.tmp", std::process::id()));
+    let saved = recording.save(&partial);
+    if let Err(error) = saved.and_then(|()| std::fs::rename(&partial, &file)) {
+        let _ = std::fs::remove_file(&partial); // It may not exist.
+        return Err(Error::io("write", file)(error));
+    }
+    Ok(file)
 }

@@ -3,36 +3,40 @@
 
 use std::fmt;
 
-use afterimage_disk::explain::{Finding, kind_of, user_frame};
+use afterimage_disk::explain::{Finding, user_frame};
 use afterimage_disk::recording::{Outline, Recording};
 use serde::{Deserialize, Serialize};
 
+use super::add_new;
+
 /// One cause of failed checks: a [`Finding`], with its operations as text.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Cause {
     /// The error message of the user's check.
     pub says: String,
     /// The loss that makes the check fail: paths, each with its state after the crash.
     pub lost: Vec<String>,
-    /// `missing-sync`, `torn`, `in-place` or `logic`.
+    /// `missing-sync`, `torn`, `in-place`, `logic`, or `unexplained` if the cause is unknown.
     pub kind: String,
     /// The sync that prevents the failure.
     pub missing: Option<Missing>,
     /// Further missing syncs, if one sync is not enough or if another one would do as well.
-    others: Vec<Missing>,
+    pub others: Vec<Missing>,
     /// The length of `all_places`.
     pub places: usize,
     /// Each place, named by the operation before which the sync is missing.
-    all_places: Vec<String>,
-    profile: String,
+    pub all_places: Vec<String>,
+    pub profile: String,
     /// One such crash, as `replay --crash` takes it.
     pub crash: String,
     /// A kill of the process is enough: no power cut is needed.
-    kill: bool,
+    pub kill: bool,
 }
 
 /// A missing sync, and the operations between which it belongs.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Missing {
     /// The path of the file or directory.
     pub sync: String,
@@ -40,7 +44,8 @@ pub struct Missing {
     pub directory: bool,
     pub after: String,
     pub before: String,
-    source: Option<String>,
+    /// The place in the program's source that made the operation `after`, if it is known.
+    pub source: Option<String>,
 }
 
 impl fmt::Display for Missing {
@@ -66,8 +71,7 @@ impl Cause {
         let is_shared = |place| other.all_places.contains(place);
         match (&self.missing, &other.missing) {
             (Some(a), Some(b)) => a.sync == b.sync && self.all_places.iter().any(is_shared),
-            // `kind_of` is the beginning of a message, without its digits.
-            (None, None) => kind_of(&self.says) == kind_of(&other.says) && self.lost == other.lost,
+            (None, None) => self.lost == other.lost,
             _ => false,
         }
     }
@@ -80,9 +84,10 @@ pub fn merge(causes: &mut Vec<Cause>, more: Vec<Cause>) {
             causes.push(cause);
             continue;
         };
-        for place in cause.all_places {
-            if !known.all_places.contains(&place) {
-                known.all_places.push(place);
+        add_new(&mut known.all_places, cause.all_places);
+        for missing in cause.others {
+            if known.others.iter().all(|other| other.sync != missing.sync) {
+                known.others.push(missing);
             }
         }
         known.places = known.all_places.len();
@@ -114,7 +119,7 @@ fn cause(recording: &Recording, outline: &Outline, found: &Finding) -> Cause {
             .iter()
             .map(|loss| format!("{} {}", loss.path, loss.state))
             .collect(),
-        kind: found.kind.as_str().to_owned(),
+        kind: found.kind_name().to_owned(),
         missing: missing.next(),
         others: missing.collect(),
         places: found.places.len(),

@@ -1,0 +1,91 @@
+//! The time limit of a search, and the caller's right to cancel it.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use afterimage_disk::explain::Progress;
+
+use crate::lock;
+use crate::sys::now;
+
+/// Called with the progress. Returns whether to go on.
+type OnProgress<'a> = dyn Fn(&Progress) -> bool + Sync + 'a;
+
+pub(crate) struct Budget<'a> {
+    began: Instant,
+    limit: Mutex<Duration>,
+    watch: &'a OnProgress<'a>,
+    latest: Mutex<Progress>,
+    /// `watch` has returned false once.
+    is_cancelled: AtomicBool,
+}
+
+impl<'a> Budget<'a> {
+    pub fn new(limit: Duration, watch: &'a OnProgress<'a>) -> Self {
+        Budget {
+            began: now(),
+            limit: Mutex::new(limit),
+            watch,
+            latest: Mutex::new(Progress {
+                pass: 1,
+                ..Progress::default()
+            }),
+            is_cancelled: AtomicBool::new(false),
+        }
+    }
+
+    /// The limit counts from the beginning, not from now.
+    pub fn raise_limit(&self, limit: Duration) {
+        *lock(&self.limit) = limit;
+    }
+
+    pub fn elapsed(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    /// Reports the progress. Returns whether another check may start.
+    pub fn go_on(&self, progress: &Progress) -> bool {
+        *lock(&self.latest) = *progress;
+        self.has_time()
+    }
+
+    pub fn has_time(&self) -> bool {
+        !self.is_cancelled() && self.elapsed() < *lock(&self.limit)
+    }
+
+    /// The time limit for repeating a check that has timed out. A search may overrun by one
+    /// `check_limit`, and the first attempt has used a part of that. `None`: nothing is left.
+    pub fn limit_of_repeat(&self, check_limit: Duration) -> Option<Duration> {
+        let overrun = self.elapsed().saturating_sub(*lock(&self.limit));
+        let left = check_limit.checked_sub(overrun)?;
+        (!self.is_cancelled()).then_some(left)
+    }
+
+    fn is_cancelled(&self) -> bool {
+        let progress = *lock(&self.latest);
+        if !(self.watch)(&progress) {
+            self.is_cancelled.store(true, Ordering::Relaxed);
+        }
+        self.is_cancelled.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeat_ends_one_check_limit_after_the_time_limit() {
+        let minutes = Duration::from_mins;
+        let budget = |limit| Budget {
+            began: now() - Duration::from_secs(2),
+            ..Budget::new(limit, &|_| true)
+        };
+        let repeat = |limit, check_limit| budget(limit).limit_of_repeat(check_limit);
+        assert_eq!(repeat(minutes(60), minutes(9)), Some(minutes(9)));
+        assert!(repeat(Duration::ZERO, minutes(9)).is_some_and(|left| left < minutes(9)));
+        assert_eq!(repeat(Duration::ZERO, Duration::from_secs(1)), None);
+        assert_eq!(repeat(Duration::MAX, Duration::MAX), Some(Duration::MAX));
+    }
+}

@@ -1,0 +1,263 @@
+//! Picks the error message out of a failed check's output.
+//!
+//! A check that reports a failure itself does so in its last line. One that dies of an uncaught
+//! error usually ends with a stack trace instead, and the message is further up.
+
+/// If more lines than this follow a stack trace, the check has handled that error and gone on.
+const LINES_AFTER_TRACE_MAX: usize = 20;
+/// A message of several lines, such as that of a failed assertion, is cut after this many.
+const MESSAGE_LINES_MAX: usize = 4;
+
+/// What a failed check said.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Failure {
+    /// The line that has the error.
+    pub message: String,
+    /// The last line of the output, which `--known` may name instead.
+    pub last_line: String,
+    /// The check was killed at its time limit.
+    pub is_timeout: bool,
+}
+
+impl Failure {
+    pub fn new(message: &str) -> Self {
+        let message = without_colours(message);
+        Failure {
+            last_line: message.clone(),
+            message,
+            is_timeout: false,
+        }
+    }
+
+    pub fn timeout(message: &str) -> Self {
+        Failure {
+            is_timeout: true,
+            ..Failure::new(message)
+        }
+    }
+
+    /// `None` if the check printed nothing.
+    pub fn from_output(output: &str) -> Option<Self> {
+        let output = without_colours(output);
+        let lines = output.split(['\n', '\r']).map(str::trim_end);
+        let lines: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
+        let last_line = lines.last()?.trim();
+        Some(Failure {
+            message: error_in(&lines).unwrap_or_else(|| last_line.to_owned()),
+            last_line: last_line.to_owned(),
+            is_timeout: false,
+        })
+    }
+
+    pub fn map(self, change: impl Fn(&str) -> String) -> Self {
+        Failure {
+            message: change(&self.message),
+            last_line: change(&self.last_line),
+            ..self
+        }
+    }
+
+    pub fn mentions(&self, text: &str) -> bool {
+        self.message.contains(text) || self.last_line.contains(text)
+    }
+}
+
+/// An uncaught error, as a language's runtime prints it.
+struct Trace {
+    message: String,
+    /// The index of the first line after it.
+    end: usize,
+}
+
+fn error_in(lines: &[&str]) -> Option<String> {
+    let traces = [go_panic, rust_panic, python_traceback, exception];
+    let traces = traces.iter().filter_map(|find| find(lines));
+    let trace = traces.max_by_key(|trace| trace.end);
+    let rest = &lines[trace.as_ref().map_or(0, |trace| trace.end)..];
+    // Rust's `anyhow` prints its backtrace below the error.
+    let rest = rest.iter().take_while(|line| **line != "Stack backtrace:");
+    let rest: Vec<&str> = rest.copied().filter(|line| !is_trailer(line)).collect();
+    match (trace, rest.last().map(|line| line.trim())) {
+        (Some(trace), None) => Some(trace.message),
+        // This is the rest of the message, or a wrapper's own verdict. Either is worth reading.
+        (Some(trace), Some(last)) if rest.len() <= LINES_AFTER_TRACE_MAX => {
+            Some(format!("{} ... {last}", trace.message))
+        }
+        (_, last) => last.map(str::to_owned),
+    }
+}
+
+fn go_panic(lines: &[&str]) -> Option<Trace> {
+    let is_panic = |line: &&str| line.starts_with("panic: ") || line.starts_with("fatal error: ");
+    let start = lines.iter().position(is_panic)?;
+    let is_goroutine = |line: &&str| line.starts_with("goroutine ") && line.ends_with(':');
+    lines[start..].iter().any(is_goroutine).then_some(())?;
+    // Each frame ends with a line that has a tab and the source file.
+    let end = lines.iter().rposition(|line| line.starts_with('\t'));
+    Some(Trace {
+        message: lines[start].to_owned(),
+        end: end.unwrap_or(start).max(start) + 1,
+    })
+}
+
+fn rust_panic(lines: &[&str]) -> Option<Trace> {
+    let is_panic = |line: &&str| line.starts_with("thread '") && line.contains(" panicked at ");
+    let is_after_message = |line: &&str| {
+        is_panic(line) || line.starts_with("note: ") || line.starts_with("stack backtrace:")
+    };
+    let message_end = |start: usize| {
+        let rest = lines[start + 1..].iter().position(is_after_message);
+        rest.map_or(lines.len(), |len| start + 1 + len)
+    };
+    // Later panics, such as that of a thread that joins this one, follow from the first.
+    let first = lines.iter().position(is_panic)?;
+    let message = match &lines[first + 1..message_end(first)] {
+        [] => lines[first].to_owned(),
+        message => joined(message),
+    };
+    let end = message_end(lines.iter().rposition(is_panic)?);
+    let is_backtrace = |line: &&&str| is_after_message(line) || is_indented(line);
+    Some(Trace {
+        message,
+        end: end + lines[end..].iter().take_while(is_backtrace).count(),
+    })
+}
+
+fn python_traceback(lines: &[&str]) -> Option<Trace> {
+    let is_start = |line: &&str| *line == "Traceback (most recent call last):";
+    let frames = lines.iter().rposition(is_start)? + 1;
+    let error = frames + lines[frames..].iter().position(|line| !is_indented(line))?;
+    Some(Trace {
+        message: lines[error].to_owned(),
+        end: error + 1,
+    })
+}
+
+/// Node, the JVM, .NET and Ruby print the error, and below it a line for each frame.
+fn exception(lines: &[&str]) -> Option<Trace> {
+    let is_frame = |line: &&str| {
+        let text = line.trim_start();
+        is_indented(line) && (text.starts_with("at ") || text.starts_with("from "))
+    };
+    // Rust's backtraces have such lines too, each below a numbered one.
+    let is_rust = |line: &&str| line.eq_ignore_ascii_case("stack backtrace:");
+    let lines = &lines[..lines.iter().position(is_rust).unwrap_or(lines.len())];
+    let last_frame = lines.iter().rposition(is_frame)?;
+    // After the frames, Node prints the error's properties.
+    let properties = lines[last_frame..].iter();
+    let end = last_frame + properties.take_while(|line| is_indented(line)).count();
+    let is_inside = |line: &&str| {
+        is_indented(line) || line.starts_with("Caused by: ") || line.starts_with("Emitted 'error'")
+    };
+    let above = lines[..last_frame].iter().rposition(|l| !is_inside(l))?;
+    let is_below = |line: &&str| is_frame(line) || line.starts_with("Emitted 'error'");
+    let frames = above + lines[above..].iter().position(is_below)?;
+    // The message may have several lines. Its first one names the type.
+    let candidates = (0..=above).rev().take_while(|at| !is_frame(&lines[*at]));
+    let mut candidates = candidates.take(LINES_AFTER_TRACE_MAX);
+    let start = candidates.find(|at| names_an_exception(lines[*at]));
+    let mut message = joined(&lines[start.unwrap_or(above)..frames]);
+    let mut causes = lines[frames..end].iter().rev();
+    if let Some(cause) = causes.find_map(|line| line.strip_prefix("Caused by: "))
+        && !message.contains(cause)
+    {
+        message = format!("{message}, caused by {cause}");
+    }
+    if let Some(thread) = message.strip_prefix("Exception in thread \"")
+        && let Some((_, error)) = thread.split_once("\" ")
+    {
+        message = error.to_owned();
+    }
+    Some(Trace { message, end })
+}
+
+fn names_an_exception(line: &str) -> bool {
+    let name = line.split([' ', ':']).next().unwrap_or_default();
+    name.ends_with("Error") || name.ends_with("Exception")
+}
+
+/// Whether runtimes, shells or build tools print this line after any error.
+fn is_trailer(line: &str) -> bool {
+    const STARTS: [&str; 9] = [
+        "Node.js v",
+        "(Use `node --trace-",
+        "note: run with `RUST_BACKTRACE",
+        "make: *** ",
+        "npm error",
+        "npm ERR!",
+        "+ ", // `set -x`
+        "++ ",
+        "Try '", // ... --help' for more information.
+    ];
+    let is_go_run = line.strip_prefix("exit status ");
+    STARTS.iter().any(|start| line.starts_with(start))
+        || is_go_run.is_some_and(|status| status.parse::<u8>().is_ok())
+        || ["Aborted", "Aborted (core dumped)"].contains(&line)
+        || !line.chars().any(char::is_alphanumeric)
+}
+
+fn is_indented(line: &str) -> bool {
+    line.starts_with([' ', '\t'])
+}
+
+/// The first lines of a message, as one.
+fn joined(lines: &[&str]) -> String {
+    let lines = lines.iter().take(MESSAGE_LINES_MAX);
+    lines.map(|line| line.trim()).collect::<Vec<_>>().join(" ")
+}
+
+/// Removes the escape sequences of ECMA-48: colours, cursor movements, titles and links.
+fn without_colours(text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    let mut chars = text.chars().peekable();
+    while let Some(c) = chars.next() {
+        if c != '\x1b' {
+            plain.push(c);
+        } else if chars.next_if_eq(&']').is_some() {
+            // It ends with BEL, or with `ESC \`, which the next round removes.
+            while chars.next_if(|c| !"\x07\x1b\n".contains(*c)).is_some() {}
+            chars.next_if_eq(&'\x07');
+        } else {
+            let parameters = match chars.next_if_eq(&'[') {
+                Some(_) => ' '..='?',
+                None => ' '..='/',
+            };
+            while chars.next_if(|c| parameters.contains(c)).is_some() {}
+            chars.next_if(char::is_ascii_graphic);
+        }
+    }
+    plain
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each case is the expected message after `=== `, and then the output.
+    #[test]
+    fn the_line_with_the_error_is_quoted() {
+        let cases = include_str!("../../tests/data/check-output.txt").split("=== ");
+        let cases: Vec<_> = cases.filter_map(|case| case.split_once('\n')).collect();
+        assert!(cases.len() > 20);
+        for (expected, output) in cases {
+            let failure = Failure::from_output(output).expect("there is output");
+            assert_eq!(failure.message, expected, "{output}");
+        }
+    }
+
+    #[test]
+    fn escape_sequences_are_removed() {
+        let output =
+            "\x1b[1;31mrow\x1b(B\x1b[m \x1b]8;;file:///a\x1b\\5\x1b]8;;\x07 is gone\n\x1b[0m\n";
+        let failure = Failure::from_output(output).expect("there is output");
+        assert_eq!(failure.message, "row 5 is gone");
+        assert_eq!(Failure::from_output("\x1b[0m\n \n\x1b"), None);
+    }
+
+    #[test]
+    fn a_known_failure_may_be_named_by_its_last_line() {
+        let output = "java.io.EOFException\n\tat Log.read(Log.java:9)\n";
+        let failure = Failure::from_output(output).expect("there is output");
+        assert!(failure.mentions("EOFException") && failure.mentions("Log.read"));
+    }
+}
