@@ -120,7 +120,7 @@ async fn on_paths(call: &str, root: &Path, path: PathBuf, to: PathBuf, rng: &mut
         "read_dir" => text(entries(&path).await),
         "metadata" => {
             let metadata = fs::metadata(path).await;
-            text(metadata.map(|found| found.is_file().then(|| found.len())))
+            text(metadata.map(|found| found.is_file().then_some(found.len())))
         }
         "symlink_metadata" => text(fs::symlink_metadata(path).await.map(|found| found.is_dir())),
         "set_permissions" => match fs::metadata(&path).await {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use afterimage_madsim::{
     CrashPoint, DiskConfig, FaultKind, NodeDisk, Profile, Test, blocking, disk, fs, stop_faults,
 };
-use madsim::time::{Instant, sleep, timeout};
+use madsim::time::{TimeHandle, sleep, timeout};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::crashes::outcomes;
@@ -89,7 +89,7 @@ fn the_seed_draws_every_profile() {
 
 /// The simulated time of `work`, in whole milliseconds.
 async fn millis(work: impl Future<Output = std::io::Result<()>>) -> u128 {
-    let start = Instant::now();
+    let start = TimeHandle::current().now_instant();
     work.await.unwrap();
     start.elapsed().as_millis()
 }
