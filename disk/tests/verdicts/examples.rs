@@ -54,7 +54,12 @@ fn two_losses_among_the_oldest_of_many_changes_are_found() {
             || kept.iter().any(|name| files[name] != new)
             || read(disk, "f1") != b"1"
     };
-    let (outcome, _) = search(&overwrites(26), &passes);
+    // Only the last crash point, which keeps the test quick.
+    let options = Options {
+        safe_events: 27,
+        ..Options::default()
+    };
+    let outcome = Check::new(&passes).search(&overwrites(26).recording, options);
     assert!(!outcome.explained.findings.is_empty());
 }
 

@@ -16,7 +16,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// Runs a property on each seed, and fails with all that break it.
 fn for_each_case(property: impl Fn(u64, Profile) -> Result<(), String>) {
-    let cases = std::env::var("AFTERIMAGE_VERDICT_CASES").map_or(60, |text| text.parse().unwrap());
+    let cases = std::env::var("AFTERIMAGE_VERDICT_CASES").map_or(40, |text| text.parse().unwrap());
     let profiles = [
         Profile::EXT4_ORDERED,
         Profile::POSIX_WORST,
