@@ -37,6 +37,9 @@ const PRUNE_EVENTS_MAX: usize = 20_000;
 /// passes before it, or this many. Its findings do not change the verdict, so it must not take long.
 const POSIX_CHECKS_MIN: u64 = 200;
 
+/// What a run adds to the counts of its `Search`.
+type Searched = (Vec<Finding>, Vec<Pass>, Option<Proof>, Coverage);
+
 pub(super) struct Run<'s, 'a> {
     pub search: &'s mut Search<'a>,
     pub timelines: Timelines<'a>,
@@ -74,7 +77,7 @@ impl<'s, 'a> Run<'s, 'a> {
     }
 
     /// Runs all passes, the most useful first. Once the search is stopped, the rest do nothing.
-    pub fn finish(mut self) -> io::Result<(Vec<Finding>, Vec<Pass>, Option<Proof>, Coverage)> {
+    pub fn finish(mut self) -> io::Result<Searched> {
         self.search.find_setup(&self.timelines.chosen)?;
         self.growing_passes()?;
         self.prove()?;
