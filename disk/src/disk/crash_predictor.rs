@@ -180,7 +180,7 @@ impl CrashPredictor {
 impl FileHashes {
     /// The length and the hash of the content that the outcome leaves.
     fn choose(&self, survivors: &FileSurvivors) -> (u64, u64) {
-        debug_assert!(survivors.picks.len() == self.sectors.len());
+        assert!(survivors.picks.len() == self.sectors.len());
         let of_length = &self.by_length[survivors.length.map_or(0, |index| index + 1)];
         let mut content = of_length.unchanged;
         for (index, pick) in survivors.picks.iter().enumerate() {

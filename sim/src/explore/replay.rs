@@ -57,7 +57,7 @@ pub(super) fn plan_of(
 /// What a run after a crash does. The index of each operation is its `Place::step`.
 fn recovery_ops(appended: Option<StoreEntry>) -> Vec<StoreOp> {
     let mut ops = vec![StoreOp::Restart];
-    debug_assert_eq!((OPEN, APPEND), (0, 1));
+    const { assert!(OPEN == 0 && APPEND == 1) };
     ops.extend(appended.map(|entry| StoreOp::Append {
         entries: vec![entry],
         unsynced: false,
