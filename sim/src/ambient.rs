@@ -129,3 +129,23 @@ mod libc_functions {
         len as ssize_t
     }
 }
+
+#[cfg(all(test, target_os = "linux", target_pointer_width = "64", not(madsim)))]
+#[allow(unsafe_code)]
+mod tests {
+    use super::*;
+
+    /// The `getrandom` crate probes for the call with a null pointer and no length.
+    #[test]
+    fn getrandom_answers_a_null_pointer_as_the_kernel_does() {
+        let answers = || {
+            // SAFETY: the kernel checks the pointer, and so must our function.
+            let ask = |len| unsafe { libc::getrandom(std::ptr::null_mut(), len, 0) };
+            let (empty, eight) = (ask(0), ask(8));
+            (empty, eight, std::io::Error::last_os_error().raw_os_error())
+        };
+        assert_eq!(answers(), (0, -1, Some(libc::EFAULT)));
+        let _simulated = Ambient::of_run(1);
+        assert_eq!(answers(), (0, -1, Some(libc::EFAULT)));
+    }
+}
