@@ -108,10 +108,11 @@ mod libc_functions {
 
     /// # Safety
     ///
-    /// As libc's: `len` bytes can be written to `to`.
+    /// As libc's: `to` is null, or `len` bytes can be written to it.
     #[unsafe(no_mangle)]
     unsafe extern "C" fn getrandom(to: *mut c_void, len: size_t, flags: c_uint) -> ssize_t {
-        let Some(mut simulated) = SIMULATED.get() else {
+        // A slice may not be null, even an empty one. The kernel has the right answer for that.
+        let Some(mut simulated) = SIMULATED.get().filter(|_| !to.is_null()) else {
             // SAFETY: the same arguments, to the kernel.
             return unsafe { libc::syscall(libc::SYS_getrandom, to, len, flags) as ssize_t };
         };
