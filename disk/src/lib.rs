@@ -1,4 +1,5 @@
-#![doc = include_str!("../README.md")]
+// The example in the README uses `std_fs`.
+#![cfg_attr(unix, doc = include_str!("../README.md"))]
 //!
 //! # What is here
 //!

@@ -34,7 +34,8 @@ const REPLAY: &str = "AFTERIMAGE_REPLAY";
 /// `std::fs`. Both also get the disk as an [`Fs`], for all other stores. There are no other
 /// requirements on the store or its runtime.
 ///
-/// ```
+#[cfg_attr(unix, doc = "```")]
+#[cfg_attr(not(unix), doc = "```ignore")]
 /// use afterimage_disk::explore::Explore;
 /// use afterimage_disk::std_fs::{self as fs, File};
 /// use std::io::Write;
