@@ -30,6 +30,13 @@ jobs:
       - uses: actions/upload-artifact@v4
         with: { name: book, path: target/book }
 
+  # OpenRaft in the simulated cluster. Its optimized build is too slow for .ci/run.
+  openraft-sim:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo test --locked --release --manifest-path openraft/Cargo.toml --package afterimage-openraft-sim
+
   # Seeds that only this commit has.
   seeds:
     runs-on: ubuntu-latest
