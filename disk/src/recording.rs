@@ -9,6 +9,7 @@
 //! A printed line is a *promise*: after a later crash, the user's check may expect it to hold.
 //! `Player` replays a recording on a simulated disk, where `explain` searches for missing syncs.
 
+mod details;
 mod file;
 mod modes;
 mod names;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
 pub use crate::disk::Allocate;
+pub use details::Detail;
 pub use file::{FORMAT, ReadError};
 pub use names::FileNames;
 pub(crate) use names::relative;
@@ -44,7 +46,7 @@ pub struct Recording {
     /// A directory comes before what is in it.
     pub before: Vec<Existing>,
     pub events: Vec<Event>,
-    /// All written bytes. Events refer to ranges of them.
+    /// All written bytes, to which events refer by ranges, and after them the [`Detail`]s.
     pub data: Vec<u8>,
     /// Where in the source an event came from: the innermost frame first.
     pub stacks: Vec<Vec<Frame>>,
@@ -204,11 +206,13 @@ pub enum Op {
         len: u64,
         how: Allocate,
     },
-    /// A change of permission bits. It counts as durable at once.
+    /// A change of permission bits, or with a [`Detail`] one of the owner or the times. It counts
+    /// as durable at once.
     Mode {
         path: String,
         mode: u32,
     },
+    /// A sync of the file, or with [`Detail::Ranges`] of a part of it.
     Sync {
         file: FileId,
         data_only: bool,
@@ -338,16 +342,21 @@ impl Op {
 impl Recording {
     /// The recording, cut off after this many events.
     pub fn until(&self, events: usize) -> Recording {
-        Recording {
+        let mut begun = Recording {
             command: self.command.clone(),
             before: self.before.clone(),
             events: self.events[..events].to_vec(),
-            data: self.data.clone(),
+            data: self.written().to_vec(),
             stacks: self.stacks.clone(),
             owners: self.owners.clone(),
             notes: BTreeMap::new(),
             end: End::Stopped,
+        };
+        if self.detail_lines().is_some() {
+            let details = self.details().take_while(|detail| detail.at() <= events);
+            begun.set_details(&details.collect::<Vec<_>>());
         }
+        begun
     }
 
     /// Whether this records a store in the same process, not a separate program. Such a store makes
@@ -365,14 +374,18 @@ impl Recording {
         }
     }
 
-    /// A hash of what was done to which files. Where in the source it was done does not count.
+    /// A hash of what was done to which files. When, by whom, and where in the source it was done
+    /// does not count.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = Xxh3Default::new();
         hasher.update(format!("{:?}", self.before).as_bytes());
         for event in &self.events {
             hasher.update(format!("{:?}", event.op).as_bytes());
         }
-        hasher.update(&self.data);
+        hasher.update(self.written());
+        for detail in self.details().filter(|detail| !detail.is_stat()) {
+            hasher.update(&serde_json::to_vec(&detail).expect("a detail is plain data"));
+        }
         hasher.digest()
     }
 
@@ -414,8 +427,8 @@ impl Recording {
         numbers.collect()
     }
 
-    /// The permissions and owners of each path that ever existed. Their final values are used for
-    /// all crash points.
+    /// The final permissions and owners of each path that ever existed. A disk on which the
+    /// recording is played has those of the moment: see [`crate::disk::SimFs::attributes`].
     pub fn rights(&self) -> Rights<'_> {
         Rights {
             modes: modes::modes(self),
@@ -449,7 +462,7 @@ impl Recording {
         never.map(|(what, _)| what).collect()
     }
 
-    /// The printed lines.
+    /// The printed lines as text. See also [`Recording::printed_bytes`].
     pub fn printed(&self) -> impl Iterator<Item = &str> {
         self.events.iter().filter_map(|event| match &event.op {
             Op::Print { line } => Some(&**line),

@@ -8,10 +8,13 @@
 use afterimage_fs::SyncMode;
 
 use super::OpKind;
+use super::image::block_of;
+use super::inode::Length;
 use super::keep::OpId;
 use super::names::NameOp;
-use super::pending::FilePending;
+use super::pending::{FilePending, Stage};
 use super::profile::{MetadataLog, Tear};
+use super::range_sync::PartialSync;
 use super::rules::BlockChange;
 use super::state::State;
 
@@ -27,8 +30,9 @@ pub(super) enum Commit {
 }
 
 impl State {
-    /// How much of the log a sync of the file will write. Must be called before the sync.
-    pub fn commit_of_sync(&self, inode: u64, mode: SyncMode) -> Commit {
+    /// How much of the log a sync of the file, or of a `part` of it, will write. Must be called
+    /// before the sync.
+    pub fn commit_of_sync(&self, inode: u64, mode: SyncMode, part: Option<&PartialSync>) -> Commit {
         let profile = self.profile;
         if profile.log != MetadataLog::Whole {
             return Commit::Nothing;
@@ -40,13 +44,29 @@ impl State {
         let pending = FilePending::of(inode, file, self);
         // Writing the data adds log entries if it allocates blocks or sets a length not yet logged.
         // `stages` are the pending lengths, including those from the middle of a write.
-        let adds_length = pending.stages.iter().any(|stage| !stage.is_logged);
-        let mut blocks = pending.facts.iter().map(|facts| facts.block);
-        if adds_length || blocks.any(|block| block == BlockChange::Added) {
+        let frees = file.frees();
+        let stages = |length: &Length| length.stages(file, &frees, &profile);
+        let adds_length = match part {
+            None => pending.stages.iter().any(|stage| !stage.is_logged),
+            Some(part) => part.length.is_some_and(|(index, len)| {
+                let stages = stages(&file.lengths[index]);
+                !stages
+                    .iter()
+                    .any(|stage| stage.is_logged && stage.len >= len)
+            }),
+        };
+        let is_synced = |sector| part.is_none_or(|part| part.blocks.contains(&block_of(sector)));
+        let chains = pending
+            .chains
+            .iter()
+            .filter(|chain| is_synced(chain.sector));
+        let mut versions = chains.flat_map(|chain| &pending.facts[chain.range()]);
+        if adds_length || versions.any(|facts| facts.block == BlockChange::Added) {
             return Commit::All;
         }
         // Otherwise the log is written up to the last entry that the file needs.
-        let mut last = file.lengths.iter().map(|length| length.op).max();
+        let is_logged = |length: &&Length| stages(length).iter().any(|stage| stage.is_logged);
+        let mut last = file.lengths.iter().rfind(is_logged).map(|length| length.op);
         // The log also has the time of the file's last change. A data sync does not need it.
         let needs_times = mode == SyncMode::All;
         if needs_times {
@@ -145,7 +165,9 @@ impl State {
                 return None;
             }
             let stages = length.stages(file, &frees, &self.profile);
-            let logged = stages.iter().rfind(|stage| stage.is_logged)?;
+            let is_written =
+                |stage: &&Stage| stage.is_logged || stage.logged_by.is_some_and(&written);
+            let logged = stages.iter().rfind(is_written)?;
             Some((index, logged.len))
         })
     }

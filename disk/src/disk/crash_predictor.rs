@@ -49,6 +49,8 @@ pub struct CrashPredictor {
     names: Slots,
     /// The files that a power cut may change, in the order that `names` has them.
     files: Vec<File>,
+    /// What the attributes of directories and special files add to the hash.
+    attributes_hash: u64,
     /// What the power cut keeps. Each prediction overwrites it, to avoid allocations.
     survivors: Survivors,
 }
@@ -173,7 +175,7 @@ impl CrashPredictor {
             disk_hash ^= file_share(paths.hash, len, content);
         }
         // `image_hash` combines the hashes of disk and cache, which are equal after a power cut.
-        hash(&[disk_hash, disk_hash])
+        hash(&[disk_hash, disk_hash]) ^ self.attributes_hash
     }
 }
 
@@ -219,13 +221,14 @@ impl CrashPredictor {
                 },
                 Err(_) => File::Synced {
                     len: file.disk_len,
-                    content_hash: file.disk_hash(),
+                    content_hash: file.disk_hash() ^ file.attributes_hash,
                 },
             }
         });
         CrashPredictor {
             profile: state.profile,
             files: files.collect(),
+            attributes_hash: state.attributes.non_files_hash,
             survivors: pending.undecided_outcome(),
             units,
             names,
@@ -252,7 +255,7 @@ impl FileHashes {
             let past_end = file.hash_past(len, |sector| chain_index(sector).is_err());
             LengthHashes {
                 len,
-                unchanged: unchanged ^ past_end,
+                unchanged: unchanged ^ past_end ^ file.attributes_hash,
                 last_sector: last_chain.map(|index| (index, hashes(chains[index], len))),
             }
         });

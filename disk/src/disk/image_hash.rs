@@ -25,10 +25,11 @@ impl State {
             let file = self.file(inode);
             cache_hash ^= file.hash_share; // takes the durable share out
             if paths.links > 0 {
-                cache_hash ^= file_share(paths.hash, file.cache_len, file.cache.hash());
+                let content = file.cache.hash() ^ file.attributes_hash;
+                cache_hash ^= file_share(paths.hash, file.cache_len, content);
             }
         }
-        hash(&[self.durable_hash, cache_hash])
+        hash(&[self.durable_hash, cache_hash]) ^ self.attributes.non_files_hash
     }
 
     /// To be called when the durable content of the file, or its paths, may have changed.
@@ -56,7 +57,11 @@ impl Inode {
     pub fn current_hash_share(&self) -> u64 {
         match self.paths.links {
             0 => 0,
-            _ => file_share(self.paths.hash, self.disk_len, self.disk_hash()),
+            _ => file_share(
+                self.paths.hash,
+                self.disk_len,
+                self.disk_hash() ^ self.attributes_hash,
+            ),
         }
     }
 

@@ -52,6 +52,9 @@ pub(super) struct Length {
     pub freed: Range<u32>,
     /// Whether the operation changed the length.
     pub changes: bool,
+    /// A later operation that allocated the file's blocks, and so put this length into the journal
+    /// ahead of its own entry.
+    pub logged_by: Option<OpId>,
 }
 
 /// The pending operations that freed blocks of a file, each with these blocks.
@@ -81,6 +84,9 @@ pub(super) struct Inode {
     pub paths: Paths,
     /// What it last XORed into [`State::durable_hash`](super::state::State::durable_hash).
     pub hash_share: u64,
+    /// The hash of its mode, owner and times, which is XORed into that of its content. 0 if it has
+    /// none.
+    pub attributes_hash: u64,
     /// How often pending operations add or remove one of its names. Above 0, the file is kept.
     pub pending_names: u32,
     /// Whether the file was deleted, so that newly allocated blocks may show its content. On a
@@ -187,6 +193,7 @@ impl Inode {
                 len,
                 freed,
                 changes,
+                logged_by: None,
             }),
         }
     }

@@ -28,6 +28,7 @@
 //! they do not depend on earlier faults.
 
 mod allocate;
+mod attributes;
 mod commit;
 mod crash;
 mod crash_predictor;
@@ -53,6 +54,7 @@ mod ops;
 mod pending;
 mod process;
 mod profile;
+mod range_sync;
 mod reach;
 mod reach_file;
 mod report;
@@ -73,6 +75,7 @@ use std::sync::Arc;
 use afterimage_fs::Fs;
 
 pub use allocate::Allocate;
+pub use attributes::{Attributes, Stat};
 pub use crash_predictor::CrashPredictor;
 pub use decay::{Damage, DamageKind};
 pub use entries::{Entry, Kind};
@@ -115,6 +118,11 @@ impl SimFs {
         SimFs {
             disk: SharedState::new(state),
         }
+    }
+
+    /// Turns off ext4's `auto_da_alloc`, whatever the profile.
+    pub(crate) fn allocate_late(&self) {
+        self.disk.state().allocates_on_rename = false;
     }
 
     /// Starts a new incarnation of the process, and returns its handle. All older handles, and
@@ -310,8 +318,8 @@ impl SimFs {
     }
 
     /// A hash of what [`SimFs::durable_files`] and [`SimFs::cached_files`] show, and of the
-    /// directories. It costs little, because each write updates the hashes of the contents.
-    /// Unreadable sectors count like readable ones.
+    /// directories and the [`Attributes`]. It costs little, because each write updates the hashes
+    /// of the contents. Unreadable sectors count like readable ones.
     pub fn image_hash(&self) -> u64 {
         self.disk.state().image_hash()
     }

@@ -11,8 +11,10 @@ use std::io::{self, ErrorKind};
 use afterimage_fs::Held;
 
 use super::files::Opened;
+use super::keep::OpId;
 use super::names::{Binding, NameOp};
 use super::operate::{Attempt, Draw};
+use super::pending::FilePending;
 use super::state::State;
 use super::tree::{Name, Node, ROOT, Special};
 use super::{FaultKind, OpKind};
@@ -179,11 +181,26 @@ impl State {
             (_, Some(Node::Dir(_))) => return Err(ErrorKind::IsADirectory.into()),
             _ => (),
         }
+        if let (Node::File(inode), Some(_)) = (&node, &replaced)
+            && self.allocates_on_rename
+        {
+            self.allocate_delayed_blocks(*inode, attempt.op);
+        }
         let entry = entry.into();
         let first = Binding::new(old_name, Some(node.clone()), None);
         let second = Some(Binding::new(Name { dir, entry }, replaced, Some(node)));
         self.change_names(attempt.op, OpKind::Rename, first, second);
         Ok(())
+    }
+
+    /// The kernel does nothing unless a write waits for a block: preallocated ones do not count.
+    fn allocate_delayed_blocks(&mut self, inode: u64, op: OpId) {
+        let pending = FilePending::of(inode, self.file(inode), self);
+        if pending.sectors.iter().any(|version| version.allocates)
+            && let Some(length) = self.file_mut(inode).lengths.last_mut()
+        {
+            length.logged_by.get_or_insert(op);
+        }
     }
 
     pub fn exchange(&mut self, attempt: &Attempt, a: &str, b: &str) -> io::Result<()> {

@@ -2,6 +2,7 @@
 //! is where faults and crashes are injected.
 
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use afterimage_fs::{File, FileExt, SyncMode};
@@ -42,6 +43,19 @@ impl OpenFile {
         };
         self.operate(kind, offset, len, |disk, attempt| {
             disk.allocate(attempt, self.inode, how, offset, len)
+        })
+    }
+
+    /// Syncs the pages that hold these bytes. For recordings, whose syncs of ranges meet no fault.
+    pub(crate) fn sync_range(&self, mode: SyncMode, bytes: &Range<u64>) -> io::Result<()> {
+        let part = self.disk.state().partial_sync(self.inode, bytes);
+        let Some(part) = part else {
+            return self.sync(mode);
+        };
+        let len = bytes.end.saturating_sub(bytes.start);
+        self.operate(OpKind::Sync, bytes.start, len, |disk, _| {
+            disk.sync_part(self.inode, mode, &part);
+            Ok(())
         })
     }
 

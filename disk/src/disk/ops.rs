@@ -165,7 +165,7 @@ impl State {
             return Ok(());
         }
         // How much of the log this sync commits depends on what is pending, so ask before syncing.
-        let commit = self.commit_of_sync(inode, mode);
+        let commit = self.commit_of_sync(inode, mode, /* part */ None);
         let file = self.touch(inode);
         if let Some(fault @ (FaultKind::Eio | FaultKind::Enospc)) = attempt.fault {
             file.fail_sync();

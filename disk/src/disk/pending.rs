@@ -85,6 +85,8 @@ pub(super) struct Stage {
     /// Whether the operation itself puts it into the log, so that it persists whenever the log is
     /// durable up to that operation. Other lengths enter the log only when their data is written.
     pub is_logged: bool,
+    /// See [`Length::logged_by`]. Only the complete length has it.
+    pub logged_by: Option<OpId>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -170,7 +172,10 @@ impl FilePending {
             if length.grew_from < length.len {
                 growing_writes.push(op);
             }
-            for stage in length.stages(file, &frees, &state.profile) {
+            for mut stage in length.stages(file, &frees, &state.profile) {
+                let part = Part::Name;
+                let for_plans = |op| Unit { op, part }.for_plans(state.boot).op;
+                stage.logged_by = stage.logged_by.map(for_plans);
                 let part = stage.part;
                 lengths.push(Effect::new(Unit { op, part }));
                 stages.push(stage);
@@ -320,6 +325,7 @@ impl Length {
                 part,
                 len,
                 is_logged,
+                logged_by: self.logged_by.filter(|_| part == Part::Size),
             });
         };
         // True for `set_len`, for example. A write extends the file from `grew_from` to `len`.

@@ -62,9 +62,8 @@ impl Profile {
         ..Profile::EXT4_ORDERED
     };
 
-    /// A rename onto an existing name does not start to write the file's data. That makes a loss
-    /// more likely, but does not change what can be lost: even without the option, the journal may
-    /// be written before the data (recorded).
+    /// A rename onto an existing name does not allocate the file's blocks, so the file may be empty
+    /// after a power cut (recorded).
     pub const EXT4_NOAUTODA: Profile = Profile {
         name: "ext4-noautoda",
         about: "ext4 with noauto_da_alloc",
@@ -117,6 +116,13 @@ impl Profile {
         Profile::ALL
             .into_iter()
             .find(|profile| profile.name == name)
+    }
+
+    /// ext4's `auto_da_alloc`. Before a rename onto an existing name, `ext4_rename` calls
+    /// `ext4_alloc_da_blocks`. That allocates the file's blocks and logs its length, and starts to
+    /// write the data without waiting for it. So the file may have zeros, but is not short.
+    pub(super) fn allocates_on_rename(&self) -> bool {
+        self.growth == Growth::InBlock && self.name != Profile::EXT4_NOAUTODA.name
     }
 
     /// The names of all profiles, as an error message lists them.

@@ -314,7 +314,9 @@ impl FilePending {
                 }
                 _ => false,
             };
-            self.stages[*index].is_logged && frontier.keeps(unit.op) && !is_cut_off
+            let stage = &self.stages[*index];
+            (stage.is_logged && frontier.keeps(unit.op) && !is_cut_off)
+                || stage.logged_by.is_some_and(|op| frontier.keeps(op))
         })
     }
 }

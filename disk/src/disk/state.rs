@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
+use super::attributes::AttributeTable;
 use super::freed::Freed;
 use super::inode::Inode;
 use super::names::Namespace;
@@ -22,7 +23,10 @@ use crate::rng::Ratio;
 pub(super) struct State {
     pub seed: u64,
     pub profile: Profile,
+    /// See [`Profile::allocates_on_rename`].
+    pub allocates_on_rename: bool,
     pub names: Namespace,
+    pub attributes: AttributeTable,
     /// The hash of the durable names and contents, an XOR over what each contributes.
     pub durable_hash: u64,
     pub inodes: OrdMap<u64, Arc<Inode>>,
@@ -77,6 +81,7 @@ impl State {
         State {
             seed,
             profile,
+            allocates_on_rename: profile.allocates_on_rename(),
             next_id: ROOT + 1,
             ..State::default()
         }
@@ -129,6 +134,7 @@ impl State {
             capturing: false,
             captures: Vec::new(),
             names: self.names.clone(),
+            attributes: self.attributes.clone(),
             inodes: self.inodes.clone(),
             touched: self.touched.clone(),
             maybe_unused: Vec::new(),

@@ -116,7 +116,7 @@ impl<'a> Timeline<'a> {
             }
             let event = &self.recording.events[played];
             moment.promised += usize::from(event.op.is_print());
-            player.play(&event.op).map_err(|error| {
+            player.play_event(played).map_err(|error| {
                 let what = format!("event {played}, {}: {error}", event.op.kind());
                 io::Error::new(error.kind(), what)
             })?;

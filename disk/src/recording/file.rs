@@ -1,7 +1,4 @@
-//! The file format of a `Recording`, which holds a program's file operations and printed lines.
-//!
-//! The first line has the format and its version. The second one is the [`Head`] as JSON. Then each
-//! event is a line of JSON. After the last event come the written bytes, up to the end of the file.
+//! The file format of a `Recording`, as `docs/recording.md` describes it.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -9,15 +6,18 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::ops::Range;
 use std::path::Path;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3Default;
 
-use super::{End, Event, Existing, Frame, Node, Op, Owner, Recording};
+use super::{Detail, End, Event, Existing, Frame, Node, Op, Owner, Recording};
 
 /// A file with a recording begins with these words.
 pub const FORMAT: &str = "afterimage recording";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
+const CHECKSUM_LEN: usize = "\nxxh3 0123456789abcdef\n".len();
 
-/// The fields of a [`Recording`], except that `events` and `bytes` are only counts.
+/// The fields of a [`Recording`], except that `events`, `details` and `bytes` are only counts.
 #[derive(Serialize, Deserialize)]
 struct Head {
     command: Vec<String>,
@@ -28,6 +28,8 @@ struct Head {
     notes: BTreeMap<String, u64>,
     end: End,
     events: usize,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    details: Option<usize>,
     bytes: usize,
 }
 
@@ -38,7 +40,7 @@ pub enum ReadError {
     Io(#[from] io::Error),
     #[error("not a recording")]
     NotARecording,
-    #[error("a recording of version {0}; this afterimage reads version {VERSION}")]
+    #[error("a recording of version {0}; this afterimage reads versions 1 to {VERSION}")]
     Version(u32),
     #[error("the recording is cut off or damaged: {0}")]
     Damaged(String),
@@ -48,8 +50,11 @@ impl Recording {
     /// Saves the recording to a file, which is replaced if it exists.
     #[allow(clippy::disallowed_methods)] // The user's file, not the engine's.
     pub fn save(&self, path: &Path) -> io::Result<()> {
-        let mut out = BufWriter::new(File::create(path)?);
-        writeln!(out, "{FORMAT} {VERSION}")?;
+        let mut out = BufWriter::new(Hashed::new(File::create(path)?));
+        let details = self.detail_lines().map(|lines| &self.data[lines]);
+        // Without details it stays version 1, which is played by other rules.
+        let version = if details.is_some() { VERSION } else { 1 };
+        writeln!(out, "{FORMAT} {version}")?;
         let head = Head {
             command: self.command.clone(),
             before: self.before.clone(),
@@ -58,7 +63,8 @@ impl Recording {
             notes: self.notes.clone(),
             end: self.end.clone(),
             events: self.events.len(),
-            bytes: self.data.len(),
+            details: details.map(|lines| lines.iter().filter(|byte| **byte == b'\n').count()),
+            bytes: self.written().len(),
         };
         serde_json::to_writer(&mut out, &head)?;
         out.write_all(b"\n")?;
@@ -66,50 +72,87 @@ impl Recording {
             serde_json::to_writer(&mut out, event)?;
             out.write_all(b"\n")?;
         }
-        out.write_all(&self.data)?;
+        out.write_all(details.unwrap_or_default())?;
+        out.write_all(self.written())?;
+        if details.is_some() {
+            out.flush()?;
+            let checksum = out.get_ref().checksum();
+            out.write_all(checksum.as_bytes())?;
+        }
         out.flush()
     }
 
     /// Reads what [`Recording::save`] wrote.
     #[allow(clippy::disallowed_methods)] // The user's file, not the engine's.
     pub fn load(path: &Path) -> Result<Recording, ReadError> {
-        let mut file = BufReader::new(File::open(path)?);
-        let mut line = Vec::new();
-        // A file of another kind may have no line end for gigabytes.
-        (&mut file).take(100).read_until(b'\n', &mut line)?;
-        let first = std::str::from_utf8(&line).ok();
-        let version = first.and_then(|line| line.strip_prefix(FORMAT)?.trim().parse().ok());
-        match version {
-            Some(VERSION) => (),
-            Some(other) => return Err(ReadError::Version(other)),
-            None => return Err(ReadError::NotARecording),
-        }
-        let head: Head = read_line(&mut file, &mut line)?;
-        let events = (0..head.events).map(|_| read_line(&mut file, &mut line));
-        let events: Vec<Event> = events.collect::<Result<_, _>>()?;
-        let mut data = Vec::new();
-        file.read_to_end(&mut data)?;
-        if data.len() != head.bytes {
-            let (found, bytes) = (data.len(), head.bytes);
-            return Err(ReadError::Damaged(format!(
-                "it has {found} bytes of data instead of {bytes}"
-            )));
-        }
-        let recording = Recording {
+        let mut file = Lines {
+            file: BufReader::new(File::open(path)?),
+            hashed: Hashed::new(io::sink()),
+        };
+        let version = file.version()?;
+        let head: Head = file.next()?;
+        let events: Vec<Event> = file.many(head.events)?;
+        let details: Option<Vec<Detail>> = match (version, head.details) {
+            (1, _) => None,
+            (_, Some(count)) => Some(file.many(count)?),
+            (_, None) => return Err(damaged("its second line lacks the number of details")),
+        };
+        let mut recording = Recording {
             command: head.command,
             before: head.before,
             events,
-            data,
+            data: file.data(head.bytes, version)?,
             stacks: head.stacks,
             owners: head.owners,
             notes: head.notes,
             end: head.end,
         };
         if !recording.references_are_valid() {
-            let why = "it refers to bytes or stacks that it does not have";
-            return Err(ReadError::Damaged(why.into()));
+            return Err(damaged(
+                "it refers to bytes or stacks that it does not have",
+            ));
+        }
+        if !recording.offsets_are_valid() {
+            return Err(damaged("it has an offset that no file can have"));
+        }
+        if recording.detail_lines().is_some() {
+            return Err(damaged("its data ends like the details of a recording"));
+        }
+        if let Some(details) = details {
+            if !recording.can_have(&details) {
+                return Err(damaged("its details do not fit its events"));
+            }
+            recording.set_details(&details);
         }
         Ok(recording)
+    }
+
+    fn can_have(&self, details: &[Detail]) -> bool {
+        let fits = |detail: &Detail| {
+            let event = self.events.get(detail.at().wrapping_sub(1));
+            match (detail, event.map(|event| &event.op)) {
+                (Detail::File { at, stat, .. } | Detail::Path { at, stat, .. }, _) => {
+                    *at <= self.events.len() && stat.atime.1.max(stat.mtime.1) < 1_000_000_000
+                }
+                (Detail::Ranges { .. }, Some(Op::Sync { .. }))
+                | (Detail::Line { .. }, Some(Op::Print { .. }))
+                | (Detail::Chown { .. } | Detail::Utimes { .. }, Some(Op::Mode { .. })) => true,
+                _ => false,
+            }
+        };
+        // An event has at most one detail about itself, and that comes before those about files.
+        let follows = |a: &Detail, b: &Detail| a.at() < b.at() || a.at() == b.at() && b.is_stat();
+        details.iter().all(fits) && details.is_sorted_by(follows)
+    }
+
+    fn offsets_are_valid(&self) -> bool {
+        let fits = |offset: u64, len: u64| i64::try_from(offset.saturating_add(len)).is_ok();
+        self.events.iter().all(|event| match &event.op {
+            Op::Write { offset, data, .. } => fits(*offset, data.len() as u64),
+            Op::Allocate { offset, len, .. } => fits(*offset, *len),
+            Op::SetLen { len, .. } => fits(0, *len),
+            _ => true,
+        })
     }
 
     fn references_are_valid(&self) -> bool {
@@ -129,14 +172,95 @@ impl Recording {
     }
 }
 
-fn read_line<T: for<'a> Deserialize<'a>>(
-    file: &mut impl BufRead,
-    line: &mut Vec<u8>,
-) -> Result<T, ReadError> {
-    line.clear();
-    file.read_until(b'\n', line)?;
-    if line.last() != Some(&b'\n') {
-        return Err(ReadError::Damaged("it ends in the middle of a line".into()));
+fn damaged(why: impl Into<String>) -> ReadError {
+    ReadError::Damaged(why.into())
+}
+
+/// Passes bytes on, and keeps their hash.
+struct Hashed<W> {
+    to: W,
+    hasher: Xxh3Default,
+}
+
+impl<W> Hashed<W> {
+    fn new(to: W) -> Self {
+        let hasher = Xxh3Default::new();
+        Hashed { to, hasher }
     }
-    serde_json::from_slice(line).map_err(|error| ReadError::Damaged(error.to_string()))
+
+    /// The end of a file of version 2. It has `CHECKSUM_LEN` bytes.
+    fn checksum(&self) -> String {
+        format!("\nxxh3 {:016x}\n", self.hasher.digest())
+    }
+}
+
+impl<W: Write> Write for Hashed<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let len = self.to.write(bytes)?;
+        self.hasher.update(&bytes[..len]);
+        Ok(len)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}
+
+/// Reads the parts of a file, in order.
+struct Lines {
+    file: BufReader<File>,
+    hashed: Hashed<io::Sink>,
+}
+
+impl Lines {
+    fn line(&mut self, len_max: u64) -> io::Result<Vec<u8>> {
+        let mut line = Vec::new();
+        (&mut self.file)
+            .take(len_max)
+            .read_until(b'\n', &mut line)?;
+        self.hashed.write_all(&line)?;
+        Ok(line)
+    }
+
+    fn version(&mut self) -> Result<u32, ReadError> {
+        // A file of another kind may have no line end for gigabytes.
+        let line = self.line(100)?;
+        let first = std::str::from_utf8(&line).ok();
+        match first.and_then(|line| line.strip_prefix(FORMAT)?.trim().parse().ok()) {
+            Some(version @ 1..=VERSION) => Ok(version),
+            Some(other) => Err(ReadError::Version(other)),
+            None => Err(ReadError::NotARecording),
+        }
+    }
+
+    fn next<T: DeserializeOwned>(&mut self) -> Result<T, ReadError> {
+        let line = self.line(u64::MAX)?;
+        if line.last() != Some(&b'\n') {
+            return Err(damaged("it ends in the middle of a line"));
+        }
+        serde_json::from_slice(&line).map_err(|error| damaged(error.to_string()))
+    }
+
+    fn many<T: DeserializeOwned>(&mut self, count: usize) -> Result<Vec<T>, ReadError> {
+        (0..count).map(|_| self.next()).collect()
+    }
+
+    /// The written bytes. After them, the file must end, or from version 2 on have its checksum.
+    fn data(mut self, bytes: usize, version: u32) -> Result<Vec<u8>, ReadError> {
+        let mut data = Vec::new();
+        self.file.read_to_end(&mut data)?;
+        let checksum_len = if version > 1 { CHECKSUM_LEN } else { 0 };
+        let checksum = data.split_off(data.len().saturating_sub(checksum_len));
+        if data.len() != bytes {
+            let found = data.len();
+            return Err(damaged(format!(
+                "it has {found} bytes of data instead of {bytes}"
+            )));
+        }
+        self.hashed.write_all(&data)?;
+        if version > 1 && checksum != self.hashed.checksum().as_bytes() {
+            return Err(damaged("its checksum is wrong"));
+        }
+        Ok(data)
+    }
 }

@@ -1,5 +1,5 @@
-//! Computes the permission bits of each path in a recording, for `Recording::rights`. The simulated
-//! disk keeps no permissions, so they are added when a crash state is written to real files.
+//! Computes the permission bits of each path in a recording, for `Recording::rights`. These
+//! final values serve only for a disk on which the recording was not played.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

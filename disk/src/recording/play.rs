@@ -8,14 +8,18 @@ use std::sync::Arc;
 
 use afterimage_fs::{File, FileExt, Fs, SyncMode};
 
-use super::{FileId, Node, Op, Recording};
+use super::{Detail, FileId, Node, Op, Recording};
 use crate::disk::{FailTrigger, FaultKind, OpKind, OpenFile, Pattern, Process, Profile, SimFs};
 
 /// The disk as the program found it: everything on it is durable.
 pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
     let disk = SimFs::with_profile(/* seed */ 1, profile);
+    if recording.detail_lines().is_none() {
+        // The crash IDs of version 1 name states of a disk without this rule.
+        disk.allocate_late();
+    }
     let process = disk.process();
-    let mut files: BTreeMap<FileId, OpenFile> = BTreeMap::new();
+    let mut files = Files::new();
     for existing in &recording.before {
         let path = Path::new(&existing.path);
         match &existing.node {
@@ -35,6 +39,12 @@ pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
             Node::Fifo => process.create_fifo(path)?,
             Node::Socket => process.create_socket(path)?,
         }
+        if !matches!(existing.node, Node::Symlink { .. }) {
+            set_mode(&disk, process.id(path)?, existing.mode);
+        }
+    }
+    for detail in recording.details().take_while(|detail| detail.at() == 0) {
+        set_stat(&disk, &process, &files, &detail)?;
     }
     disk.sync_all();
     Ok(disk)
@@ -44,9 +54,30 @@ pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
 pub fn finished(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
     let disk = prepare(recording, profile)?;
     let mut player = Player::new(recording, &disk)?;
-    let mut events = recording.events.iter();
-    events.try_for_each(|event| player.play(&event.op))?;
+    (0..recording.events.len()).try_for_each(|event| player.play_event(event))?;
     Ok(disk)
+}
+
+fn set_mode(disk: &SimFs, id: u64, mode: u32) {
+    disk.change_attributes(id, |attributes| attributes.mode = Some(mode & 0o7777));
+}
+
+/// Does nothing for other kinds of details.
+fn set_stat(disk: &SimFs, process: &Process, files: &Files, detail: &Detail) -> io::Result<()> {
+    let (id, stat) = match detail {
+        Detail::File { file, stat, .. } => (open_file(files, *file)?.id(), stat),
+        Detail::Path { path, stat, .. } => (process.id(Path::new(path))?, stat),
+        _ => return Ok(()),
+    };
+    disk.change_attributes(id, |attributes| attributes.stat = Some(*stat));
+    Ok(())
+}
+
+type Files = BTreeMap<FileId, OpenFile>;
+
+fn open_file(files: &Files, file: FileId) -> io::Result<&OpenFile> {
+    let unknown = || io::Error::new(io::ErrorKind::InvalidData, "an unknown file");
+    files.get(&file).ok_or_else(unknown)
 }
 
 /// Repeats on a disk what a program did.
@@ -54,7 +85,9 @@ pub struct Player<'a> {
     recording: &'a Recording,
     disk: SimFs,
     process: Process,
-    files: BTreeMap<FileId, OpenFile>,
+    files: Files,
+    /// The next detail to apply, and the position of the one after it.
+    next_detail: Option<(Detail, usize)>,
 }
 
 /// The target of a sync that is added to a recording, to test whether it prevents a failure.
@@ -87,10 +120,40 @@ impl<'a> Player<'a> {
             disk: disk.clone(),
             process,
             files,
+            next_detail: recording.read_details(0).next().transpose()?,
         })
     }
 
-    /// Carries out one operation of the recording. They must come in order.
+    /// Carries out the event with this index, with its details. Events must come in order, except
+    /// for pages of memory maps that were written back together.
+    pub fn play_event(&mut self, event: usize) -> io::Result<()> {
+        let mut details = Vec::new();
+        while let Some((detail, next)) = self.next_detail.take_if(|(of, _)| of.at() <= event + 1) {
+            self.next_detail = self.recording.read_details(next).next().transpose()?;
+            // `prepare` has applied those of the initial files.
+            details.extend((detail.at() > 0).then_some(detail));
+        }
+        match (&self.recording.events[event].op, details.first()) {
+            (Op::Sync { file, data_only }, Some(Detail::Ranges { bytes, .. })) => {
+                let mode = if *data_only {
+                    SyncMode::Data
+                } else {
+                    SyncMode::All
+                };
+                let file = self.file(*file)?;
+                for range in bytes {
+                    file.sync_range(mode, range)?;
+                }
+            }
+            (Op::Mode { .. }, Some(Detail::Chown { .. } | Detail::Utimes { .. })) => (),
+            (op, _) => self.play(op)?,
+        }
+        let set_stat = |detail| set_stat(&self.disk, &self.process, &self.files, detail);
+        details.iter().try_for_each(set_stat)
+    }
+
+    /// Carries out one operation of the recording. They must come in order. Unlike
+    /// [`Player::play_event`], this sets no owners and times, and each sync is of the whole file.
     pub fn play(&mut self, op: &Op) -> io::Result<()> {
         let process = &self.process;
         match op {
@@ -143,15 +206,27 @@ impl<'a> Player<'a> {
             }
             Op::SyncDir { path } => process.sync_dir(Path::new(path))?,
             Op::SyncAll => process.sync_all()?,
-            // These neither change the simulated disk nor make anything on it durable.
+            // These change no content, and make nothing durable.
             Op::SyncRange { .. } | Op::Mode { .. } | Op::Print { .. } => (),
+        }
+        match op {
+            Op::Create { file, mode, .. } | Op::CreateUnnamed { file, mode } => {
+                set_mode(&self.disk, self.file(*file)?.id(), *mode);
+            }
+            Op::CreateDir { path, mode } | Op::Fifo { path, mode } | Op::Socket { path, mode } => {
+                set_mode(&self.disk, process.id(Path::new(path))?, *mode)
+            }
+            // A recording that was put together by hand may have a mode for a path that it lacks.
+            Op::Mode { path, mode } if let Ok(id) = process.id(Path::new(path)) => {
+                set_mode(&self.disk, id, *mode);
+            }
+            _ => (),
         }
         Ok(())
     }
 
     fn file(&self, file: FileId) -> io::Result<&OpenFile> {
-        let unknown = || io::Error::new(io::ErrorKind::InvalidData, "an unknown file");
-        self.files.get(&file).ok_or_else(unknown)
+        open_file(&self.files, file)
     }
 
     /// Makes a sync that the program did not make. Its file or directory may be gone by now.

@@ -60,10 +60,13 @@ impl Tape {
     pub fn take(&self) -> Recording {
         let mut state = self.state();
         let stacks = std::mem::take(&mut state.stacks).frames();
-        Recording {
+        let mut recording = Recording {
             stacks,
             ..std::mem::take(&mut state.recording)
-        }
+        };
+        // As version 2, it is played by the same rules as those of the disk that it was made on.
+        recording.set_details(&[]);
+        recording
     }
 
     /// Records an operation if it has succeeded.

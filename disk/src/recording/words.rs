@@ -1,5 +1,6 @@
 //! Formats the events, paths and printed lines of a recording for use in a report's sentences.
 
+use super::details::{CHOWN, RANGE_SYNC, UTIMES};
 use super::{Allocate, Op, Outline, Recording};
 use crate::lines::printable;
 
@@ -15,7 +16,16 @@ impl Outline {
             .number
             .map_or(String::new(), |number| format!(" ({number})"));
         let path = named(&step.path);
-        match (&recording.events[event].op, step.number) {
+        let op = &recording.events[event].op;
+        if matches!(op, Op::Sync { .. } | Op::Mode { .. }) {
+            match recording.kinds()[event] {
+                RANGE_SYNC => return format!("the sync of a range of {path}{number}"),
+                CHOWN => return format!("changing the owner of {path}"),
+                UTIMES => return format!("setting the times of {path}"),
+                _ => (),
+            }
+        }
+        match (op, step.number) {
             (Op::Print { line }, _) if recording.is_of_library() => {
                 format!("acknowledging {}", quoted(line))
             }

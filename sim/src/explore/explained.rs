@@ -65,9 +65,11 @@ impl<'a> Promises<'a> {
     /// `Checkpoint` before each mutating operation, with the promises made since the previous one.
     fn insert_into_recording(
         store: &'a StoreUnderTest,
-        recording: Recording,
+        mut recording: Recording,
         checkpoints: Vec<single::Checkpoint>,
     ) -> (Recording, Self) {
+        let details = recording.take_details();
+        assert!(details.is_empty(), "they would refer to other events");
         let mut operations = recording.events.into_iter();
         let mut copied = 0;
         let mut events: Vec<Event> = Vec::new();
@@ -98,10 +100,11 @@ impl<'a> Promises<'a> {
             promised_after.resize(events.len(), previous);
             promised_after.push(promised.len() - 1);
         }
-        let recording = Recording {
+        let mut recording = Recording {
             events,
             ..recording
         };
+        recording.set_details(&details);
         let promises = Promises {
             store,
             promised,

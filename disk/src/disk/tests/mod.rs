@@ -9,6 +9,7 @@
 //! tmpfile f A600 (written before it gets the name) | sync_all (an operation)
 //! keep_len f @0 4096 | punch f @0 4096 | zero f @0 4096 | collapse f @0 4096
 //! insert f @0 4096 | open f | sync | fail_sync f | evict | kill (and boot)
+//! sync f @0 4096 (of a range)
 //! ```
 //! A bare `sync` makes the whole disk durable at once; `sync_all` does so as an operation that can
 //! crash. Files are shown as `f=A5000 .10; g=`: 5000 `A` and 10 zeros, and an empty file.
@@ -139,6 +140,12 @@ impl Rig {
                 self.fs.link_file(&file, Path::new(name))
             }
             ["sync_all"] => self.fs.sync_all(),
+            ["sync", name, offset, len] => {
+                let offset: u64 = offset.strip_prefix('@').unwrap().parse().unwrap();
+                let bytes = offset..offset + len.parse::<u64>().unwrap();
+                let file = self.fs.open_file(Path::new(name))?;
+                file.sync_range(SyncMode::Data, &bytes)
+            }
             [how, name, offset, len] => {
                 let how = match how {
                     "keep_len" => Allocate::KeepLen,

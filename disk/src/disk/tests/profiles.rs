@@ -94,8 +94,33 @@ fn a_rename_onto_a_name_before_the_data_is_synced() {
     let script = "create f; write f O9000; sync; create t; write t N9000; rename t f";
     check(script, "f=O9000", EVERY);
     check(script, "f=N9000", EVERY);
-    check(script, "f=", ALL_BUT_JOURNAL);
+    check(script, "f=", &[WORST, NOAUTODA, XFS, BTRFS]);
     check(script, "f=.9000", WORST_AND_EXT4);
+    // A commit of the rename has the length, and need not have the data.
+    let committed = format!("{script}; sync_dir");
+    check(&committed, "f=", &[WORST, NOAUTODA, XFS, BTRFS]);
+    check(&committed, "f=.9000", WORST_AND_EXT4);
+    // What is written after the rename gets its blocks later.
+    let appended = "create f; sync; create t; write t N4096; rename t f; write f M4096";
+    check(appended, "f=N4096", EVERY);
+    check(appended, "f=.4096", WORST_AND_EXT4);
+}
+
+#[test]
+fn a_sync_of_a_range_leaves_other_pages_pending() {
+    let over = "create f; write f A8192; sync; write f @0 B8192; sync f @4100 1";
+    check(over, "f=A4096 B4096", IN_PLACE);
+    check(over, "f=A8192", &[]);
+    // The length that is needed to read the range is durable, and no greater one.
+    let first = "create f; sync; write f A8192; sync f @0 10";
+    check(first, "f=A4096", IN_PLACE);
+    check(first, "f=", &[]);
+    let last = "create f; sync; write f A4096; write f B100; sync f @4096 100";
+    check(last, "f=.4096 B100", IN_PLACE);
+    check(last, "f=A4096", &[]);
+    let shortened = "create f; write f A8192; sync; set_len f 0; write f B8192; sync f @0 1";
+    check(shortened, "f=", &[]);
+    check(shortened, "f=B4096", IN_PLACE);
 }
 
 #[test]

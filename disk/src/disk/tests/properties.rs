@@ -33,6 +33,7 @@ fn step() -> impl Strategy<Value = String> {
         1 => Just("sync_all".to_owned()),
         1 => range.clone().prop_map(|(name, at, len)| format!("punch {name} @{at} {len}")),
         1 => range.clone().prop_map(|(name, at, len)| format!("zero {name} @{at} {len}")),
+        1 => range.clone().prop_map(|(name, at, len)| format!("sync {name} @{} {len}", at * 2)),
         1 => range.prop_map(|(name, at, len)| format!("keep_len {name} @{at} {len}")),
         1 => blocks.clone()
             .prop_map(|(name, at, len)| format!("insert {name} @{} {}", at * 4096, len * 4096)),
