@@ -38,7 +38,7 @@ fn build(library: &Path) -> Result<(), String> {
         "--target",
         &variable("TARGET"),
     ]);
-    // Link no libc, so that it loads with any: it needs only three symbols from the program's.
+    // Link no libc, so that it loads with any, and with none.
     rustc.args([
         "-Cpanic=abort",
         "-Copt-level=s",

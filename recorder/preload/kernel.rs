@@ -14,6 +14,10 @@ pub mod call {
     pub const SYNC_FILE_RANGE: isize = 277;
     pub const FALLOCATE: isize = 285;
     pub const FCNTL: isize = 72;
+    pub const DUP: isize = 32;
+    pub const DUP3: isize = 292;
+    pub const GETPID: isize = 39;
+    pub const STATX: isize = 332;
 }
 
 #[cfg(target_arch = "aarch64")]
@@ -27,6 +31,10 @@ pub mod call {
     pub const SYNC_FILE_RANGE: isize = 84;
     pub const FALLOCATE: isize = 47;
     pub const FCNTL: isize = 25;
+    pub const DUP: isize = 23;
+    pub const DUP3: isize = 24;
+    pub const GETPID: isize = 172;
+    pub const STATX: isize = 291;
 }
 
 /// Returns the kernel's result, in which an error is its negated number.

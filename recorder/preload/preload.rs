@@ -1,8 +1,8 @@
 //! The library that recorded programs load by `LD_PRELOAD`. It wraps the libc calls that FUSE does
 //! not pass on, and reports them to the recorder by `ioctl` calls on files of the mount.
 //!
-//! It must work in any process, before `main`. So it uses no standard library and allocates
-//! nothing. The wrappers make their system calls directly.
+//! It must work in any process, before `main`. So it uses no standard library, allocates nothing,
+//! and loads without a libc. The wrappers make their system calls directly.
 //!
 //! `build.rs` compiles it with `--cfg preload`. Without that it exports nothing: this is how Cargo
 //! sees it, as the example `preload`, so that clippy and rustfmt cover it.
@@ -18,10 +18,13 @@
 #[allow(dead_code)] // Some of the codes are used only by the recorder.
 mod codes;
 mod kernel;
+mod libc;
+pub mod output;
 
 use core::ffi::{c_int, c_long, c_void};
 
 use kernel::{call, notify_recorder, syscall};
+use libc::libc_result;
 
 /// The path of the mount, for `sync`, which has no file on which to send its `ioctl`. The recorder
 /// patches the path into the built library, over the placeholder `NO_PATH`.
@@ -36,31 +39,25 @@ static MOUNT: [u8; codes::PATH_LEN] = {
     path
 };
 
-unsafe extern "C" {
-    fn __errno_location() -> *mut c_int;
-    fn setvbuf(file: *mut c_void, buffer: *mut u8, mode: c_int, size: usize) -> c_int;
-    static stdout: *mut c_void;
-}
-
 #[cfg(preload)]
 #[panic_handler]
 fn panic(_: &core::panic::PanicInfo) -> ! {
     loop {}
 }
 
-/// The kernel returns an error as its negated number. libc returns -1, and sets `errno`.
-fn libc_result(result: isize) -> isize {
-    if (-4095..0).contains(&result) {
-        // SAFETY: libc returns the address of this thread's `errno`.
-        unsafe { *__errno_location() = -result as c_int };
-        return -1;
-    }
-    result
+/// A descriptor as the first argument of a sync that this library reports itself.
+fn reported(file: c_int) -> isize {
+    (codes::REPORTED as isize) << 32 | file as u32 as isize
 }
 
 #[cfg_attr(preload, unsafe(no_mangle))]
 pub extern "C" fn sync_file_range(file: c_int, offset: i64, len: i64, flags: u32) -> c_int {
-    let arguments = [file as isize, offset as isize, len as isize, flags as isize];
+    let arguments = [
+        reported(file),
+        offset as isize,
+        len as isize,
+        flags as isize,
+    ];
     // SAFETY: the call accesses no memory.
     let result = unsafe { syscall(call::SYNC_FILE_RANGE, arguments) };
     if result == 0 {
@@ -72,7 +69,7 @@ pub extern "C" fn sync_file_range(file: c_int, offset: i64, len: i64, flags: u32
 #[cfg_attr(preload, unsafe(no_mangle))]
 pub extern "C" fn syncfs(file: c_int) -> c_int {
     // SAFETY: the call accesses no memory.
-    let result = unsafe { syscall(call::SYNCFS, [file as isize]) };
+    let result = unsafe { syscall(call::SYNCFS, [reported(file)]) };
     if result == 0 {
         notify_recorder::<{ codes::SYNC_ALL }, _>(file, []);
     }
@@ -84,7 +81,7 @@ pub extern "C" fn sync() {
     const AT_FDCWD: isize = -100;
     const O_CLOEXEC: isize = 0o2000000;
     // SAFETY: the call accesses no memory.
-    unsafe { syscall(call::SYNC, []) };
+    unsafe { syscall(call::SYNC, [reported(0)]) };
     let mount = (&raw const MOUNT) as isize;
     // SAFETY: the call only reads the path, which ends with a zero.
     let root = unsafe { syscall(call::OPENAT, [AT_FDCWD, mount, O_CLOEXEC]) };
@@ -170,15 +167,6 @@ pub unsafe extern "C" fn mmap64(
     unsafe { mmap(at, len, protection, flags, file, offset) }
 }
 
-/// Makes a recorded stdout line-buffered, so that each line is recorded when it is printed.
-extern "C" fn print_by_the_line() {
-    const LINE_BUFFERED: c_int = 1;
-    if notify_recorder::<{ codes::IS_OUTPUT }, _>(1, []) {
-        // SAFETY: libc is initialized before this library, and `stdout` is its open stream.
-        unsafe { setvbuf(stdout, core::ptr::null_mut(), LINE_BUFFERED, 0) };
-    }
-}
-
 #[used]
 #[cfg_attr(preload, unsafe(link_section = ".init_array"))]
-static AT_START: extern "C" fn() = print_by_the_line;
+static AT_START: extern "C" fn() = output::start;

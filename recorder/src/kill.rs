@@ -17,15 +17,17 @@ mod tracer;
 
 use std::ffi::OsString;
 use std::fs::File;
-use std::io::{self, Read};
-use std::os::fd::OwnedFd;
+use std::io::{self, Read, Write};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
+use std::process::Command;
 
+use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 
 use crate::recording::End;
-use crate::run;
+use crate::{mount, run};
 use caller::Watched;
 
 /// How a run ended.
@@ -67,6 +69,7 @@ pub fn kill_at(
     let watched = Watched::new(dir, &terminal)?;
     program.stdout(terminal);
     run::print_at_once(&mut program);
+    let _library = preload(&mut program)?;
     std::thread::scope(|scope| {
         // The tracer has a thread of its own: only the thread that started a process may follow it,
         // and it must not wait for other children of this process.
@@ -81,6 +84,19 @@ pub fn kill_at(
             Err(panic) => std::panic::resume_unwind(panic),
         }
     })
+}
+
+/// Preloads the recorder's library from a file in memory, which must stay open. It has no mount to
+/// report to, but output that is redirected to a file must be buffered as in a recording.
+fn preload(program: &mut Command) -> io::Result<Option<File>> {
+    if mount::LIBRARY.is_empty() {
+        return Ok(None);
+    }
+    let mut library = File::from(memfd_create("preload.so", MemfdFlags::CLOEXEC)?);
+    library.write_all(mount::LIBRARY)?;
+    let path = format!("/proc/{}/fd/{}", std::process::id(), library.as_raw_fd());
+    mount::preload(Path::new(&path), program);
+    Ok(Some(library))
 }
 
 /// Opens a pseudo-terminal in raw mode. Returns the end to read from, and the program's end.

@@ -1,5 +1,8 @@
 //! Copies the files of a simulated disk into a real directory, so that the user's check can read
 //! the state that a crash left.
+//!
+//! Nothing is written outside that directory, whatever the recording says: the disk has no name
+//! `..`, each directory on a path was made here, and no call follows a symbolic link.
 
 #![allow(clippy::disallowed_methods)] // This module writes real files.
 
@@ -10,18 +13,33 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
-use afterimage_disk::disk::{Entry, Kind, SimFs};
-use rustix::fs::{CWD, FileType, Mode, mknodat};
+use afterimage_disk::disk::{Attributes, Entry, Kind, SimFs};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
-use crate::recording::{Owner, Rights};
+use crate::recording::Rights;
 
 /// How many bytes are written at a time.
 const PIECE: usize = 1 << 20;
 
-/// Writes the files of `disk` into `dir`, which must exist and be empty. The recorded owners are
-/// restored only when running as root.
+const SET_ID: u32 = 0o6000;
+
+/// Writes the files of `disk` into `dir`, which must exist and be empty. They get the modes, owners
+/// and times that they have on the disk. Where it has none, `rights` counts. Owners are restored
+/// only when running as root.
 pub fn lay_out(disk: &SimFs, rights: &Rights<'_>, dir: &Path) -> io::Result<()> {
     lay_out_with(disk, disk.entries(), rights, dir, &mut |_, _| false)
+}
+
+/// Like [`lay_out`], for a recording that anybody may have made: nothing gets a set-user-id or
+/// set-group-id bit. Returns the paths that would have had one.
+pub fn lay_out_without_set_id(
+    disk: &SimFs,
+    rights: &Rights<'_>,
+    dir: &Path,
+) -> io::Result<Vec<String>> {
+    let mut layout = Layout::new(disk, rights, SET_ID);
+    layout.write(disk.entries(), dir, &mut |_, _| false)?;
+    Ok(layout.masked)
 }
 
 /// Like `lay_out`, for the given `entries`. `reuse` is asked first for each file: it may put an
@@ -33,64 +51,104 @@ pub(crate) fn lay_out_with(
     dir: &Path,
     reuse: &mut dyn FnMut(&Entry, &Path) -> bool,
 ) -> io::Result<()> {
-    let is_root = rustix::process::geteuid().is_root();
-    let set_owner = |path: &str, to: &Path| match rights.owners.get(path) {
-        Some(Owner { uid, gid }) if is_root => lchown(to, Some(*uid), Some(*gid)),
-        _ => Ok(()),
-    };
-    set_owner("", dir)?;
-    let mut files: BTreeMap<u64, PathBuf> = BTreeMap::new();
-    let mut dir_modes = Vec::new();
-    for entry in entries {
-        let to = dir.join(&entry.path);
-        let is_reused = matches!(entry.kind, Kind::File { .. }) && reuse(&entry, &to);
-        let Entry { path, id, kind } = entry;
-        let mode = rights.modes.get(&*path).copied();
-        match kind {
-            Kind::Dir => {
-                fs::create_dir(&to)?;
-                set_owner(&path, &to)?;
-                dir_modes.extend(mode.map(|mode| (to, mode)));
-            }
-            Kind::File { len, .. } => {
-                if let Some(first) = files.get(&id) {
-                    fs::hard_link(first, &to)?;
-                    continue;
-                }
-                let mode = mode.unwrap_or(0o644);
-                if is_reused {
-                    fs::set_permissions(&to, Permissions::from_mode(mode))?;
-                    files.insert(id, to);
-                    continue;
-                }
-                let mut options = File::options();
-                let file = options.write(true).create_new(true).mode(mode).open(&to)?;
-                write(disk, id, len, &file)?;
-                set_owner(&path, &to)?;
-                // Last, because a write or a change of owner may clear setuid and setgid.
-                file.set_permissions(Permissions::from_mode(mode))?;
-                files.insert(id, to);
-            }
-            Kind::Symlink { target } => {
-                symlink(target, &to)?;
-                set_owner(&path, &to)?;
-            }
-            Kind::Fifo | Kind::Socket => {
-                let kind = match kind {
-                    Kind::Fifo => FileType::Fifo,
-                    _ => FileType::Socket,
-                };
-                mknodat(CWD, &to, kind, Mode::empty(), 0)?;
-                set_owner(&path, &to)?;
-                fs::set_permissions(&to, Permissions::from_mode(mode.unwrap_or(0o644)))?;
-            }
+    Layout::new(disk, rights, /* mask */ 0).write(entries, dir, reuse)
+}
+
+struct Layout<'a> {
+    disk: &'a SimFs,
+    rights: &'a Rights<'a>,
+    is_root: bool,
+    /// The bits that no mode gets, and the paths that had some of them.
+    mask: u32,
+    masked: Vec<String>,
+}
+
+impl<'a> Layout<'a> {
+    fn new(disk: &'a SimFs, rights: &'a Rights<'a>, mask: u32) -> Self {
+        Layout {
+            disk,
+            rights,
+            is_root: rustix::process::geteuid().is_root(),
+            mask,
+            masked: Vec::new(),
         }
     }
-    // These are set last, and for inner directories first, because a mode may forbid access.
-    for (dir, mode) in dir_modes.into_iter().rev() {
-        fs::set_permissions(dir, Permissions::from_mode(mode))?;
+
+    fn write(
+        &mut self,
+        entries: Vec<Entry>,
+        dir: &Path,
+        reuse: &mut dyn FnMut(&Entry, &Path) -> bool,
+    ) -> io::Result<()> {
+        let mut files: BTreeMap<u64, PathBuf> = BTreeMap::new();
+        let mut dirs = vec![(String::new(), dir.to_owned(), self.disk.root_attributes())];
+        for entry in entries {
+            let to = dir.join(&entry.path);
+            let mut attributes = self.disk.attributes(entry.id);
+            let by_path = || self.rights.modes.get(&*entry.path).copied();
+            let mode = attributes.mode.or_else(by_path);
+            attributes.mode = mode.or(Some(0o644));
+            match &entry.kind {
+                Kind::Dir => {
+                    fs::create_dir(&to)?;
+                    attributes.mode = mode;
+                    dirs.push((entry.path, to, attributes));
+                    continue;
+                }
+                Kind::File { len, .. } => {
+                    if let Some(first) = files.get(&entry.id) {
+                        fs::hard_link(first, &to)?;
+                        continue;
+                    }
+                    if !reuse(&entry, &to) {
+                        let mut options = File::options();
+                        let file = options.write(true).create_new(true).mode(0o600).open(&to)?;
+                        write(self.disk, entry.id, *len, &file)?;
+                    }
+                    files.insert(entry.id, to.clone());
+                }
+                Kind::Symlink { target } => {
+                    symlink(target, &to)?;
+                    attributes.mode = None; // It would be that of the target.
+                }
+                Kind::Fifo => mknodat(CWD, &to, FileType::Fifo, Mode::empty(), 0)?,
+                Kind::Socket => mknodat(CWD, &to, FileType::Socket, Mode::empty(), 0)?,
+            }
+            self.set_attributes(&entry.path, &to, attributes)?;
+        }
+        // Directories come last, the inner ones first: a new entry changes their times, a mode may
+        // forbid access, and another owner could swap what is in them.
+        for (path, to, attributes) in dirs.into_iter().rev() {
+            self.set_attributes(&path, &to, attributes)?;
+        }
+        Ok(())
     }
-    Ok(())
+
+    fn set_attributes(&mut self, path: &str, to: &Path, attributes: Attributes) -> io::Result<()> {
+        let by_path = || self.rights.owners.get(path).map(|of| (of.uid, of.gid));
+        let owner = attributes.stat.map_or_else(by_path, |stat| stat.owner);
+        if let Some((uid, gid)) = owner.filter(|_| self.is_root) {
+            lchown(to, Some(uid), Some(gid))?;
+        }
+        // After the owner, whose change clears set-user-id and set-group-id.
+        if let Some(mode) = attributes.mode {
+            fs::set_permissions(to, Permissions::from_mode(mode & !self.mask))?;
+            self.masked
+                .extend((mode & self.mask != 0).then(|| path.to_owned()));
+        }
+        if let Some(stat) = attributes.stat {
+            let time = |(tv_sec, nanos): (i64, u32)| {
+                let tv_nsec = nanos.into();
+                Timespec { tv_sec, tv_nsec }
+            };
+            let times = Timestamps {
+                last_access: time(stat.atime),
+                last_modification: time(stat.mtime),
+            };
+            utimensat(CWD, to, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+        }
+        Ok(())
+    }
 }
 
 /// Writes the content of a file. Holes stay holes.

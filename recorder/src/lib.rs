@@ -25,8 +25,8 @@ pub use afterimage_disk::recording;
 
 pub use check::{Check, Function, Trouble, kill_checks_and_exit};
 pub use explore::{Explore, Found, explore, search};
-pub use layout::lay_out;
-pub use mount::{Changes, Dir, Mount, MountError, TreeError};
+pub use layout::{lay_out, lay_out_without_set_id};
+pub use mount::{Changes, Dir, Mount, MountError, TreeError, leaves_out};
 pub use recovery::{Recovery, SecondCrashes};
 pub use report::{
     Outcome, ProgramReport, TestReport, TestResult, cause, set_aside, size, sound_headline,

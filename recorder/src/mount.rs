@@ -3,14 +3,14 @@
 //! A request of the kernel arrives in `requests`. `shared` decides when it is carried out, so that
 //! the events are in order. `trees` finds the recorded directory that it is about, `tree` changes
 //! the files, and `log` has the events. What FUSE does not see is reported by a library that the
-//! programs preload: see `codes`.
+//! programs preload (see `codes`), or by `raw_syncs`. `sync_ranges` adds the range of a sync.
 //!
 //! `keeper` is a thread that accesses the mounted files for the recorder; the threads that answer
 //! requests would deadlock if they did. `turns` lets one thread answer at a time, and `affinity`
 //! keeps it on the caller's processor. `pieces` joins the requests of one large write.
 
 mod affinity;
-mod codes;
+pub(crate) mod codes;
 mod content;
 mod error;
 mod handover;
@@ -18,13 +18,17 @@ mod inode;
 mod keeper;
 mod log;
 mod node;
+mod notes;
 mod order;
 mod pieces;
 mod point;
 mod processes;
+mod raw_syncs;
 mod requests;
 mod session;
 mod shared;
+mod sync_ranges;
+mod syscall;
 mod tree;
 mod trees;
 mod turns;
@@ -39,12 +43,14 @@ use std::process::Command;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use afterimage_disk::disk::SimFs;
 use fuser::{Config, MountOption, SessionACL};
 
-use crate::recording::{Event, Existing, FileId, Owner};
+use crate::recording::{Detail, Event, Existing, FileId, Owner};
 use inode::Inode;
 use keeper::{Job, Keeper};
 use point::MountPoint;
+use raw_syncs::RawSyncs;
 use requests::Requests;
 use session::Session;
 use shared::Shared;
@@ -52,6 +58,8 @@ use tree::Tree;
 use trees::owner;
 
 pub use error::MountError;
+pub use notes::leaves_out;
+pub(crate) use point::LIBRARY;
 pub use tree::TreeError;
 pub use trees::Show;
 
@@ -145,17 +153,13 @@ impl Mount {
         let Some(library) = &self.library else {
             return false;
         };
-        let mut all = library.clone().into_os_string();
-        if let Some(others) = variable(command, "LD_PRELOAD") {
-            all.push(":");
-            all.push(others);
-        }
-        command.env("LD_PRELOAD", all);
-        // AddressSanitizer insists on being the first library, but that is not necessary here.
-        let mut sanitizer = variable(command, "ASAN_OPTIONS").unwrap_or_default();
-        sanitizer.push(":verify_asan_link_order=0");
-        command.env("ASAN_OPTIONS", sanitizer);
+        preload(library, command);
         true
+    }
+
+    /// Records the same three calls where the program makes them without libc.
+    pub(crate) fn watch_raw_syncs(&self, command: &mut Command) -> io::Result<RawSyncs> {
+        RawSyncs::start(self.shared.clone(), &self.path(), command)
     }
 
     /// Creates a directory with these files, under a new name each time. `data` has the bytes that
@@ -187,6 +191,20 @@ impl Mount {
     }
 }
 
+/// Makes a program load this library before all others.
+pub(crate) fn preload(library: &Path, command: &mut Command) {
+    let mut all = library.as_os_str().to_owned();
+    if let Some(others) = variable(command, "LD_PRELOAD") {
+        all.push(":");
+        all.push(others);
+    }
+    command.env("LD_PRELOAD", all);
+    // AddressSanitizer insists on being the first library, but that is not necessary here.
+    let mut sanitizer = variable(command, "ASAN_OPTIONS").unwrap_or_default();
+    sanitizer.push(":verify_asan_link_order=0");
+    command.env("ASAN_OPTIONS", sanitizer);
+}
+
 /// The value that `command` will see for an environment variable. `None` if unset or empty.
 pub(crate) fn variable(command: &Command, name: &str) -> Option<OsString> {
     let value = match command.get_envs().find(|(key, _)| *key == name) {
@@ -211,24 +229,39 @@ impl Dir {
     /// Returns what was done so far. Call this when the processes that use the directory have
     /// ended. The directory can't be used after that.
     pub fn take(&self) -> Changes {
-        self.flush_memory_maps();
-        let Some(tree) = self.shared.trees().remove(self.number) else {
-            return Changes::default();
+        self.take_with_details().0
+    }
+
+    /// Like [`Dir::take`], with what the events have no fields for.
+    pub fn take_with_details(&self) -> (Changes, Vec<Detail>) {
+        self.shared.flush_memory_maps();
+        let Some(mut tree) = self.shared.trees().remove(self.number) else {
+            return Default::default();
         };
+        tree.record_stats();
         let mut log = tree.log;
         log.end();
-        Changes {
+        let changes = Changes {
             events: log.events,
             data: log.bytes.into_written(),
             owners: log.owners,
             notes: log.notes,
+        };
+        (changes, log.details)
+    }
+
+    /// Gives the files, which are those of `disk`, its owners and times. `owners` has those that the
+    /// disk lacks. This leaves no event.
+    pub(crate) fn set_stats(&self, disk: &SimFs, owners: &BTreeMap<String, Owner>) {
+        if let Ok(tree) = self.shared.trees().get(self.number) {
+            tree.set_stats(disk, owners);
         }
     }
 
-    /// Sets the owners of these paths. This leaves no event.
-    pub(crate) fn set_owners(&self, owners: &BTreeMap<String, Owner>) {
+    /// Takes back the notes about programs without the library: their syncs were seen after all.
+    pub(crate) fn saw_all_syncs(&self) {
         if let Ok(tree) = self.shared.trees().get(self.number) {
-            tree.set_owners(owners);
+            tree.log.without_library.clear();
         }
     }
 
@@ -241,7 +274,7 @@ impl Dir {
 
     /// Forgets the events so far, which are those of the setup, and lists the current files.
     pub(crate) fn restart(&self) -> Vec<Existing> {
-        self.flush_memory_maps();
+        self.shared.flush_memory_maps();
         let mut trees = self.shared.trees();
         trees
             .get(self.number)
@@ -258,19 +291,6 @@ impl Dir {
         File::options()
             .write(true)
             .open(self.path.with_file_name(name))
-    }
-
-    /// Waits until stores to memory maps are recorded, too. The mount sees them only when the
-    /// kernel writes the pages back. So this starts the write-back, and queues a barrier behind it.
-    fn flush_memory_maps(&self) {
-        if self.shared.order.is_idle() {
-            return; // no file is mapped
-        }
-        self.shared.order.begin_write_back();
-        let (answer, settled) = std::sync::mpsc::channel();
-        self.shared.keeper.ask(Job::Barrier(answer));
-        // If the keeper has ended, so has the mount.
-        let _ = settled.recv();
     }
 }
 

@@ -4,7 +4,7 @@
 //! The user's check usually opens the program's files, which runs the program's recovery. So the
 //! check is run in a recording mount, and the power is cut at each point of that recording.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::ops::ControlFlow;
 use std::process::Command;
@@ -24,7 +24,7 @@ use afterimage_disk::shard::Shard;
 use crate::check::{CheckRunner, Checker, Trouble, trouble_in};
 use crate::explore::Explore;
 use crate::mount::{Changes, Mount};
-use crate::recording::{Existing, FileId, Node, Op, Recording, Rights};
+use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};
 
 /// The result of cutting the power during recoveries.
 #[derive(Debug)]
@@ -93,7 +93,6 @@ pub(crate) fn crash_recoveries(
     };
     let mut recorder = RecoveryRecorder {
         program: recording,
-        rights: recording.rights(),
         checker,
         mount: &mount,
         runner: CheckRunner::new(&explore.check, &preload),
@@ -168,7 +167,6 @@ const STOPPED: &str = "second power cuts in some recoveries: the search was stop
 /// Records what the user's check does to the files that a crash of the program left.
 struct RecoveryRecorder<'a, 'c> {
     program: &'a Recording,
-    rights: Rights<'a>,
     checker: &'a Checker<'c>,
     mount: &'a Mount,
     runner: CheckRunner<'a>,
@@ -192,15 +190,15 @@ impl RecoveryRecorder<'_, '_> {
         let state = CrashState::of(self.program, crash).map_err(Trouble::Play)?;
         // After a kill, both sets of events share one recording, so their file IDs must agree.
         let names = is_kill.then(|| FileNames::at(self.program, crash.at));
-        let (before, data) = files(&state.disk, &self.rights.modes, names.as_ref());
+        let (before, data) = files(&state.disk, names.as_ref());
         let dir = self.mount.put(&before, data.clone())?;
-        dir.set_owners(self.rights.owners);
+        dir.set_stats(&state.disk, &self.program.owners);
         if is_kill {
             dir.number_files_from(self.program.next_file());
         }
         let (printed, text) = self.checker.acks(promised);
         let mut acks = tempfile::NamedTempFile::new().map_err(Trouble::Play)?;
-        acks.write_all(text.as_bytes()).map_err(Trouble::Play)?;
+        acks.write_all(&text).map_err(Trouble::Play)?;
         // This state has already passed. The check is run only to record its file operations.
         let limit = self.check_limit;
         if self
@@ -211,7 +209,7 @@ impl RecoveryRecorder<'_, '_> {
             // It may have needed an operation that the recorder refuses, or more time.
             self.leave_out("the rest of some recoveries: the check failed while it was recorded");
         }
-        let changes = dir.take();
+        let (changes, details) = dir.take_with_details();
         if changes.events.iter().all(|event| event.op.is_print()) {
             return Ok(None);
         }
@@ -225,13 +223,16 @@ impl RecoveryRecorder<'_, '_> {
                 ..Recording::default()
             }
         };
-        append(&mut recovery, changes);
+        append(&mut recovery, changes, details);
         Ok(Some(recovery))
     }
 }
 
 /// Appends the check's events to the recording, and shifts their data ranges to match.
-fn append(recording: &mut Recording, changes: Changes) {
+fn append(recording: &mut Recording, changes: Changes, new_details: Vec<Detail>) {
+    let mut details = recording.take_details();
+    let events = recording.events.len();
+    details.extend(new_details.into_iter().map(|detail| detail.after(events)));
     let before = recording.data.len();
     recording.data.extend_from_slice(&changes.data);
     for mut event in changes.events {
@@ -240,6 +241,7 @@ fn append(recording: &mut Recording, changes: Changes) {
         }
         recording.events.push(event);
     }
+    recording.set_details(&details);
 }
 
 /// Checks the files after the second crash against the lines printed (`promised`) before the first.
@@ -274,11 +276,7 @@ impl StateChecker for SecondCheck<'_, '_> {
 
 /// Converts a disk to the initial files of a recording, and the buffer that their extents point
 /// into. With `names`, files keep their IDs from the program's recording.
-fn files(
-    disk: &SimFs,
-    modes: &BTreeMap<Arc<str>, u32>,
-    names: Option<&FileNames>,
-) -> (Vec<Existing>, Arc<Vec<u8>>) {
+fn files(disk: &SimFs, names: Option<&FileNames>) -> (Vec<Existing>, Arc<Vec<u8>>) {
     let mut data = Vec::new();
     let mut seen = BTreeSet::new();
     let entries = disk.entries().into_iter().map(|Entry { path, id, kind }| {
@@ -304,7 +302,7 @@ fn files(
             Kind::Fifo => (0o644, Node::Fifo),
             Kind::Socket => (0o755, Node::Socket),
         };
-        let mode = modes.get(&*path).copied().unwrap_or(default_mode);
+        let mode = disk.attributes(id).mode.unwrap_or(default_mode);
         Existing { path, mode, node }
     });
     (entries.collect(), Arc::new(data))

@@ -1,6 +1,7 @@
 //! Runs a program in a recorded directory. The result is a [`Recording`] of what it did to its
 //! files and what it printed. `explore.rs` then simulates crashes in that recording.
 
+mod interpreter;
 mod program;
 pub(crate) use program::{command, print_at_once};
 mod supervisor;
@@ -70,12 +71,21 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
     command.envs(program.environment.iter().cloned());
     let has_library = mount.preload(&mut command);
     print_at_once(&mut command); // A buffered line would be recorded after later operations.
+    let mut raw_syncs = mount.watch_raw_syncs(&mut command)?;
     let end = start(command, &program.command[0].to_string_lossy())?.wait(stop)?;
-    let mut changes = dir.take();
+    let saw_raw_syncs = raw_syncs.end()?;
+    if saw_raw_syncs {
+        dir.saw_all_syncs();
+    }
+    let (mut changes, details) = dir.take_with_details();
     drop(dir);
     mount.close()?;
-    if !has_library {
-        let note = "sync_file_range, syncfs and sync are not seen on this machine";
+    if !saw_raw_syncs {
+        let note = if has_library {
+            "without seccomp, sync_file_range, syncfs and sync are not seen unless libc makes them"
+        } else {
+            "sync_file_range, syncfs and sync are not seen on this machine"
+        };
         changes.notes.insert(note.into(), /* count */ 1);
     }
     let stacks = sampler.frames();
@@ -86,7 +96,7 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
         }
     }
     let text = |word: &OsString| word.to_string_lossy().into_owned();
-    Ok(Recording {
+    let mut recording = Recording {
         command: program.command.iter().map(text).collect(),
         before,
         events: changes.events,
@@ -95,7 +105,9 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
         owners: changes.owners,
         notes: changes.notes,
         end,
-    })
+    };
+    recording.set_details(&details);
+    Ok(recording)
 }
 
 fn start(command: std::process::Command, program: &str) -> Result<Supervised, RecordError> {

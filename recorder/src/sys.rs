@@ -133,3 +133,68 @@ pub fn child_signals() -> io::Result<OwnedFd> {
         }
     }
 }
+
+/// Installs a seccomp filter in this process, and returns the descriptor that receives the calls
+/// which it holds. A process without privileges first gives up gaining any. Does not allocate.
+pub fn listen_to_calls(filter: &[libc::sock_filter]) -> io::Result<OwnedFd> {
+    let program = libc::sock_fprog {
+        len: filter.len() as u16,
+        filter: filter.as_ptr().cast_mut(),
+    };
+    let install = |flag: libc::c_ulong| {
+        // `SPEC_ALLOW`: older kernels otherwise slow the program down with mitigations.
+        let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
+        let mode = libc::SECCOMP_SET_MODE_FILTER;
+        // SAFETY: the kernel only reads `program` and `filter`, and the new descriptor is ours.
+        unsafe {
+            match libc::syscall(libc::SYS_seccomp, mode, flags | flag, &raw const program) {
+                -1 => Err(io::Error::last_os_error()),
+                listener => Ok(OwnedFd::from_raw_fd(listener as RawFd)),
+            }
+        }
+    };
+    // The first flag, of Linux 5.19, keeps signals from a call that is being recorded. The second
+    // has no effect here, but shows that the kernel is 5.7 or later, and can continue a call.
+    let install = || match install(libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV) {
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+            install(libc::SECCOMP_FILTER_FLAG_TSYNC_ESRCH)
+        }
+        installed => installed,
+    };
+    match install() {
+        Err(error) if error.raw_os_error() == Some(libc::EACCES) => {
+            rustix::thread::set_no_new_privs(true)?;
+            install()
+        }
+        installed => installed,
+    }
+}
+
+/// The next call that the filter of `listener` holds.
+pub fn held_call(listener: &OwnedFd) -> io::Result<libc::seccomp_notif> {
+    // SAFETY: the struct has only integers. The kernel wants it zeroed, and writes no more than it.
+    unsafe {
+        let mut call: libc::seccomp_notif = std::mem::zeroed();
+        let request = libc::SECCOMP_IOCTL_NOTIF_RECV;
+        match libc::ioctl(listener.as_raw_fd(), request, &raw mut call) {
+            -1 => Err(io::Error::last_os_error()),
+            _ => Ok(call),
+        }
+    }
+}
+
+/// Lets the kernel carry out a call that was held.
+pub fn continue_call(listener: &OwnedFd, id: u64) -> io::Result<()> {
+    let mut answer = libc::seccomp_notif_resp {
+        id,
+        val: 0,
+        error: 0,
+        flags: libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32,
+    };
+    let request = libc::SECCOMP_IOCTL_NOTIF_SEND;
+    // SAFETY: the kernel accesses only `answer`.
+    match unsafe { libc::ioctl(listener.as_raw_fd(), request, &raw mut answer) } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(()),
+    }
+}

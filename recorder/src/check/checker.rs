@@ -35,6 +35,7 @@ pub(crate) struct Checker<'a> {
     explore: &'a Explore,
     /// Every line that the program printed.
     printed: Vec<String>,
+    printed_bytes: Vec<Vec<u8>>,
     rights: Rights<'a>,
     /// How many failures were suppressed because they match a `--known` text.
     set_aside: AtomicU64,
@@ -96,6 +97,7 @@ impl<'a> Checker<'a> {
             explore,
             rights: recording.rights(),
             printed: recording.printed().map(str::to_owned).collect(),
+            printed_bytes: recording.printed_bytes(),
             set_aside: AtomicU64::new(0),
             slow_checks: AtomicU64::new(0),
             has_opened: AtomicBool::new(false),
@@ -171,10 +173,10 @@ impl<'a> Checker<'a> {
     }
 
     /// The first `acknowledged` printed lines, and the text of an ACKS file with them.
-    pub fn acks(&self, acknowledged: usize) -> (&[String], String) {
-        let printed = &self.printed[..acknowledged];
-        let lines = printed.iter().flat_map(|line| [&**line, "\n"]);
-        (printed, lines.collect())
+    pub fn acks(&self, acknowledged: usize) -> (&[String], Vec<u8>) {
+        let lines = self.printed_bytes[..acknowledged].iter();
+        let lines: Vec<&[u8]> = lines.flat_map(|line| [&**line, b"\n"]).collect();
+        (&self.printed[..acknowledged], lines.concat())
     }
 
     fn cannot_write(&self, source: std::io::Error) -> Trouble {
@@ -205,8 +207,9 @@ impl<'a> Checker<'a> {
         cache: Cache,
     ) -> Result<Verdict, Trouble> {
         let entries = disk.entries();
+        let context = (acknowledged, disk.attributes_hash());
         // A cached timeout has been repeated already, and once more would take long.
-        if let Some(verdict) = lock(&self.verdicts).get(&entries, acknowledged)
+        if let Some(verdict) = lock(&self.verdicts).get(&entries, context)
             && (cache == Cache::Use || verdict.as_ref().is_err_and(|failure| failure.is_timeout))
         {
             return Ok(verdict);
@@ -237,7 +240,7 @@ impl<'a> Checker<'a> {
         }
         if let Some(opened) = opened {
             // The verdict also holds for states that differ only in the bytes of unopened files.
-            lock(&self.verdicts).add(&entries, acknowledged, opened, verdict.clone());
+            lock(&self.verdicts).add(&entries, context, opened, verdict.clone());
         }
         Ok(verdict)
     }

@@ -1,8 +1,8 @@
 //! Caches the verdicts of the user's check. If two states differ only in the contents of files that
 //! the check did not open, it can't tell them apart, so one run is enough for both.
 //!
-//! A *state* is what a crash left: the `entries` of the disk, and how many lines the program had
-//! printed by then (`promised`).
+//! A *state* is what a crash left: the `entries` of the disk, and a `context`: how many lines the
+//! program had printed by then, and the hash of the modes, owners and times.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -23,8 +23,8 @@ type OpenedFiles = Vec<u64>;
 type ByContents = BTreeMap<u64, Verdict>;
 
 impl Verdicts {
-    pub fn get(&self, entries: &[Entry], promised: usize) -> Option<Verdict> {
-        let groups = self.states.get(&hash_of_listing(entries, promised))?;
+    pub fn get(&self, entries: &[Entry], context: impl Hash) -> Option<Verdict> {
+        let groups = self.states.get(&hash_of_listing(entries, context))?;
         groups
             .iter()
             .find_map(|(files, verdicts)| verdicts.get(&hash_of_contents(entries, files)).cloned())
@@ -33,11 +33,11 @@ impl Verdicts {
     pub fn add(
         &mut self,
         entries: &[Entry],
-        promised: usize,
+        context: impl Hash,
         files: OpenedFiles,
         verdict: Verdict,
     ) {
-        let listing = hash_of_listing(entries, promised);
+        let listing = hash_of_listing(entries, context);
         let contents = hash_of_contents(entries, &files);
         let groups = self.states.entry(listing).or_default();
         groups.entry(files).or_default().insert(contents, verdict);
@@ -45,9 +45,9 @@ impl Verdicts {
 }
 
 /// A hash of what a process sees without opening a file: names, lengths, links.
-fn hash_of_listing(entries: &[Entry], promised: usize) -> u64 {
+fn hash_of_listing(entries: &[Entry], context: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
-    promised.hash(&mut hasher);
+    context.hash(&mut hasher);
     for Entry { path, id, kind } in entries {
         path.hash(&mut hasher);
         match kind {

@@ -21,6 +21,16 @@ pub const ALLOCATE: u32 = code(0xe4, 3);
 /// recorded.
 pub const BARRIER: u32 = code(0xe5, 0);
 
+/// The library puts this into the upper half of a sync's first argument, which the kernel ignores.
+/// `raw_syncs.rs` lets such calls pass.
+pub const REPORTED: u32 = 0x6166_7465;
+
+/// How the recorder's `PYTHONUNBUFFERED` and `PERL5OPT` end, apart from a last digit. That is 1 to
+/// turn buffering off. The library sets it to 0 in a process whose output goes to a file.
+pub const PYTHON_SWITCH: &str = "000";
+/// `-M` lets us pass code after the name of any module.
+pub const PERL_SWITCH: &str = "-Mvars;$|=";
+
 /// The size of the library's buffer for the path of the mount.
 pub const PATH_LEN: usize = 256;
 /// The placeholder in that buffer. The recorder finds it in the binary, and patches the path in.

@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::content::Bytes;
-use crate::recording::{By, Event, FileId, Op, Owner};
+use super::notes;
+use crate::recording::{By, Detail, Event, FileId, Op, Owner};
 
 /// The longest write that the kernel passes on in one piece.
 const WHOLE_WRITE: usize = 1 << 20;
@@ -15,6 +16,7 @@ const WHOLE_WRITE: usize = 1 << 20;
 pub struct Log {
     pub bytes: Bytes,
     pub events: Vec<Event>,
+    pub details: Vec<Detail>,
     /// Warnings for the user, each with the number of times it occurred.
     pub notes: BTreeMap<String, u64>,
     /// See [`Recording::owners`](crate::recording::Recording::owners).
@@ -77,6 +79,11 @@ impl Log {
     pub fn push(&mut self, op: Op) {
         let event = self.event(op, /* continues */ false);
         self.events.push(event);
+    }
+
+    /// Adds a detail of the last event. `detail` gets the number of events.
+    pub fn add_detail(&mut self, detail: impl FnOnce(usize) -> Detail) {
+        self.details.push(detail(self.events.len()));
     }
 
     fn event(&self, op: Op, continues: bool) -> Event {
@@ -163,7 +170,7 @@ impl Log {
             last_operation.is_some_and(|last| first_print.is_none_or(|first| last < first));
         let all_at_the_end = printed_only_after_work && self.printed.several_at_once;
         if all_at_the_end || self.printed.cut_mid_line {
-            self.note("the program collects what it prints, so its promises count too late: have it flush each line");
+            self.note(notes::LATE_OUTPUT);
         }
         for program in std::mem::take(&mut self.without_library) {
             self.note(format!(
@@ -173,8 +180,12 @@ impl Log {
     }
 
     fn end_line(&mut self) {
-        let line = std::mem::take(&mut self.printed.line);
-        let line = String::from_utf8_lossy(&line).into_owned();
+        let bytes = std::mem::take(&mut self.printed.line);
+        let line = String::from_utf8_lossy(&bytes).into_owned();
+        let is_exact = line.as_bytes() == bytes;
         self.push(Op::Print { line });
+        if !is_exact {
+            self.add_detail(|at| Detail::Line { at, bytes });
+        }
     }
 }

@@ -25,6 +25,8 @@ pub struct Node {
     pub accessed: SystemTime,
     pub modified: SystemTime,
     pub changed: SystemTime,
+    /// See [`Stat::explicit`](afterimage_disk::disk::Stat::explicit).
+    pub has_explicit_times: bool,
 }
 
 #[derive(Debug)]
@@ -120,6 +122,7 @@ impl Node {
             accessed: now,
             modified: now,
             changed: now,
+            has_explicit_times: false,
         }
     }
 
@@ -166,7 +169,7 @@ impl Node {
 }
 
 /// The time of a change, as `stat` shows it.
-#[allow(clippy::disallowed_methods)] // Only the program sees this time: it is not recorded.
+#[allow(clippy::disallowed_methods)] // A real program sees it.
 pub fn now() -> SystemTime {
     SystemTime::now()
 }

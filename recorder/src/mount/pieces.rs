@@ -11,6 +11,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::sync::Mutex;
 
+use super::syscall::blocked_in;
 use crate::lock;
 
 const PAGE: u64 = 4096;
@@ -104,12 +105,9 @@ impl Pieces {
 /// changes only when a write is finished.
 #[allow(clippy::disallowed_methods)] // About a process, not a file of its own.
 fn write_offset(thread: u32) -> Option<u64> {
-    let line = std::fs::read_to_string(format!("/proc/{thread}/syscall")).ok()?;
-    let number = |word: &str| u64::from_str_radix(word.trim_start_matches("0x"), 16).ok();
-    let mut words = line.split_whitespace();
-    let call: i64 = words.next()?.parse().ok()?;
-    let args: Vec<u64> = words.map_while(number).collect();
-    match call {
+    let call = blocked_in(thread).ok()?;
+    let args = call.arguments;
+    match call.number {
         libc::SYS_pwrite64 => args.get(3).copied(),
         libc::SYS_write => {
             let path = format!("/proc/{thread}/fdinfo/{}", args.first()?);

@@ -11,7 +11,7 @@ use rustix::fs::{StatVfsMountFlags, statvfs};
 use super::codes::{NO_PATH, PATH_LEN};
 
 /// What `build.rs` compiled from `preload/preload.rs`; empty if it could not.
-const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/preload.so"));
+pub const LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/preload.so"));
 
 /// A temporary directory with the mount point, `files/`, and the `LD_PRELOAD` library for recorded
 /// programs. If this process is killed, the shell process `watcher` cleans up.

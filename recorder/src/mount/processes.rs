@@ -91,7 +91,16 @@ impl Processes {
             .as_ref()
             .map(|path| path.as_os_str().as_encoded_bytes());
         let has = |line: &[u8]| library.is_some_and(|library| line.ends_with(library));
-        maps.split(|byte| *byte == b'\n').any(has)
+        // The library wraps functions of libc. A program without one, as in Go, never calls it.
+        let is_libc = |line: &[u8]| {
+            let name = line.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+            let starts = ["libc.", "libc-", "ld-musl"];
+            starts
+                .iter()
+                .any(|start| name.starts_with(start.as_bytes()))
+        };
+        let lines = || maps.split(|byte| *byte == b'\n');
+        lines().any(has) && lines().any(is_libc)
     }
 
     /// To be called when the thread has opened a file: a shell does so for a redirection, just

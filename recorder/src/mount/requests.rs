@@ -99,9 +99,9 @@ fn time(time: Option<TimeOrNow>) -> Option<SystemTime> {
 
 impl Filesystem for Requests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // The last flag lets `ioctl` reach directories. The others are for speed.
+        // The last flag lets `ioctl` reach directories. The others are for speed. `FUSE_ASYNC_DIO`
+        // is not among them: with it, the kernel ignores `O_DSYNC` for asynchronous direct writes.
         let wanted = InitFlags::FUSE_PARALLEL_DIROPS
-            | InitFlags::FUSE_ASYNC_DIO
             | InitFlags::FUSE_CACHE_SYMLINKS
             | InitFlags::FUSE_NO_OPENDIR_SUPPORT
             | InitFlags::FUSE_HAS_IOCTL_DIR;
@@ -153,6 +153,8 @@ impl Filesystem for Requests {
         _: bool,
         reply: ReplyAttr,
     ) {
+        let is_chosen = |time| matches!(time, Some(TimeOrNow::SpecificTime(_)));
+        let are_times_chosen = is_chosen(accessed) || is_chosen(modified);
         let (accessed, modified) = (time(accessed), time(modified));
         let change = NewAttributes {
             mode,
@@ -160,10 +162,11 @@ impl Filesystem for Requests {
             gid,
             accessed,
             modified,
+            are_times_chosen,
             len,
         };
-        // Changes of owner or timestamps leave no event, so the costly lookup of the caller (its
-        // process and stack) is skipped for them.
+        // Many changes of the owner change nothing, as in each transaction of SQLite. So the costly
+        // lookup of the caller (its process and stack) is skipped for them, and for times.
         let leaves_event = mode.is_some() || len.is_some();
         let caller = self.shared.caller_if(leaves_event, request);
         self.shared
@@ -413,6 +416,11 @@ impl Filesystem for Requests {
                     answer(trees.print(dir, bytes));
                 });
         }
+        // `RWF_DSYNC` shows in these flags, too, and `O_SYNC` includes `O_DSYNC`.
+        if flags.0 & libc::O_DSYNC != 0 {
+            let piece = offset..offset + u64::from(len);
+            self.shared.sync_ranges.wrote(request.pid(), ino.0, piece);
+        }
         let is_direct = flags.0 & libc::O_DIRECT != 0;
         // The kernel may split one system call into several requests. `continues` is true for all
         // but the first, so that the log can join them. They share the call stack of the first.
@@ -442,8 +450,12 @@ impl Filesystem for Requests {
         data_only: bool,
         reply: ReplyEmpty,
     ) {
+        let coverage = self.shared.coverage(request, ino, data_only);
         self.shared.change(request, move |trees| {
-            reply_empty(reply, trees.sync(ino, data_only));
+            if let Some(note) = coverage.note {
+                trees.note(ino, note);
+            }
+            reply_empty(reply, trees.sync(ino, data_only, coverage.ranges));
         });
     }
 
@@ -528,7 +540,7 @@ impl Filesystem for Requests {
         _: FileHandle,
         offset: u64,
         to: INodeNo,
-        _: FileHandle,
+        to_handle: FileHandle,
         to_offset: u64,
         len: u64,
         _: CopyFileRangeFlags,
@@ -538,8 +550,16 @@ impl Filesystem for Requests {
         let len = len.min(1 << 30);
         self.shared.change(request, move |trees| {
             let nodes = trees.both(from, to);
-            let copied =
-                nodes.and_then(|(tree, from, to)| tree.copy((from, offset), (to, to_offset), len));
+            let copied = nodes.and_then(|(tree, from, to)| {
+                let copied = tree.copy((from, offset), (to, to_offset), len)?;
+                // Other filesystems sync a copy like a write, but FUSE sends no request for that.
+                let flags = to_handle.0 as i32;
+                if flags & libc::O_DSYNC != 0 && copied > 0 {
+                    let (data_only, range) = (flags != libc::O_SYNC, to_offset..to_offset + copied);
+                    tree.sync(to, data_only, Some(Vec::from([range])))?;
+                }
+                Ok(copied)
+            });
             match copied {
                 Ok(copied) => reply.written(copied as u32),
                 Err(error) => reply.error(error),

@@ -17,6 +17,7 @@ use super::log::Caller;
 use super::order::Order;
 use super::pieces::Pieces;
 use super::processes::Processes;
+use super::sync_ranges::{Coverage, SyncRanges};
 use super::tree::Result;
 use super::trees::Trees;
 use super::turns::Turns;
@@ -34,6 +35,7 @@ pub struct Shared {
     pub affinity: Affinity,
     /// Recognizes the requests into which the kernel has split one `write` call.
     pub pieces: Pieces,
+    pub sync_ranges: SyncRanges,
     pub processes: Processes,
     /// A helper thread that accesses the mount's files. An answering thread would deadlock on that.
     pub keeper: Keeper,
@@ -48,6 +50,7 @@ impl Shared {
             turns: Turns::default(),
             affinity: Affinity::default(),
             pieces: Pieces::default(),
+            sync_ranges: SyncRanges::default(),
             processes: Processes::new(preloaded_library),
             keeper: Keeper::default(),
             stack_reader: OnceLock::new(),
@@ -136,7 +139,7 @@ impl Shared {
             return reply.opened(KEEPER, open_flags(ino));
         }
         self.trees().opened(Inode::of(ino));
-        let answer = move || reply.opened(PROGRAM, open_flags(ino));
+        let answer = move || reply.opened(handle(flags), open_flags(ino));
         if matches!(Inode::of(ino), Inode::Node(..)) && self.may_map(request, flags) {
             self.map(ino, answer);
         } else {
@@ -152,13 +155,12 @@ impl Shared {
         reply: ReplyCreate,
     ) -> impl FnOnce(Result<FileAttr>) + Send + 'static {
         let may_map = self.may_map(request, flags);
-        let shared = self.clone();
+        let (shared, handle) = (self.clone(), handle(flags));
         move |created| match created {
             Ok(attributes) => {
                 let ino = attributes.ino;
                 let flags = open_flags(ino);
-                let answer =
-                    move || reply.created(&TTL, &attributes, Generation(0), PROGRAM, flags);
+                let answer = move || reply.created(&TTL, &attributes, Generation(0), handle, flags);
                 if may_map {
                     shared.map(ino, answer);
                 } else {
@@ -236,6 +238,30 @@ impl Shared {
         self.processes.without_library(request.pid(), &self.turns)
     }
 
+    /// Waits until stores to memory maps are recorded, too. The mount sees them only when the
+    /// kernel writes the pages back. So this starts the write-back, and queues a barrier behind it.
+    /// Not for the threads that answer requests.
+    pub fn flush_memory_maps(&self) {
+        if self.order.is_idle() {
+            return; // no file is mapped
+        }
+        self.order.begin_write_back();
+        let (answer, settled) = std::sync::mpsc::channel();
+        self.keeper.ask(Job::Barrier(answer));
+        // If the keeper has ended, so has the mount.
+        let _ = settled.recv();
+    }
+
+    /// Which part of a file a sync request is for.
+    pub fn coverage(&self, request: &Request, ino: INodeNo, data_only: bool) -> Coverage {
+        let (thread, is_mapped) = (request.pid(), self.order.is_mapped(ino.0));
+        let find = || {
+            self.sync_ranges
+                .of_sync(thread, ino.0, data_only, is_mapped)
+        };
+        self.turns.may_block(find)
+    }
+
     /// Ends the tracking of a file's maps at its last close. The keeper's handle is not counted.
     pub fn release(&self, ino: INodeNo, handle: FileHandle) {
         if handle != KEEPER
@@ -249,9 +275,14 @@ impl Shared {
     }
 }
 
-/// File handles only distinguish who opened the file: the keeper thread, or a program.
+/// The handle of the files that the keeper thread opens.
 const KEEPER: FileHandle = FileHandle(1);
-const PROGRAM: FileHandle = FileHandle(0);
+
+/// The handle of a program's file is its flags `O_SYNC` and `O_DSYNC`, which can't change later.
+/// A request to copy bytes has only the handle.
+fn handle(flags: OpenFlags) -> FileHandle {
+    FileHandle((flags.0 & libc::O_SYNC) as u64)
+}
 
 /// How long the kernel may cache names and attributes: a year, since all changes go through it.
 pub const TTL: Duration = Duration::from_hours(8760);

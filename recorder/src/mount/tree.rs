@@ -5,6 +5,7 @@
 mod data;
 mod existing;
 mod names;
+mod stats;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -13,7 +14,7 @@ use std::time::SystemTime;
 use fuser::{Errno, FileType};
 
 use super::log::Log;
-use super::node::{Dir, File, Kind, Node, now};
+use super::node::{Dir, File, Kind, Node};
 use crate::recording::{Op, Owner};
 
 pub use existing::TreeError;
@@ -32,6 +33,8 @@ pub struct Tree {
     pub log: Log,
     nodes: BTreeMap<u64, Node>,
     last_node: u64,
+    /// The nodes whose owner or times have changed since `record_stats`.
+    changed_stats: Vec<u64>,
 }
 
 /// What to create.
@@ -52,6 +55,8 @@ pub struct NewAttributes {
     pub gid: Option<u32>,
     pub accessed: Option<SystemTime>,
     pub modified: Option<SystemTime>,
+    /// One of the times is not simply that of the clock.
+    pub are_times_chosen: bool,
     pub len: Option<u64>,
 }
 
@@ -64,6 +69,7 @@ impl Tree {
             log: Log::default(),
             nodes: BTreeMap::from([(ROOT, root)]),
             last_node: ROOT,
+            changed_stats: vec![ROOT],
         }
     }
 
@@ -84,10 +90,7 @@ impl Tree {
 
     /// The directory, for a change of its names. Its times change, too.
     fn dir_mut(&mut self, ino: u64) -> Result<&mut Dir> {
-        let node = self.node_mut(ino)?;
-        node.modified = now();
-        node.changed = node.modified;
-        match &mut node.kind {
+        match &mut self.touch(ino)?.kind {
             Kind::Dir(dir) => Ok(dir),
             _ => Err(Errno::ENOTDIR),
         }
@@ -231,27 +234,6 @@ impl Tree {
         let children: Vec<_> = dir.iter().map(with_path).collect();
         for (path, child) in children {
             self.record_owners(child, &path)?;
-        }
-        Ok(())
-    }
-
-    pub fn set_attributes(&mut self, ino: u64, change: NewAttributes) -> Result<()> {
-        if let Some(len) = change.len {
-            self.set_len(ino, len)?;
-        }
-        let node = self.node_mut(ino)?;
-        node.changed = now();
-        node.accessed = change.accessed.unwrap_or(node.accessed);
-        node.modified = change.modified.unwrap_or(node.modified);
-        if change.uid.or(change.gid).is_some() {
-            node.owner.uid = change.uid.unwrap_or(node.owner.uid);
-            node.owner.gid = change.gid.unwrap_or(node.owner.gid);
-            for path in self.paths(ino) {
-                self.record_owner(ino, &path)?;
-            }
-        }
-        if let Some(mode) = change.mode {
-            self.set_mode(ino, mode & 0o7777)?;
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use fuser::{Errno, FileAttr, FileType, INodeNo};
@@ -43,6 +44,7 @@ impl Trees {
     /// The tree with this number, set up to attribute its next events to the current caller.
     pub fn get(&mut self, dir: u64) -> Result<&mut Tree> {
         let tree = self.trees.get_mut(&dir).ok_or(Errno::ENOENT)?;
+        tree.record_stats(); // those that the previous request has changed
         tree.log.caller = self.caller.clone();
         Ok(tree)
     }
@@ -93,6 +95,12 @@ impl Trees {
     /// Adds a note about a refused request to the recording of the tree that contains `ino`.
     pub fn note(&mut self, ino: INodeNo, note: String) {
         if let Ok((tree, _)) = self.at(ino) {
+            tree.log.note(note);
+        }
+    }
+
+    pub fn note_in_all(&mut self, note: &str) {
+        for tree in self.trees.values_mut() {
             tree.log.note(note);
         }
     }
@@ -190,12 +198,17 @@ impl Trees {
         Ok(())
     }
 
-    pub fn sync(&mut self, ino: INodeNo, data_only: bool) -> Result<()> {
+    pub fn sync(
+        &mut self,
+        ino: INodeNo,
+        data_only: bool,
+        ranges: Option<Vec<Range<u64>>>,
+    ) -> Result<()> {
         match Inode::of(ino) {
             Inode::Output(_) => Ok(()),
             _ => self
                 .at(ino)
-                .and_then(|(tree, node)| tree.sync(node, data_only)),
+                .and_then(|(tree, node)| tree.sync(node, data_only, ranges)),
         }
     }
 
@@ -204,6 +217,7 @@ impl Trees {
         let inode = Inode::of(ino);
         for (dir, tree) in &mut self.trees {
             if matches!(inode, Inode::Root) || matches!(inode, Inode::Node(of, _) if of == *dir) {
+                tree.record_stats();
                 tree.log.caller = self.caller.clone();
                 tree.log.push(Op::SyncAll);
             }

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+use super::interpreter::code_paths;
+use crate::mount::codes::{PERL_SWITCH, PYTHON_SWITCH};
 use crate::mount::{Show, variable};
 
 /// What to run, and where.
@@ -64,14 +66,13 @@ impl Program {
 /// work so far is durable, so it must be recorded in order with the file operations.
 pub fn print_at_once(command: &mut Command) {
     if variable(command, "PYTHONUNBUFFERED").is_none() {
-        command.env("PYTHONUNBUFFERED", "1");
+        command.env("PYTHONUNBUFFERED", format!("{PYTHON_SWITCH}1"));
     }
-    // `$|=1` turns buffering off. `-M` lets us pass code after the name of any module.
     let mut options = variable(command, "PERL5OPT").unwrap_or_default();
     if !options.is_empty() {
         options.push(" ");
     }
-    options.push("-Mvars;$|=1");
+    options.push(format!("{PERL_SWITCH}1"));
     command.env("PERL5OPT", options);
 }
 
@@ -80,9 +81,9 @@ pub fn name_of(program: &[OsString]) -> String {
     let Some((name, arguments)) = program.split_first() else {
         return String::new();
     };
-    let script = script(name, arguments, Path::new(""));
-    let path = script.map_or_else(|| PathBuf::from(name), |(_, script)| script);
-    let name = path.file_name().unwrap_or_default();
+    let code = code_paths(name, arguments, Path::new(""));
+    let path = code.script.map_or(name, |index| &arguments[index]);
+    let name = Path::new(path).file_name().unwrap_or_default();
     name.to_string_lossy().into_owned()
 }
 
@@ -95,12 +96,10 @@ pub fn command(program: &[OsString], from: &Path, dir: &Path) -> Option<Command>
     let (name, arguments) = program.split_first()?;
     let mut command = Command::new(find(name, from));
     let mut runs_in = dir;
-    let script = script(name, arguments, from);
+    let code = code_paths(name, arguments, from);
     for (index, argument) in arguments.iter().enumerate() {
-        if let Some((script_index, path)) = &script
-            && *script_index == index
-        {
-            command.arg(path);
+        if code.script == Some(index) || code.loaded.contains(&index) {
+            command.arg(from.join(argument));
             continue;
         }
         let filled = fill(argument, dir);
@@ -112,26 +111,6 @@ pub fn command(program: &[OsString], from: &Path, dir: &Path) -> Option<Command>
     // With the inherited `$PWD`, a program that uses it would write to the user's own directory.
     command.current_dir(runs_in).env("PWD", runs_in);
     Some(command)
-}
-
-/// Programs that take a script as their first argument after the options.
-const INTERPRETERS: [&str; 13] = [
-    "bash", "dash", "java", "lua", "node", "perl", "php", "python", "Rscript", "ruby", "sh",
-    "tclsh", "zsh",
-];
-
-/// Finds the script that an interpreter runs, as opposed to a file that it works on. Returns its
-/// index among the arguments, and its path.
-fn script(name: &OsStr, arguments: &[OsString], from: &Path) -> Option<(usize, PathBuf)> {
-    let name = Path::new(name).file_name()?.to_str()?;
-    let name = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-    if !INTERPRETERS.contains(&name) {
-        return None;
-    }
-    let is_option = |argument: &OsString| argument.as_bytes().starts_with(b"-");
-    let index = arguments.iter().position(|argument| !is_option(argument))?;
-    let script = from.join(&arguments[index]);
-    script.is_file().then_some((index, script))
 }
 
 /// Replaces each `{}` by the path of the directory.
@@ -177,27 +156,4 @@ pub fn shell(command: &str, from: &Path) -> Command {
         shell.arg("-c").arg(command);
     }
     shell
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_script_is_found_among_the_arguments_of_its_interpreter() {
-        let dir = tempfile::tempdir().unwrap();
-        let from = dir.path();
-        #[allow(clippy::disallowed_methods)] // A real script.
-        std::fs::write(from.join("kv.py"), "").unwrap();
-        let check = |words: &str, expected: Option<usize>| {
-            let words: Vec<OsString> = words.split(' ').map(Into::into).collect();
-            let found = script(&words[0], &words[1..], from);
-            assert_eq!(found.map(|(index, _)| index), expected, "{words:?}");
-        };
-        check("python3 kv.py put a", Some(0));
-        check("/usr/bin/python3.12 -u kv.py", Some(1));
-        check("python3 -m kv", None);
-        check("sqlite3 kv.py", None);
-        check("sh missing.sh", None);
-    }
 }

@@ -1,6 +1,7 @@
 //! Tests of the recorder. They do file operations on a real FUSE mount, and check the recording.
 #![allow(clippy::disallowed_methods)] // These tests use real files.
 
+mod fidelity;
 mod operations;
 mod programs;
 mod real_directory;

@@ -148,9 +148,9 @@ pub fn sync(dir: &Path) {
 fn a_program_without_the_library_is_named() {
     require!(fuse());
     let script = "env -u LD_PRELOAD sh -c 'echo 1 > a; echo 2 > b'; echo 3 > c";
-    let recording = run(&shell(script));
+    let recording = run(&shell(script).env("AFTERIMAGE_NO_SECCOMP", "1"));
     let notes: Vec<_> = recording.notes.keys().collect();
-    assert_eq!(notes.len(), 1);
+    assert_eq!(notes.len(), 2);
     assert!(notes[0].ends_with("sh: its sync_file_range, syncfs and sync are not seen"));
 }
 

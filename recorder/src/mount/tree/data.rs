@@ -2,14 +2,16 @@
 //! applied to the file in memory, and recorded as events in `self.log`, which also stores the
 //! written bytes. `ino` is a node's number within this tree.
 
+use std::ops::Range;
+
 use fuser::Errno;
 use rustix::fs::FallocateFlags;
 
 use super::{Result, Tree};
 use crate::mount::content::Content;
 use crate::mount::log::WriteInfo;
-use crate::mount::node::{File, Kind, now};
-use crate::recording::{Allocate, By, FileId, Op};
+use crate::mount::node::{File, Kind};
+use crate::recording::{Allocate, By, Detail, FileId, Op};
 
 /// A disk writes this many bytes completely or not at all.
 const SECTOR: usize = 512;
@@ -34,9 +36,7 @@ impl Tree {
     }
 
     fn touch_file(&mut self, ino: u64) -> Result<&mut File> {
-        let node = self.node_mut(ino)?;
-        node.modified = now();
-        node.changed = node.modified;
+        self.touch(ino)?;
         self.file_mut(ino)
     }
 
@@ -152,9 +152,18 @@ impl Tree {
         Ok(bytes.len() as u64)
     }
 
-    pub fn sync(&mut self, ino: u64, data_only: bool) -> Result<()> {
+    /// `ranges`: `None` for the whole file.
+    pub fn sync(
+        &mut self,
+        ino: u64,
+        data_only: bool,
+        ranges: Option<Vec<Range<u64>>>,
+    ) -> Result<()> {
         let file = self.file_id(ino)?;
         self.log.push(Op::Sync { file, data_only });
+        if let Some(bytes) = ranges {
+            self.log.add_detail(|at| Detail::Ranges { at, bytes });
+        }
         Ok(())
     }
 

@@ -66,17 +66,7 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Sets the owners of existing files. This leaves no event.
-    pub fn set_owners(&mut self, owners: &BTreeMap<String, Owner>) {
-        for (path, owner) in owners {
-            let node = self.find(path).and_then(|ino| self.nodes.get_mut(&ino));
-            if let Some(node) = node {
-                node.owner = *owner;
-            }
-        }
-    }
-
-    fn find(&self, path: &str) -> Option<u64> {
+    pub(super) fn find(&self, path: &str) -> Option<u64> {
         let mut parts = path.split('/').filter(|part| !part.is_empty());
         parts.try_fold(ROOT, |at, part| self.lookup(at, OsStr::new(part)).ok())
     }
@@ -104,6 +94,9 @@ impl Tree {
                 listed.push(Existing { path, mode, node });
             }
         }
+        self.record_owner(ROOT, "")?;
+        self.changed_stats = self.nodes.keys().copied().collect();
+        self.record_stats();
         let mode = self.node(ROOT)?.mode;
         // The list has no entry for the root, so a changed mode of it becomes the first event.
         if mode != DIR_MODE {

@@ -33,6 +33,7 @@ impl Tree {
     pub(super) fn add(&mut self, node: Node) -> u64 {
         self.last_node += 1;
         self.nodes.insert(self.last_node, node);
+        self.changed_stats.push(self.last_node);
         self.last_node
     }
 
