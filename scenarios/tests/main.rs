@@ -8,6 +8,7 @@ mod log;
 mod machine;
 mod page;
 mod programs;
+mod replay_into;
 mod shards;
 mod shell;
 mod shrink;

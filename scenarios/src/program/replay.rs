@@ -1,15 +1,22 @@
 //! `afterimage replay` of a recording: writes the files as one crash leaves them, and beside them
 //! the lines that the program had printed by then. These are the two arguments of the user's check.
+//!
+//! The recording may come from a stranger, and the crash ID may be that of another recording.
 
-use std::io::Write;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Write};
 use std::path::Path;
 
-use afterimage_disk::explain::{Crash, CrashState};
-use afterimage_recorder::lay_out;
+use afterimage_disk::disk::Profile;
+use afterimage_disk::explain::{Crash, CrashState, Effect};
+use afterimage_disk::lines::printable;
+use afterimage_recorder::lay_out_without_set_id;
+use afterimage_recorder::recording::{Player, Recording, named, prepare};
 
 use super::load;
 use crate::error::Error;
-use crate::out::Out;
+use crate::out::{Out, note};
 use crate::seed::SeedOrFile;
 use crate::status::Status;
 
@@ -22,15 +29,30 @@ pub fn replay(file: &SeedOrFile, crash: &Crash, into: &Path) -> Result<Status, E
     };
     let recording = load(file)?;
     let state = CrashState::of(&recording, crash).map_err(Error::io("play", file))?;
-    std::fs::create_dir(into).map_err(Error::io("create", into))?;
-    lay_out(&state.disk, &recording.rights(), into).map_err(Error::io("write to", into))?;
+    if let Some(why) = misfit(&recording, crash).map_err(Error::io("play", file))? {
+        let what = format!("{crash} is not a crash of this recording: {why}");
+        return Err(Error::in_file(file, what));
+    }
     let acks = into.with_added_extension("acks");
-    let printed: String = recording
-        .printed()
-        .take(state.promised)
-        .flat_map(|line| [line, "\n"])
-        .collect();
-    std::fs::write(&acks, printed).map_err(Error::io("write", &acks))?;
+    std::fs::create_dir(into).map_err(Error::io("create", into))?;
+    let mut acks_file = File::create_new(&acks).map_err(|error| {
+        // It was made just now, and is empty. The other error is the one to report.
+        let _ = std::fs::remove_dir(into);
+        Error::io("create", &acks)(error)
+    })?;
+    let lines = recording.printed_bytes().into_iter().take(state.promised);
+    let printed = lines.flat_map(|line| line.into_iter().chain([b'\n']));
+    let printed: Vec<u8> = printed.collect();
+    acks_file
+        .write_all(&printed)
+        .map_err(Error::io("write", &acks))?;
+    let set_id = lay_out_without_set_id(&state.disk, &recording.rights(), into);
+    for path in set_id.map_err(Error::io("write to", into))? {
+        let path = printable(named(&path)).replace('\n', "\\n");
+        note(&format!(
+            "left out the set-user-id and set-group-id bits of {path}"
+        ));
+    }
     let mut out = Out::stdout();
     writeln!(
         out,
@@ -40,4 +62,50 @@ pub fn replay(file: &SeedOrFile, crash: &Crash, into: &Path) -> Result<Status, E
     )?;
     out.flush()?;
     Ok(Status::Ok)
+}
+
+/// Why the crash can't be one of this recording: it loses something that is not pending.
+fn misfit(recording: &Recording, crash: &Crash) -> io::Result<Option<String>> {
+    if crash.is_kill() {
+        return Ok(None);
+    }
+    let on_profile = pending(recording, crash.profile, crash.at)?;
+    // A report may have a loss that was shrunk on posix-worst, of which only a part does the harm.
+    let mut anywhere = pending(recording, Profile::POSIX_WORST, crash.at)?;
+    anywhere.extend(&on_profile);
+    let parts = || crash.lost.iter().chain(&crash.garbage);
+    let has_event = |all: &BTreeSet<Effect>, event| all.iter().any(|of| of.event == event);
+    let mut events = crash.lost_events.iter().copied();
+    let wrong_part = parts().find(|part| !anywhere.contains(part));
+    let wrong = wrong_part.map(|part| part.event);
+    if let Some(event) = wrong.or_else(|| events.clone().find(|of| !has_event(&anywhere, *of))) {
+        return Ok(Some(if event < crash.at {
+            format!("event {event} has no such unsynced change then")
+        } else {
+            format!("event {event} does not come before it")
+        }));
+    }
+    let loses_any = parts().any(|part| on_profile.contains(part))
+        || events.any(|event| has_event(&on_profile, event));
+    Ok((!loses_any).then(|| format!("what it loses is durable by then on {}", crash.profile)))
+}
+
+/// What a power cut after this many events may lose.
+fn pending(recording: &Recording, profile: Profile, at: usize) -> io::Result<BTreeSet<Effect>> {
+    let disk = prepare(recording, profile)?.fork();
+    let mut player = Player::new(recording, &disk)?;
+    disk.record_ops(true);
+    // The disk numbers its mutating operations from 1.
+    let mut event_of_op = Vec::new();
+    for event in 0..at {
+        player.play_event(event)?;
+        let ops = disk.take_ops().into_iter();
+        event_of_op.extend(ops.filter(|op| op.kind.mutates()).map(|_| event));
+    }
+    let units = disk.pending().into_iter();
+    let effects = units.map(|unit| Effect {
+        event: event_of_op[unit.op.n as usize - 1],
+        part: unit.part,
+    });
+    Ok(effects.collect())
 }
