@@ -28,8 +28,8 @@ impl Report<'_> {
     /// If the recording can't be played.
     pub fn data(&self) -> io::Result<Value> {
         let teller = Teller::new(self.recording);
-        let events: Vec<ShownEvent> = (0..self.recording.events.len())
-            .map(|index| ShownEvent::of(&teller, index))
+        let events: Vec<ShownEvent> = (self.recording.kinds().into_iter().enumerate())
+            .map(|(index, kind)| ShownEvent::of(&teller, index, kind))
             .collect();
         let disks = disks_before_crashes(self.recording, self.findings)?;
         let to_json = |found| finding(&teller, found, &ShownCrash::of(found, &disks));
@@ -69,7 +69,7 @@ struct ShownEvent<'a> {
 }
 
 impl<'a> ShownEvent<'a> {
-    fn of(teller: &'a Teller<'_>, index: usize) -> Self {
+    fn of(teller: &'a Teller<'_>, index: usize, kind: &'static str) -> Self {
         let event = &teller.recording.events[index];
         let step = &teller.outline.steps[index];
         let file = match &event.op {
@@ -94,7 +94,7 @@ impl<'a> ShownEvent<'a> {
             k: match &event.op {
                 Op::SyncFailed { .. } => "failed fsync",
                 op if op.page().is_some() => "store", // a write through a memory map
-                op => op.kind(),
+                _ => kind,
             },
             n: step.number,
             f: file,

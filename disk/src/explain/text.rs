@@ -213,6 +213,7 @@ impl Teller<'_> {
         let kind = match op {
             op if op.page().is_some() => "store",
             Op::Print { .. } if self.recording.is_of_library() => "ack",
+            Op::Sync { .. } | Op::Mode { .. } => self.recording.kinds()[event],
             op => op.kind(),
         };
         let mut line = one_line(&format!("{number:>5} {kind:<9} {what}"));

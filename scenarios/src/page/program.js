@@ -21,6 +21,7 @@ const WORDS = {
   write: (e) => `writes ${many(e.len, 'byte')} to \`${e.f}\`` + (e.at ? `, from byte ${e.at.toLocaleString('en')} on` : ''),
   store: (e) => `a store to the memory map of \`${e.f}\`, from byte ${e.at.toLocaleString('en')} on`,
   truncate: (e) => `sets the length of \`${e.f}\` to ${many(e.len, 'byte')}`, fallocate: (e) => `calls fallocate on \`${e.f}\``, chmod: (e) => `changes the permissions of \`${e.f}\``,
+  chown: (e) => `changes the owner of \`${e.f}\``, utimes: (e) => `sets the times of \`${e.f}\``, 'range sync': (e) => `syncs a range of \`${e.f}\``,
   fsync: (e) => `syncs \`${e.f}\``, 'failed fsync': (e) => `tries to sync \`${e.f}\`, and gets an error`, 'fsync directory': (e) => `syncs the directory \`${e.f}\``, sync: () => 'syncs everything',
   sync_file_range: (e) => `starts write-back of \`${e.f}\`, which guarantees nothing`,
   print: (e) => `prints “${e.f}”`,
@@ -31,9 +32,9 @@ const plain = (e) => (e.k === 'print' ? `print "${e.f}"` : `${e.k} ${e.f}${e.to 
 
 const KINDS = {
   writes: ['write', 'store', 'truncate', 'fallocate'], names: ['create', 'mkdir', 'symlink', 'mkfifo', 'bind', 'link', 'rename', 'exchange', 'delete', 'rmdir'],
-  syncs: ['fsync', 'fsync directory', 'sync', 'failed fsync', 'sync_file_range'], printed: ['print'],
+  syncs: ['fsync', 'range sync', 'fsync directory', 'sync', 'failed fsync', 'sync_file_range'], printed: ['print'],
 };
-const CHANGES = new Set([...KINDS.writes, ...KINDS.names]), SYNCS = new Set(['fsync', 'fsync directory', 'sync']);
+const CHANGES = new Set([...KINDS.writes, ...KINDS.names]), SYNCS = new Set(['fsync', 'range sync', 'fsync directory', 'sync']);
 const FATES = { disk: [DURABLE, 'durable'], kept: [CACHED, 'kept by chance'], lost: [LOST, 'lost'], part: [LOST, 'partly lost'], never: [NONE, 'not reached'] };
 function fate(i) {
   const is = fates[i], box = make('span', { className: 'fate ' + (is || '') });
