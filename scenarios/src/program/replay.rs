@@ -76,7 +76,12 @@ fn misfit(recording: &Recording, crash: &Crash) -> io::Result<Option<String>> {
     let parts = || crash.lost.iter().chain(&crash.garbage);
     let has_event = |all: &BTreeSet<Effect>, event| all.iter().any(|of| of.event == event);
     let mut events = crash.lost_events.iter().copied();
-    let wrong_part = parts().find(|part| !anywhere.contains(part));
+    // An ID may list more parts of an event than it has, as long as one of them exists.
+    let fitting: BTreeSet<Effect> = parts()
+        .filter(|of| anywhere.contains(of))
+        .copied()
+        .collect();
+    let wrong_part = parts().find(|part| !has_event(&fitting, part.event));
     let wrong = wrong_part.map(|part| part.event);
     if let Some(event) = wrong.or_else(|| events.clone().find(|of| !has_event(&anywhere, *of))) {
         return Ok(Some(if event < crash.at {
