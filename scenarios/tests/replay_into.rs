@@ -104,3 +104,19 @@ fn no_bit_of_a_version_2_recording_can_change_unnoticed() {
     }
     shell.refuses("replay a.rec --crash 3 --into out", "damaged");
 }
+
+/// The program overwrote the second page of `db` with `A`, then the first with `B` and `O_DSYNC`.
+/// It changed the file's owner and times, and printed a line that is not UTF-8.
+#[test]
+fn the_golden_recording_of_version_2_keeps_its_details() {
+    let shell = Shell::new();
+    let golden = include_bytes!("golden/v2/recordings/details.rec");
+    fs::write(shell.path("a.rec"), golden).unwrap();
+    let recording = Recording::load(&shell.path("a.rec")).unwrap();
+    let kinds = ["write", "write", "range sync", "chown", "utimes", "print"];
+    assert_eq!(recording.kinds(), kinds);
+    shell.text("replay a.rec --crash 6-0 --into out", 0);
+    assert_eq!(shell.read("out/db"), format!("B{}", "o".repeat(4099)));
+    assert_eq!(fs::metadata(shell.path("out/db")).unwrap().mtime(), 1000);
+    assert_eq!(fs::read(shell.path("out.acks")).unwrap(), b"caf\xe9\n");
+}
