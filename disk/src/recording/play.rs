@@ -214,7 +214,7 @@ impl<'a> Player<'a> {
                 set_mode(&self.disk, self.file(*file)?.id(), *mode);
             }
             Op::CreateDir { path, mode } | Op::Fifo { path, mode } | Op::Socket { path, mode } => {
-                set_mode(&self.disk, process.id(Path::new(path))?, *mode)
+                set_mode(&self.disk, process.id(Path::new(path))?, *mode);
             }
             // A recording that was put together by hand may have a mode for a path that it lacks.
             Op::Mode { path, mode } if let Ok(id) = process.id(Path::new(path)) => {
