@@ -131,6 +131,9 @@ pub fn search<'a>(
     for what in left_out {
         coverage.leave_out(what);
     }
+    if recording.notes.keys().any(|note| crate::leaves_out(note)) {
+        coverage.leave_out("crash states that the recording does not show: see its notes");
+    }
     let warnings = Vec::from_iter(checker.warning()?);
     let found = Found {
         explained,
