@@ -226,10 +226,8 @@ pub unsafe extern "C" fn setvbuf(
 
 fn program_chooses(stream: Stream) {
     // SAFETY: this is the address of libc's variable.
-    if LIBC
-        .stdout
-        .is_some_and(|stdout| unsafe { stdout.read() } == stream)
-    {
+    let stdout = LIBC.stdout.map(|stdout| unsafe { stdout.read() });
+    if stdout == Some(stream) {
         PROGRAM_HAS_CHOSEN.store(true, Relaxed);
         STREAM.store(null_mut(), Relaxed);
     }
