@@ -3,6 +3,7 @@
 use std::fs;
 
 use afterimage_prerequisites::require;
+use afterimage_recorder::recording::Recording;
 use serde_json::{Value, json};
 
 use super::Shell;
@@ -193,10 +194,16 @@ fn only_the_command_of_an_own_unchanged_recording_is_run() {
     require!(fuse());
     let shell = Shell::new();
     shell.run_expecting("afterimage record -o own.rec -- sh -c 'echo data > a'", 0);
-    let edit = format!("s|echo data|touch {}/ran; &|", shell.path().display());
-    shell.run(&format!(
-        "cp own.rec copy.rec; sed '{edit}' own.rec > command.rec; sed '3,$s/\"a\"/\"b\"/' own.rec > files.rec"
-    ));
+    // An edit of the file's text would only spoil its checksum.
+    let save_edited = |name: &str, edit: &dyn Fn(&mut Recording)| {
+        let mut recording = Recording::load(&shell.path().join("own.rec")).unwrap();
+        edit(&mut recording);
+        recording.save(&shell.path().join(name)).unwrap();
+    };
+    let touch = format!("touch {}/ran; ", shell.path().display());
+    save_edited("command.rec", &|it| it.command[2].insert_str(0, &touch));
+    save_edited("files.rec", &|it| it.data[0] = b'D');
+    shell.run_expecting("cp own.rec copy.rec", 0);
     shell.run_expecting("afterimage explore copy.rec", 0);
     shell.refuses("explore command.rec", 2, "/ran; echo data > a'");
     shell.refuses("explore files.rec", 2, "--trust-recording");
