@@ -36,6 +36,10 @@ interleave rounds="100000":
 properties cases="100000":
     PROPTEST_RNG_SEED=$(date +%s) PROPTEST_CASES={{cases}} cargo test --package afterimage-disk --lib properties
 
+# The verdicts of the search for missing syncs against a naive enumeration, with new random cases.
+verdicts cases="5000":
+    PROPTEST_RNG_SEED=$(date +%s) AFTERIMAGE_VERDICT_CASES={{cases}} cargo test --package afterimage-disk --test integration verdicts::properties
+
 # Arbitrary bytes into a decoder, for as long as you like: `just fuzz segment`.
 fuzz target *args:
     cargo +nightly fuzz run {{target}} {{args}}
