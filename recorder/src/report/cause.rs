@@ -4,7 +4,7 @@
 use std::fmt;
 
 use afterimage_disk::explain::{Finding, user_frame};
-use afterimage_disk::recording::{Outline, Recording};
+use afterimage_disk::recording::{Outline, Recording, named};
 use serde::{Deserialize, Serialize};
 
 use super::add_new;
@@ -23,6 +23,9 @@ pub struct Cause {
     pub missing: Option<Missing>,
     /// Further missing syncs, if one sync is not enough or if another one would do as well.
     pub others: Vec<Missing>,
+    /// Further paths that lack the same sync as `missing`, because the program treats them alike.
+    #[serde(default)]
+    pub other_paths: Vec<String>,
     /// The length of `all_places`.
     pub places: usize,
     /// Each place, named by the operation before which the sync is missing.
@@ -85,6 +88,7 @@ pub fn merge(causes: &mut Vec<Cause>, more: Vec<Cause>) {
             continue;
         };
         add_new(&mut known.all_places, cause.all_places);
+        add_new(&mut known.other_paths, cause.other_paths);
         for missing in cause.others {
             if known.others.iter().all(|other| other.sync != missing.sync) {
                 known.others.push(missing);
@@ -112,6 +116,7 @@ fn cause(recording: &Recording, outline: &Outline, found: &Finding) -> Cause {
             source: source.map(|frame| frame.place.clone()),
         }
     });
+    let other_paths = found.other_paths(recording, outline).into_iter();
     Cause {
         says: found.says.clone(),
         lost: found
@@ -122,6 +127,7 @@ fn cause(recording: &Recording, outline: &Outline, found: &Finding) -> Cause {
         kind: found.kind_name().to_owned(),
         missing: missing.next(),
         others: missing.collect(),
+        other_paths: other_paths.map(|path| named(&path).to_owned()).collect(),
         places: found.places.len(),
         all_places: found.places.iter().map(|event| refer(*event)).collect(),
         profile: found.profile.name.to_owned(),

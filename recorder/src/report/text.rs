@@ -261,6 +261,9 @@ fn listed(title: &str, causes: &[Cause]) -> Result<String, fmt::Error> {
             let also = if lines.is_empty() { "" } else { "also: " };
             lines.push(format!("{also}fsync {what}{missing}"));
         }
+        if !cause.other_paths.is_empty() {
+            lines.push(format!("also: fsync {}", cause.other_paths.join(", ")));
+        }
         if lines.is_empty() {
             lines.push(cause.kind.clone());
         } else if let more @ 1.. = cause.places.saturating_sub(1) {

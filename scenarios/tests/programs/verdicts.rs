@@ -274,3 +274,16 @@ fn an_empty_history_or_litmus_file_does_not_pass() {
     shell.refuses("check history --model kv", 3, "nothing was checked");
     shell.refuses("litmus litmus", 3, "nothing was compared");
 }
+
+#[test]
+fn the_json_report_names_every_file_that_lacks_a_sync() {
+    require!(fuse());
+    let shell = Shell::new();
+    let check = "#!/bin/sh\nfor n in $(cat $2); do grep -qs $n $1/f$n || exit 1; done\n";
+    shell.script("check", check);
+    let options = "--profile ext4-ordered --setup 'touch f1 f2' --check ./check";
+    let program = "sh -c 'for n in 1 2; do echo $n >> f$n; echo $n; done'";
+    let cause = &shell.test(options, program, 1)["causes"][0];
+    assert_eq!(cause["missing"]["sync"], "f1");
+    assert_eq!(cause["other_paths"], json!(["f2"]), "{cause}");
+}
