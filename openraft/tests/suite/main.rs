@@ -8,6 +8,7 @@ mod committed;
 mod crash;
 mod failed_sync;
 mod full_disk;
+mod golden;
 mod modelled_log;
 mod one_history;
 mod reopen;
