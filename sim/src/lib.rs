@@ -13,8 +13,8 @@ mod engine;
 mod env;
 #[doc(hidden)]
 pub mod explore;
-#[doc(hidden)]
 pub mod kv;
+#[doc(hidden)]
 pub mod linear;
 pub mod member;
 pub mod mutants;
@@ -22,7 +22,9 @@ pub mod plan;
 mod protocol;
 mod recorder;
 mod recovery_probe;
+#[doc(hidden)]
 pub mod report;
+#[doc(hidden)]
 pub mod run;
 mod run_options;
 mod scenario;

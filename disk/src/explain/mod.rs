@@ -58,10 +58,14 @@ pub use checker::{CheckError, CheckRequest, StateChecker, Verdict};
 pub use coverage::Coverage;
 pub use crash::{Crash, Effect};
 pub use finding::{Finding, Kind, Loss, Missing};
+#[doc(hidden)]
 pub use merge::kind_of;
 pub use outcome::{SearchError, SearchOutcome, explain, search_recording};
+#[doc(hidden)]
 pub use teller::user_frame;
+#[doc(hidden)]
 pub use text::Report;
+#[doc(hidden)]
 pub use timeline::CrashState;
 
 /// Checks the files that a crash left, for [`explain`]. See also [`StateChecker`].

@@ -19,5 +19,8 @@ mod search;
 
 pub use crate::choices::Level;
 pub use own::{Acks, Explore, Explored, Failure, Outcome};
+#[doc(hidden)]
 pub use point::{CrashKind, Op, Place, Point, RecoveryRun, Trail};
-pub use search::{Bounds, Counts, FailedRecovery, SearchResult, SystemUnderTest, search};
+pub use search::Counts;
+#[doc(hidden)]
+pub use search::{Bounds, FailedRecovery, SearchResult, SystemUnderTest, search};

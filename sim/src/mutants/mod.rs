@@ -13,6 +13,7 @@ use std::sync::Arc;
 use afterimage_engine::fs::Fs;
 use afterimage_engine::rule::{Broken, Rule};
 
+#[doc(hidden)]
 pub use self::impossible::Impossible;
 use crate::protocol;
 
@@ -40,11 +41,13 @@ pub struct MutantInfo {
 #[derive(Debug, Clone, Copy)]
 pub enum Plant {
     /// The engine breaks a rule.
+    #[doc(hidden)]
     Rule(Rule),
     /// A wrapper around the filesystem drops or changes operations.
     Fs(FsBug),
     /// The engine breaks a rule that protects it, and the wrapper does what the rule protects
     /// against.
+    #[doc(hidden)]
     Both(Rule, FsBug),
     /// The operator of the cluster does what must not be done.
     Operator(OperatorBug),
@@ -87,6 +90,7 @@ pub enum FsBug {
 
 /// All bugs that can be planted. Without the feature `mutants`, these are only the bugs that need
 /// no change inside the engine.
+#[doc(hidden)]
 pub fn catalogue() -> impl Iterator<Item = &'static MutantInfo> + Clone {
     let can_be_planted = |mutant: &&MutantInfo| {
         cfg!(feature = "mutants") || !matches!(mutant.plant, Plant::Rule(_) | Plant::Both(..))
@@ -99,6 +103,7 @@ pub fn catalogue() -> impl Iterator<Item = &'static MutantInfo> + Clone {
 }
 
 /// The known bugs that cannot be planted.
+#[doc(hidden)]
 pub fn impossible() -> &'static [Impossible] {
     match protocol::custom() {
         Some(_) => &[],
@@ -107,6 +112,7 @@ pub fn impossible() -> &'static [Impossible] {
 }
 
 /// The bug with this name.
+#[doc(hidden)]
 pub fn find(name: &str) -> Option<&'static MutantInfo> {
     catalogue().find(|m| m.name == name)
 }
@@ -128,6 +134,7 @@ impl MutantInfo {
     }
 
     /// Makes the engine break its rule on this thread, as long as the returned value exists.
+    #[doc(hidden)]
     pub fn broken(&self) -> Option<Broken> {
         match self.plant {
             #[cfg(feature = "mutants")]

@@ -6,7 +6,9 @@
 //! A step may leave a choice open, such as which member is "the leader". A run writes its choices
 //! back into the plan, which is then called *resolved*.
 
+#[doc(hidden)]
 pub mod generate;
+#[doc(hidden)]
 pub mod seed_file;
 pub mod text;
 
@@ -28,11 +30,14 @@ mod words;
 mod tests;
 
 pub use action::{Action, Ask, CountFrom, Side, Target};
+#[doc(hidden)]
 pub use generate::{UnknownScenario, generate};
 pub use milestone::{MessageKind, Milestone};
+#[doc(hidden)]
 pub use named::{NamedPlan, STORIES, WORKLOADS};
 pub use problem::{PlanError, Problem};
 pub use sections::{Cluster, Disk, Heal, Net, Workload};
+#[doc(hidden)]
 pub use seed_file::SeedFile;
 pub use store_op::{StoreEntry, StoreOp};
 pub(crate) use words::NODES_MAX;
@@ -47,6 +52,7 @@ const VERSION: u32 = 1;
 
 /// The scenario whose steps drive one store directly: all of them are
 /// [`Action::Store`], and no other scenario has such steps.
+#[doc(hidden)]
 pub const STORE: &str = "store";
 /// The node to which the events of that scenario belong.
 pub(crate) const NODE: NodeId = NodeId(1);
