@@ -14,6 +14,7 @@ mod file;
 mod modes;
 mod names;
 mod outline;
+#[doc(hidden)]
 pub mod place;
 mod play;
 mod stacks;
@@ -29,12 +30,18 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 pub use crate::disk::Allocate;
 pub use details::Detail;
-pub use file::{FORMAT, ReadError};
+#[doc(hidden)]
+pub use file::FORMAT;
+pub use file::ReadError;
+#[doc(hidden)]
 pub use names::FileNames;
 pub(crate) use names::relative;
 pub use outline::{Outline, Step, role};
+#[doc(hidden)]
 pub use play::{Player, Scope, finished, prepare};
+#[doc(hidden)]
 pub use tape::Tape;
+#[doc(hidden)]
 pub use words::{named, quoted, short};
 
 /// What a program did, from its start to its end.

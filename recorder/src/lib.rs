@@ -8,6 +8,7 @@
 // `kill` stands apart: it kills a real process, to confirm a finding without the simulated disk.
 mod check;
 mod explore;
+#[doc(hidden)]
 pub mod kill;
 mod layout;
 mod mount;
@@ -23,16 +24,27 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use afterimage_disk::recording;
 
-pub use check::{Check, Function, Trouble, kill_checks_and_exit};
+pub use check::Trouble;
+#[doc(hidden)]
+pub use check::{Check, Function, kill_checks_and_exit};
+#[doc(hidden)]
 pub use explore::{Explore, Found, explore, search};
+#[doc(hidden)]
 pub use layout::{lay_out, lay_out_without_set_id};
-pub use mount::{Changes, Dir, Mount, MountError, TreeError, leaves_out};
+#[doc(hidden)]
+pub use mount::{Changes, Dir, Mount, leaves_out};
+pub use mount::{MountError, TreeError};
+#[doc(hidden)]
 pub use recovery::{Recovery, SecondCrashes};
-pub use report::{
-    Outcome, ProgramReport, TestReport, TestResult, cause, set_aside, size, sound_headline,
-};
-pub use run::{Program, RecordError, name_of, record};
-pub use test::{Test, TestError, succeeded};
+pub use report::{Outcome, TestReport, cause};
+#[doc(hidden)]
+pub use report::{ProgramReport, TestResult, set_aside, size, sound_headline};
+pub use run::RecordError;
+#[doc(hidden)]
+pub use run::{Program, name_of, record};
+#[doc(hidden)]
+pub use test::succeeded;
+pub use test::{Test, TestError};
 
 /// Takes a lock even after a panic in another thread: a mount must still answer, and be removed.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

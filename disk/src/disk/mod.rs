@@ -88,6 +88,7 @@ pub use open_file::OpenFile;
 pub use process::Process;
 pub use profile::{FreshBlock, Growth, MetadataLog, NameOrder, Profile, Tear};
 pub use report::CrashReport;
+#[doc(hidden)]
 pub use text::VERB;
 pub use trigger::{CrashTrigger, FailTrigger, Pattern};
 

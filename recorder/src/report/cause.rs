@@ -81,6 +81,7 @@ impl Cause {
 }
 
 /// Adds the causes that another shard has found.
+#[doc(hidden)]
 pub fn merge(causes: &mut Vec<Cause>, more: Vec<Cause>) {
     for cause in more {
         let Some(known) = causes.iter_mut().find(|known| known.is_like(&cause)) else {
