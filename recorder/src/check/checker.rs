@@ -230,7 +230,7 @@ impl<'a> Checker<'a> {
             match &mut verdict {
                 Ok(()) => drop(self.slow_checks.fetch_add(1, Ordering::Relaxed)),
                 Err(again) if again.is_timeout && left != Some(limit) => {
-                    again.message = unconfirmed
+                    again.message = unconfirmed;
                 }
                 Err(_) => (),
             }
