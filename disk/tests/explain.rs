@@ -482,3 +482,33 @@ fn each_sync_that_is_left_out_is_named() {
     );
     assert!(left_out > 50, "{left_out} syncs");
 }
+
+/// A record is appended, and a mark in its first sector then commits it. Without the mark, the
+/// check can't cope with a record that is all zeros: no sync prevents that. With the mark, the
+/// second sector may be missing: a sync does prevent that, although the same write is lost.
+#[test]
+fn a_torn_record_does_not_hide_a_missing_sync_before_its_commit_mark() {
+    fn program(tape: &Tape) -> io::Result<()> {
+        let file = create(tape, "log")?;
+        tape.sync_dir(Path::new("."))?;
+        // The header allocates the block. Only then can its sectors persist one by one.
+        file.write_all_at(&[9; 100], 0)?;
+        file.sync(SyncMode::Data)?;
+        file.write_all_at(&[1; 700], 100)?;
+        file.write_all_at(&[2], 100)?;
+        file.sync(SyncMode::Data)?;
+        tape.print("committed".to_owned());
+        Ok(())
+    }
+    fn check(fs: &dyn Fs, _: usize) -> Result<(), String> {
+        let found = fs.read(Path::new("log")).unwrap_or_default();
+        let found = found.get(100..).unwrap_or_default();
+        match found.first() {
+            Some(2) => ensure(found[1..] == [1; 699], "bad"),
+            _ => ensure(found != [0; 700], "bad"),
+        }
+    }
+    let report = report_on(program, check, Profile::EXT4_ORDERED);
+    assert!(report.contains("1. fsync log"), "{report}");
+    assert!(report.contains("No fsync prevents this"), "{report}");
+}
