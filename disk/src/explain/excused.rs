@@ -175,6 +175,8 @@ impl Search<'_> {
             if loss.at > crash.at
                 || predictor.image(&with) != state.image
                 || image_without == state.image
+                // With a part of it overwritten, it is another loss than the one that failed.
+                || loss.lost.iter().any(|lost| self.is_overwritten(*lost, &with))
             {
                 return false;
             }

@@ -13,8 +13,10 @@ use std::io;
 
 use super::crash::{Crash, Effect};
 use super::search::{Failure, Search};
+use super::states::SECTOR;
 use super::timeline::{ReplayedDisk, Syncs, Timeline, Timelines};
 use crate::disk::{Class, Part};
+use crate::recording::Op;
 
 /// How many copies of the disk are kept at a time during the search for the first moment.
 const COPIES_MAX: usize = 16;
@@ -81,6 +83,39 @@ impl<'a> Search<'a> {
                 }
             }
         }
+        // An overwritten sector would be lost at an earlier moment, and is not at this one.
+        let crash = &failure.crash;
+        let less = crash.keeping(|effect| self.is_overwritten(effect, crash));
+        if less != *crash && predictor.image(&less) == failure.state.image {
+            failure.crash = less;
+        }
+    }
+
+    /// Whether `effect` is a sector that `crash` keeps from a later write. Its loss does not show
+    /// then, because a sector is written as a whole.
+    pub fn is_overwritten(&self, effect: Effect, crash: &Crash) -> bool {
+        let sectors = |event: usize| match &self.recording.events[event].op {
+            Op::Write {
+                file, offset, data, ..
+            } => {
+                let end = offset + data.len() as u64;
+                Some((file, offset / SECTOR..end.div_ceil(SECTOR)))
+            }
+            _ => None,
+        };
+        let (Part::Sector(index), Some((file, written))) = (effect.part, sectors(effect.event))
+        else {
+            return false;
+        };
+        let sector = written.start + u64::from(index);
+        (effect.event + 1..crash.at).any(|event| {
+            sectors(event).is_some_and(|(other, later)| {
+                other == file && later.contains(&sector) && {
+                    let part = Part::Sector((sector - later.start) as u32);
+                    !crash.lost.contains(&Effect { event, part })
+                }
+            })
+        })
     }
 
     /// The lost effects without which the check passes even on a disk that keeps no order.

@@ -31,7 +31,7 @@ const CHOICES_MAX: usize = 20_000;
 const PAIRS_MAX: usize = 8;
 /// At most this many files, those written last, are each lost together with a torn write.
 const FILES_MAX: usize = 8;
-const SECTOR: u64 = 512;
+pub(super) const SECTOR: u64 = 512;
 const SECTORS_PER_BLOCK: u64 = 8;
 
 /// What is pending at a crash point. Each list has one item for each unit, in the same order.
