@@ -146,7 +146,6 @@ impl Fields<'_> {
 }
 
 #[derive(Debug, Clone, Default)]
-#[doc(hidden)]
 pub struct Kv {
     slots: BTreeMap<u32, Slot>,
     restoring: Restoring,

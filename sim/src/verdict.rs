@@ -145,7 +145,6 @@ impl FromStr for Verdict {
 
 /// A broken rule, and what was seen.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Violation {
     pub invariant: Invariant,
     pub detail: String,
@@ -168,7 +167,6 @@ impl Violation {
 
 /// The node, entry, file, request or message that a violation is about, as far as there is one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Particulars {
     pub node: Option<NodeId>,
     pub entry: Option<EntryName>,

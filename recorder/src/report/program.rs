@@ -50,7 +50,9 @@ impl<'a> ProgramReport<'a> {
     pub fn is_sound(&self) -> bool {
         self.report().outcome(/* require_complete */ false) == Outcome::Passed
     }
+}
 
+impl ProgramReport<'_> {
     /// Says what was shown to work once the missing syncs are in place.
     pub fn proof(&self) -> Option<String> {
         text::proof(self.found, self.profile.name)
