@@ -96,7 +96,7 @@ fn facts(file: &Path, compare: Compare) -> BTreeSet<String> {
     facts
 }
 
-/// Runs the lines of `cases.txt` whose first argument is selected.
+/// Runs the lines of `cases.txt` whose arguments are selected.
 fn check_cases(is_selected: impl Fn(&str) -> bool) {
     let shell = Shell::new();
     let sources = [golden("inputs"), golden("v1/.")];
@@ -117,7 +117,7 @@ fn check_cases(is_selected: impl Fn(&str) -> bool) {
     {
         let (status, line) = case.split_once(' ').expect("a status and arguments");
         let command = line.split(' ').next().expect("a word");
-        if !is_selected(command) {
+        if !is_selected(line) {
             continue;
         }
         cases_run += 1;
@@ -141,14 +141,15 @@ fn check_cases(is_selected: impl Fn(&str) -> bool) {
     assert!(lost.is_empty(), "no longer in the reports: {lost:#?}");
 }
 
-/// The commands that mount a filesystem.
-fn records(command: &str) -> bool {
-    matches!(command, "test" | "record")
+/// Whether the command mounts a filesystem: to record a program, or its recovery from a crash.
+fn records(line: &str) -> bool {
+    let has_second_crash = line.contains(".rec ") && line.contains("--depth 2");
+    line.starts_with("test ") || line.starts_with("record ") || has_second_crash
 }
 
 #[test]
 fn commands_keep_their_statuses_and_report_fields() {
-    check_cases(|command| !records(command) && command != "merge");
+    check_cases(|line| !records(line) && !line.starts_with("merge "));
 }
 
 #[test]
@@ -159,7 +160,7 @@ fn commands_that_record_keep_their_statuses_and_report_fields() {
 
 #[test]
 fn released_shard_reports_merge_to_the_same_values() {
-    check_cases(|command| command == "merge");
+    check_cases(|line| line.starts_with("merge "));
 }
 
 #[test]
