@@ -19,7 +19,6 @@ mod mutants;
 mod openraft;
 mod out;
 mod page;
-mod pool;
 mod program;
 #[cfg(test)]
 mod released_commands;

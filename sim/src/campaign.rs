@@ -2,26 +2,26 @@
 //! first failure.
 
 mod outcome;
+mod report_file;
 
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
 use std::thread;
+use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::outcome::REPLAY;
 pub use self::outcome::{Campaigned, Failure};
-use crate::member::Member;
-use crate::parallel;
+use self::outcome::{REPLAY, replay_command};
+use crate::disk::Profile;
+use crate::member::{Member, interned};
 use crate::plan::{Plan, generate::generate_for};
-use crate::report::RunReport;
-use crate::run::{Detail, RunOptions, Safeguard};
-use crate::shrink::{Tried, shrink};
-use crate::trace::first_difference;
+use crate::runner::{Runner, SeedRun};
 use crate::verdict::Verdict;
-use crate::watchdog::{Run, run_fresh};
-use crate::world;
 
-/// This many seeds at the start, and any that fail, are run twice to check determinism.
-const REPEATED_SEEDS: u64 = 2;
+/// The number of seeds, unless a number or a time is given.
+const SEEDS_DEFAULT: u64 = 100;
 /// To shrink a failure, at most this many smaller plans are tried.
 const SHRINK_RUNS_MAX: u64 = 300;
 
@@ -38,13 +38,17 @@ const SHRINK_RUNS_MAX: u64 = 300;
 /// # }
 /// ```
 ///
-/// A failure is shrunk to the smallest plan that still breaks the same rule.
+/// A failure is shrunk to the smallest plan that still breaks the same rule, and explained in
+/// the test's message and in an HTML report.
 #[derive(Debug, Clone)]
 pub struct Campaign {
     members: u32,
     first_seed: u64,
-    seeds: u64,
+    seeds: Option<u64>,
+    time: Option<Duration>,
     jobs: usize,
+    profile: Profile,
+    report_dir: Option<PathBuf>,
     mutant: Option<String>,
 }
 
@@ -60,8 +64,11 @@ impl Campaign {
         Campaign {
             members: 3,
             first_seed: 1,
-            seeds: 100,
+            seeds: None,
+            time: None,
             jobs: thread::available_parallelism().map_or(1, usize::from),
+            profile: Profile::default(),
+            report_dir: None,
             mutant: None,
         }
     }
@@ -90,9 +97,30 @@ impl Campaign {
         self
     }
 
-    /// The number of seeds.
+    /// The number of seeds. A campaign without any fails as vacuous.
     pub fn seeds(mut self, seeds: u64) -> Self {
-        self.seeds = seeds;
+        self.seeds = Some(seeds);
+        self
+    }
+
+    /// Starts no further seed after this much real time. Unless [`seeds`](Campaign::seeds) is
+    /// called too, there is no limit to their number. Shrinking a failure may take longer.
+    pub fn time(mut self, time: Duration) -> Self {
+        self.time = Some(time);
+        self
+    }
+
+    /// How the members' filesystems may behave at a power cut. The default is the worst that POSIX
+    /// allows.
+    pub fn profile(mut self, profile: Profile) -> Self {
+        self.profile = profile;
+        self
+    }
+
+    /// Where the HTML report of a failure is written. The default is `afterimage` in Cargo's target
+    /// directory.
+    pub fn report_dir(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.report_dir = Some(dir.into());
         self
     }
 
@@ -108,8 +136,9 @@ impl Campaign {
         self
     }
 
-    /// Runs the seeds, up to the first that fails. If the environment variable `AFTERIMAGE_REPLAY`
-    /// is set, runs only that seed and prints its trace.
+    /// Runs the seeds, up to the first that fails. If none does, but no fault had an effect in one
+    /// of them, the campaign fails as vacuous. If the environment variable `AFTERIMAGE_REPLAY` is
+    /// set, runs only that seed and prints its trace.
     ///
     /// # Panics
     ///
@@ -117,43 +146,62 @@ impl Campaign {
     #[track_caller]
     pub fn run<M: Member>(&self) -> Campaigned {
         let runner = self.runner::<M>();
-        let plan_of = |seed| generate_for(M::NAME, self.members, seed);
         if let Ok(seed) = std::env::var(REPLAY) {
             let Ok(seed) = seed.parse() else {
                 panic!("{REPLAY}={seed}: the seed must be a decimal number");
             };
-            return runner.replay(&plan_of(seed));
+            return self.run_plan(
+                runner,
+                &self.plan(M::NAME, seed),
+                replay_command(Some(seed)),
+            );
         }
+        let name = M::NAME;
+        let plan_of = |number| {
+            let plan = self.plan(name, self.first_seed.wrapping_add(number));
+            Ok::<_, Infallible>((interned(&plan.scenario), plan))
+        };
         let mut campaigned = Campaigned::default();
-        let end = self.first_seed + self.seeds;
-        // Small batches, so that few seeds are run after the first one that fails.
-        let batch_len = 4 * self.jobs;
-        for first in (self.first_seed..end).step_by(batch_len) {
-            let plans = (first..end).take(batch_len).map(plan_of).collect();
-            let reports = parallel::map(self.jobs, plans, |plan: Plan| {
-                let report = runner.run(&plan);
-                let mut difference = None;
-                if plan.seed < self.first_seed + REPEATED_SEEDS || fails(&report) {
-                    difference = runner.rerun_and_diff(&plan, &report);
+        let (mut failed, mut vacuous) = (None, Vec::new());
+        let Ok(()) = runner.campaign(
+            self.seeds.or(self.time.is_none().then_some(SEEDS_DEFAULT)),
+            self.time,
+            plan_of,
+            |plan, run| Ok(runner.spot_check(plan, run)),
+            |run| {
+                campaigned.count(&run.report);
+                match run.verdict() {
+                    Verdict::Pass => {}
+                    Verdict::Vacuous => vacuous.push(run.seed),
+                    Verdict::Fail(_) | Verdict::Nondeterministic => {
+                        failed = Some(run);
+                        return Ok(ControlFlow::Break(()));
+                    }
                 }
-                (plan, report, difference)
-            });
-            for (plan, report, difference) in reports {
-                campaigned.count(&report);
-                if let Some(difference) = difference {
-                    campaigned.failure = Some(Failure::nondeterministic(plan, difference));
-                    return campaigned;
-                }
-                if fails(&report) {
-                    campaigned.failure = Some(runner.shrink(report));
-                    return campaigned;
-                }
+                Ok(ControlFlow::Continue(()))
+            },
+        );
+        campaigned.failure = match (failed, vacuous.first()) {
+            (Some(run), _) => Some(self.investigate(runner, run)),
+            (None, Some(&first)) => {
+                let (count, all) = (vacuous.len(), campaigned.seeds);
+                let what = format!(
+                    "no planned fault had an effect in {count} of {all} seeds, so these tested \
+                     nothing. Choose more kinds of faults."
+                );
+                Some(Failure::vacuous(self.plan(name, first), what))
             }
-        }
+            (None, None) if campaigned.seeds == 0 => {
+                let what = outcome::NO_SEEDS.to_owned();
+                Some(Failure::vacuous(self.plan(name, self.first_seed), what))
+            }
+            (None, None) => None,
+        };
         campaigned
     }
 
-    /// Runs a single plan instead, for example the smallest one of an earlier failure.
+    /// Runs a single plan instead, for example the smallest one of an earlier failure. It fails
+    /// as vacuous if it has faults and none of them happens.
     ///
     /// # Panics
     ///
@@ -161,7 +209,7 @@ impl Campaign {
     #[track_caller]
     pub fn replay<M: Member>(&self, plan: &str) -> Campaigned {
         match plan.trim().parse() {
-            Ok(plan) => self.runner::<M>().replay(&plan),
+            Ok(plan) => self.run_plan(self.runner::<M>(), &plan, replay_command(None)),
             Err(error) => panic!("invalid plan: {error}"),
         }
     }
@@ -172,98 +220,55 @@ impl Campaign {
             let known = M::MUTANTS.iter().find(|mutant| mutant.name == name);
             known.unwrap_or_else(|| panic!("{} has no mutant {name}", M::NAME))
         });
-        Runner {
-            run: world::run::<M>,
-            jobs: self.jobs,
-            options: RunOptions::with_mutant(mutant),
+        Runner::of::<M>(mutant).jobs(self.jobs)
+    }
+
+    fn plan(&self, protocol: &str, seed: u64) -> Plan {
+        let mut plan = generate_for(protocol, self.members, seed);
+        plan.disk.profile = self.profile;
+        plan
+    }
+
+    /// Shrinks and explains a run that failed.
+    fn investigate(&self, runner: Runner, run: SeedRun) -> Failure {
+        let can_be_repeated = run.can_be_repeated();
+        // Neither a verdict nor a smaller plan means much if runs differ.
+        if let Some(difference) = run.difference {
+            return Failure::nondeterministic(run.report.resolved, difference.event);
         }
-    }
-}
-
-fn fails(report: &RunReport) -> bool {
-    matches!(report.verdict, Verdict::Fail(_))
-}
-
-/// Runs plans with the members of one protocol.
-struct Runner {
-    run: Run,
-    jobs: usize,
-    options: RunOptions,
-}
-
-impl Runner {
-    fn run(&self, plan: &Plan) -> RunReport {
-        run_fresh(self.run, plan, self.options)
-    }
-
-    fn trace(&self, plan: &Plan, detail: Detail) -> String {
-        let options = self.options.traced(detail);
-        run_fresh(self.run, plan, options).trace.unwrap_or_default()
-    }
-
-    /// Runs the plan again. Returns the first difference from the run with this report, if there is
-    /// one.
-    fn rerun_and_diff(&self, plan: &Plan, report: &RunReport) -> Option<String> {
-        if self.run(plan).digest == report.digest {
-            return None;
+        if !can_be_repeated {
+            return Failure::new(run.report);
         }
-        let one = self.trace(plan, Detail::Everything);
-        let other = self.trace(plan, Detail::Everything);
-        let not_shown = "the traces do not show the difference".to_owned();
-        Some(first_difference(&one, &other).unwrap_or(not_shown))
-    }
-
-    fn shrink(&self, failed: RunReport) -> Failure {
-        let (seed, verdict) = (failed.resolved.seed, failed.verdict);
-        let steps = failed.resolved.steps.len();
-        if failed.events == 0 {
-            // No events were recorded, as after a hang. Each smaller plan might hang, too.
-            return Failure::new(failed, String::new());
-        }
-        let shrunk = shrink(failed, SHRINK_RUNS_MAX, &mut |plans| {
-            let run = |batch: &[Plan]| parallel::map(self.jobs, batch.to_vec(), |p| self.run(&p));
-            Tried::first_with(verdict, plans.chunks(self.jobs).flat_map(run))
-        });
-        let trace = self.trace(&shrunk.report.resolved, Detail::Story);
-        let hint = self.hint(&shrunk.report);
+        let steps = run.report.resolved.steps.len();
+        let shrunk = runner.smallest(run.report, &[], SHRINK_RUNS_MAX, |_| {});
+        let explained = runner.explain(&shrunk.report.resolved, replay_command(Some(run.seed)));
+        let report_file = report_file::write(self, &explained);
         Failure {
-            seed,
             steps,
-            hint,
-            ..Failure::new(shrunk.report, trace)
+            ..Failure::explained(explained, report_file)
         }
-    }
-
-    /// Reruns the plan with each [`Safeguard`], an option that removes one difficulty from the run.
-    /// Returns the hint of the first with which the failure goes away.
-    fn hint(&self, failed: &RunReport) -> Option<&'static str> {
-        let passes_with = |safeguard: &Safeguard| {
-            let options = RunOptions {
-                safeguard: Some(*safeguard),
-                ..self.options
-            };
-            !fails(&run_fresh(self.run, &failed.resolved, options))
-        };
-        Safeguard::ALL
-            .into_iter()
-            .find(passes_with)
-            .map(Safeguard::hint)
     }
 
     /// Runs the plan, and prints its whole trace to standard output.
-    fn replay(&self, plan: &Plan) -> Campaigned {
-        let report = self.run(plan);
-        let trace = self.trace(plan, Detail::Story);
-        print!("{trace}");
+    fn run_plan(&self, runner: Runner, plan: &Plan, replay: String) -> Campaigned {
+        let explained = runner.explain(plan, replay);
+        let report = &explained.report;
+        print!("{}", report.trace.as_deref().unwrap_or_default());
         let mut campaigned = Campaigned::default();
-        campaigned.count(&report);
-        if fails(&report) {
-            let hint = self.hint(&report);
-            campaigned.failure = Some(Failure {
-                hint,
-                ..Failure::new(report, trace)
-            });
-        }
+        campaigned.count(report);
+        campaigned.failure = match report.verdict {
+            Verdict::Fail(_) => {
+                let report_file = report_file::write(self, &explained);
+                Some(Failure::explained(explained, report_file))
+            }
+            // The plan of a bug that has been fixed may have no faults, or a power cut that now
+            // finds everything synced.
+            Verdict::Vacuous if !report.kinds.is_empty() && report.activity.crashes == 0 => {
+                let what = "none of the plan's faults had an effect, so it tested nothing.";
+                Some(Failure::vacuous(plan.clone(), what.to_owned()))
+            }
+            _ => None,
+        };
         campaigned
     }
 }

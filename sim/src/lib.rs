@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod abort;
 mod ambient;
 mod blame;
 mod campaign;
@@ -27,6 +28,8 @@ pub mod report;
 #[doc(hidden)]
 pub mod run;
 mod run_options;
+#[doc(hidden)]
+pub mod runner;
 mod scenario;
 #[doc(hidden)]
 pub mod shrink;
@@ -41,7 +44,7 @@ mod watchdog;
 pub mod world;
 
 pub use afterimage_disk::{disk, fs, rng};
-use afterimage_disk::{explain, numbers, panics, parallel, recording};
+use afterimage_disk::{explain, numbers, panics, recording};
 pub use campaign::{Campaign, Campaigned, Failure};
 #[doc(hidden)]
 #[allow(deprecated)]

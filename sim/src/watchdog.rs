@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use afterimage_engine::NodeId;
 
+use crate::abort;
 use crate::ambient::Ambient;
 use crate::panics;
 use crate::plan::Plan;
@@ -19,7 +20,7 @@ use crate::verdict::{Invariant, Verdict, Violation};
 /// A run that takes longer than this in real time must be in an endless loop.
 pub const RUN_MAX: Duration = Duration::from_mins(2);
 /// The same limit for a single call of a member.
-const CALL_MAX: Duration = Duration::from_secs(20);
+pub(crate) const CALL_MAX: Duration = Duration::from_secs(20);
 
 thread_local! {
     /// The calls of the run on this thread.
@@ -87,8 +88,9 @@ fn run_within(call_max: Duration, run: Run, plan: &Plan, options: RunOptions) ->
     let body = move || {
         CALLS.set(own_calls);
         let _ambient = Ambient::of_run(own_plan.seed);
+        let result = abort::naming_seed(&own_plan, || panics::caught(|| run(&own_plan, &options)));
         // Sending fails if the run was given up meanwhile.
-        let _ = sender.send(panics::caught(|| run(&own_plan, &options)));
+        let _ = sender.send(result);
     };
     let name = format!("seed-{:#x}", plan.seed);
     if let Err(e) = thread::Builder::new().name(name).spawn(body) {

@@ -2,7 +2,6 @@
 //! first failure of each *kind* (scenario and invariant) is also explained, in text and in HTML.
 
 use afterimage_disk::numbers::plural;
-use afterimage_sim::run::WATCHDOG;
 use afterimage_sim::shrink::StopReason;
 use afterimage_sim::verdict::Invariant;
 use serde::{Deserialize, Serialize};
@@ -14,11 +13,8 @@ use crate::files;
 use crate::json::Number;
 use crate::out::progress::Progress;
 use crate::out::style::{RED, styled};
-use crate::page;
-use crate::replay::explained::Explained;
 use crate::seed;
 use crate::shrink;
-use crate::shrink::search::{Goal, smallest};
 
 /// The maximum number of candidates when a failure is shrunk: for the first run of a scenario that
 /// breaks an invariant, and for each later one. This is a count and not a time, so that a
@@ -68,22 +64,16 @@ impl Failure {
         let (mut report, mutant) = (run.report.clone(), campaign.mutant);
         let mut path = args.out.join(seed::file::name(&report.resolved, mutant));
         files::write(&path, &seed::file::of_failure(&report, mutant))?;
-        // If the watchdog had to stop the run, each repetition would take as long.
-        let can_be_repeated = run.wall < WATCHDOG;
+        let (runner, can_be_repeated) = (campaign.runner(), run.can_be_repeated());
 
         let mut shrunk = None;
         if can_be_repeated && !args.no_shrink {
-            let goal = Goal {
-                mutant,
-                invariant,
-                others: Vec::new(),
-            };
             let budget = if first {
                 CANDIDATES_FIRST
             } else {
                 CANDIDATES_LATER
             };
-            let smallest = smallest(&goal, report, campaign.jobs, budget, |steps| {
+            let smallest = runner.smallest(report, &[], budget, |steps| {
                 let left = plural(steps as u64, "step");
                 progress.set_note(|| format!(", shrinking a failure: {left} left"));
             });
@@ -111,9 +101,9 @@ impl Failure {
         if can_be_repeated && first {
             progress.set_note(|| ", explaining a failure".to_owned());
             let replay = cli::replay_command(&path, mutant.map(|mutant| mutant.name));
-            let explained = Explained::run(&report.resolved, mutant, replay);
+            let explained = runner.explain(&report.resolved, replay);
             let page = path.with_extension("html");
-            files::write(&page, &page::of_run(&explained, &explained.document())?)?;
+            files::write(&page, &explained.html(&explained.document()))?;
             failure.page = Some(page.display().to_string());
             failure.story = explained.text();
         }

@@ -1,5 +1,6 @@
 //! A *campaign* simulates many seeds of some scenarios, on several threads, until all are done or
-//! the time is up. This file schedules the runs; `run.rs` is the command that reports on them.
+//! the time is up. This file says which plans the simulator's runner gets; `run.rs` is the command
+//! that reports on them.
 
 pub mod digest;
 mod failure;
@@ -17,15 +18,11 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{RunOptions, run_fresh};
-use afterimage_sim::verdict::Verdict;
+use afterimage_sim::plan::Plan;
+use afterimage_sim::runner::{Runner, SeedRun};
 
-use self::twice::Difference;
-use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::interrupt;
-use crate::pool;
 use crate::seed::load::draw;
 
 #[derive(Debug)]
@@ -47,30 +44,6 @@ pub struct Campaign {
     pub shard: Shard,
 }
 
-/// The run of one seed.
-#[derive(Debug)]
-pub struct SeedRun {
-    /// Its number in the whole campaign, counting the runs of other shards.
-    pub number: u64,
-    pub scenario: &'static str,
-    pub seed: u64,
-    pub report: RunReport,
-    pub wall: Duration,
-    /// How the second run differed.
-    pub difference: Option<Difference>,
-}
-
-impl SeedRun {
-    /// A broken invariant takes precedence over a second run that differed.
-    pub fn verdict(&self) -> Verdict {
-        match self.report.verdict {
-            fail @ Verdict::Fail(_) => fail,
-            _ if self.difference.is_some() => Verdict::Nondeterministic,
-            verdict => verdict,
-        }
-    }
-}
-
 impl Campaign {
     /// The number of runs of this shard. `None`: no limit.
     pub fn total(&self) -> Option<u64> {
@@ -86,46 +59,37 @@ impl Campaign {
         self.mutant.is_none() && self.profile == Profile::POSIX_WORST && !self.unbounded
     }
 
-    /// Runs the campaign, and hands over each run in the order of the seeds, whatever the number of
-    /// threads. Ends at `Break`, after the last seed, when the time is up, or after Ctrl-C. The
-    /// seeds under way are always finished.
+    pub fn runner(&self) -> Runner {
+        let runner = Runner::new(self.mutant).jobs(self.jobs);
+        runner.until(interrupt::requested)
+    }
+
+    /// Runs the campaign, and hands over each run in the order of the seeds. A run's `number`
+    /// counts the runs of other shards too.
     pub fn run(
         &self,
         mut take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
-        let clock = Stopwatch::start();
-        let in_time = || self.time.is_none_or(|time| clock.elapsed() < time);
-        let stopped = pool::in_order(
-            self.jobs,
-            self.total().unwrap_or(u64::MAX),
-            || in_time() && !interrupt::requested(),
-            |number| self.run_one(number),
-            |_, run| match run.and_then(&mut take) {
-                Ok(flow) => flow.map_break(Ok),
-                Err(error) => ControlFlow::Break(Err(error)),
-            },
-        );
-        stopped.unwrap_or(Ok(()))
-    }
-
-    fn run_one(&self, number_in_shard: u64) -> Result<SeedRun, Error> {
-        let number = self.shard.number + number_in_shard * self.shard.of;
-        let (&scenario, seed) = scenario_and_seed(&self.scenarios, self.first_seed, number);
-        let clock = Stopwatch::start();
-        let plan = draw(scenario, seed, self.profile, self.unbounded)?;
-        let report = run_fresh(&plan, RunOptions::with_mutant(self.mutant));
-        let difference = if self.twice {
-            twice::compare(&plan, self.mutant, &report)?
-        } else {
-            None
+        let runner = self.runner();
+        let in_campaign = |number: u64| self.shard.number + number * self.shard.of;
+        let plan_of = |number| {
+            let (&scenario, seed) =
+                scenario_and_seed(&self.scenarios, self.first_seed, in_campaign(number));
+            Ok((
+                scenario,
+                draw(scenario, seed, self.profile, self.unbounded)?,
+            ))
         };
-        Ok(SeedRun {
-            number,
-            scenario,
-            seed,
-            report,
-            wall: clock.elapsed(),
-            difference,
+        let repeat = |plan: &Plan, run: &SeedRun| {
+            if self.twice {
+                twice::compare(plan, self.mutant, &run.report)
+            } else {
+                Ok(runner.spot_check(plan, run))
+            }
+        };
+        runner.campaign(self.total(), self.time, plan_of, repeat, |mut run| {
+            run.number = in_campaign(run.number);
+            take(run)
         })
     }
 }

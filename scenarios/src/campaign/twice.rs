@@ -9,38 +9,17 @@ use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::{Heal, Plan};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions, run_fresh};
-use afterimage_sim::trace::first_difference;
+use afterimage_sim::runner::{Difference, Runner, fingerprint};
 use afterimage_sim::verdict::Verdict;
 
 use crate::cli::AgainArgs;
 use crate::error::Error;
-use crate::json::hex;
 use crate::out::Out;
 use crate::seed::load::draw;
 use crate::status::Status;
 
 /// The running executable. Its usual path is not used, because a rebuild may have replaced it.
 const CURRENT_EXE: &str = "/proc/self/exe";
-
-/// The values in which two runs of a seed must agree. The second process prints this line first.
-fn fingerprint(report: &RunReport) -> String {
-    format!(
-        "{} {} {}",
-        report.verdict,
-        hex(report.digest),
-        report.events
-    )
-}
-
-/// Two runs of a seed that were not the same.
-#[derive(Debug)]
-pub struct Difference {
-    /// The fingerprints of the two runs.
-    pub first: String,
-    pub second: String,
-    /// The first event that differs, with the events around it.
-    pub event: String,
-}
 
 /// Runs the seed again in a fresh process. Returns `None` if that run matches `report`.
 ///
@@ -52,30 +31,16 @@ pub fn compare(
     mutant: Option<&'static MutantInfo>,
     report: &RunReport,
 ) -> Result<Option<Difference>, Error> {
-    let failed = |what: String| Error::SecondProcess {
+    let again = |trace: Option<Detail>| {
+        let options = trace.map(|_| "--trace");
+        second_process(plan, mutant, options.as_slice())
+    };
+    let compared = Runner::new(mutant).compare(plan, report, again);
+    compared.map_err(|what| Error::SecondProcess {
         scenario: plan.scenario.clone(),
         seed: plan.seed,
         what,
-    };
-    let run_again = |options: &[&str]| second_process(plan, mutant, options).map_err(failed);
-    let first = fingerprint(report);
-    let (second, _) = run_again(&[])?;
-    if first == second {
-        return Ok(None);
-    }
-    // Tracing is expensive, so both runs are repeated with a trace only now that they differ.
-    let with_trace = RunOptions::with_mutant(mutant).traced(Detail::Everything);
-    let traced = run_fresh(plan, with_trace);
-    let (_, trace) = run_again(&["--trace"])?;
-    let equal = "the traces of two more runs are equal: the difference comes and goes, or is in \
-                 an event that a trace leaves out";
-    let event = first_difference(traced.trace.as_deref().unwrap_or(""), &trace)
-        .unwrap_or_else(|| equal.to_owned());
-    Ok(Some(Difference {
-        first,
-        second,
-        event,
-    }))
+    })
 }
 
 /// Runs `afterimage again` (see [`again`]) with arguments that make it generate the same plan.

@@ -1,20 +1,15 @@
-//! Packs text as gzip in base64, to embed it in an HTML report or in a command line.
+//! Packs text as gzip in base64, to embed it in a command line.
 
 use std::io::{self, Read, Write};
 
 use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 
 /// Unpacking stops at this size, far above that of any plan, to defuse decompression bombs.
 const PLAN_BYTES_MAX: u64 = 16 << 20;
-
-/// Packs the data of an HTML report, in the standard base64 that a browser decodes.
-pub fn for_page(text: &str) -> io::Result<String> {
-    Ok(STANDARD.encode(gzip(text)?))
-}
 
 /// Packs a seed file as one shell word, so that a `replay` command can carry its whole plan.
 pub fn word(text: &str) -> io::Result<String> {

@@ -5,10 +5,16 @@ use afterimage_disk::explain::{Finding, Kind, Report};
 use afterimage_disk::numbers::plural;
 use afterimage_disk::recording::Recording;
 use afterimage_recorder::TestResult;
+use afterimage_sim::runner::page::Page;
 use serde_json::{Value, json};
 
-use super::Page;
 use crate::error::Error;
+
+const PAGE: Page = Page::new(
+    include_str!("program.html"),
+    include_str!("program.css"),
+    include_str!("program.js"),
+);
 
 /// Commands that the page shows.
 #[derive(Debug, Default)]
@@ -60,14 +66,8 @@ pub fn of_program(result: &TestResult<'_>, commands: &Commands) -> Result<String
         "notes": report.notes,
         "parts": parts,
     });
-    let page = Page {
-        title: &format!("{program}: {}", plural(count as u64, "finding")),
-        text: &result.to_string(),
-        body: include_str!("program.html"),
-        style: include_str!("program.css"),
-        script: include_str!("program.js"),
-    };
-    page.render(&document)
+    let title = format!("{program}: {}", plural(count as u64, "finding"));
+    Ok(PAGE.render(&title, &result.to_string(), &document))
 }
 
 /// One section of the page: a recording and its findings. `about` introduces a recovery's section.

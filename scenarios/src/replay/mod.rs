@@ -2,7 +2,6 @@
 //! prints the verdict, explains a failure, and writes the requested reports. With `--crash`, it
 //! instead recreates the files that a crash of a recorded program left.
 
-pub mod explained;
 mod perfetto;
 
 use std::io::Write;
@@ -14,10 +13,11 @@ use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions, run_fresh};
+use afterimage_sim::runner::{Explained, Runner};
 use afterimage_sim::verdict::{Invariant, Verdict};
 use serde::Serialize;
+use serde_json::Value;
 
-use self::explained::{Explained, json_lines};
 use crate::cli::{self, ReplayArgs};
 use crate::clock::Stopwatch;
 use crate::error::Error;
@@ -25,7 +25,6 @@ use crate::files::{self, DEFAULT_DIR};
 use crate::json::{self, hex};
 use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::out::{Out, Sink, packed, sinks};
-use crate::page;
 use crate::program;
 use crate::seed::load::load_plan;
 use crate::seed::{self, PACKED_PREFIX, Seed, SeedOrFile};
@@ -73,7 +72,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     } else {
         (same_command(args, &report.resolved), loaded.file.clone())
     };
-    let run = Explained::new(report, mutant, command);
+    let run = Runner::new(mutant).explain_report(report, command);
     let report = &run.report;
 
     if let Some(trace) = report.trace.as_ref().filter(|_| args.trace) {
@@ -177,9 +176,23 @@ fn write_events(
         sink.write(perfetto::trace(&document).to_string().as_bytes())?;
     }
     if let Some(sink) = page {
-        sink.write(page::of_run(run, &document)?.as_bytes())?;
+        sink.write(run.html(&document).as_bytes())?;
     }
     Ok(())
+}
+
+/// The document as JSON lines: the run first, then one event per line.
+fn json_lines(document: &Value) -> String {
+    let mut run = document.clone();
+    let events = run
+        .as_object_mut()
+        .and_then(|run| run.remove("events"))
+        .unwrap_or_default();
+    let mut lines = format!("{run}\n");
+    for event in events.as_array().into_iter().flatten() {
+        lines += &format!("{event}\n");
+    }
+    lines
 }
 
 /// The command that contains the whole plan of a failed run, as one word.

@@ -9,6 +9,7 @@ use afterimage_disk::numbers::plural;
 use afterimage_sim::mutants::{self, MutantInfo};
 use afterimage_sim::plan::seed_file::SeedFile;
 use afterimage_sim::run::{RunOptions, run_fresh};
+use afterimage_sim::runner::pool;
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
@@ -19,7 +20,6 @@ use crate::interrupt;
 use crate::json;
 use crate::out::progress::Progress;
 use crate::out::style::{GREEN, RED, styled};
-use crate::pool;
 use crate::status::Status;
 
 /// One expectation of one file.

@@ -1,19 +1,14 @@
-//! Runs the smaller plans that `afterimage_sim::shrink` proposes, on several threads. `shrink`,
-//! `keep` and a campaign that has found a failure use this.
-
-use std::ops::ControlFlow;
+//! Shrinks a failure for `shrink` and `keep`, with a progress bar.
 
 use afterimage_disk::numbers::plural;
 use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::Plan;
 use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{RunOptions, run_fresh};
-use afterimage_sim::shrink::{Shrunk, Tried, shrink};
+use afterimage_sim::runner::Runner;
+use afterimage_sim::shrink::Shrunk;
 use afterimage_sim::verdict::{Invariant, Verdict};
 
 use crate::interrupt;
 use crate::out::progress::Progress;
-use crate::pool;
 
 /// The planted bug; `None` for the engine as it is.
 pub type Mutant = Option<&'static MutantInfo>;
@@ -27,80 +22,20 @@ pub struct Goal {
     pub others: Vec<(Mutant, Verdict)>,
 }
 
-impl Goal {
-    /// Runs the candidate. `None` if it does not have the result that it must have.
-    fn run_candidate(&self, candidate: &Plan) -> Option<RunReport> {
-        let report = run_fresh(candidate, RunOptions::with_mutant(self.mutant));
-        let as_expected = |(mutant, verdict): &(Mutant, Verdict)| {
-            run_fresh(&report.resolved, RunOptions::with_mutant(*mutant)).verdict == *verdict
-        };
-        let fails = report.verdict == Verdict::Fail(self.invariant);
-        (fails && self.others.iter().all(as_expected)).then_some(report)
-    }
-}
-
-/// Shrinks the plan of a failed run, trying at most `budget` candidates. The result does not depend
-/// on `jobs`. `on_progress` is called after each candidate, with the lowest step count so far.
-pub fn smallest(
-    goal: &Goal,
-    failed: RunReport,
-    jobs: usize,
-    budget: u64,
-    mut on_progress: impl FnMut(usize),
-) -> Shrunk {
-    let mut fewest_steps = failed.resolved.steps.len();
-    let broke_expectation = breaks_expectation(&failed);
-    // `shrink` asks for the first candidate of each batch that still fails. Results are taken in
-    // order, so the number of rejected candidates is also the index of that one.
-    shrink(failed, budget, &mut |candidates| {
-        let mut rejected = 0;
-        let found = pool::in_order(
-            jobs,
-            candidates.len() as u64,
-            || !interrupt::requested(),
-            |number| {
-                let report = goal.run_candidate(&candidates[number as usize]);
-                report.filter(|report| breaks_expectation(report) == broke_expectation)
-            },
-            |_, accepted| {
-                if let Some(report) = accepted {
-                    fewest_steps = fewest_steps.min(report.resolved.steps.len());
-                    on_progress(fewest_steps);
-                    return ControlFlow::Break(report);
-                }
-                on_progress(fewest_steps);
-                rejected += 1;
-                ControlFlow::Continue(())
-            },
-        );
-        match found {
-            Some(report) => Tried::Failed {
-                at: rejected,
-                report: Box::new(report),
-            },
-            None if rejected < candidates.len() => Tried::Stopped,
-            None => Tried::Passed,
-        }
-    })
-}
-
-/// The same as [`smallest`], with a progress bar of its own.
+/// Shrinks the plan of a failed run, trying at most `budget` candidates.
 pub fn smallest_with_progress(goal: &Goal, failed: RunReport, jobs: usize, budget: u64) -> Shrunk {
     let mut progress = Progress::new("candidates", None);
-    smallest(goal, failed, jobs, budget, |steps| {
+    let runner = Runner::new(goal.mutant).jobs(jobs);
+    let runner = runner.until(interrupt::requested);
+    runner.smallest(failed, &goal.others, budget, |steps| {
         progress.advance(|| format!(", {} left", plural(steps as u64, "step")));
     })
-}
-
-/// Whether a store did not do what a plan's step asked. That is reported as `no-panic`, like a real
-/// panic, so the verdict alone would let shrinking drift from one failure to the other.
-fn breaks_expectation(report: &RunReport) -> bool {
-    matches!(&report.violation, Some(violation) if violation.breaks_expectation)
 }
 
 #[cfg(test)]
 mod tests {
     use afterimage_sim::mutants;
+    use afterimage_sim::run::{RunOptions, run_fresh};
 
     use super::*;
 
@@ -118,12 +53,8 @@ mod tests {
             &plan,
             RunOptions::with_mutant(mutants::find("newest-by-name")),
         );
-        let goal = Goal {
-            mutant: mutants::find("clean-too-much"),
-            invariant: Invariant::NoPanic,
-            others: Vec::new(),
-        };
-        let shrunk = smallest(&goal, failed, 1, 100, |_| {});
+        let runner = Runner::new(mutants::find("clean-too-much"));
+        let shrunk = runner.smallest(failed, &[], 100, |_| {});
         assert_eq!(
             shrunk.report.detail(),
             "saved up to 10, and the newest is 6"

@@ -1,16 +1,23 @@
 //! What a [`Campaign`](super::Campaign) returns, and how it is printed when a test fails.
 
+use std::path::{Path, PathBuf};
 use std::{fmt, thread};
+
+use afterimage_disk::lines::safe_for_logs;
 
 use crate::numbers::plural;
 use crate::plan::Plan;
 use crate::report::RunReport;
+use crate::runner::Explained;
 use crate::verdict::Verdict;
 
 /// The environment variable with a single seed to run. The whole trace of that seed is printed.
 pub(super) const REPLAY: &str = "AFTERIMAGE_REPLAY";
-/// A failure shows this many lines of the trace, from its end.
-const TRACE_LINES_MAX: usize = 60;
+pub(super) const NO_SEEDS: &str = "no seed was run, so nothing was tested.";
+/// In `Failure::trace`, the explanation follows this line: a released struct can get no new field.
+const EXPLANATION: &str = "\nexplanation:\n";
+/// Begins the last line of the explanation, if the HTML report was written.
+const REPORT: &str = "\nHTML report: ";
 
 /// The result of a campaign.
 #[derive(Debug, Default)]
@@ -39,11 +46,12 @@ impl Campaigned {
     ///
     /// # Panics
     ///
-    /// If a seed failed. The message has the smallest plan, and what happened in its run.
+    /// If a seed failed, or none was run. The message has the explanation and the smallest plan.
     #[track_caller]
     pub fn assert(&self) {
         match &self.failure {
             Some(failure) => panic!("{failure}"),
+            None if self.seeds == 0 => panic!("{NO_SEEDS}"),
             None => println!("{self}"),
         }
     }
@@ -66,7 +74,7 @@ impl fmt::Display for Campaigned {
     }
 }
 
-/// A seed that broke a rule, or whose second run differed from the first.
+/// A seed that broke a rule, that tested nothing, or whose second run differed from the first.
 #[derive(Debug)]
 pub struct Failure {
     pub seed: u64,
@@ -79,22 +87,54 @@ pub struct Failure {
     /// The smallest plan that breaks the same rule. [`replay`](super::Campaign::replay) runs
     /// its text.
     pub plan: Plan,
-    /// The trace of the smallest plan, or the first difference between two runs.
+    /// The trace of the smallest plan and then its [`explanation`](Failure::explanation), or the
+    /// first difference between two runs.
     pub trace: String,
     /// A guess at the bug, given if the plan passes once one difficulty is removed (`Safeguard`).
     pub hint: Option<&'static str>,
 }
 
 impl Failure {
-    pub(super) fn new(report: RunReport, trace: String) -> Self {
+    /// The few events that led to the failure, in words, and where the HTML report is. `None` if
+    /// the run hung, or broke no rule.
+    pub fn explanation(&self) -> Option<&str> {
+        Some(self.trace.split_once(EXPLANATION)?.1)
+    }
+
+    /// The HTML report. If it could not be written, the explanation says why.
+    pub fn report(&self) -> Option<&Path> {
+        Some(Path::new(self.explanation()?.rsplit_once(REPORT)?.1))
+    }
+
+    pub(super) fn new(report: RunReport) -> Self {
         Failure {
             seed: report.resolved.seed,
             verdict: report.verdict,
             what: report.violation.map_or(String::new(), |v| v.detail),
             steps: report.resolved.steps.len(),
             plan: report.resolved,
-            trace,
+            trace: report.trace.unwrap_or_default(),
             hint: None,
+        }
+    }
+
+    pub(super) fn explained(run: Explained, report_file: Result<PathBuf, String>) -> Self {
+        let story = run.text().join("\n");
+        let report_file = match report_file {
+            Ok(path) => format!("{REPORT}{}", path.display()),
+            Err(why) => format!("\nno HTML report: {why}"),
+        };
+        let mut failure = Failure::new(run.report);
+        failure.trace += &format!("{EXPLANATION}{story}{report_file}");
+        failure.hint = run.hint;
+        failure
+    }
+
+    pub(super) fn vacuous(plan: Plan, what: String) -> Self {
+        let report = RunReport::empty(plan, Verdict::Vacuous);
+        Failure {
+            what,
+            ..Failure::new(report)
         }
     }
 
@@ -118,27 +158,30 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (scenario, seed, verdict) = (&self.plan.scenario, self.seed, self.verdict);
-        writeln!(f, "{scenario}, seed {seed}: {verdict}: {}", self.what)?;
-        if let Some(hint) = self.hint {
-            writeln!(f, "{hint}")?;
+        let mut text = format!("{scenario}, seed {seed}: {verdict}: {}\n", self.what);
+        let shown = self.explanation().unwrap_or(&self.trace).trim_matches('\n');
+        if !shown.is_empty() {
+            text += &format!("\n{shown}\n");
         }
-        if verdict != Verdict::Nondeterministic {
+        if let Verdict::Fail(_) = verdict {
             let (before, left) = (self.steps, self.plan.steps.len());
-            writeln!(f, "\nshrunk plan, {left} of {before} steps:")?;
-            writeln!(f, "{}", self.plan)?;
+            text += &format!("\nshrunk plan, {left} of {before} steps:\n{}", self.plan);
         }
-        let lines: Vec<&str> = self.trace.lines().collect();
-        let hidden = lines.len().saturating_sub(TRACE_LINES_MAX);
-        if hidden > 0 {
-            writeln!(f, "... {}", plural(hidden as u64, "line"))?;
-        }
-        for line in &lines[hidden..] {
-            writeln!(f, "{line}")?;
-        }
-        // `cargo test` names each thread after its test.
-        let thread = thread::current();
-        let test = thread.name().filter(|name| *name != "main").unwrap_or("");
-        let command = format!("{REPLAY}={seed} cargo test {test} -- --nocapture");
-        write!(f, "\nreplay the original run: {command}")
+        text += &format!("\nreplay the original run: {}", replay_command(Some(seed)));
+        // Much of this comes from the member, which may have read it from a torn file.
+        f.write_str(&safe_for_logs(&text))
     }
+}
+
+/// The name of the current test; empty outside of one. `cargo test` names each thread after its test.
+pub(super) fn test_name() -> String {
+    let thread = thread::current();
+    let name = thread.name().filter(|name| *name != "main");
+    name.unwrap_or_default().to_owned()
+}
+
+/// The command that prints the whole trace of a seed, or of the plan that the test replays.
+pub(super) fn replay_command(seed: Option<u64>) -> String {
+    let variable = seed.map_or(String::new(), |seed| format!("{REPLAY}={seed} "));
+    format!("{variable}cargo test {} -- --nocapture", test_name())
 }

@@ -27,7 +27,6 @@ use std::ops::ControlFlow;
 
 use crate::plan::Plan;
 use crate::report::RunReport;
-use crate::verdict::Verdict;
 use size::Size;
 
 /// The result of running candidates one after the other.
@@ -39,15 +38,6 @@ pub enum Tried {
     Passed,
     /// The user stopped the search.
     Stopped,
-}
-
-impl Tried {
-    /// Takes the reports of the candidates, up to the first with this verdict.
-    pub(crate) fn first_with(verdict: Verdict, reports: impl Iterator<Item = RunReport>) -> Self {
-        let mut reports = reports.map(Box::new).enumerate();
-        let found = reports.find(|(_, report)| report.verdict == verdict);
-        found.map_or(Tried::Passed, |(at, report)| Tried::Failed { at, report })
-    }
 }
 
 /// Why the search ended.

@@ -7,9 +7,10 @@ use super::events::{TraceLine, Walkthrough};
 use crate::mutants::MutantInfo;
 use crate::plan::Plan;
 use crate::report::RunReport;
-use crate::run::{Detail, RunOptions, run_fresh};
+use crate::run::{Detail, RunOptions};
 use crate::trace::TraceEvent;
 use crate::verdict::Verdict;
+use crate::watchdog::{Run, run_fresh};
 
 /// A plan with more steps was probably not shrunk, so leaving one out explains little.
 const STEPS_MAX: usize = 8;
@@ -31,11 +32,20 @@ impl PassingRun {
     /// Reruns the plan without the planted bug or, if there is none, without each step in turn.
     /// Returns the passing run that diverges last. `None` if none passes, or with too many steps.
     pub fn nearest(failed: &RunReport, mutant: Option<&'static MutantInfo>) -> Option<PassingRun> {
+        PassingRun::nearest_by(crate::run::run, failed, mutant)
+    }
+
+    /// The same for the protocol that `run` simulates.
+    pub(crate) fn nearest_by(
+        run: Run,
+        failed: &RunReport,
+        mutant: Option<&'static MutantInfo>,
+    ) -> Option<PassingRun> {
         let failing = failed.walkthrough.as_ref()?;
         let plan = &failed.resolved;
         if let Some(mutant) = mutant {
             let without = format!("the bug `{}`", mutant.name);
-            return PassingRun::run(without, failing, plan);
+            return PassingRun::run(run, without, failing, plan);
         }
         if plan.steps.len() > STEPS_MAX {
             return None;
@@ -43,7 +53,7 @@ impl PassingRun {
         let without_step = |at: usize| {
             let mut smaller = plan.clone();
             let step = smaller.steps.remove(at);
-            PassingRun::run(format!("the step `{step}`"), failing, &smaller)
+            PassingRun::run(run, format!("the step `{step}`"), failing, &smaller)
         };
         (0..plan.steps.len())
             .filter_map(without_step)
@@ -51,12 +61,12 @@ impl PassingRun {
     }
 
     /// Runs `plan` without a planted bug. `None` if that fails, or does not differ from `failing`.
-    fn run(without: String, failing: &Walkthrough, plan: &Plan) -> Option<PassingRun> {
+    fn run(run: Run, without: String, failing: &Walkthrough, plan: &Plan) -> Option<PassingRun> {
         let options = RunOptions {
             trace: Some(Detail::Story),
             ..RunOptions::default()
         };
-        let passed = run_fresh(plan, options);
+        let passed = run_fresh(run, plan, options);
         if matches!(passed.verdict, Verdict::Fail(_)) {
             return None;
         }

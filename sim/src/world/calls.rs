@@ -112,8 +112,9 @@ impl<M: Member> World<M> {
         }
     }
 
+    /// `message` is from `panics::caught`.
     pub(super) fn panicked(&mut self, node: NodeId, message: &str) {
-        let detail = format!("n{node} panicked: {message}");
+        let detail = format!("n{node} {}", panic_in_words(message));
         self.recorder.fail(Some(node), detail);
     }
 
@@ -191,5 +192,14 @@ impl<M: Member> World<M> {
         }
         // Stalls are not multiplied: they could then outlast the phase of the run that has faults.
         took_us.max(WAKE_US) * self.machine(node).slow_factor() + stalled_us
+    }
+}
+
+/// `panicked at FILE:LINE:COLUMN: MESSAGE`. The place is unknown if the user has replaced the hook.
+pub(super) fn panic_in_words(message: &str) -> String {
+    if message.starts_with("panicked at ") {
+        message.replacen(":: ", ": ", 1)
+    } else {
+        format!("panicked: {message}")
     }
 }

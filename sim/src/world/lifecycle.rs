@@ -1,8 +1,6 @@
 //! Starts and stops a member's process. The event queue calls `boot` once, then `boot_step` until
 //! the member's store is open or has failed to open. Power cuts are in `power_cuts.rs`.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use afterimage_engine::{Host, NodeId};
 
 use super::calls::{ProcessEvent, WAKE_US};
@@ -83,11 +81,9 @@ impl<M: Member> World<M> {
                 ..start.clone()
             };
             let reopen = || probe.reopen(&mut self.recorder, |host| M::recover(start_on(host)));
-            match watched(node, Function::Open, || {
-                catch_unwind(AssertUnwindSafe(reopen))
-            }) {
+            match watched(node, Function::Open, || panics::caught(reopen)) {
                 Ok(reopened) => self.record(Some(node), reopened),
-                Err(panic) => return self.panicked(node, &panics::text(&*panic)),
+                Err(panic) => return self.panicked(node, &panic),
             }
         }
         let outcome = self.call(node, Command::Boot(Box::new(start)));

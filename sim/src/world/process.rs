@@ -1,7 +1,6 @@
 //! The process of a member, as a value that the dispatcher gives one command at a time. Dropping it
 //! kills the process.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
@@ -84,9 +83,9 @@ pub(super) enum Process<M> {
 impl<M: Member> Process<M> {
     /// Carries out a command. A panic is caught and reported in the outcome.
     pub fn call(&mut self, command: Command<M>) -> CallResult<M> {
-        let done = catch_unwind(AssertUnwindSafe(|| self.carry_out(command)));
+        let done = panics::caught(|| self.carry_out(command));
         done.unwrap_or_else(|panic| CallResult {
-            panic: Some(panics::text(&*panic)),
+            panic: Some(panic),
             ..CallResult::default()
         })
     }

@@ -3,6 +3,7 @@
 //! that the checkers work for them.
 
 mod ambient;
+mod campaign;
 mod chance;
 mod panics;
 mod primary_backup;

@@ -32,11 +32,19 @@ impl<const IN_RECOVER_ONLY: bool> Member for Unreadable<IN_RECOVER_ONLY> {
     }
 }
 
+#[track_caller]
+fn assert_panic_here(what: &str, line: u32, message: &str) {
+    assert_eq!(
+        what,
+        format!("n1 panicked at {}:{line}:9: {message}", file!())
+    );
+}
+
 #[test]
 fn a_panic_while_the_log_is_read_back_fails_the_run() {
     let plan = "plan 1\nscenario unreadable-1\ncluster nodes=1 duration_ms=50 heal=nobody";
     let failure = Campaign::new().replay::<Unreadable<false>>(plan).failure;
-    assert_eq!(failure.expect("it fails").what, "n1 panicked: no log");
+    assert_panic_here(&failure.expect("it fails").what, 30, "no log");
 }
 
 #[test]
@@ -48,6 +56,6 @@ fn a_panic_in_the_recovery_of_a_copy_fails_the_run_with_its_trace() {
     }
     let failure = Campaign::new().replay::<Unreadable<true>>(&plan).failure;
     let failure = failure.expect("it fails");
-    assert_eq!(failure.what, "n1 panicked: a torn record");
+    assert_panic_here(&failure.what, 18, "a torn record");
     assert!(failure.trace.contains("kill"), "{failure}");
 }

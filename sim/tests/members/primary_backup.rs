@@ -7,7 +7,7 @@ use afterimage_sim::Campaign;
 use afterimage_sim::member::*;
 
 #[derive(Debug, Clone)]
-enum Message {
+pub enum Message {
     /// These entries come after the first `offset`. All members have the first `committed`.
     Log {
         offset: usize,
@@ -22,9 +22,9 @@ impl Wire for Message {}
 
 const PRIMARY: NodeId = NodeId(1);
 
-const NEVER_SYNCS: &str = "never-syncs";
+pub const NEVER_SYNCS: &str = "never-syncs";
 
-struct Replica {
+pub struct Replica {
     start: Start,
     journal: Journal<Command>,
     log: Vec<Command>,

@@ -15,7 +15,9 @@ const BROKEN: Verdict = Verdict::Fail(Invariant::AckedDurable);
 fn shrunk(failed: RunReport, budget: u64, mut run: impl FnMut(&Plan) -> RunReport) -> Shrunk {
     let verdict = failed.verdict;
     shrink(failed, budget, &mut |candidates| {
-        Tried::first_with(verdict, candidates.iter().map(&mut run))
+        let mut reports = candidates.iter().map(&mut run).map(Box::new).enumerate();
+        let found = reports.find(|(_, report)| report.verdict == verdict);
+        found.map_or(Tried::Passed, |(at, report)| Tried::Failed { at, report })
     })
 }
 

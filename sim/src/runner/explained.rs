@@ -2,42 +2,60 @@
 //! the terminal, and as a JSON document with all events for the HTML page and other tools.
 
 use afterimage_disk::lines::wrapped;
-use afterimage_sim::mutants::MutantInfo;
-use afterimage_sim::plan::Plan;
-use afterimage_sim::report::RunReport;
-use afterimage_sim::run::{Detail, RunOptions, run_fresh};
-use afterimage_sim::walkthrough::{PassingRun, Story, Tone};
 use serde_json::Value;
 
+use super::{Runner, page};
+use crate::plan::Plan;
+use crate::report::RunReport;
+use crate::run_options::{Detail, RunOptions, Safeguard};
+use crate::verdict::Verdict;
+use crate::walkthrough::{PassingRun, Story, Tone};
+
+/// A run with its trace and, if it failed, the explanation.
+#[derive(Debug)]
 pub struct Explained {
     pub report: RunReport,
-    /// `None` if the run did not fail.
-    pub story: Option<Story>,
-    pub mutant: Option<&'static MutantInfo>,
     /// The command that repeats the run.
     pub replay: String,
+    /// `None` if the run did not fail.
+    story: Option<Story>,
+    pub(crate) hint: Option<&'static str>,
+    runner: Runner,
+}
+
+impl Runner {
+    /// Runs the plan with its trace, and explains the run.
+    pub fn explain(&self, plan: &Plan, replay: String) -> Explained {
+        self.explain_report(self.traced(plan, Detail::Story), replay)
+    }
+
+    /// `report` must include the trace.
+    pub fn explain_report(&self, report: RunReport, replay: String) -> Explained {
+        let walkthrough = report.walkthrough.as_ref();
+        let story = walkthrough.and_then(|walkthrough| walkthrough.story(&report));
+        let passes_with = |safeguard: &Safeguard| {
+            let options = RunOptions {
+                safeguard: Some(*safeguard),
+                ..self.options()
+            };
+            let verdict = self.run_with(&report.resolved, options).verdict;
+            !matches!(verdict, Verdict::Fail(_))
+        };
+        let suspects = Safeguard::ALL.into_iter();
+        let mut suspects = suspects.filter(|_| story.is_some() && !self.is_engine);
+        Explained {
+            hint: suspects.find(passes_with).map(Safeguard::hint),
+            story,
+            report,
+            replay,
+            runner: *self,
+        }
+    }
 }
 
 impl Explained {
-    /// `report` must include the trace.
-    pub fn new(report: RunReport, mutant: Option<&'static MutantInfo>, replay: String) -> Self {
-        let walkthrough = report.walkthrough.as_ref();
-        Explained {
-            story: walkthrough.and_then(|walkthrough| walkthrough.story(&report)),
-            report,
-            mutant,
-            replay,
-        }
-    }
-
-    /// Repeats the run, this time with its trace.
-    pub fn run(plan: &Plan, mutant: Option<&'static MutantInfo>, replay: String) -> Self {
-        let report = run_fresh(plan, RunOptions::with_mutant(mutant).traced(Detail::Story));
-        Explained::new(report, mutant, replay)
-    }
-
     /// What broke, and why.
-    pub fn finding(&self) -> Option<String> {
+    fn finding(&self) -> Option<String> {
         let story = self.story.as_ref()?;
         Some(without_backticks(&format!(
             "{} {}",
@@ -47,7 +65,7 @@ impl Explained {
 
     /// The story and the suggested fix, as lines for a terminal. Events are numbered as on the HTML
     /// page. `!` marks the cause, `x` the event at which the violation was detected.
-    pub fn story(&self) -> Vec<String> {
+    fn story(&self) -> Vec<String> {
         let (Some(story), Some(walkthrough)) = (&self.story, &self.report.walkthrough) else {
             return Vec::new();
         };
@@ -96,13 +114,14 @@ impl Explained {
 
     /// The document that `docs/events.md` describes.
     pub fn document(&self) -> Value {
+        let Runner { run, mutant, .. } = self.runner;
         let nothing = Default::default();
         let walkthrough = self.report.walkthrough.as_ref().unwrap_or(&nothing);
         let passing_run = match self.story {
-            Some(_) => PassingRun::nearest(&self.report, self.mutant),
+            Some(_) => PassingRun::nearest_by(run, &self.report, mutant),
             None => None,
         };
-        let planted = self.mutant.map(|mutant| mutant.name);
+        let planted = mutant.map(|mutant| mutant.name);
         walkthrough.data(
             &self.report,
             self.story.as_ref(),
@@ -111,23 +130,22 @@ impl Explained {
             planted,
         )
     }
+
+    /// The HTML report. `run.js` draws it from `document`, the result of [`Explained::document`].
+    pub fn html(&self, document: &Value) -> String {
+        let Plan { scenario, seed, .. } = &self.report.resolved;
+        let title = format!("{scenario} {seed:#x}: {}", self.report.verdict);
+        let finding = self.finding().unwrap_or_default();
+        let text = format!(
+            "{finding}\n\n{}\n\n{}",
+            self.story().join("\n"),
+            self.replay
+        );
+        page::RUN.render(&title, &text, document)
+    }
 }
 
 /// Removes the backticks around code, which a terminal does not interpret.
 fn without_backticks(text: &str) -> String {
     text.replace('`', "").trim_end().to_owned()
-}
-
-/// The document as JSON lines: the run first, then one event per line.
-pub fn json_lines(document: &Value) -> String {
-    let mut run = document.clone();
-    let events = run
-        .as_object_mut()
-        .and_then(|run| run.remove("events"))
-        .unwrap_or_default();
-    let mut lines = format!("{run}\n");
-    for event in events.as_array().into_iter().flatten() {
-        lines += &format!("{event}\n");
-    }
-    lines
 }

@@ -1,0 +1,37 @@
+//! Writes the HTML report of a failure in a `#[test]`.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use super::Campaign;
+use super::outcome::test_name;
+use crate::runner::Explained;
+
+/// Returns the file's path, or why it could not be written.
+#[allow(clippy::disallowed_methods)] // The report is a real file.
+pub(super) fn write(campaign: &Campaign, run: &Explained) -> Result<PathBuf, String> {
+    let plan = &run.report.resolved;
+    // Tests run side by side, and several may fail with the same seed.
+    let (test, seed) = (test_name(), plan.seed.to_string());
+    let mutant = campaign.mutant.as_deref().unwrap_or_default();
+    let mut parts = vec![test.as_str(), &plan.scenario, &seed, mutant];
+    parts.retain(|part| !part.is_empty());
+    let is_unsafe = |c: char| !c.is_alphanumeric() && c != '_';
+    let name = parts.join("-").replace("::", "-").replace(is_unsafe, "-");
+
+    let dir = campaign.report_dir.clone().unwrap_or_else(default_dir);
+    let path = dir.join(name + ".html");
+    match fs::create_dir_all(&dir).and_then(|()| fs::write(&path, run.html(&run.document()))) {
+        Ok(()) => Ok(path),
+        Err(error) => Err(format!("cannot write {}: {error}", path.display())),
+    }
+}
+
+/// A test runs in its package's directory, which in a workspace does not hold `target`. So the
+/// target directory is found above the test program, by the tag that Cargo puts there.
+fn default_dir() -> PathBuf {
+    let program = env::current_exe().unwrap_or_default();
+    let mut above = program.ancestors();
+    let target = above.find(|dir| dir.join("CACHEDIR.TAG").is_file());
+    target.unwrap_or(Path::new("target")).join("afterimage")
+}

@@ -1,0 +1,78 @@
+//! The one runner behind [`Campaign`](crate::Campaign) and the command line: it runs seeds on
+//! several threads, repeats some to check determinism, shrinks a failure and explains it.
+
+mod explained;
+pub mod page;
+pub mod pool;
+mod seeds;
+mod smallest;
+
+pub use self::explained::Explained;
+pub use self::seeds::{Difference, SeedRun, fingerprint};
+
+use crate::member::Member;
+use crate::mutants::MutantInfo;
+use crate::plan::Plan;
+use crate::report::RunReport;
+use crate::run_options::{Detail, RunOptions};
+use crate::watchdog::{Run, run_fresh};
+use crate::{protocol, run, world};
+
+/// Runs plans with the members of one protocol, and one seeded bug or none.
+#[derive(Debug, Clone, Copy)]
+pub struct Runner {
+    run: Run,
+    is_engine: bool,
+    mutant: Option<&'static MutantInfo>,
+    jobs: usize,
+    is_interrupted: fn() -> bool,
+}
+
+impl Runner {
+    /// For the protocol of this program: the engine, unless [`run::set_protocol`] was called.
+    pub fn new(mutant: Option<&'static MutantInfo>) -> Self {
+        Runner {
+            run: run::run,
+            is_engine: protocol::custom().is_none(),
+            mutant,
+            jobs: 1,
+            is_interrupted: || false,
+        }
+    }
+
+    pub(crate) fn of<M: Member>(mutant: Option<&'static MutantInfo>) -> Self {
+        Runner {
+            run: world::run::<M>,
+            is_engine: false,
+            ..Runner::new(mutant)
+        }
+    }
+
+    /// The number of threads. No result depends on it.
+    pub fn jobs(mut self, jobs: usize) -> Self {
+        self.jobs = jobs.max(1);
+        self
+    }
+
+    /// No further run is started once this returns true.
+    pub fn until(mut self, is_interrupted: fn() -> bool) -> Self {
+        self.is_interrupted = is_interrupted;
+        self
+    }
+
+    fn options(&self) -> RunOptions {
+        RunOptions::with_mutant(self.mutant)
+    }
+
+    fn run_with(&self, plan: &Plan, options: RunOptions) -> RunReport {
+        run_fresh(self.run, plan, options)
+    }
+
+    fn run(&self, plan: &Plan) -> RunReport {
+        self.run_with(plan, self.options())
+    }
+
+    fn traced(&self, plan: &Plan, detail: Detail) -> RunReport {
+        self.run_with(plan, self.options().traced(detail))
+    }
+}

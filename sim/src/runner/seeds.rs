@@ -1,0 +1,154 @@
+//! Runs the seeds of a campaign, and compares a run with its repetition.
+
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
+
+use super::{Runner, pool};
+use crate::plan::Plan;
+use crate::report::RunReport;
+use crate::run_options::Detail;
+use crate::trace::first_difference;
+use crate::verdict::Verdict;
+use crate::watchdog::CALL_MAX;
+
+/// This many runs at the start of a campaign of a user's protocol are repeated.
+const REPEATED_RUNS: u64 = 2;
+
+/// The run of one seed.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct SeedRun {
+    /// Its number in the campaign, from 0.
+    pub number: u64,
+    pub scenario: &'static str,
+    pub seed: u64,
+    pub report: RunReport,
+    pub wall: Duration,
+    /// How the second run differed.
+    pub difference: Option<Difference>,
+}
+
+impl SeedRun {
+    /// A broken invariant takes precedence over a second run that differed.
+    pub fn verdict(&self) -> Verdict {
+        match self.report.verdict {
+            fail @ Verdict::Fail(_) => fail,
+            _ if self.difference.is_some() => Verdict::Nondeterministic,
+            verdict => verdict,
+        }
+    }
+
+    /// False if the watchdog had to give the run up: each repetition would take as long.
+    pub fn can_be_repeated(&self) -> bool {
+        self.report.events > 0 || self.wall < CALL_MAX
+    }
+}
+
+/// Two runs of a seed that were not the same.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Difference {
+    /// The fingerprints of the two runs.
+    pub first: String,
+    pub second: String,
+    /// The first event that differs, with the events before it.
+    pub event: String,
+}
+
+/// The values in which two runs of a seed must agree.
+pub fn fingerprint(report: &RunReport) -> String {
+    let RunReport {
+        verdict,
+        digest,
+        events,
+        ..
+    } = report;
+    format!("{verdict} {digest:#018x} {events}")
+}
+
+impl Runner {
+    /// Runs `plan_of(0)`, `plan_of(1)` and so on, each a scenario's name and a plan. Hands each run
+    /// to `take` in that order, whatever the number of threads. Ends at `Break` or an error, after
+    /// `runs` runs, when `time` is up, or when interrupted. Runs under way are always finished.
+    ///
+    /// `repeat` is called for each run, on its thread: see [`Runner::spot_check`].
+    #[allow(clippy::disallowed_methods)] // The limit is in real time, and no run reads it.
+    pub fn campaign<E: Send>(
+        &self,
+        runs: Option<u64>,
+        time: Option<Duration>,
+        plan_of: impl Fn(u64) -> Result<(&'static str, Plan), E> + Sync,
+        repeat: impl Fn(&Plan, &SeedRun) -> Result<Option<Difference>, E> + Sync,
+        mut take: impl FnMut(SeedRun) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        let run_one = |number| {
+            let began = Instant::now();
+            let (scenario, plan) = plan_of(number)?;
+            let mut run = SeedRun {
+                number,
+                scenario,
+                seed: plan.seed,
+                report: self.run(&plan),
+                wall: began.elapsed(),
+                difference: None,
+            };
+            run.difference = repeat(&plan, &run)?;
+            Ok(run)
+        };
+        let began = Instant::now();
+        let stopped = pool::in_order(
+            self.jobs,
+            runs.unwrap_or(u64::MAX),
+            || time.is_none_or(|time| began.elapsed() < time) && !(self.is_interrupted)(),
+            run_one,
+            |_, run| match run.and_then(&mut take) {
+                Ok(flow) => flow.map_break(Ok),
+                Err(error) => ControlFlow::Break(Err(error)),
+            },
+        );
+        stopped.unwrap_or(Ok(()))
+    }
+
+    /// Repeats the run in this process if it failed, or is one of the first of a user's protocol.
+    pub fn spot_check(&self, plan: &Plan, run: &SeedRun) -> Option<Difference> {
+        let is_early = !self.is_engine && run.number < REPEATED_RUNS;
+        let has_failed = matches!(run.report.verdict, Verdict::Fail(_));
+        if !(is_early || has_failed) || !run.can_be_repeated() {
+            return None;
+        }
+        let Ok(difference) = self.compare(plan, &run.report, |trace| {
+            let mut options = self.options();
+            options.trace = trace;
+            let again = self.run_with(plan, options);
+            Ok::<_, Infallible>((fingerprint(&again), again.trace.unwrap_or_default()))
+        });
+        difference
+    }
+
+    /// Compares a run with its repetition. `again` repeats it with this much of a trace, and returns
+    /// the [`fingerprint`] and the trace.
+    pub fn compare<E>(
+        &self,
+        plan: &Plan,
+        report: &RunReport,
+        again: impl Fn(Option<Detail>) -> Result<(String, String), E>,
+    ) -> Result<Option<Difference>, E> {
+        let first = fingerprint(report);
+        let (second, _) = again(None)?;
+        if first == second {
+            return Ok(None);
+        }
+        // Tracing is expensive, so both runs are repeated with a trace only now that they differ.
+        let one = self.traced(plan, Detail::Everything).trace;
+        let (_, other) = again(Some(Detail::Everything))?;
+        let equal = "the traces of two more runs are equal: the difference comes and goes, or is \
+                     in an event that a trace leaves out";
+        let event = first_difference(&one.unwrap_or_default(), &other);
+        Ok(Some(Difference {
+            first,
+            second,
+            event: event.unwrap_or_else(|| equal.to_owned()),
+        }))
+    }
+}

@@ -1,0 +1,72 @@
+//! Runs the smaller plans that [`shrink`] proposes, on several threads.
+
+use std::ops::ControlFlow;
+
+use super::{Runner, pool};
+use crate::mutants::MutantInfo;
+use crate::plan::Plan;
+use crate::report::RunReport;
+use crate::run_options::RunOptions;
+use crate::shrink::{Shrunk, Tried, shrink};
+use crate::verdict::Verdict;
+
+impl Runner {
+    /// Shrinks the plan of a failed run, trying at most `budget` candidates. A candidate must fail
+    /// in the same way, and give each verdict of `others` with its seeded bug. `on_progress` is
+    /// called after each candidate, with the lowest step count so far.
+    pub fn smallest(
+        &self,
+        failed: RunReport,
+        others: &[(Option<&'static MutantInfo>, Verdict)],
+        budget: u64,
+        mut on_progress: impl FnMut(usize),
+    ) -> Shrunk {
+        let mut fewest_steps = failed.resolved.steps.len();
+        let goal = kind_of_failure(&failed);
+        let run_candidate = |candidate: &Plan| {
+            let report = self.run(candidate);
+            let as_expected = |(mutant, verdict): &(_, Verdict)| {
+                let options = RunOptions::with_mutant(*mutant);
+                self.run_with(&report.resolved, options).verdict == *verdict
+            };
+            (kind_of_failure(&report) == goal && others.iter().all(as_expected)).then_some(report)
+        };
+        // `shrink` asks for the first candidate of each batch that still fails. Results are taken in
+        // order, so the number of rejected candidates is also the index of that one.
+        shrink(failed, budget, &mut |candidates| {
+            let mut rejected = 0;
+            let found = pool::in_order(
+                self.jobs,
+                candidates.len() as u64,
+                || !(self.is_interrupted)(),
+                |number| run_candidate(&candidates[number as usize]),
+                |_, accepted| {
+                    if let Some(report) = accepted {
+                        fewest_steps = fewest_steps.min(report.resolved.steps.len());
+                        on_progress(fewest_steps);
+                        return ControlFlow::Break(report);
+                    }
+                    on_progress(fewest_steps);
+                    rejected += 1;
+                    ControlFlow::Continue(())
+                },
+            );
+            match found {
+                Some(report) => Tried::Failed {
+                    at: rejected,
+                    report: Box::new(report),
+                },
+                None if rejected < candidates.len() => Tried::Stopped,
+                None => Tried::Passed,
+            }
+        })
+    }
+}
+
+/// A broken expectation shares its verdict with another kind of failure, so the verdict alone would
+/// let shrinking drift from one to the other.
+fn kind_of_failure(report: &RunReport) -> (Verdict, bool) {
+    let violation = report.violation.as_ref();
+    let breaks_expectation = violation.is_some_and(|found| found.breaks_expectation);
+    (report.verdict, breaks_expectation)
+}
