@@ -4,6 +4,7 @@
 mod cli;
 mod docs;
 mod golden;
+mod input;
 mod log;
 mod machine;
 mod page;
@@ -12,5 +13,6 @@ mod replay_into;
 mod shards;
 mod shell;
 mod shrink;
+mod signals;
 mod story;
 mod tools;

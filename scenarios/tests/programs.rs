@@ -280,6 +280,25 @@ fn ctrl_c_does_not_kill_the_server_and_leaves_a_report() {
     assert!(printed.contains("9 file operations"), "{stopped:?}");
 }
 
+/// Slurm sends SIGTERM to all processes of a job. Here the fifth check does that.
+#[test]
+fn a_check_that_sigterm_kills_is_not_a_finding() {
+    require!(fuse());
+    let shell = Shell::new();
+    // The tool has the signal once it prints its note.
+    let check = "#!/bin/sh\ncat $1/* > /dev/null\necho >> asked\n[ $(wc -l < asked) = 5 ] || exit 0\n\
+                 kill $PPID\nuntil grep -q stopping log; do :; done\nkill $$\n";
+    shell.script("check", check);
+    let options = "--jobs 1 --check ./check --shard 0/1 --json part.json";
+    shell.run_expecting(
+        &format!("afterimage test {options} -- ./save : : 2> log"),
+        143,
+    );
+    let merged = shell.run_expecting("afterimage merge part.json", 3);
+    let printed = String::from_utf8_lossy(&merged.stdout);
+    assert!(printed.contains("interrupted: 0/1"), "{printed}");
+}
+
 /// The server's child holds a lock as long as it lives.
 #[test]
 fn a_server_that_hangs_in_its_answer_is_killed_with_its_children() {

@@ -37,6 +37,16 @@ fn nothing_gets_a_set_id_bit() {
 }
 
 #[test]
+fn a_recording_may_begin_with_a_byte_order_mark() {
+    let shell = with_recording(&[CREATE, WRITE]);
+    let recording = Recording::load(&shell.path("a.rec")).unwrap();
+    shell.put("a.rec", &format!("\u{feff}{}", shell.read("a.rec")));
+    let marked = Recording::load(&shell.path("a.rec")).unwrap();
+    assert_eq!(marked.fingerprint(), recording.fingerprint());
+    shell.refuses("replay a.rec", "for a recording");
+}
+
+#[test]
 fn nothing_is_overwritten() {
     let shell = with_recording(&[CREATE, PRINT]);
     shell.put("out.acks", "mine");

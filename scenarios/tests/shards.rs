@@ -105,3 +105,54 @@ fn an_absent_shard_is_status_3_unless_another_one_failed() {
     ));
     shell.json("merge failed.json", 1);
 }
+
+#[test]
+fn an_interrupted_shard_is_status_3_until_it_is_run_again() {
+    let shell = Shell::new();
+    for line in [
+        "run --scenario store --seeds 4",
+        "explore roll --level 1 --depth 1",
+    ] {
+        shell.text(&format!("{line} --shard 0/2 --json 0.json"), 0);
+        let mut report = shell.json(&format!("{line} --shard 1/2"), 0);
+        shell.put("again.json", &report.to_string());
+        let fields = if report.is_array() {
+            &mut report[0]
+        } else {
+            &mut report
+        };
+        fields["interrupted"] = json!(true);
+        shell.put("1.json", &report.to_string());
+        let output = shell.text("merge 0.json 1.json", 3);
+        assert!(
+            output.contains("1/2") && output.contains("interrupted"),
+            "{output}"
+        );
+        shell.text("merge 0.json 1.json again.json", 0);
+    }
+}
+
+#[test]
+fn absurd_counts_are_refused() {
+    let shell = Shell::new();
+    let report = shell.json("run --scenario store --seeds 1 --shard 0/1", 0);
+    for (field, number, expected) in [
+        (
+            "/shard/of",
+            json!(u64::MAX),
+            "at most 1,000,000 can be merged",
+        ),
+        (
+            "/vacuous",
+            json!(u64::MAX),
+            "`vacuous` is 18446744073709551615",
+        ),
+        ("/simulated_s", json!(1e15), "`simulated_s` is"),
+        ("/wall_s", json!(-1), "`wall_s` is -1"),
+    ] {
+        let mut report = report.clone();
+        *report.pointer_mut(field).expect("a field") = number;
+        shell.put("0.json", &report.to_string());
+        shell.refuses("merge 0.json", expected);
+    }
+}
