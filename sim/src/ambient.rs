@@ -64,10 +64,37 @@ pub fn set_now(now_us: u64, ahead_ms: i64) {
 #[cfg(all(target_os = "linux", target_pointer_width = "64", not(madsim)))]
 #[allow(unsafe_code)]
 mod libc_functions {
+    use std::ffi::CStr;
+    use std::mem::transmute;
+    use std::sync::atomic::{AtomicPtr, Ordering};
+
     use libc::{c_int, c_uint, c_void, clockid_t, size_t, ssize_t, timespec};
 
     use super::{EPOCH_MS, SIMULATED, Simulated};
     use crate::rng::hash;
+
+    type ClockGettime = unsafe extern "C" fn(clockid_t, *mut timespec) -> c_int;
+    type Getrandom = unsafe extern "C" fn(*mut c_void, size_t, c_uint) -> ssize_t;
+
+    // libc's own functions, which avoid the system call where the kernel's vDSO lets them. Null
+    // until `find_originals` has run, and in a statically linked program.
+    pub(super) static CLOCK_GETTIME: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
+    pub(super) static GETRANDOM: AtomicPtr<c_void> = AtomicPtr::new(std::ptr::null_mut());
+
+    // Looked up before `main`, not on first use: `dlsym` locks and may allocate, and the first
+    // caller may be an allocator or a signal handler.
+    // SAFETY: the section holds pointers to functions that the loader calls, and this is one. It
+    // needs nothing of Rust's runtime.
+    #[used]
+    #[unsafe(link_section = ".init_array")]
+    static FIND_ORIGINALS: extern "C" fn() = find_originals;
+
+    extern "C" fn find_originals() {
+        // SAFETY: the name ends with a zero byte.
+        let next = |name: &CStr| unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr()) };
+        CLOCK_GETTIME.store(next(c"clock_gettime"), Ordering::Relaxed);
+        GETRANDOM.store(next(c"getrandom"), Ordering::Relaxed);
+    }
 
     /// The time that a clock shows, in microseconds. `None`: this clock is not simulated.
     fn read_clock_us(clock: clockid_t, simulated: Simulated) -> Option<i64> {
@@ -100,9 +127,15 @@ mod libc_functions {
                 unsafe { time.write(timespec { tv_sec, tv_nsec }) };
                 0
             }
-            // SAFETY: the same arguments, to the kernel. This is slower than libc's own function,
-            // which can't be named from here.
-            None => unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int },
+            // SAFETY: the pointer is null or libc's function of this name and type. It, or else
+            // the kernel, gets the caller's arguments.
+            None => unsafe {
+                let original = CLOCK_GETTIME.load(Ordering::Relaxed);
+                match transmute::<*mut c_void, Option<ClockGettime>>(original) {
+                    Some(original) => original(clock, time),
+                    None => libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int,
+                }
+            },
         }
     }
 
@@ -113,8 +146,15 @@ mod libc_functions {
     unsafe extern "C" fn getrandom(to: *mut c_void, len: size_t, flags: c_uint) -> ssize_t {
         // A slice may not be null, even an empty one. The kernel has the right answer for that.
         let Some(mut simulated) = SIMULATED.get().filter(|_| !to.is_null()) else {
-            // SAFETY: the same arguments, to the kernel.
-            return unsafe { libc::syscall(libc::SYS_getrandom, to, len, flags) as ssize_t };
+            let original = GETRANDOM.load(Ordering::Relaxed);
+            // SAFETY: as in `clock_gettime`. libc's function may write to `to` itself, so a null
+            // pointer goes to the kernel.
+            return unsafe {
+                match transmute::<*mut c_void, Option<Getrandom>>(original) {
+                    Some(original) if !to.is_null() => original(to, len, flags),
+                    _ => libc::syscall(libc::SYS_getrandom, to, len, flags) as ssize_t,
+                }
+            };
         };
         // SAFETY: the caller guarantees `len` writable bytes. Zeroing initializes them for a slice.
         let to = unsafe {
@@ -135,6 +175,22 @@ mod libc_functions {
 #[allow(unsafe_code)]
 mod tests {
     use super::*;
+
+    /// The system call costs several times as much.
+    #[test]
+    #[cfg(not(target_feature = "crt-static"))]
+    fn the_originals_are_found_in_libc() {
+        use libc_functions::{CLOCK_GETTIME, GETRANDOM};
+        for (original, name) in [
+            (&CLOCK_GETTIME, c"clock_gettime"),
+            (&GETRANDOM, c"getrandom"),
+        ] {
+            // SAFETY: the name ends with a zero byte.
+            let in_libc = unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr()) };
+            assert!(!in_libc.is_null());
+            assert_eq!(original.load(std::sync::atomic::Ordering::Relaxed), in_libc);
+        }
+    }
 
     /// The `getrandom` crate probes for the call with a null pointer and no length.
     #[test]
