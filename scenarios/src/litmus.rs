@@ -10,13 +10,14 @@ use serde::Serialize;
 
 use crate::cli::LitmusArgs;
 use crate::error::Error;
+use crate::files;
 use crate::json;
 use crate::out::Out;
-use crate::out::style::{GREEN, RED, styled};
+use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::status::Status;
 
 pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
-    let text = std::fs::read_to_string(&args.file).map_err(Error::io("read", &args.file))?;
+    let text = files::read_text(&args.file)?;
     let in_suite = |error: litmus::Error| Error::in_file(&args.file, error);
     let suite: Suite = text.parse().map_err(in_suite)?;
     let (json, mut out) = args.json.open()?;
@@ -33,6 +34,7 @@ pub fn litmus(args: &LitmusArgs) -> Result<Status, Error> {
         plural(suite.tests.len() as u64, "test"),
         plural(rows.len() as u64, "comparison"),
         match missing {
+            0 if is_empty => styled(YELLOW, "nothing compared"),
             0 => styled(GREEN, "every observed outcome is reachable"),
             _ => styled(RED, &format!("{missing} observed but not reachable")),
         },

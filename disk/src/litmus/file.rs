@@ -146,7 +146,7 @@ impl FromStr for Suite {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let suite: Suite = serde_json::from_str(text)?;
+        let suite: Suite = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
         for test in &suite.tests {
             let mut labels = BTreeSet::from([START]);
             for step in &test.steps {

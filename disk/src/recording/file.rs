@@ -223,6 +223,11 @@ impl Lines {
     }
 
     fn version(&mut self) -> Result<u32, ReadError> {
+        // A byte order mark is not part of what the checksum covers.
+        let mark = "\u{feff}".as_bytes();
+        if self.file.fill_buf()?.starts_with(mark) {
+            self.file.consume(mark.len());
+        }
         // A file of another kind may have no line end for gigabytes.
         let line = self.line(100)?;
         let first = std::str::from_utf8(&line).ok();

@@ -37,7 +37,8 @@ pub fn keep(args: &KeepArgs) -> Result<Status, Error> {
     let read = std::io::stdin().read_to_end(&mut log);
     read.map_err(Error::io("read", "standard input"))?;
     // Other programs write to the same log, and may print any bytes.
-    let found = from_log(&String::from_utf8_lossy(&log), args).ok_or_else(|| {
+    let log = files::decode(log.clone()).unwrap_or_else(|_| String::from_utf8_lossy(&log).into());
+    let found = from_log(&log, args).ok_or_else(|| {
         let what = "standard input contains no replay command (`... replay SEED ...`)";
         Error::Other(what.to_owned())
     })?;

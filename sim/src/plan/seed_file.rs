@@ -80,6 +80,7 @@ impl FromStr for SeedFile {
     type Err = SeedFileError;
 
     fn from_str(text: &str) -> Result<SeedFile, SeedFileError> {
+        let text = text.trim_start_matches('\u{feff}');
         if is_bare_plan(text) {
             return Ok(SeedFile {
                 about: String::new(),

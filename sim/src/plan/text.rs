@@ -97,6 +97,7 @@ impl FromStr for Plan {
 
     /// Reads a plan. Never panics, and uses memory only in proportion to the text.
     fn from_str(text: &str) -> Result<Plan, PlanError> {
+        let text = text.trim_start_matches('\u{feff}');
         let mut parser = Parser::default();
         let in_line = |line| move |problem| PlanError { line, problem };
         for (number, line) in (1..).zip(text.lines()) {
