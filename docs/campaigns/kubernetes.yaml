@@ -1,7 +1,7 @@
-# One campaign as an Indexed Job: eight pods, each with the index of its shard. The reports are
-# in the logs, one line of JSON each:
-#   kubectl logs -l job-name=afterimage --tail=-1 --prefix=false > parts
-#   split -l 1 parts part- && afterimage merge part-*
+# One campaign as an Indexed Job: eight pods, each with the index of its shard. A pod's log has both
+# standard output and standard error, so its report is a marked line. When all pods have ended:
+#   kubectl logs -l job-name=afterimage --tail=-1 > logs
+#   sed -n 's/^afterimage-report: //p' logs | split -l 1 - part- && afterimage merge part-*
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -19,9 +19,15 @@ spec:
           image: afterimage # an image of yours that has the command
           command: ["/bin/sh", "-c"]
           args:
-            # A failure is a result: the report has it.
-            - >-
-              afterimage run --shard "$JOB_COMPLETION_INDEX/8" --seeds 100000 --keep-going
-              --json report.json >&2 || [ $? -eq 1 ] && tr -d '\n' < report.json && echo
+            - |
+              # One stream, so that no message lands inside the report.
+              exec 2>&1
+              afterimage run --shard "$JOB_COMPLETION_INDEX/8" --seeds 100000 --keep-going --json report.json &
+              # Kubernetes signals only this shell.
+              trap 'kill $!' TERM
+              until wait; do :; done
+              # The pod fails only if there is no report, because that ends the other pods too.
+              test -s report.json || exit 1
+              printf '\nafterimage-report: '; tr -d '\n' < report.json; echo
           resources:
             requests: { cpu: "2", memory: 1Gi }

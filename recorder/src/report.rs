@@ -34,6 +34,9 @@ pub struct TestReport {
     pub checks: u64,
     /// Whether nothing that was asked for was left out.
     pub complete: bool,
+    /// Whether Ctrl-C or SIGTERM stopped the command.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub interrupted: bool,
     /// `None` in a report of a version that did not record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub coverage: Option<Coverage>,
@@ -174,6 +177,7 @@ impl TestReport {
             *sum = sum.saturating_add(more);
         }
         self.complete &= other.complete;
+        self.interrupted |= other.interrupted;
         match (&mut self.coverage, other.coverage) {
             (Some(ours), Some(theirs)) => ours.merge(&theirs),
             (None, None) => (),

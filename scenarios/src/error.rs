@@ -51,8 +51,8 @@ pub enum Error {
     Other(String),
     #[error("openraft-3: {0}")]
     OpenRaft(String),
-    #[error("cannot catch Ctrl-C: {0}")]
-    Interrupt(#[from] ctrlc::Error),
+    #[error("cannot catch signals: {0}")]
+    Interrupt(io::Error),
 }
 
 impl Error {

@@ -1,17 +1,33 @@
-//! Ctrl-C handling, once `install` was called. The first one sets a flag, which commands poll so
-//! that they start no new runs. The second one exits at once.
+//! Handles Ctrl-C, and SIGTERM, with which Slurm and Kubernetes end a job. The first signal sets a
+//! flag, which commands poll so that they start no new runs. A second one exits at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use crate::clock::Stopwatch;
 use crate::error::Error;
 use crate::out;
 use crate::status::Status;
 
-static REQUESTED: AtomicBool = AtomicBool::new(false);
+static REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+static TERMINATED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+
+/// What the first signal does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OnSignal {
+    /// The command ends early, and reports what it has done.
+    Report,
+    /// For commands that may take long and have no partial result.
+    Exit,
+}
 
 /// Whether the user wants to stop, so that nothing new is started.
 pub fn requested() -> bool {
-    REQUESTED.load(Ordering::Relaxed)
+    REQUESTED.load(Ordering::SeqCst)
 }
 
 /// The same, as a flag that other code can read directly.
@@ -19,12 +35,52 @@ pub fn flag() -> &'static AtomicBool {
     &REQUESTED
 }
 
-pub fn install() -> Result<(), Error> {
-    ctrlc::set_handler(|| {
-        if REQUESTED.swap(true, Ordering::Relaxed) {
-            afterimage_recorder::kill_checks_and_exit(Status::Interrupted.code().into());
+/// The exit status after a signal: 128 plus its number, as in a shell.
+pub fn status() -> Status {
+    if TERMINATED.load(Ordering::SeqCst) {
+        Status::Terminated
+    } else {
+        Status::Interrupted
+    }
+}
+
+pub fn install(on_signal: OnSignal) -> Result<(), Error> {
+    // A signal's actions run in the order of their registration.
+    for (signal, flag) in [
+        (SIGTERM, &TERMINATED),
+        (SIGTERM, &REQUESTED),
+        (SIGINT, &REQUESTED),
+    ] {
+        signal_hook::flag::register(signal, Arc::clone(flag)).map_err(Error::Interrupt)?;
+    }
+    let mut signals = Signals::new([SIGINT, SIGTERM]).map_err(Error::Interrupt)?;
+    let watch = move || {
+        let mut first: Option<Stopwatch> = None;
+        for signal in &mut signals {
+            let is_second = |first: &Stopwatch| first.elapsed() > echo_time(signal);
+            if on_signal == OnSignal::Exit || first.as_ref().is_some_and(is_second) {
+                afterimage_recorder::kill_checks_and_exit(status().code().into());
+            }
+            if first.is_none() {
+                first = Some(Stopwatch::start());
+                let name = if signal == SIGINT {
+                    "Ctrl-C"
+                } else {
+                    "SIGTERM"
+                };
+                out::note(&format!(
+                    "\nstopping after the runs under way; {name} again stops at once"
+                ));
+            }
         }
-        out::note("\nstopping after the runs under way; Ctrl-C again stops at once");
-    })?;
+    };
+    let thread = std::thread::Builder::new().name("signals".to_owned());
+    thread.spawn(watch).map_err(Error::Interrupt)?;
     Ok(())
+}
+
+/// A signal that comes this soon after the first is the same request: `timeout` signals the process
+/// and then its group, and a wrapper may forward what the process has already received.
+fn echo_time(signal: i32) -> Duration {
+    Duration::from_millis(if signal == SIGINT { 100 } else { 2000 })
 }

@@ -34,6 +34,7 @@ use afterimage_sim::member::Member;
 use afterimage_sim::run::set_protocol;
 use cli::Command;
 use error::Error;
+use interrupt::OnSignal;
 use status::Status;
 
 /// The whole command line for a protocol of your own: `run`, `replay`, `shrink`, `regress`,
@@ -57,7 +58,7 @@ pub fn main_of<M: Member>() -> ExitCode {
 /// The exit status is 0 if all is well; 1 if something was found, such as a broken invariant, a
 /// planted bug that survived or a damaged log; 2 for wrong usage or unreadable input, with one line
 /// on standard error; 3 if nothing was found but too little was proven, for example because no
-/// fault took effect or a run was nondeterministic; 130 after Ctrl-C.
+/// fault took effect or a run was nondeterministic; 130 after Ctrl-C, and 143 after SIGTERM.
 pub fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
     // The OpenRaft scenario is a separate program, which gets the same arguments.
@@ -70,7 +71,7 @@ pub fn main() -> ExitCode {
         Err(error) => Err(error),
     };
     match done {
-        Ok(_) if interrupt::requested() => Status::Interrupted.into(),
+        Ok(_) if interrupt::requested() => interrupt::status().into(),
         Ok(status) => status.into(),
         Err(error) => {
             error::print(&error.to_string());
@@ -80,13 +81,11 @@ pub fn main() -> ExitCode {
 }
 
 fn dispatch(command: Command) -> Result<Status, Error> {
-    // Most commands catch Ctrl-C to report a partial result. `log` and `kill` have none, and Ctrl-C
-    // does not reach `again`, the child process of `--twice`.
-    if !matches!(
-        command,
-        Command::Again(_) | Command::Log(_) | Command::Kill(_)
-    ) {
-        interrupt::install()?;
+    match command {
+        // Ctrl-C does not reach `again`, the child process of `--twice`.
+        Command::Again(_) | Command::Log(_) | Command::Kill(_) => {}
+        Command::Check(_) | Command::Litmus(_) => interrupt::install(OnSignal::Exit)?,
+        _ => interrupt::install(OnSignal::Report)?,
     }
     match command {
         Command::Test(args) => program::test(&args),

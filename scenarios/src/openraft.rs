@@ -2,16 +2,19 @@
 //! command line, so that OpenRaft is built only when needed. At startup, `lib.rs` asks
 //! [`is_requested`], and if so passes the whole command on with [`hand_over`].
 
+use std::borrow::Cow;
 use std::env::consts::EXE_SUFFIX;
 use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use afterimage_sim::run::is_known;
 
+use crate::cli;
 use crate::error::Error;
-use crate::interrupt;
 use crate::out;
+use crate::seed::{SeedOrFile, file};
 use crate::status::Status;
 
 pub const NAME: &str = "openraft-3";
@@ -25,9 +28,12 @@ pub fn name() -> Option<&'static str> {
     has_our_scenarios.then_some(NAME)
 }
 
-/// Whether `--scenario` names an OpenRaft scenario. Fails if it also names any other.
+/// Whether `--scenario` or a seed file names an OpenRaft scenario. Fails if any other is named too.
 pub fn is_requested(args: &[OsString]) -> Result<bool, Error> {
-    let mut scenarios = Vec::new();
+    if name().is_none() {
+        return Ok(false);
+    }
+    let mut scenarios: Vec<Cow<str>> = scenarios_of_files(args).map(Cow::from).collect();
     // Arguments after `--` belong to the user's program under test.
     let own = args.iter().take_while(|arg| *arg != "--");
     let mut args = own.map(|arg| arg.to_string_lossy());
@@ -42,13 +48,30 @@ pub fn is_requested(args: &[OsString]) -> Result<bool, Error> {
         .iter()
         .flat_map(|names| names.split(','))
         .partition(|name| name.to_lowercase().starts_with("openraft-"));
-    match (name().is_some() && !openraft.is_empty(), others.first()) {
+    match (!openraft.is_empty(), others.first()) {
         (true, Some(other)) => Err(Error::OpenRaft(format!("cannot be combined with {other}"))),
         (requested, _) => Ok(requested),
     }
 }
 
-/// Builds the OpenRaft simulator, runs it with `args`, and returns its exit status.
+/// The scenarios of the seed files that the command is to run.
+fn scenarios_of_files(args: &[OsString]) -> impl Iterator<Item = String> {
+    // The command itself reports what is wrong with its arguments and files.
+    let sources: Vec<SeedOrFile> = match cli::seed_argument(args) {
+        Some(("regress", dir)) => {
+            let paths = file::paths_in(Path::new(&dir)).unwrap_or_default();
+            paths.into_iter().map(SeedOrFile::File).collect()
+        }
+        Some((_, word)) => word.to_string_lossy().parse().into_iter().collect(),
+        None => Vec::new(),
+    };
+    sources
+        .into_iter()
+        .filter_map(|source| file::scenario_of(&source))
+}
+
+/// Builds the OpenRaft simulator, and replaces this process with it, so that it gets the signals
+/// and sets the exit status. Returns only if that fails.
 pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(""); // its parent directory
     let manifest = root.join("openraft").join("Cargo.toml");
@@ -59,8 +82,6 @@ pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
         );
         return Err(Error::OpenRaft(what));
     }
-    // Catch Ctrl-C, so that this process waits for the child to print its report.
-    interrupt::install()?;
     out::note("openraft-3 is a separate program; its first build takes a few minutes");
     let cargo = std::env::var_os("CARGO").map_or_else(|| PathBuf::from("cargo"), PathBuf::from);
     let target = root.join("target").join("openraft");
@@ -79,17 +100,10 @@ pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
     let program = target
         .join("release")
         .join(format!("{PROGRAM}{EXE_SUFFIX}"));
-    let status = Command::new(&program)
+    let error = Command::new(&program)
         .args(args)
-        // With `CARGO` set, the child would suggest cargo commands instead of its own name.
+        // With `CARGO` set, it would suggest cargo commands instead of its own name.
         .env_remove("CARGO")
-        .status()
-        .map_err(Error::io("run", program))?;
-    match status.code() {
-        Some(0) => Ok(Status::Ok),
-        Some(1) => Ok(Status::Broken),
-        Some(3) => Ok(Status::Unproven),
-        // The program has already printed the error.
-        _ => Ok(Status::Usage),
-    }
+        .exec();
+    Err(Error::io("run", program)(error))
 }

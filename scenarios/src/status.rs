@@ -15,6 +15,8 @@ pub enum Status {
     Unproven = 3,
     /// Ctrl-C.
     Interrupted = 130,
+    /// SIGTERM.
+    Terminated = 143,
 }
 
 impl Status {

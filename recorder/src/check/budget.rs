@@ -62,7 +62,7 @@ impl<'a> Budget<'a> {
         (!self.is_cancelled()).then_some(left)
     }
 
-    fn is_cancelled(&self) -> bool {
+    pub fn is_cancelled(&self) -> bool {
         let progress = *lock(&self.latest);
         if !(self.watch)(&progress) {
             self.is_cancelled.store(true, Ordering::Relaxed);

@@ -325,6 +325,10 @@ impl<'a> Checker<'a> {
         let Err(failure) = self.ask(slot, disk, acknowledged, cache)? else {
             return Ok(explain::Verdict::Pass);
         };
+        // Slurm ends a job by signalling all its processes, so the signal may have killed the check.
+        if !failure.is_timeout && self.budget.is_cancelled() {
+            return Ok(explain::Verdict::Stopped);
+        }
         // `--integrity` accepts a state that is right for fewer acknowledgements.
         for earlier in (0..acknowledged).take_while(|_| self.explore.integrity) {
             if !self.budget.has_time() {

@@ -2,7 +2,7 @@
 //! which repeats the seed in a child process. The child runs [`again`].
 
 use std::io::{self, Write};
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, Stdio};
 
 use afterimage_sim::mutants::MutantInfo;
@@ -67,7 +67,11 @@ fn second_process(
         command.arg("--unbounded");
     }
     let io = |error: io::Error| format!("it cannot be started: {error}");
-    let output = command.output().map_err(io)?;
+    let mut output = command.output().map_err(io)?;
+    // Slurm sends SIGTERM to every process of a job. The seed under way is still to be finished.
+    if output.status.signal() == Some(signal_hook::consts::SIGTERM) {
+        output = command.output().map_err(io)?;
+    }
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         return Err(format!("it ended with {}: {stderr}", output.status));

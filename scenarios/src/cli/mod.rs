@@ -156,6 +156,26 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, Stop> 
     Ok(cli.command.unwrap_or(Command::Run(cli.run)))
 }
 
+/// The argument that names the seed, the seed file or the directory of seed files, for the commands
+/// that have one. It is found even if `--mutant` names a seeded bug of another program.
+pub fn seed_argument(args: &[OsString]) -> Option<(&str, OsString)> {
+    let name = args.get(1)?.to_str()?;
+    let id = match name {
+        "replay" | "shrink" | "keep" => "seed_or_file",
+        "regress" => "dir",
+        _ => return None,
+    };
+    let any_mutant = |arg: clap::Arg| match arg.get_id().as_str() {
+        "mutant" => arg.value_parser(clap::value_parser!(OsString)),
+        _ => arg,
+    };
+    let command = help::command(name).find_subcommand(name)?.clone();
+    let matches = command
+        .mut_args(any_mutant)
+        .try_get_matches_from(&args[1..]);
+    Some((name, matches.ok()?.get_raw(id)?.next()?.to_owned()))
+}
+
 #[cfg(test)]
 mod tests {
     use afterimage_disk::disk::Profile;

@@ -2,7 +2,7 @@
 //! the fields are the `--help` text.
 
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
@@ -90,7 +90,8 @@ pub fn runnable_names() -> Names {
     Names::new(planned.chain(openraft::name()))
 }
 
-/// Accepts the name of a workload, or the path of a recording (any text with a `/` or a `.`).
+/// Accepts the name of a workload, or the path of a recording (an existing file, or any text with
+/// a `/` or a `.`).
 pub fn workload_or_file(text: &str) -> Result<String, String> {
     if text.contains(['/', '.']) {
         return Ok(text.to_owned());
@@ -98,6 +99,7 @@ pub fn workload_or_file(text: &str) -> Result<String, String> {
     let names: Vec<&str> = WORKLOADS.iter().map(|s| s.name).collect();
     match names.iter().find(|name| name.eq_ignore_ascii_case(text)) {
         Some(name) => Ok((*name).to_owned()),
+        None if Path::new(text).is_file() => Ok(format!("./{text}")),
         None => Err(format!(
             "unknown workload; the workloads are {}",
             names.join(", ")

@@ -70,7 +70,7 @@ pub struct RunArgs {
 
 #[derive(Debug, Args)]
 pub struct ReplayArgs {
-    /// A file (if it contains `/` or `.`), or a seed: a number, or a string, which is hashed
+    /// A file (if it exists, or contains `/` or `.`), or a seed: a number, or a string to hash
     pub seed_or_file: SeedOrFile,
     /// For a recording: the ID of the crash to write out, as printed in the report
     #[arg(long, value_name = "ID", requires = "into", conflicts_with_all = [
@@ -108,7 +108,7 @@ pub struct ReplayArgs {
 
 #[derive(Debug, Args)]
 pub struct ShrinkArgs {
-    /// A file (if it contains `/` or `.`), or a seed: a number, or a string, which is hashed
+    /// A file (if it exists, or contains `/` or `.`), or a seed: a number, or a string to hash
     pub seed_or_file: SeedOrFile,
     /// Scenario of the seed; a file specifies its own [default: raft-3]
     #[arg(long, value_name = "NAME", value_parser = scenario_names(), hide_possible_values = true)]

@@ -121,6 +121,7 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
             violations,
             causes: Vec::new(),
             complete: explored.complete,
+            interrupted: false,
             wall_s: json::seconds(wall),
             shard: search.shard,
         };
@@ -142,6 +143,9 @@ fn explore_workloads(args: &ExploreArgs) -> Result<Status, Error> {
         reports.push(workload);
     }
     drop(progress);
+    for workload in &mut reports {
+        workload.interrupted = interrupt::requested();
+    }
 
     print_total(&mut out, &reports, clock.elapsed())?;
     out.flush()?;

@@ -38,6 +38,9 @@ pub struct WorkloadReport {
     pub causes: Vec<Cause>,
     /// Everything was explored. Too many violations, or the time limit, end a search early.
     pub complete: bool,
+    /// A signal stopped the command, in this workload or a later one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub interrupted: bool,
     pub wall_s: f64,
     /// Needed by `merge`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -109,6 +112,7 @@ impl WorkloadReport {
         }
         causes::merge(&mut self.causes, other.causes);
         self.complete &= other.complete;
+        self.interrupted |= other.interrupted;
         self.wall_s = self.wall_s.max(other.wall_s);
     }
 }

@@ -24,6 +24,10 @@ impl Report for CampaignReport {
         is_valid.then_some(self.shard.as_ref()?.shard)
     }
 
+    fn is_interrupted(&self) -> bool {
+        self.interrupted
+    }
+
     fn difference(&self, other: &Self) -> Option<&'static str> {
         let is_same = self.scenarios == other.scenarios
             && self.first_seed == other.first_seed
@@ -85,6 +89,12 @@ fn print(report: &CampaignReport, shards: &Shards, out: &mut Out) -> Result<(), 
     writeln!(out, "  digest    {}", report.digest)?;
     if let Some(absent) = shards.absent() {
         writeln!(out, "  absent    {absent}")?;
+    }
+    if let Some(interrupted) = shards.interrupted() {
+        writeln!(
+            out,
+            "  partial   {interrupted}: interrupted before the last seed"
+        )?;
     }
     for missed in &totals.missed {
         writeln!(out, "  missed    {missed}")?;

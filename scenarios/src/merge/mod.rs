@@ -6,11 +6,10 @@ mod search;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::fs;
 use std::io::Write;
 use std::path::Path;
 
-use afterimage_disk::numbers::plural;
+use afterimage_disk::numbers::{grouped, plural};
 use afterimage_disk::shard::Shard;
 use afterimage_recorder::TestReport;
 use serde::Serialize;
@@ -21,6 +20,7 @@ use crate::campaign::report::CampaignReport;
 use crate::cli::MergeArgs;
 use crate::error::Error;
 use crate::explore::report::WorkloadReport;
+use crate::files;
 use crate::json;
 use crate::out::Out;
 use crate::status::Status;
@@ -43,6 +43,8 @@ pub fn merge(args: &MergeArgs) -> Result<Status, Error> {
 trait Report: Serialize + DeserializeOwned {
     /// `None` if it is not the report of a shard.
     fn shard(&self) -> Option<Shard>;
+    /// Whether a signal stopped the shard.
+    fn is_interrupted(&self) -> bool;
     /// An error message if `other` is not a shard of the same campaign or search.
     fn difference(&self, other: &Self) -> Option<&'static str>;
     /// Whether `_repeated`, a second report of a shard that was already added, has other results.
@@ -62,16 +64,30 @@ trait Report: Serialize + DeserializeOwned {
 fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, Error> {
     let (json, mut out) = args.json.open()?;
     let mut shards = Shards::default();
-    let mut merged: Option<R> = None;
+    let mut parts = Vec::new();
     for (path, report) in args.files.iter().zip(reports) {
         let report: R = serde_json::from_value(report).map_err(|_| not_a_shard(path))?;
         let shard = report.shard().filter(|shard| shard.number < shard.of);
         let shard = shard.ok_or_else(|| not_a_shard(path))?;
+        if shard.of > SHARDS_MAX {
+            let (count, max) = (grouped(shard.of), grouped(SHARDS_MAX));
+            let what = format!("one of {count} shards, but at most {max} can be merged");
+            return Err(Error::in_file(path, what));
+        }
         if args.require_complete && report.is_conclusive().is_none() {
             let what = "--require-complete is for crash searches, and this is a campaign";
             return Err(Error::in_file(path, what));
         }
+        parts.push((path, shard, report));
+    }
+    // If a shard was interrupted and run again, the finished run counts.
+    parts.sort_by_key(|(.., report)| report.is_interrupted());
+    let mut merged: Option<R> = None;
+    for (path, shard, report) in parts {
         let is_new = shards.add(path, shard)?;
+        if is_new && report.is_interrupted() {
+            shards.interrupted.insert(shard.number);
+        }
         let Some(merged) = &mut merged else {
             merged = Some(report);
             continue;
@@ -94,16 +110,34 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
     out.flush()?;
     json::write(json, &merged)?;
     let is_incomplete = args.require_complete && merged.is_conclusive() == Some(false);
-    if is_incomplete || shards.absent().is_some() {
+    if is_incomplete || shards.absent().is_some() || shards.interrupted().is_some() {
         return Ok(status.or(Status::Unproven));
     }
     Ok(status)
 }
 
-#[allow(clippy::disallowed_methods)] // The command line's own files are real.
 fn read(path: &Path) -> Result<Value, Error> {
-    let text = fs::read_to_string(path).map_err(Error::io("read", path))?;
-    serde_json::from_str(&text).map_err(|_| not_a_shard(path))
+    let report = serde_json::from_str(&files::read_text(path)?).map_err(|_| not_a_shard(path))?;
+    match absurd_number("", &report) {
+        Some(what) => Err(Error::in_file(path, what)),
+        None => Ok(report),
+    }
+}
+
+/// Describes a count or a time that no run can have, and whose sum could overflow.
+fn absurd_number(field: &str, value: &Value) -> Option<String> {
+    match value {
+        // These are not added up, and may be any `u64`.
+        _ if ["shard", "watermarks", "seed", "first_seed"].contains(&field) => None,
+        Value::Number(number) => {
+            let max = if field.ends_with("_s") { 1e11 } else { 1e16 };
+            let is_possible = (0.0..=max).contains(&number.as_f64()?);
+            (!is_possible).then(|| format!("`{field}` is {number}, which no run can report"))
+        }
+        Value::Array(items) => items.iter().find_map(|item| absurd_number(field, item)),
+        Value::Object(fields) => fields.iter().find_map(|(name, v)| absurd_number(name, v)),
+        _ => None,
+    }
 }
 
 fn not_a_shard(path: &Path) -> Error {
@@ -113,14 +147,18 @@ fn not_a_shard(path: &Path) -> Error {
 
 const ANOTHER_SEARCH: &str = "not a shard of the same run as the first file";
 
-/// N may be any `u64`.
-const ABSENT_NAMED_MAX: usize = 100;
+/// No command line holds the names of more files.
+const SHARDS_MAX: u64 = 1_000_000;
+
+/// A list of shards ends after this many.
+const NAMED_MAX: usize = 100;
 
 #[derive(Default)]
 struct Shards {
     /// The N of `K/N`. K counts from 0.
     total: u64,
     given: BTreeSet<u64>,
+    interrupted: BTreeSet<u64>,
 }
 
 impl Shards {
@@ -139,12 +177,20 @@ impl Shards {
 
     /// Those that are missing: `1/8, 5/8`. `None` if all were given.
     fn absent(&self) -> Option<String> {
+        self.list((0..self.total).filter(|number| !self.given.contains(number)))
+    }
+
+    /// Those that a signal stopped, in the same form.
+    fn interrupted(&self) -> Option<String> {
+        self.list(self.interrupted.iter().copied())
+    }
+
+    fn list(&self, mut numbers: impl Iterator<Item = u64>) -> Option<String> {
         let total = self.total;
-        let mut numbers = (0..total).filter(|number| !self.given.contains(number));
-        let named = numbers.by_ref().take(ABSENT_NAMED_MAX);
-        let mut absent: Vec<String> = named.map(|number| format!("{number}/{total}")).collect();
-        absent.extend(numbers.next().map(|_| "and more".to_owned()));
-        (!absent.is_empty()).then(|| absent.join(", "))
+        let named = numbers.by_ref().take(NAMED_MAX);
+        let mut list: Vec<String> = named.map(|number| format!("{number}/{total}")).collect();
+        list.extend(numbers.next().map(|_| "and more".to_owned()));
+        (!list.is_empty()).then(|| list.join(", "))
     }
 }
 
@@ -152,8 +198,12 @@ impl fmt::Display for Shards {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let given = plural(self.given.len() as u64, "shard");
         match self.absent() {
-            Some(absent) => write!(f, "{given}; absent: {absent}"),
-            None => write!(f, "{given}: all of them"),
+            Some(absent) => write!(f, "{given}; absent: {absent}")?,
+            None => write!(f, "{given}: all of them")?,
+        }
+        match self.interrupted() {
+            Some(interrupted) => write!(f, "; interrupted: {interrupted}"),
+            None => Ok(()),
         }
     }
 }

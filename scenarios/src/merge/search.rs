@@ -21,12 +21,21 @@ impl Report for Vec<WorkloadReport> {
         first.filter(|_| self.iter().all(|entry| entry.shard == first))
     }
 
+    fn is_interrupted(&self) -> bool {
+        self.iter().any(|entry| entry.interrupted)
+    }
+
     fn difference(&self, other: &Self) -> Option<&'static str> {
         let conflicts = |entry: &WorkloadReport| {
             let mut known = self.iter().filter(|known| known.scenario == entry.scenario);
             known.any(|known| !known.has_same_parameters(entry))
         };
         other.iter().any(conflicts).then_some(ANOTHER_SEARCH)
+    }
+
+    /// A second run of a shard is not added, so it must not be the only one with a failure.
+    fn contradicts(&self, repeated: &Self) -> bool {
+        status(repeated) == Status::Broken && status(self) != Status::Broken
     }
 
     fn add(&mut self, other: Self) {
@@ -71,6 +80,10 @@ impl Report for Vec<WorkloadReport> {
 impl Report for TestReport {
     fn shard(&self) -> Option<Shard> {
         self.shard
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.interrupted
     }
 
     fn difference(&self, other: &Self) -> Option<&'static str> {

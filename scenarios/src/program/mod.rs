@@ -130,6 +130,7 @@ fn search_and_report(
         Err(trouble) => return Err(Error::Other(trouble.to_string())),
     };
     result.report.shard = args.shard; // `merge` takes even `--shard 0/1`
+    result.report.interrupted = interrupt::requested();
     write!(outputs.out, "{result}")?;
     // Failures on the chosen filesystem, and those that only POSIX permits. The latter are
     // reported, but do not change the exit status.

@@ -12,24 +12,42 @@ use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::report::RunReport;
 use afterimage_sim::run::is_known;
 
+use super::SeedOrFile;
 use crate::error::{Error, one_line};
+use crate::files;
 use crate::out::packed;
 
-#[allow(clippy::disallowed_methods)] // The command line's own files are real.
 pub fn read(path: &Path) -> Result<SeedFile, Error> {
-    let bytes = fs::read(path).map_err(Error::io("read", path))?;
-    match String::from_utf8(bytes) {
-        Ok(text) if !text.starts_with(recording::FORMAT) => parse(&text, path),
-        _ => Err(Error::in_file(
+    parse(&text_of(path)?, path)
+}
+
+fn text_of(path: &Path) -> Result<String, Error> {
+    let bytes = files::read(path)?;
+    let unmarked = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
+    if unmarked.starts_with(recording::FORMAT.as_bytes()) {
+        return Err(Error::in_file(
             path,
             "this is not a plan; for a recording, use `explore FILE`, or \
                    `replay FILE --crash ID --into DIR`",
-        )),
+        ));
     }
+    files::decode(bytes).map_err(|what| Error::in_file(path, format!("this is not a plan: {what}")))
 }
 
-/// Reads all seed files of a directory, in the order of their names.
-pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, SeedFile)>, Error> {
+/// The scenario of a seed file, even one that this program lacks. `None` if it cannot be read;
+/// loading it reports why.
+pub fn scenario_of(source: &SeedOrFile) -> Option<String> {
+    let text = match source {
+        // A pipe can be read only once.
+        SeedOrFile::File(path) if path.is_file() => text_of(path).ok()?,
+        SeedOrFile::Packed(word) => packed::unpack(word).ok()?,
+        _ => return None,
+    };
+    Some(SeedFile::parse(&text).ok()?.plan.scenario)
+}
+
+/// The seed files of a directory, in the order of their names.
+pub fn paths_in(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(dir).map_err(Error::io("read", dir))? {
         paths.push(entry.map_err(Error::io("read", dir))?.path());
@@ -39,7 +57,11 @@ pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, SeedFile)>, Error> {
     if paths.is_empty() {
         return Err(Error::NoSeedFiles(dir.to_owned()));
     }
-    paths
+    Ok(paths)
+}
+
+pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, SeedFile)>, Error> {
+    paths_in(dir)?
         .into_iter()
         .map(|path| read(&path).map(|file| (path, file)))
         .collect()

@@ -7,7 +7,7 @@ pub mod keep;
 pub mod load;
 pub mod regress;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use serde::{Serialize, Serializer};
@@ -85,12 +85,20 @@ impl FromStr for SeedOrFile {
     fn from_str(text: &str) -> Result<Self, String> {
         if let Some(packed) = text.strip_prefix(PACKED_PREFIX) {
             Ok(SeedOrFile::Packed(packed.to_owned()))
-        } else if text.contains(['/', '.']) {
+        } else if text.contains(['/', '.']) || names_a_file(text) {
             Ok(SeedOrFile::File(text.into()))
         } else {
             text.parse().map(SeedOrFile::Seed)
         }
     }
+}
+
+/// Whether a word that could be a seed is the name of a file. A directory counts too, unless it is
+/// named like a number: hashing its name would run an unrelated seed, and pass.
+fn names_a_file(word: &str) -> bool {
+    let path = Path::new(word);
+    let is_number = matches!(word.parse(), Ok(Seed::Number(_)));
+    path.symlink_metadata().is_ok() && !(is_number && path.is_dir())
 }
 
 #[cfg(test)]
