@@ -1,28 +1,30 @@
 //! `afterimage check`: reads a history of client operations, and reports whether it is
 //! linearizable. The algorithm is in `afterimage_sim::linear`, the format in `docs/histories.md`.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_sim::linear::{self, Explanation, History, Judgement};
+use afterimage_sim::linear::{self, Done, Explanation, HistoryFile, Judgement, Model, Semantics};
 use serde::Serialize;
 
 use crate::cli::CheckArgs;
 use crate::clock::Stopwatch;
 use crate::error::Error;
+use crate::files;
 use crate::json;
 use crate::out::Out;
-use crate::out::style::{GREEN, RED, styled};
+use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::status::Status;
 
 pub fn check(args: &CheckArgs) -> Result<Status, Error> {
-    let text = read(&args.file)?;
-    let history =
-        History::parse(&text, args.model).map_err(|error| Error::in_file(&args.file, error))?;
+    let semantics = semantics(args)?;
+    let input = HistoryFile::read(&read(&args.file)?, args.model);
+    let input = input.map_err(|error| Error::in_file(&args.file, error))?;
+    let history = &input.history;
     let (json, mut out) = args.json.open()?;
     let clock = Stopwatch::start();
-    let outcome = linear::check(&history);
+    let outcome = linear::check_with(history, &semantics);
     let wall = clock.elapsed();
     let failure = match outcome {
         Judgement::Linearizable => None,
@@ -36,6 +38,7 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
 
     let operations = history.operations.len() as u64;
     let verdict = match failure {
+        None if operations == 0 => styled(YELLOW, "nothing checked"),
         None => styled(GREEN, "linearizable"),
         Some(_) => styled(RED, "not linearizable"),
     };
@@ -43,15 +46,20 @@ pub fn check(args: &CheckArgs) -> Result<Status, Error> {
     let (file, took) = (args.file.display(), seconds(wall));
     writeln!(out, "{file}: {verdict}, {count}, {took}")?;
     if let Some(explanation) = &failure {
-        print(&mut out, explanation)?;
+        print(&mut out, &input, explanation)?;
     }
+    print_notes(&mut out, &input)?;
     out.flush()?;
     let json_report = JsonReport {
         linearizable: failure.is_none(),
         operations,
         wall_s: json::seconds(wall),
         model: args.model.name(),
-        prefix: failure.as_ref().map(prefix),
+        prefix: failure.as_ref().map(|failure| prefix(&input, failure)),
+        strict_cas: args.strict_cas,
+        positions: input.unit.plural(),
+        nemesis_entries: input.nemesis_entries,
+        other_lines: input.other_lines,
     };
     json::write(json, &json_report)?;
     if operations == 0 {
@@ -71,6 +79,11 @@ struct JsonReport<'a> {
     model: &'static str,
     /// The smallest prefix that fails, as far as a limited search can tell.
     prefix: Option<Prefix<'a>>,
+    strict_cas: bool,
+    /// What the positions in `prefix` count: `lines` or `entries`.
+    positions: &'static str,
+    nemesis_entries: usize,
+    other_lines: usize,
 }
 
 #[derive(Serialize)]
@@ -95,20 +108,58 @@ struct Stuck<'a> {
     ended: Option<usize>,
 }
 
-/// Reads the whole history; `-` is standard input.
-fn read(path: &Path) -> Result<String, Error> {
-    let text = if path == Path::new("-") {
-        io::read_to_string(io::stdin())
+fn semantics(args: &CheckArgs) -> Result<Semantics, Error> {
+    let semantics = if args.strict_cas {
+        Semantics::strict()
     } else {
-        std::fs::read_to_string(path)
+        Semantics::jepsen()
     };
-    text.map_err(Error::io("read", path))
+    let Some(initial) = &args.initial else {
+        return Ok(semantics);
+    };
+    if args.model != Model::Register {
+        return Err(Error::Other("--initial is for --model register".to_owned()));
+    }
+    semantics.with_initial_register(initial).ok_or_else(|| {
+        let expected = "null, a number, a boolean or a string in double quotes";
+        Error::Other(format!("--initial is `{initial}`, not {expected}"))
+    })
 }
 
-fn print(out: &mut Out, explanation: &Explanation) -> Result<(), Error> {
-    let Explanation { model, line, .. } = explanation;
-    let last = explanation.last.describe(*model);
-    writeln!(out, "  fails at  line {line}: {last}")?;
+/// Reads the whole history; `-` is standard input.
+fn read(path: &Path) -> Result<String, Error> {
+    if path != Path::new("-") {
+        return files::read_text(path);
+    }
+    let mut bytes = Vec::new();
+    io::stdin()
+        .read_to_end(&mut bytes)
+        .map_err(Error::io("read", path))?;
+    files::decode(bytes).map_err(|what| Error::in_file(path, what))
+}
+
+/// Says what the verdict does not rest on.
+fn print_notes(out: &mut Out, input: &HistoryFile) -> Result<(), Error> {
+    if input.nemesis_entries > 0 {
+        let events = plural(input.nemesis_entries as u64, "nemesis event");
+        writeln!(out, "  skipped   {events}")?;
+    }
+    if input.other_lines > 0 {
+        let lines = plural(input.other_lines as u64, "line");
+        writeln!(out, "  skipped   {lines} without an operation")?;
+    }
+    let operations = &input.history.operations;
+    let mut ends = operations.iter().filter_map(|operation| operation.ended);
+    if !operations.is_empty() && ends.all(|(_, done)| done != Done::Ok) {
+        writeln!(out, "  note      no operation succeeded")?;
+    }
+    Ok(())
+}
+
+fn print(out: &mut Out, input: &HistoryFile, explanation: &Explanation) -> Result<(), Error> {
+    let (unit, units, line) = (input.unit, input.unit.plural(), explanation.line);
+    let last = input.describe(&explanation.last);
+    writeln!(out, "  fails at  {unit} {line}: {last}")?;
     if let Some(key) = &explanation.key {
         writeln!(out, "  key       {key:?}")?;
     }
@@ -116,16 +167,16 @@ fn print(out: &mut Out, explanation: &Explanation) -> Result<(), Error> {
     let completions = plural(explanation.completions as u64, "completion");
     writeln!(
         out,
-        "  prefix    lines 1 to {line} are the shortest failing prefix: {operations}, {completions}"
+        "  prefix    {units} 1 to {line} are the shortest failing prefix: {operations}, {completions}"
     )?;
     writeln!(out, "  conflict  these operations have no valid order:")?;
     for operation in &explanation.stuck {
-        writeln!(out, "              {}", operation.describe(*model))?;
+        writeln!(out, "              {}", input.describe(operation))?;
     }
     Ok(())
 }
 
-fn prefix(explanation: &Explanation) -> Prefix<'_> {
+fn prefix<'a>(input: &HistoryFile, explanation: &'a Explanation) -> Prefix<'a> {
     let model = explanation.model;
     Prefix {
         lines: explanation.line,
@@ -138,7 +189,7 @@ fn prefix(explanation: &Explanation) -> Prefix<'_> {
             .map(|operation| Stuck {
                 process: &operation.process,
                 f: operation.call.name(model),
-                what: operation.describe(model),
+                what: input.describe(operation),
                 invoked: operation.invoked,
                 ended: operation.ended.map(|(line, _)| line),
             })

@@ -23,14 +23,29 @@ pub struct MergeArgs {
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// History in JSON lines, as described in docs/histories.md (`-` for standard input)
+    /// History in JSON, in EDN or as Jepsen's text log (`-` for standard input)
     pub file: PathBuf,
     /// Data model of the operations: register or kv
-    #[arg(long, value_name = "M",
-          value_parser = |name: &str| name.to_lowercase().parse::<linear::Model>())]
+    #[arg(long, value_name = "M", value_parser = model)]
     pub model: linear::Model,
+    /// Take a failed cas as proof that the register held another value than the expected one
+    #[arg(long)]
+    pub strict_cas: bool,
+    /// Value of a register before the first write, in JSON [default: null]
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
+    pub initial: Option<String>,
     #[command(flatten)]
     pub json: JsonOption,
+}
+
+fn model(name: &str) -> Result<linear::Model, String> {
+    match name.to_lowercase().as_str() {
+        // Knossos's name for it.
+        "cas-register" => Ok(linear::Model::Register),
+        name => name
+            .parse()
+            .map_err(|error| format!("{error}; the models are register and kv")),
+    }
 }
 
 #[derive(Debug, Args)]

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::history::{Call, Done, History, Model, Operation};
-use super::{CONFIGURATIONS_MAX, GaveUp, Part, unwritten};
+use super::{CONFIGURATIONS_MAX, GaveUp, Part, Semantics, Unit, unwritten};
 
 /// An explanation takes many searches, so each one gives up after this many search states.
 const QUICK_SEARCH_MAX: u64 = 50_000;
@@ -33,12 +33,14 @@ pub struct Explanation {
 /// If a search gives up, the prefix may not be the smallest. `operations`: indexes into `history`.
 pub(super) fn smallest_prefix(
     history: &History,
+    semantics: &Semantics,
     operations: &[usize],
     end: usize,
 ) -> Result<Option<usize>, GaveUp> {
     let unknown = BTreeSet::new();
     let part = |end| Part {
         history,
+        semantics,
         operations,
         end,
         unknown: &unknown,
@@ -63,12 +65,17 @@ pub(super) fn smallest_prefix(
     Ok(ends.get(at).or(ends.last()).copied())
 }
 
-pub(super) fn explain(history: &History, operations: &[usize], line: usize) -> Explanation {
+pub(super) fn explain(
+    history: &History,
+    semantics: &Semantics,
+    operations: &[usize],
+    line: usize,
+) -> Explanation {
     let all = &history.operations;
     let ends_by = |o: &&Operation| o.ended_by(line).is_some();
     let ends_here = |o: &&Operation| o.ended.is_some_and(|(at, _)| at == line);
     let last = all.iter().find(ends_here).expect("it ends an operation");
-    let stuck = stuck(history, operations, line);
+    let stuck = stuck(history, semantics, operations, line);
     Explanation {
         model: history.model,
         key: last.key.clone(),
@@ -82,7 +89,12 @@ pub(super) fn explain(history: &History, operations: &[usize], line: usize) -> E
 
 /// Computes [`Explanation::stuck`] by delta debugging. It ignores the outcomes of all operations,
 /// then of halves, quarters and so on. A chunk stays ignored if the history still fails.
-fn stuck(history: &History, operations: &[usize], line: usize) -> Vec<usize> {
+fn stuck(
+    history: &History,
+    semantics: &Semantics,
+    operations: &[usize],
+    line: usize,
+) -> Vec<usize> {
     let ends = |at: &usize| {
         let ended = history.operations[*at].ended_by(line);
         ended.is_some_and(|(_, done)| done != Done::Info)
@@ -97,6 +109,7 @@ fn stuck(history: &History, operations: &[usize], line: usize) -> Vec<usize> {
             more.extend(chunk);
             let part = Part {
                 history,
+                semantics,
                 operations,
                 end: line,
                 unknown: &more,
@@ -115,12 +128,16 @@ fn stuck(history: &History, operations: &[usize], line: usize) -> Vec<usize> {
 impl Operation {
     /// `process 3: read 7, lines 4 to 9`.
     pub fn describe(&self, model: Model) -> String {
+        self.describe_in(model, Unit::Line)
+    }
+
+    pub(super) fn describe_in(&self, model: Model, unit: Unit) -> String {
         let failed = matches!(self.ended, Some((_, Done::Fail)));
         let (name, value) = (self.call.name(model), self.shown(model));
         let outcome = if failed { " fails" } else { "" };
         let lines = match self.ended {
-            Some((line, _)) => format!("lines {} to {line}", self.invoked),
-            None => format!("from line {}", self.invoked),
+            Some((line, _)) => format!("{} {} to {line}", unit.plural(), self.invoked),
+            None => format!("from {unit} {}", self.invoked),
         };
         format!("process {}: {name} {value}{outcome}, {lines}", self.process)
     }

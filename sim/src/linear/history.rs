@@ -56,7 +56,7 @@ pub struct History {
 pub struct Operation {
     /// The process as the history names it: a number, or a string in JSON.
     pub process: String,
-    /// `None` if the model has no keys.
+    /// `None` if the history is that of a single register.
     pub key: Option<String>,
     pub call: Call,
     /// The line of its beginning, counted from 1.
@@ -89,7 +89,8 @@ pub enum Call {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Done {
     Ok,
-    /// It took no effect. For a `cas`, this also says that the value was not `from`.
+    /// It took no effect. For a `cas` under [`Semantics::strict`](super::Semantics::strict), this
+    /// also says that the value was not `from`.
     Fail,
     /// Unknown, as after a timeout: it may take effect at any later time, or never.
     Info,

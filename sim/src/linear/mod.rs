@@ -1,8 +1,8 @@
 //! Checks whether a client history is linearizable: each operation seems to take effect at one
 //! moment between its beginning and its end.
 //!
-//! [`History::parse`] reads a history, and [`check`] decides it. Nothing in here depends on the
-//! engine or the simulator, so histories of other systems can be checked too.
+//! [`HistoryFile::read`] reads a history, and [`check_with`] decides it. Nothing in here depends on
+//! the engine or the simulator, so histories of other systems can be checked too.
 //!
 //! An order of the operations that shows this is a *linearization*. The search builds one operation
 //! by operation; a partial result is a *configuration*. An operation is *unknown* if its client
@@ -19,7 +19,9 @@ mod lines;
 mod lookahead;
 mod parse;
 mod problem;
+mod read;
 mod search;
+mod semantics;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -31,6 +33,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use explain::Explanation;
 pub use history::{Call, Done, History, Model, Operation};
 pub use parse::{InputError, Wrong};
+pub use read::{HistoryFile, ReadError, Unit};
+pub use semantics::Semantics;
 
 use problem::Problem;
 use search::Search;
@@ -51,12 +55,19 @@ pub enum Judgement {
 /// few hundred megabytes.
 pub const CONFIGURATIONS_MAX: u64 = 2_000_000;
 
+/// Decides `history` with [`Semantics::strict`], as the simulator does.
+pub fn check(history: &History) -> Judgement {
+    check_with(history, &Semantics::strict())
+}
+
 /// Decides `history`, key by key: it has a linearization exactly if each key
 /// has one (Herlihy and Wing, 1990: linearizability is local).
-pub fn check(history: &History) -> Judgement {
-    match failing_key(history) {
+pub fn check_with(history: &History, semantics: &Semantics) -> Judgement {
+    match failing_key(history, semantics) {
         Ok(None) => Judgement::Linearizable,
-        Ok(Some((indexes, end))) => Judgement::Fails(explain::explain(history, &indexes, end)),
+        Ok(Some((indexes, end))) => {
+            Judgement::Fails(explain::explain(history, semantics, &indexes, end))
+        }
         Err(GaveUp { configurations }) => Judgement::Undecided { configurations },
     }
 }
@@ -68,7 +79,10 @@ struct GaveUp {
 
 /// For the key that fails earliest: the indexes of its operations, and the line of the history at
 /// which it fails. `None` if all keys are linearizable.
-fn failing_key(history: &History) -> Result<Option<(Vec<usize>, usize)>, GaveUp> {
+fn failing_key(
+    history: &History,
+    semantics: &Semantics,
+) -> Result<Option<(Vec<usize>, usize)>, GaveUp> {
     let mut keys: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for (at, operation) in history.operations.iter().enumerate() {
         let key = operation.key.as_deref().unwrap_or("");
@@ -79,7 +93,7 @@ fn failing_key(history: &History) -> Result<Option<(Vec<usize>, usize)>, GaveUp>
     for operations in keys.into_values() {
         // Lines after the earliest failure so far need no search.
         let last_line = first.as_ref().map_or(usize::MAX, |(_, end)| *end);
-        match explain::smallest_prefix(history, &operations, last_line) {
+        match explain::smallest_prefix(history, semantics, &operations, last_line) {
             Ok(None) => {}
             Ok(Some(end)) => first = Some((operations, end)),
             Err(error) => gave_up = Some(error),
@@ -97,6 +111,7 @@ fn failing_key(history: &History) -> Result<Option<(Vec<usize>, usize)>, GaveUp>
 #[derive(Debug, Clone, Copy)]
 struct Part<'a> {
     history: &'a History,
+    semantics: &'a Semantics,
     /// Indexes into the operations of the history.
     operations: &'a [usize],
     /// An operation that ended after this line counts as not ended.
@@ -113,6 +128,10 @@ impl<'a> Part<'a> {
             let is_known = !self.unknown.contains(index);
             (operation, operation.ended_by(self.end).filter(|_| is_known))
         })
+    }
+
+    fn initial(&self) -> &'a str {
+        self.semantics.initial(self.history.model)
     }
 
     fn linearizable(&self, limit: u64) -> Result<bool, GaveUp> {

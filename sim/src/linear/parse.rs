@@ -1,11 +1,12 @@
-//! Parses the input of the linearizability checker: a history of client operations as JSON lines,
-//! in Jepsen's terms (see `docs/histories.md`). Each line begins or ends an operation of a client
-//! (`process`), and `f` names the operation. Fields are read by hand, to give precise errors.
+//! Pairs the entries of a history into operations. An entry is a JSON object in Jepsen's terms (see
+//! `docs/histories.md`). It begins or ends an operation of a client (`process`), and `f` names the
+//! operation. Fields are read by hand, to give precise errors.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::Unit;
 use super::history::{Call, Done, History, Model, Operation};
 
 /// A line that is not part of a valid history, and why.
@@ -52,86 +53,186 @@ pub enum Wrong {
     },
 }
 
-impl History {
-    /// Reads JSON lines. Empty lines are skipped, and unknown fields are ignored.
-    pub fn parse(text: &str, model: Model) -> Result<Self, InputError> {
-        let mut reader = Reader {
-            model,
-            line: 0,
-            operations: Vec::new(),
-            open: BTreeMap::new(),
-        };
-        for (line, text) in (1..).zip(text.lines()) {
-            reader.line = line;
-            if !text.trim().is_empty() {
-                let with_line = |wrong| InputError { line, wrong };
-                reader.event(text).map_err(with_line)?;
+impl Wrong {
+    /// The message, for positions that count `unit`.
+    pub(super) fn describe(&self, unit: Unit) -> String {
+        let message = self.to_string();
+        match self {
+            Wrong::StillOpen(..) | Wrong::Differs { .. } => {
+                message.replacen("operation of line", &format!("operation of {unit}"), 1)
             }
+            _ => message,
         }
-        Ok(History {
-            model,
-            operations: reader.operations,
-            lines: reader.line,
-        })
     }
 }
 
-struct Reader {
+impl History {
+    /// Reads JSON lines. Empty lines are skipped, and unknown fields are ignored.
+    /// [`HistoryFile::read`](super::HistoryFile::read) reads Jepsen's other forms too.
+    pub fn parse(text: &str, model: Model) -> Result<Self, InputError> {
+        let mut reader = Reader::new(model);
+        for (line, text) in (1..).zip(text.lines()) {
+            let text = text.trim_start_matches('\u{feff}');
+            if !text.trim().is_empty() {
+                serde_json::from_str(text)
+                    .map_err(|error| Wrong::NotJson(error.to_string()))
+                    .and_then(|entry| reader.entry(line, entry))
+                    .map_err(|wrong| InputError { line, wrong })?;
+            }
+        }
+        Ok(reader.finish(text.lines().count()))
+    }
+}
+
+pub(super) struct Reader {
     model: Model,
-    line: usize,
     operations: Vec<Operation>,
-    /// For each process, the index in `operations` of the one that it has invoked and not ended.
-    open: BTreeMap<String, usize>,
+    /// The operation that each process has invoked and not ended.
+    open: BTreeMap<String, Open>,
+    /// Keys, and the values of `kv`, are kept as bare text.
+    keys: Spellings,
+    values: Spellings,
+    pub nemesis_entries: usize,
+}
+
+#[derive(Clone, Copy)]
+struct Open {
+    /// The index in `operations`.
+    index: usize,
+    /// Whether its value is `[key, value]`, as `jepsen.independent` writes it.
+    is_keyed_pair: bool,
+}
+
+/// For each text, whether it was a string. `1` and `"1"` have one text, and so have null and `""`.
+/// Taking one for the other could hide a violation, so a history may have only one of them.
+#[derive(Default)]
+struct Spellings(BTreeMap<String, bool>);
+
+impl Spellings {
+    fn text(&mut self, field: &'static str, value: &Value) -> Result<String, Wrong> {
+        let text = match value {
+            Value::String(text) => text.clone(),
+            Value::Number(number) => numeral(number),
+            Value::Null if field == "value" => String::new(),
+            _ => return Err(bad_field(field, value, "a string or a number")),
+        };
+        if *self.0.entry(text.clone()).or_insert(value.is_string()) != value.is_string() {
+            let expected = match value {
+                Value::Null => r#""", which this history has for an empty value"#,
+                Value::Number(_) => "a string, as it was earlier",
+                _ if text.is_empty() => "null, which this history has for an empty value",
+                _ => "a number, as it was earlier",
+            };
+            return Err(bad_field(field, value, expected));
+        }
+        Ok(text)
+    }
 }
 
 type Object = serde_json::Map<String, Value>;
 
 impl Reader {
-    fn event(&mut self, text: &str) -> Result<(), Wrong> {
-        let event: Value =
-            serde_json::from_str(text).map_err(|error| Wrong::NotJson(error.to_string()))?;
-        let Value::Object(event) = event else {
+    pub fn new(model: Model) -> Self {
+        Reader {
+            model,
+            operations: Vec::new(),
+            open: BTreeMap::new(),
+            keys: Spellings::default(),
+            values: Spellings::default(),
+            nemesis_entries: 0,
+        }
+    }
+
+    pub fn finish(self, lines: usize) -> History {
+        History {
+            model: self.model,
+            operations: self.operations,
+            lines,
+        }
+    }
+
+    /// `line` must be higher than that of the previous entry.
+    pub fn entry(&mut self, line: usize, entry: Value) -> Result<(), Wrong> {
+        let Value::Object(event) = entry else {
             return Err(Wrong::NotAnObject);
         };
         let process = process(&event)?;
         let types = "invoke, ok, fail or info";
-        match text_of(&event, "type", types)? {
-            "invoke" => self.invoke(process, &event),
-            "ok" => self.end(process, &event, Done::Ok),
-            "fail" => self.end(process, &event, Done::Fail),
+        let done = match name_of(&event, "type", types)? {
+            "invoke" => None,
+            "ok" => Some(Done::Ok),
+            "fail" => Some(Done::Fail),
             // The outcome is unknown, as after a timeout.
-            "info" => self.end(process, &event, Done::Info),
-            _ => Err(bad_field("type", &event["type"], types)),
+            "info" => Some(Done::Info),
+            _ => return Err(bad_field("type", &event["type"], types)),
+        };
+        if self.is_fault(&process, &event, done) {
+            self.nemesis_entries += 1;
+            return Ok(());
+        }
+        match done {
+            None => self.invoke(line, process, &event),
+            Some(done) => self.end(line, process, &event, done),
         }
     }
 
-    fn invoke(&mut self, process: String, event: &Object) -> Result<(), Wrong> {
+    /// Whether the nemesis reports a fault. If it reads or writes, it is a client like any other.
+    fn is_fault(&self, process: &str, event: &Object, done: Option<Done>) -> bool {
+        if name_of(event, "process", "") != Ok("nemesis") {
+            return false;
+        }
+        let f = name_of(event, "f", "");
+        let is_operation = f.and_then(|f| self.check_name(f)).is_ok();
+        !is_operation || done == Some(Done::Info) && !self.open.contains_key(process)
+    }
+
+    fn invoke(&mut self, line: usize, process: String, event: &Object) -> Result<(), Wrong> {
         if let Some(open) = self.open.get(&process) {
-            let line = self.operations[*open].invoked;
+            let line = self.operations[open.index].invoked;
             return Err(Wrong::StillOpen(process, line));
         }
-        let f = text_of(event, "f", "the name of an operation")?;
-        let call = self.call(f, event.get("value"))?;
-        let key = self.key(event)?;
-        if key.is_none() && self.model == Model::Kv {
-            return Err(Wrong::Missing("key"));
+        let f = name_of(event, "f", "the name of an operation")?;
+        self.check_name(f)?;
+        let (key, value) = (key_field(event), event.get("value"));
+        // No value is an array, so only a `cas` can have a pair that is not keyed.
+        let is_keyed = |(_, value): &(_, &Value)| key.is_none() && (f != "cas" || value.is_array());
+        let keyed_pair = value.and_then(pair).filter(is_keyed);
+        let (key, value) = keyed_pair.map_or((key, value), |(k, v)| (Some(k), Some(v)));
+        let call = self.call(f, value)?;
+        let key = key.map(|key| self.keys.text("key", key)).transpose()?;
+        let others_have_keys = self.operations.first().map(|first| first.key.is_some());
+        match (&key, others_have_keys) {
+            (Some(_), Some(false)) => return Err(Wrong::KeyOfRegister),
+            (None, Some(true)) => return Err(Wrong::Missing("key")),
+            (None, _) if self.model == Model::Kv => return Err(Wrong::Missing("key")),
+            _ => {}
         }
-        self.open.insert(process.clone(), self.operations.len());
+        let open = Open {
+            index: self.operations.len(),
+            is_keyed_pair: keyed_pair.is_some(),
+        };
+        self.open.insert(process.clone(), open);
         self.operations.push(Operation {
             process,
             key,
             call,
-            invoked: self.line,
+            invoked: line,
             ended: None,
         });
         Ok(())
     }
 
-    fn end(&mut self, process: String, event: &Object, done: Done) -> Result<(), Wrong> {
-        let Some(open) = self.open.get(&process).copied() else {
+    fn end(
+        &mut self,
+        line: usize,
+        process: String,
+        event: &Object,
+        done: Done,
+    ) -> Result<(), Wrong> {
+        let Some(open) = self.open.remove(&process) else {
             return Err(Wrong::NothingOpen(process));
         };
-        let began = &self.operations[open];
+        let began = self.operations[open.index].clone();
         let differs = |field, got: String, expected: &str| Wrong::Differs {
             line: began.invoked,
             field,
@@ -139,32 +240,47 @@ impl Reader {
             expected: expected.to_owned(),
         };
         let expected = began.call.name(self.model);
-        let f = text_of(event, "f", "the name of an operation")?;
+        let f = name_of(event, "f", "the name of an operation")?;
         if f != expected {
             // An unknown name is reported as such, not as a mismatch.
             self.check_name(f)?;
             return Err(differs("f", f.to_owned(), expected));
         }
-        if let Some(key) = self.key(event)?
+        let (mut key, mut value) = (key_field(event), event.get("value"));
+        let is_read = matches!(began.call, Call::Read { .. });
+        if let Some(whole) = value.filter(|_| open.is_keyed_pair) {
+            match pair(whole) {
+                Some((its_key, its_value)) => (key, value) = (Some(its_key), Some(its_value)),
+                None if done == Done::Ok && (is_read || !whole.is_null()) => {
+                    return Err(bad_field("value", whole, "[key, value]"));
+                }
+                None => {}
+            }
+        }
+        if let Some(key) = key.map(|key| self.keys.text("key", key)).transpose()?
             && began.key.as_ref() != Some(&key)
         {
             return Err(differs("key", key, began.key.as_deref().unwrap_or("none")));
         }
-        let value = event.get("value");
-        if let Call::Read { .. } = began.call {
+        // The end need not repeat the value, and may have the reason for a failure in its place,
+        // such as `timed-out`.
+        let is_repeated = |value: &Value| match done {
+            Done::Ok => !value.is_null(),
+            Done::Fail => !value.is_null() && !value.is_string(),
+            Done::Info => false,
+        };
+        if is_read {
             if done == Done::Ok {
                 let seen = Some(self.value(value.ok_or(Wrong::Missing("value"))?)?);
-                self.operations[open].call = Call::Read { seen };
+                self.operations[open.index].call = Call::Read { seen };
             }
-        } else if value.is_some_and(|value| !value.is_null()) {
-            // The end need not repeat the value. If it does, it must be the same.
+        } else if value.is_some_and(is_repeated) {
             let repeated = self.call(f, value)?;
             if repeated != began.call {
                 return Err(differs("value", repeated.value(), &began.call.value()));
             }
         }
-        self.operations[open].ended = Some((self.line, done));
-        self.open.remove(&process);
+        self.operations[open.index].ended = Some((line, done));
         Ok(())
     }
 
@@ -184,22 +300,21 @@ impl Reader {
         }
     }
 
-    /// Parses an operation and its arguments. A read gets its value only when it ends.
-    fn call(&self, f: &str, value: Option<&Value>) -> Result<Call, Wrong> {
-        self.check_name(f)?;
+    /// Parses the arguments of a known operation. A read gets its value only when it ends.
+    fn call(&mut self, f: &str, value: Option<&Value>) -> Result<Call, Wrong> {
         if let "read" | "get" = f {
             return Ok(Call::Read { seen: None });
         }
         let value = value.ok_or(Wrong::Missing("value"))?;
         Ok(match f {
             "cas" => {
-                let pair = value.as_array().map(Vec::as_slice);
-                let Some([from, to]) = pair else {
-                    return Err(bad_field("value", value, "[from, to]"));
-                };
+                let (from, to) =
+                    pair(value).ok_or_else(|| bad_field("value", value, "[from, to]"))?;
                 let (from, to) = (self.value(from)?, self.value(to)?);
                 Call::Cas { from, to }
             }
+            // Appending 1 and 2 does not make the number 12.
+            "append" if !value.is_string() => return Err(bad_field("value", value, "a string")),
             "append" => Call::Append {
                 value: self.value(value)?,
             },
@@ -209,27 +324,34 @@ impl Reader {
         })
     }
 
-    fn value(&self, value: &Value) -> Result<String, Wrong> {
-        match (self.model, value) {
-            (Model::Kv, Value::String(text)) => Ok(text.clone()),
-            (Model::Kv, _) => Err(bad_field("value", value, "a string")),
-            (Model::Register, Value::Array(_) | Value::Object(_)) => Err(bad_field(
-                "value",
-                value,
-                "null, a number, a string or a boolean",
-            )),
-            (Model::Register, Value::Number(number)) => Ok(numeral(number)),
-            (Model::Register, _) => Ok(value.to_string()),
+    fn value(&mut self, value: &Value) -> Result<String, Wrong> {
+        match self.model {
+            Model::Register => register_value(value),
+            Model::Kv => self.values.text("value", value),
         }
     }
+}
 
-    fn key(&self, event: &Object) -> Result<Option<String>, Wrong> {
-        match (self.model, event.get("key")) {
-            (_, None | Some(Value::Null)) => Ok(None),
-            (Model::Register, Some(_)) => Err(Wrong::KeyOfRegister),
-            (Model::Kv, Some(Value::String(key))) => Ok(Some(key.clone())),
-            (Model::Kv, Some(other)) => Err(bad_field("key", other, "a string")),
+/// The value as a register holds it.
+pub(super) fn register_value(value: &Value) -> Result<String, Wrong> {
+    match value {
+        Value::Array(_) | Value::Object(_) => {
+            let expected = "null, a number, a string or a boolean";
+            Err(bad_field("value", value, expected))
         }
+        Value::Number(number) => Ok(numeral(number)),
+        _ => Ok(value.to_string()),
+    }
+}
+
+fn key_field(event: &Object) -> Option<&Value> {
+    event.get("key").filter(|key| !key.is_null())
+}
+
+fn pair(value: &Value) -> Option<(&Value, &Value)> {
+    match value.as_array()?.as_slice() {
+        [first, second] => Some((first, second)),
+        _ => None,
     }
 }
 
@@ -242,14 +364,15 @@ fn process(event: &Object) -> Result<String, Wrong> {
     }
 }
 
-fn text_of<'a>(
+/// A field that is a string or a keyword, without the keyword's colon.
+fn name_of<'a>(
     event: &'a Object,
     field: &'static str,
     expected: &'static str,
 ) -> Result<&'a str, Wrong> {
     match event.get(field) {
         None => Err(Wrong::Missing(field)),
-        Some(Value::String(text)) => Ok(text),
+        Some(Value::String(text)) => Ok(text.strip_prefix(':').unwrap_or(text)),
         Some(other) => Err(bad_field(field, other, expected)),
     }
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::Part;
-use super::history::{Call, Done, Model};
+use super::history::{Call, Done};
 use super::space::{OTHER, Space, State};
 
 #[derive(Debug)]
@@ -154,7 +154,7 @@ impl Problem {
         // The round of the first return at or after this line.
         let round = |line: usize| returns.partition_point(|r| *r < line);
 
-        let mut space = new_space(part.history.model, &timed, &round);
+        let mut space = new_space(part.initial(), &timed, &round);
         let mut by_round: Vec<Option<Required>> = returns.iter().map(|_| None).collect();
         let mut unknown_by_action: BTreeMap<Action, Vec<usize>> = BTreeMap::new();
         for t in &timed {
@@ -226,7 +226,9 @@ fn operations_to_place<'a>(part: &Part<'a>) -> Vec<Timed<'a>> {
         }
         let (failed, returned) = match (&operation.call, ended) {
             (_, Some((line, Done::Ok))) => (false, Some(line)),
-            (Call::Cas { .. }, Some((line, Done::Fail))) => (true, Some(line)),
+            (Call::Cas { .. }, Some((line, Done::Fail))) if part.semantics.failed_cas_compared => {
+                (true, Some(line))
+            }
             // It took no effect, or cannot have one, so there is nothing to place.
             (_, Some((_, Done::Fail))) | (Call::Read { .. }, _) => continue,
             (_, Some((_, Done::Info)) | None) => (false, None), // it timed out, or has not ended
@@ -241,7 +243,7 @@ fn operations_to_place<'a>(part: &Part<'a>) -> Vec<Timed<'a>> {
     timed
 }
 
-fn new_space(model: Model, timed: &[Timed], round: &impl Fn(usize) -> usize) -> Space {
+fn new_space(initial: &str, timed: &[Timed], round: &impl Fn(usize) -> usize) -> Space {
     let appends = timed.iter().any(|t| matches!(t.call, Call::Append { .. }));
     let seen = timed.iter().filter_map(|t| match t.call {
         Call::Read { seen: Some(value) } | Call::Cas { from: value, .. } => {
@@ -250,7 +252,7 @@ fn new_space(model: Model, timed: &[Timed], round: &impl Fn(usize) -> usize) -> 
         }
         _ => None,
     });
-    Space::new(model, appends, seen)
+    Space::new(initial, appends, seen)
 }
 
 fn action(timed: &Timed, space: &Space) -> Action {

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::history::Model;
 use super::trie::Trie;
 
 /// A value that an operation saw or compared with, or [`OTHER`].
@@ -34,7 +33,7 @@ impl Space {
     /// `seen`: each observed value, with the last round in which it is needed. `appends`: whether
     /// the history has append operations.
     pub fn new<'a>(
-        model: Model,
+        initial: &str,
         appends: bool,
         seen: impl Iterator<Item = (&'a str, usize)>,
     ) -> Self {
@@ -65,7 +64,7 @@ impl Space {
             matters_until,
             initial: OTHER,
         };
-        space.initial = space.find(model.initial());
+        space.initial = space.find(initial);
         space
     }
 

@@ -13,7 +13,7 @@ use super::history::{Call, Done};
 /// compare-and-swap that succeeded has seen its `from`. `part` has the operations to consider.
 pub(super) fn first_line(part: &Part) -> Option<usize> {
     let writers = Writers::of(part);
-    let initial = part.history.model.initial();
+    let initial = part.initial();
     let lines = part.with_ends().filter_map(|(operation, ended)| {
         let (end_line, _) = ended.filter(|(_, done)| *done == Done::Ok)?;
         match &operation.call {

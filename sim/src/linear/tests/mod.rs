@@ -6,6 +6,7 @@ mod generate;
 mod known;
 mod parse;
 mod properties;
+mod read;
 mod scale;
 
 use super::{History, Judgement, Model};

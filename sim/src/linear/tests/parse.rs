@@ -74,19 +74,19 @@ fn an_error_names_its_line_and_its_cause() {
 }
 
 #[test]
-fn a_kv_history_has_keys_and_strings() {
+fn a_kv_history_has_keys_and_scalar_values() {
     let kv = |text: &str, expected: &str| assert_rejected(Model::Kv, text, expected);
     kv(
         r#"{"process":0,"type":"invoke","f":"get"}"#,
         "line 1: `key` is missing",
     );
     kv(
-        r#"{"process":0,"type":"invoke","f":"get","key":1}"#,
-        "line 1: `key` is 1, not a string",
+        r#"{"process":0,"type":"invoke","f":"get","key":true}"#,
+        "line 1: `key` is true, not a string or a number",
     );
     kv(
-        r#"{"process":0,"type":"invoke","f":"put","key":"a","value":1}"#,
-        "line 1: `value` is 1, not a string",
+        r#"{"process":0,"type":"invoke","f":"put","key":"a","value":[]}"#,
+        "line 1: `value` is [], not a string or a number",
     );
     let get = r#"{"process":0,"type":"invoke","f":"get","key":"a"}"#;
     let after_get = |line: &str, expected: &str| kv(&format!("{get}\n{line}"), expected);
@@ -95,8 +95,8 @@ fn a_kv_history_has_keys_and_strings() {
         "line 2: ends the operation of line 1 with another `key`: b, not a",
     );
     after_get(
-        r#"{"process":0,"type":"ok","f":"get","key":"a","value":null}"#,
-        "line 2: `value` is null, not a string",
+        r#"{"process":0,"type":"ok","f":"get","key":"a","value":true}"#,
+        "line 2: `value` is true, not a string or a number",
     );
 }
 

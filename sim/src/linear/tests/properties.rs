@@ -1,7 +1,7 @@
 //! Compares the linearizability checker with brute force (trying every order) on small histories.
 
-use super::super::history::Model;
-use super::super::{Judgement, check};
+use super::super::history::{Call, Done, Model};
+use super::super::{Judgement, Semantics, check, check_with};
 use super::brute;
 use super::generate::{Shape, false_claim, linearizable, stale_read};
 use crate::rng::hash;
@@ -49,6 +49,37 @@ fn the_search_agrees_with_brute_force() {
     }
     // Both verdicts must be common, or the comparison proves little.
     assert!(passed > 10_000 && failed > 10_000, "{passed}, {failed}");
+}
+
+/// For Jepsen, a failed `cas` is no different from a failed write.
+#[test]
+fn jepsens_semantics_agree_with_brute_force() {
+    let mut differences = 0;
+    for seed in 0..4_000 {
+        let mut history = linearizable(&small(seed), seed);
+        // A `cas` that would have succeeded is refused.
+        for operation in history.operations.iter_mut().step_by(3) {
+            if let (Call::Cas { .. }, Some((_, done))) = (&operation.call, &mut operation.ended) {
+                *done = Done::Fail;
+            }
+        }
+        let mut without = history.clone();
+        for operation in &mut without.operations {
+            if let (Call::Cas { to, .. }, Some((_, Done::Fail))) =
+                (&operation.call, operation.ended)
+            {
+                operation.call = Call::Write { value: to.clone() };
+            }
+        }
+        let got = check_with(&history, &Semantics::jepsen()) == Judgement::Linearizable;
+        assert_eq!(
+            got,
+            brute::linearizable(&without, history.lines),
+            "seed {seed}:\n{history}"
+        );
+        differences += u32::from(got != super::linearizable(&history));
+    }
+    assert!(differences > 10, "{differences}");
 }
 
 /// The `stuck` operations of an explanation are a minimal set that can't be linearized.

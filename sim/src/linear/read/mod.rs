@@ -1,0 +1,139 @@
+//! Reads a history in any syntax that Jepsen writes (see `docs/histories.md`). Each syntax yields
+//! *entries*, as JSON values, and `parse.rs` pairs them into operations.
+
+mod edn;
+mod log;
+mod sequence;
+
+use std::fmt;
+
+use serde_json::Value;
+
+use super::history::{History, Model, Operation};
+use super::parse::Reader;
+use sequence::Syntax;
+
+/// A history, and how it relates to the text that it was read from.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct HistoryFile {
+    pub history: History,
+    /// What the positions in `history` count.
+    pub unit: Unit,
+    /// Entries of Jepsen's fault injector. They are not operations.
+    pub nemesis_entries: usize,
+    /// Lines of a log that hold other messages than operations.
+    pub other_lines: usize,
+}
+
+/// What the position of an invocation or a completion counts, from 1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Unit {
+    /// The line on which its entry begins.
+    Line,
+    /// Entries, because several begin on one line.
+    Entry,
+}
+
+/// Why a text is not a history that can be checked.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{unit} {position}: {what}")]
+#[non_exhaustive]
+pub struct ReadError {
+    pub unit: Unit,
+    pub position: usize,
+    pub what: String,
+}
+
+/// An invocation or a completion, in the form of a JSON line.
+struct Entry {
+    line: usize,
+    fields: Value,
+}
+
+impl HistoryFile {
+    /// Reads JSON or EDN, as a series of entries or as one array of them, or Jepsen's text log. The
+    /// syntax is recognised by the beginning of the text.
+    ///
+    /// ```
+    /// use afterimage_sim::linear::{HistoryFile, Judgement, Model, Semantics, check_with};
+    ///
+    /// let text = "[{:process 0, :type :invoke, :f :write, :value 1}
+    ///              {:process 0, :type :ok, :f :write, :value 1}]";
+    /// let file = HistoryFile::read(text, Model::Register)?;
+    /// assert_eq!(check_with(&file.history, &Semantics::jepsen()), Judgement::Linearizable);
+    /// # Ok::<(), afterimage_sim::linear::ReadError>(())
+    /// ```
+    pub fn read(text: &str, model: Model) -> Result<Self, ReadError> {
+        let (entries, other_lines) = match Syntax::of(text) {
+            Some(syntax) => (sequence::entries(text, syntax)?, 0),
+            None => log::entries(text)?,
+        };
+        // Positions serve as time, so no two may be equal.
+        let unit = if entries.is_sorted_by(|a, b| a.line < b.line) {
+            Unit::Line
+        } else {
+            Unit::Entry
+        };
+        let mut reader = Reader::new(model);
+        let mut position = 0;
+        for entry in entries {
+            position = match unit {
+                Unit::Line => entry.line,
+                Unit::Entry => position + 1,
+            };
+            let read = reader.entry(position, entry.fields);
+            read.map_err(|wrong| ReadError {
+                unit,
+                position,
+                what: wrong.describe(unit),
+            })?;
+        }
+        Ok(HistoryFile {
+            nemesis_entries: reader.nemesis_entries,
+            history: reader.finish(position),
+            unit,
+            other_lines,
+        })
+    }
+
+    /// [`Operation::describe`], with this file's unit.
+    pub fn describe(&self, operation: &Operation) -> String {
+        operation.describe_in(self.history.model, self.unit)
+    }
+}
+
+impl Unit {
+    /// `lines` or `entries`.
+    pub fn plural(self) -> &'static str {
+        match self {
+            Unit::Line => "lines",
+            Unit::Entry => "entries",
+        }
+    }
+}
+
+impl fmt::Display for Unit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Unit::Line => "line",
+            Unit::Entry => "entry",
+        })
+    }
+}
+
+impl ReadError {
+    fn in_line(line: usize, what: impl Into<String>) -> Self {
+        ReadError {
+            unit: Unit::Line,
+            position: line,
+            what: what.into(),
+        }
+    }
+}
+
+/// Whitespace, or a byte order mark: files that were concatenated have one at each joint.
+fn is_blank(c: char) -> bool {
+    c.is_whitespace() || c == '\u{feff}'
+}
