@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::path::Path;
 
-use crate::entry::{EntryKind, SnapshotMeta};
+use crate::entry::EntryKind;
 use crate::error::{Error, Result};
-use crate::event::Event;
+use crate::event::{Event, Role};
 use crate::host::Host;
 use crate::ids::{Index, NodeId, Term};
 use crate::job::{Job, Step, yield_now};
-use crate::raft::{self, Raft};
+use crate::raft::{self, Body, InvalidMessage, Message, Raft};
 use crate::store::{Options, Report, Store, Tasks};
 
 mod clients;
@@ -24,6 +24,7 @@ mod ready;
 mod receive;
 mod replica;
 mod request;
+mod save;
 pub mod session;
 mod transfer;
 
@@ -34,6 +35,7 @@ use self::clients::Clients;
 use self::ready::InFlight;
 use self::receive::Receiving;
 use self::replica::{Replica, Restore};
+use self::save::Saving;
 use self::session::Command;
 use self::transfer::Transfers;
 
@@ -99,7 +101,7 @@ pub struct Node<S> {
     replica: Replica<S>,
     /// Batches that the writer has not made durable yet, oldest first.
     in_flight: VecDeque<InFlight>,
-    save: Option<Job<Result<bool>>>,
+    save: Saving,
     /// Ticks until a failed save is tried again.
     save_delay_ticks: u32,
     /// The current snapshot's last index.
@@ -159,7 +161,7 @@ impl<S: StateMachine> Node<S> {
             saved_index: replica.applied_index(),
             replica,
             in_flight: VecDeque::new(),
-            save: None,
+            save: Saving::Nothing,
             save_delay_ticks: 0,
             receiving: Receiving::Nothing,
             transfers: Transfers::default(),
@@ -190,6 +192,29 @@ impl<S: StateMachine> Node<S> {
         }
         // Carries out what the core has decided: writes, messages, entries to apply.
         self.drain()
+    }
+
+    /// Takes several requests at once, so that the commands among them share one batch and one
+    /// message to each follower. An error is fatal for this node.
+    pub fn handle_requests(&mut self, requests: impl IntoIterator<Item = Request>) -> Result<()> {
+        for request in requests {
+            self.request(request)?;
+        }
+        self.drain()
+    }
+
+    /// Refuses a message that no correct member can have sent, and on which [`Node::handle`] might
+    /// panic or fail. Call this just before, for each message from a network. The outer error is
+    /// fatal for this node.
+    pub fn check_message(&self, message: &Message) -> Result<Result<(), InvalidMessage>> {
+        if let Body::Append { entries, .. } = &message.body
+            && entries.iter().any(|entry| {
+                entry.kind == EntryKind::Command && Command::decode(&entry.data).is_none()
+            })
+        {
+            return Ok(Err(InvalidMessage("a command has no client and sequence")));
+        }
+        self.raft.check_message(message, &self.store)
     }
 
     fn request(&mut self, request: Request) -> Result<()> {
@@ -238,7 +263,7 @@ impl<S: StateMachine> Node<S> {
             Task::Writer => self.tasks.writer.has_work(),
             Task::Preallocator => self.tasks.preallocator.has_work(),
             Task::Cleaner => self.tasks.cleaner.has_work(),
-            Task::Save => self.save.is_some() || self.is_save_due(),
+            Task::Save => self.has_save_work(),
             Task::Install => self.has_install_work(),
             Task::Hint => self.tasks.hint_writer.has_work(),
         }
@@ -255,54 +280,24 @@ impl<S: StateMachine> Node<S> {
             Task::Preallocator => self.tasks.preallocator.step(),
             Task::Cleaner => self.tasks.cleaner.step(),
             Task::Save => self.step_save(),
-            Task::Install => self.step_install(),
+            Task::Install => {
+                // If the host runs the writer itself, the core must hear of the durable batches
+                // before the install replaces their log.
+                self.release_persisted()?;
+                self.step_install()
+            }
             Task::Hint => self.tasks.hint_writer.step(),
         }
     }
 
-    /// Whether enough entries were applied since the last snapshot. Never while another snapshot
-    /// arrives, because that one would be newer.
-    fn is_save_due(&self) -> bool {
-        matches!(self.receiving, Receiving::Nothing)
-            && self.save_delay_ticks == 0
-            && self.replica.applied_index() - self.saved_index >= self.config.snapshot_every.max(1)
-    }
-
-    fn step_save(&mut self) -> Result<Step> {
-        if self.save.is_none() && !self.is_save_due() {
-            return Ok(Step::Idle);
-        }
-        let save = self.save.get_or_insert_with(|| {
-            let last_index = self.replica.applied_index();
-            let meta = SnapshotMeta {
-                last_index,
-                last_term: self.replica.applied_term(),
-                // Not the newest membership in the log: that one may still be truncated.
-                membership: self.raft.membership_at(last_index).clone(),
-            };
-            self.store.save_snapshot(meta, self.replica.snapshot())
-        });
-        let Some(result) = save.step() else {
-            return Ok(Step::Ran);
-        };
-        self.save = None;
-        match result {
-            // Either this snapshot was saved, or one at least as new was installed first.
-            Ok(_) => {
-                if let Some(current) = self.store.snapshot() {
-                    self.saved_index = current.last_index;
-                    self.raft.snapshot_saved(current.last_index);
-                }
-                Ok(Step::Ran)
-            }
-            // The previous snapshot is still there. Writing this one again from its beginning is
-            // expensive, so it is not tried again at once.
-            Err(error) => {
-                self.report_if_retryable(error)?;
-                self.save_delay_ticks = self.config.raft.election_ticks;
-                Ok(Step::Stalled)
-            }
-        }
+    /// Sends what waited for the batches that have become durable.
+    ///
+    /// This is for a host that must not hold the node during a sync. It takes the writer, the
+    /// preallocator, the cleaner and the hint writer from [`Store::tasks`], steps them on other
+    /// threads in place of the node's own, and calls this whenever [`Store::persisted`] rises. See
+    /// also [`Node::begin_save`]. An error is fatal for this node.
+    pub fn handle_persisted(&mut self) -> Result<()> {
+        self.release_persisted()
     }
 
     /// Reports an I/O error as an event, so that the work can be retried later. Any other error, or
@@ -326,6 +321,9 @@ impl<S: StateMachine> Node<S> {
     }
     pub fn term(&self) -> Term {
         self.raft.term()
+    }
+    pub fn role(&self) -> Role {
+        self.raft.role()
     }
     pub fn is_leader(&self) -> bool {
         self.raft.is_leader()

@@ -165,8 +165,11 @@ impl Restore {
         assert_eq!(self.offset, reader.data_len(), "a read is empty at the end");
         let sessions = std::mem::replace(&mut self.sessions, Decoder::new(Limits::DEFAULT));
         replica.sessions = sessions.finish().map_err(corrupt)?;
-        replica.machine.restored().map_err(corrupt)?;
         let meta = reader.meta();
+        if replica.sessions.last_use() > meta.last_index {
+            return Err(corrupt("a session is newer than the snapshot".to_owned()));
+        }
+        replica.machine.restored().map_err(corrupt)?;
         replica.applied_index = meta.last_index;
         replica.applied_term = meta.last_term;
         Ok(true)

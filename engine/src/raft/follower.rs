@@ -6,7 +6,7 @@
 use super::core::{Raft, State};
 use super::{Body, LogView};
 use crate::entry::Entry;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::ids::{Index, NodeId, Term};
 use crate::rule::rule;
 use crate::sometimes::sometimes;
@@ -83,7 +83,11 @@ impl Raft {
                 // Committed, so it equals the leader's. Only a planted bug sees a conflict.
                 !rule!(CoveredEntriesNeverConflict)
             } else {
-                view.term_if_present(entry.index)? != Some(entry.term)
+                match view.term_if_present(entry.index) {
+                    // A cleaner on another thread has purged it since the check above.
+                    Err(Error::Purged { .. }) if entry.index <= self.commit_index => false,
+                    term => term? != Some(entry.term),
+                }
             };
             if differs {
                 assert!(
@@ -122,7 +126,7 @@ impl Raft {
 
     /// The log is known to equal the leader's up to here: an `Append` of this term proved it
     /// (`verified_index`), or it is committed.
-    fn matched_index(&self) -> Index {
+    pub(super) fn matched_index(&self) -> Index {
         self.verified_index.max(self.commit_index)
     }
 

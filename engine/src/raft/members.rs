@@ -109,7 +109,7 @@ impl Members {
 
 /// An invalid membership is misuse, not corruption: the log is checksummed, so the host must have
 /// written the entry itself, bypassing `Raft`.
-fn decode(entry: &Entry) -> Result<Membership> {
+pub(super) fn decode(entry: &Entry) -> Result<Membership> {
     decode_membership(&entry.data)
         .filter(is_valid)
         .ok_or(Error::Misuse(

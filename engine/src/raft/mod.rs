@@ -7,6 +7,7 @@
 //! batch is being written, and reports each batch with [`Raft::persisted`], in order.
 
 mod change;
+mod check;
 mod config;
 mod core;
 mod durability;
@@ -23,6 +24,7 @@ mod transfer;
 mod view;
 
 pub use self::change::{Change, Refused};
+pub use self::check::InvalidMessage;
 pub use self::config::Config;
 pub use self::core::{NotLeader, Raft};
 pub use message::{Body, Message};

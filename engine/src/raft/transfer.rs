@@ -169,7 +169,13 @@ impl Raft {
 
     /// Whether the host may replace the log at any moment.
     pub(super) fn is_finishing_install(&self) -> bool {
-        matches!(&self.receiving, Some(receiving) if receiving.storing == Storing::LastPiece)
+        self.finishing_install().is_some()
+    }
+
+    /// The last index of the snapshot that may replace the log at any moment.
+    pub(super) fn finishing_install(&self) -> Option<Index> {
+        let receiving = self.receiving.as_ref()?;
+        (receiving.storing == Storing::LastPiece).then_some(receiving.meta.last_index)
     }
 
     /// Whether this node already has all entries that the snapshot covers. If so, commits them.

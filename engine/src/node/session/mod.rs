@@ -118,6 +118,11 @@ impl Sessions {
         self.by_client.is_empty()
     }
 
+    /// The index of the newest command that the table has seen; 0 if it is empty.
+    pub(super) fn last_use(&self) -> Index {
+        self.by_use.keys().next_back().copied().unwrap_or_default()
+    }
+
     /// Call this before applying the command at `index`; if it is `New`, apply it and call
     /// `record`. A repeated or stale command also counts as its client's latest use.
     pub fn look_up(&mut self, index: Index, client: u64, sequence: u64) -> Seen {

@@ -1,0 +1,85 @@
+//! Saves snapshots of the local state, in steps of `Task::Save` or as a job that the host runs.
+
+use crate::entry::SnapshotMeta;
+use crate::error::Result;
+use crate::job::{Job, Step};
+
+use super::receive::Receiving;
+use super::{Node, StateMachine};
+
+/// Who is saving a snapshot.
+#[derive(Debug)]
+pub(super) enum Saving {
+    Nothing,
+    Here(Job<Result<bool>>),
+    AtHost,
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Freezes the state if a snapshot is due, and returns the job that saves it. The host runs it
+    /// on any thread, in place of [`Task::Save`](super::Task::Save), and passes its result to
+    /// [`Node::end_save`]. Until then no other save begins.
+    pub fn begin_save(&mut self) -> Option<Job<Result<bool>>> {
+        if !self.is_save_due() {
+            return None;
+        }
+        self.save = Saving::AtHost;
+        let last_index = self.replica.applied_index();
+        let meta = SnapshotMeta {
+            last_index,
+            last_term: self.replica.applied_term(),
+            // Not the newest membership in the log: that one may still be truncated.
+            membership: self.raft.membership_at(last_index).clone(),
+        };
+        Some(self.store.save_snapshot(meta, self.replica.snapshot()))
+    }
+
+    /// Takes the result of the job from [`Node::begin_save`]. `Stalled`: the save failed, and is
+    /// due again later. An error is fatal for this node.
+    pub fn end_save(&mut self, result: Result<bool>) -> Result<Step> {
+        self.save = Saving::Nothing;
+        match result {
+            // Either this snapshot was saved, or one at least as new was installed first.
+            Ok(_) => {
+                if let Some(current) = self.store.snapshot() {
+                    self.saved_index = current.last_index;
+                    self.raft.snapshot_saved(current.last_index);
+                }
+                Ok(Step::Ran)
+            }
+            // The previous snapshot is still there. Writing this one again from its beginning is
+            // expensive, so it is not tried again at once.
+            Err(error) => {
+                self.report_if_retryable(error)?;
+                self.save_delay_ticks = self.config.raft.election_ticks;
+                Ok(Step::Stalled)
+            }
+        }
+    }
+
+    pub(super) fn has_save_work(&self) -> bool {
+        matches!(self.save, Saving::Here(_)) || self.is_save_due()
+    }
+
+    /// Whether enough entries were applied since the last snapshot. Never while another snapshot
+    /// arrives, because that one would be newer.
+    fn is_save_due(&self) -> bool {
+        matches!(self.save, Saving::Nothing)
+            && matches!(self.receiving, Receiving::Nothing)
+            && self.save_delay_ticks == 0
+            && self.replica.applied_index() - self.saved_index >= self.config.snapshot_every.max(1)
+    }
+
+    pub(super) fn step_save(&mut self) -> Result<Step> {
+        if let Some(job) = self.begin_save() {
+            self.save = Saving::Here(job);
+        }
+        let Saving::Here(job) = &mut self.save else {
+            return Ok(Step::Idle);
+        };
+        match job.step() {
+            Some(result) => self.end_save(result),
+            None => Ok(Step::Ran),
+        }
+    }
+}
