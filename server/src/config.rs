@@ -1,0 +1,227 @@
+//! The settings of a server and of a client.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use afterimage_engine::node::NodeConfig;
+use afterimage_engine::store::Options;
+use afterimage_engine::{Event, Membership, NodeId, raft};
+
+use crate::Error;
+
+pub(crate) const ELECTION_TICKS: u32 = 20;
+const HEARTBEAT_TICKS: u32 = 2;
+/// With the overhead of the smallest entries, a message of this much data still fits in a frame.
+const MESSAGE_DATA_BYTES_MAX: usize = 4 << 20;
+const ADDRESS_BYTES_MAX: usize = 260;
+
+/// How connections are protected. All servers and clients of a cluster must agree on TLS.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub enum Security {
+    /// No encryption or authentication. A server refuses to listen anywhere but on loopback.
+    #[default]
+    Loopback,
+    /// No encryption or authentication, on any address. Whoever can connect controls the cluster.
+    Plaintext,
+    /// Mutual TLS.
+    #[cfg(feature = "tls")]
+    Tls(crate::Tls),
+}
+
+/// The settings of a [`Server`](crate::Server). Call [`Config::new`], then assign fields.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Config {
+    /// The cluster's name: up to 63 of `a-z`, `0-9` and `-`. Connections and directories of another
+    /// cluster are refused.
+    pub cluster: String,
+    /// This server. An ID whose directory was lost must never be used again.
+    pub id: NodeId,
+    /// Where the log and the snapshot are. It is created if its parent exists.
+    pub dir: PathBuf,
+    /// The `host:port` of this server and of the others. At the first start they are the voters,
+    /// and must be the same on all of them. Later this only gives addresses, which override those
+    /// that the cluster has stored.
+    pub members: BTreeMap<NodeId, String>,
+    /// At the first start, wait for [`add_learner`](crate::Client::add_learner) instead of founding
+    /// a cluster. Default: `false`.
+    pub joins: bool,
+    /// Where to listen. Default: this server's address in `members`.
+    pub listen: Option<String>,
+    /// Default: [`Security::Loopback`].
+    pub security: Security,
+    /// An election begins after one to two times this without a leader. Heartbeats are sent ten
+    /// times as often. Default: 1 s.
+    pub election_timeout: Duration,
+    /// A snapshot is saved after this many entries. Default: 100,000.
+    pub snapshot_every: u64,
+    /// The most data of entries in one message, but at least one entry. Default: 1 MiB.
+    pub append_bytes_max: usize,
+    /// The most clients that are connected at once. Default: 1,024.
+    pub clients_max: usize,
+    /// Default: the engine's, but 5,000 entries are kept before a snapshot for slow followers.
+    pub store: Options,
+    /// Sees the decisions of Raft and of the store. Default: none.
+    pub observer: Option<Observer>,
+}
+
+impl Config {
+    /// The default settings for server `id` of these `members`.
+    pub fn new(
+        cluster: impl Into<String>,
+        id: NodeId,
+        dir: impl Into<PathBuf>,
+        members: impl IntoIterator<Item = (NodeId, impl Into<String>)>,
+    ) -> Self {
+        Config {
+            cluster: cluster.into(),
+            id,
+            dir: dir.into(),
+            members: collect_members(members),
+            joins: false,
+            listen: None,
+            security: Security::default(),
+            election_timeout: Duration::from_secs(1),
+            snapshot_every: 100_000,
+            append_bytes_max: 1 << 20,
+            clients_max: 1024,
+            store: Options {
+                trailing_entries: 5000,
+                ..Options::default()
+            },
+            observer: None,
+        }
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), Error> {
+        validate_cluster(&self.cluster, &self.members)?;
+        let timeouts = Duration::from_millis(20)..=Duration::from_hours(1);
+        let problem = if !self.members.contains_key(&self.id) {
+            format!("`members` has no address for this server, node {}", self.id)
+        } else if !timeouts.contains(&self.election_timeout) {
+            format!("`election_timeout` must be in {timeouts:?}")
+        } else if self.append_bytes_max.max(self.store.chunk_bytes) > MESSAGE_DATA_BYTES_MAX {
+            "`append_bytes_max` and `store.chunk_bytes` must not be above 4 MiB".to_owned()
+        } else if self.snapshot_every == 0 {
+            "`snapshot_every` must not be 0".to_owned()
+        } else {
+            return self.security.check_identity(&self.cluster, self.id);
+        };
+        Err(Error::Config(problem))
+    }
+
+    pub(crate) fn tick(&self) -> Duration {
+        self.election_timeout / ELECTION_TICKS
+    }
+
+    pub(crate) fn for_node(&self, founders: &[NodeId]) -> NodeConfig {
+        NodeConfig {
+            raft: raft::Config {
+                id: self.id,
+                membership: Membership::of(founders.iter().copied()),
+                election_ticks: ELECTION_TICKS,
+                heartbeat_ticks: HEARTBEAT_TICKS,
+                append_bytes_max: self.append_bytes_max,
+                ..raft::Config::default()
+            },
+            store: self.store.clone(),
+            snapshot_every: self.snapshot_every,
+        }
+    }
+}
+
+/// A function that is called with each [`Event`], on the thread that causes it. It must be quick,
+/// and must not wait for the server.
+#[derive(Clone)]
+pub struct Observer(pub(crate) Arc<dyn Fn(&Event) + Send + Sync>);
+
+impl Observer {
+    /// Wraps the function.
+    pub fn new(observe: impl Fn(&Event) + Send + Sync + 'static) -> Self {
+        Observer(Arc::new(observe))
+    }
+}
+
+impl fmt::Debug for Observer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Observer")
+    }
+}
+
+/// The settings of a [`Client`](crate::Client). Call [`ClientConfig::new`], then assign fields.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ClientConfig {
+    /// As in [`Config::cluster`].
+    pub cluster: String,
+    /// The `host:port` of at least one server. A leader that is missing here is found by redirect.
+    pub members: BTreeMap<NodeId, String>,
+    /// Default: no TLS.
+    pub security: Security,
+    /// How long a call may take, with its retries. Default: 10 s.
+    pub timeout: Duration,
+    /// How long to wait for one server before trying the next. Default: 2 s.
+    pub attempt_timeout: Duration,
+}
+
+impl ClientConfig {
+    /// The default settings for a client of these `members`.
+    pub fn new(
+        cluster: impl Into<String>,
+        members: impl IntoIterator<Item = (NodeId, impl Into<String>)>,
+    ) -> Self {
+        ClientConfig {
+            cluster: cluster.into(),
+            members: collect_members(members),
+            security: Security::default(),
+            timeout: Duration::from_secs(10),
+            attempt_timeout: Duration::from_secs(2),
+        }
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), Error> {
+        if self.timeout.is_zero() || self.attempt_timeout.is_zero() {
+            return Err(Error::Config("a timeout must not be 0".to_owned()));
+        }
+        validate_cluster(&self.cluster, &self.members)
+    }
+}
+
+fn collect_members(
+    members: impl IntoIterator<Item = (NodeId, impl Into<String>)>,
+) -> BTreeMap<NodeId, String> {
+    let owned = members.into_iter().map(|(id, at)| (id, at.into()));
+    owned.collect()
+}
+
+fn validate_cluster(name: &str, members: &BTreeMap<NodeId, String>) -> Result<(), Error> {
+    // It is a label of the DNS names in certificates.
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    let is_label = name.len() <= 63 && name.chars().all(is_allowed) && !name.ends_with('-');
+    if !is_label || !name.starts_with(|c: char| c.is_ascii_lowercase()) {
+        return Err(Error::Config(format!(
+            "the cluster's name {name:?} must be up to 63 of `a-z`, `0-9` and `-`, begin with a \
+             letter, and not end with `-`"
+        )));
+    }
+    if members.is_empty() {
+        return Err(Error::Config("`members` is empty".to_owned()));
+    }
+    let mut addresses = members.values();
+    addresses.try_for_each(|address| validate_address(address).map_err(Error::Config))
+}
+
+pub(crate) fn validate_address(address: &str) -> Result<(), String> {
+    if address.len() > ADDRESS_BYTES_MAX {
+        return Err(format!("an address is over {ADDRESS_BYTES_MAX} bytes long"));
+    }
+    let is_host = |host: &str| !host.is_empty() && host.bytes().all(|b| b.is_ascii_graphic());
+    match address.rsplit_once(':') {
+        Some((host, port)) if is_host(host) && port.parse::<u16>().is_ok() => Ok(()),
+        _ => Err(format!("the address {address:?} is not `host:port`")),
+    }
+}

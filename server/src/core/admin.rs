@@ -1,0 +1,158 @@
+//! Changes of the members and of the leader. Each succeeds if its goal is already reached, so a
+//! client can repeat one whose outcome it did not learn.
+
+use afterimage_engine::node::{Request, RequestKind};
+use afterimage_engine::raft::{Change, LogView, Refused};
+use afterimage_engine::{Index, Result, Term};
+
+use super::{Caller, Core};
+use crate::NodeId;
+use crate::call::{ADDRESS_CLIENT, Answer};
+use crate::config::ELECTION_TICKS;
+use crate::machine::address_command;
+
+pub enum Pending {
+    Change { index: Index, term: Term },
+    Transfer { to: NodeId, last_tick: u64 },
+}
+
+impl Core {
+    pub(super) fn add_learner(
+        &mut self,
+        id: NodeId,
+        address: String,
+        caller: Caller,
+    ) -> Result<()> {
+        let is_member = self.is_member(id);
+        if !self.may_change() {
+            return self.change(Change::AddLearner(id), is_member, caller);
+        }
+        let addresses = self.shared.addresses.clone();
+        let known = if is_member {
+            addresses.get(id)
+        } else {
+            addresses.configured(id).map(str::to_owned)
+        };
+        if let Some(known) = known.filter(|known| *known != address) {
+            let _ = caller.send(Answer::Refused(format!("node {id} is at {known}")));
+            return Ok(());
+        }
+        if !is_member {
+            // It precedes the change in the log, so whoever has the change has the address.
+            if !self.propose_address(id, &address)? {
+                let _ = caller.send(Answer::Busy("the leader takes no commands now".to_owned()));
+                return Ok(());
+            }
+            addresses.set_replicated(id, address);
+        }
+        self.change(Change::AddLearner(id), is_member, caller)
+    }
+
+    /// Returns whether the node has taken the command.
+    fn propose_address(&mut self, id: NodeId, address: &str) -> Result<bool> {
+        let index = self.node.store().last_index().next();
+        self.node.handle_requests([Request {
+            client: ADDRESS_CLIENT,
+            // It rises from leader to leader, as a session requires.
+            sequence: index.0,
+            kind: RequestKind::Command,
+            body: address_command(id, address),
+        }])?;
+        Ok(self.node.store().last_index() == index)
+    }
+
+    pub(super) fn promote(&mut self, id: NodeId, caller: Caller) -> Result<()> {
+        let is_voter = self.node.membership().voters.contains(&id);
+        self.change(Change::Promote(id), is_voter, caller)
+    }
+
+    pub(super) fn remove(&mut self, id: NodeId, caller: Caller) -> Result<()> {
+        self.change(Change::Remove(id), !self.is_member(id), caller)
+    }
+
+    fn change(&mut self, change: Change, is_reached: bool, caller: Caller) -> Result<()> {
+        if is_reached && self.may_change() {
+            self.confirm(caller);
+            return Ok(());
+        }
+        match self.node.change_membership(change)? {
+            Ok((index, term)) => self.pending.push((Pending::Change { index, term }, caller)),
+            Err(refused) => drop(caller.send(self.refusal(refused))),
+        }
+        Ok(())
+    }
+
+    pub(super) fn transfer(&mut self, to: NodeId, caller: Caller) -> Result<()> {
+        if self.node.is_leader() && to == self.shared.config.id {
+            self.confirm(caller);
+            return Ok(());
+        }
+        // The node gives up after one election timeout, and the election may take another.
+        let last_tick = self.ticks + 2 * u64::from(ELECTION_TICKS);
+        match self.node.transfer_leadership(to)? {
+            Ok(()) => self
+                .pending
+                .push((Pending::Transfer { to, last_tick }, caller)),
+            Err(refused) => drop(caller.send(self.refusal(refused))),
+        }
+        Ok(())
+    }
+
+    /// Reports success once a quorum confirms that this server leads: a leader that was replaced
+    /// may know an outdated membership.
+    fn confirm(&mut self, caller: Caller) {
+        self.read(Vec::new(), caller);
+    }
+
+    /// Answers the changes that are done, or whose outcome this server will not learn.
+    pub(super) fn settle_pending(&mut self) {
+        for (pending, caller) in std::mem::take(&mut self.pending) {
+            let node = &self.node;
+            let outcome = match pending {
+                // Within the term in which it was proposed, no other entry can take its place.
+                Pending::Change { index, term } if node.term() == term => {
+                    if node.commit_index() >= index {
+                        Some(Ok(()))
+                    } else {
+                        (!node.is_leader()).then_some(Err("the leader has stepped down"))
+                    }
+                }
+                Pending::Change { .. } => Some(Err("the leader has stepped down")),
+                Pending::Transfer { to, .. } if node.leader() == Some(to) => Some(Ok(())),
+                Pending::Transfer { last_tick, .. } => {
+                    (self.ticks > last_tick).then_some(Err("the successor has not taken over"))
+                }
+            };
+            match outcome {
+                Some(Ok(())) => drop(caller.send(Answer::Done(Vec::new()))),
+                Some(Err(why)) => drop(caller.send(Answer::Unknown(why.to_owned()))),
+                None => self.pending.push((pending, caller)),
+            }
+        }
+    }
+
+    /// Whether this server leads, and its membership is committed.
+    fn may_change(&self) -> bool {
+        self.node.is_leader() && !self.node.change_is_pending()
+    }
+
+    fn is_member(&self, id: NodeId) -> bool {
+        let members = self.node.membership();
+        members.voters.contains(&id) || members.learners.contains(&id)
+    }
+
+    fn refusal(&self, refused: Refused) -> Answer {
+        match refused {
+            Refused::NotLeader(_) => self.redirect(self.node.leader()),
+            Refused::HandingOver { .. }
+            | Refused::ChangePending { .. }
+            | Refused::CommitUnknown
+            | Refused::NotCaughtUp(_) => Answer::Busy(refused.to_string()),
+            Refused::IsMember(_)
+            | Refused::NotMember(_)
+            | Refused::NotLearner(_)
+            | Refused::NotVoter(_)
+            | Refused::LastVoter(_) => Answer::Refused(refused.to_string()),
+        }
+    }
+}

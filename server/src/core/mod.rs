@@ -1,0 +1,202 @@
+//! The engine's node, and the calls that wait for it. The workers share it behind a lock. Nothing
+//! here waits, except for the state machine, reads of the log, and the steps of an install.
+
+mod admin;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use afterimage_engine::node::{Input, Node, Output, Reply, Request, RequestKind};
+use afterimage_engine::raft::Message;
+use afterimage_engine::{Result, Term};
+use tokio::sync::{mpsc, oneshot};
+
+use self::admin::Pending;
+use crate::call::{Answer, Call, READ_CLIENT, Session};
+use crate::config::ELECTION_TICKS;
+use crate::machine::{self, Machine};
+use crate::net::{Links, Shared};
+use crate::workers::Work;
+use crate::{NodeId, Status};
+
+/// Where the answer to a call goes. A caller that has left needs none, so sends may fail.
+pub type Caller = oneshot::Sender<Answer>;
+
+pub struct Core {
+    pub node: Node<Machine>,
+    pub has_failed: bool,
+    shared: Arc<Shared>,
+    links: Links,
+    /// The callers of the requests that the node has taken, which limits their number.
+    waiting: BTreeMap<Session, Caller>,
+    /// Requests that the node gets together, so that they share a sync and a message.
+    batch: Vec<Request>,
+    /// Changes of the members or the leader that have begun.
+    pending: Vec<(Pending, Caller)>,
+    reads: Session,
+    /// The term in which this server led at the last `flush`.
+    leading: Option<Term>,
+    ticks: u64,
+}
+
+impl Core {
+    pub fn new(node: Node<Machine>, shared: Arc<Shared>, links: Links) -> Self {
+        Core {
+            node,
+            has_failed: false,
+            shared,
+            links,
+            waiting: BTreeMap::new(),
+            batch: Vec::new(),
+            pending: Vec::new(),
+            reads: Session {
+                client: READ_CLIENT,
+                sequence: 0,
+            },
+            leading: None,
+            ticks: 0,
+        }
+    }
+
+    /// Call [`Core::flush`] after the last of the work that is at hand.
+    pub fn take(&mut self, work: Work) -> Result<()> {
+        match work {
+            Work::Call(call, caller) => self.call(call, caller),
+            Work::Message(message, refuse) => self.message(message, &refuse),
+            Work::Tick(taken) => {
+                let _ = taken.send(());
+                self.tick()
+            }
+            Work::Wake => Ok(()),
+        }
+    }
+
+    fn tick(&mut self) -> Result<()> {
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(10 * u64::from(ELECTION_TICKS)) {
+            self.links
+                .retain(self.node.membership(), self.node.leader());
+        }
+        self.node.handle(Input::Tick)
+    }
+
+    fn message(&mut self, message: Message, refuse: &mpsc::Sender<String>) -> Result<()> {
+        let Err(why) = self.node.check_message(&message)? else {
+            return self.node.handle(Input::Message(message));
+        };
+        self.shared.counters.messages_refused.add(1);
+        let (from, name) = (message.from, message.body.name());
+        // If this fails, the connection is ending anyway.
+        let _ = refuse.try_send(format!("node {from} sent an invalid {name}: {why}"));
+        Ok(())
+    }
+
+    fn call(&mut self, call: Call, caller: Caller) -> Result<()> {
+        match call {
+            Call::Command { session, body } => {
+                let body = machine::user_request(body);
+                self.request(session, RequestKind::Command, body, caller);
+            }
+            Call::Read(body) => self.read(machine::user_request(body), caller),
+            Call::Status => drop(caller.send(Answer::Status(Box::new(self.status())))),
+            Call::AddLearner(id, address) => self.add_learner(NodeId(id), address, caller)?,
+            Call::Promote(id) => self.promote(NodeId(id), caller)?,
+            Call::Remove(id) => self.remove(NodeId(id), caller)?,
+            Call::TransferLeadership(to) => self.transfer(NodeId(to), caller)?,
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, query: Vec<u8>, caller: Caller) {
+        let name = self.reads.advance();
+        self.request(name, RequestKind::Query, query, caller);
+    }
+
+    fn request(&mut self, session: Session, kind: RequestKind, body: Vec<u8>, caller: Caller) {
+        // A retry of a command that still waits here takes its place. Proposing it again could be
+        // refused, and that answer would be false for the first attempt.
+        if let Some(earlier) = self.waiting.insert(session, caller) {
+            let _ = earlier.send(Answer::Unknown("a retry has replaced it".to_owned()));
+            return;
+        }
+        self.batch.push(Request {
+            client: session.client,
+            sequence: session.sequence,
+            kind,
+            body,
+        });
+    }
+
+    /// Proposes the batch, and passes on all that the node has to say.
+    pub fn flush(&mut self) -> Result<()> {
+        if !self.batch.is_empty() {
+            self.node.handle_requests(self.batch.drain(..))?;
+        }
+        for output in self.node.outputs() {
+            match output {
+                Output::Send(message) => {
+                    if !self.links.send(message) {
+                        self.shared.counters.messages_dropped.add(1);
+                    }
+                }
+                Output::Reply {
+                    client,
+                    sequence,
+                    reply,
+                } => self.reply(Session { client, sequence }, reply),
+            }
+        }
+        self.settle_pending();
+        let leading = self.node.is_leader().then(|| self.node.term());
+        if std::mem::replace(&mut self.leading, leading) != leading && leading.is_none() {
+            // The node would answer once it learns of their fate, which a partition can prevent.
+            for caller in std::mem::take(&mut self.waiting).into_values() {
+                let _ = caller.send(Answer::Unknown("the leader has stepped down".to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    fn reply(&mut self, session: Session, reply: Reply) {
+        let Some(caller) = self.waiting.remove(&session) else {
+            return;
+        };
+        let counters = &self.shared.counters;
+        let _ = caller.send(match reply {
+            Reply::Done(answer) => {
+                match session.client {
+                    READ_CLIENT => counters.reads.add(1),
+                    _ => counters.commands.add(1),
+                }
+                Answer::Done(answer)
+            }
+            Reply::NotLeader { leader } if leader == Some(self.shared.config.id) => {
+                Answer::Busy("too many calls wait at the leader".to_owned())
+            }
+            Reply::NotLeader { leader } => self.redirect(leader),
+            Reply::Unknown => Answer::Unknown("its entry was replaced or is outdated".to_owned()),
+        });
+    }
+
+    fn redirect(&self, leader: Option<NodeId>) -> Answer {
+        let address = leader.and_then(|id| self.shared.addresses.get(id));
+        Answer::NotLeader(leader.map(|id| id.0), address)
+    }
+
+    fn status(&self) -> Status {
+        let store = self.node.store().status();
+        Status {
+            id: self.shared.config.id,
+            role: self.node.role(),
+            term: self.node.term(),
+            leader: self.node.leader(),
+            membership: self.node.membership().clone(),
+            last_index: store.last_index,
+            commit_index: self.node.commit_index(),
+            applied_index: self.node.applied_index(),
+            snapshot_index: store.snapshot_index,
+            is_disk_full: store.is_stalled,
+            metrics: self.shared.counters.read(),
+        }
+    }
+}

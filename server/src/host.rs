@@ -1,0 +1,64 @@
+//! The engine's clock and entropy. Its events become log lines and counters.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use afterimage_engine::{Env, Event, Role};
+use tracing::{debug, info, warn};
+
+use crate::status::Counters;
+use crate::{NodeId, Observer, rt};
+
+pub struct ServerEnv {
+    pub id: NodeId,
+    pub counters: Arc<Counters>,
+    pub observer: Option<Observer>,
+}
+
+impl Env for ServerEnv {
+    #[allow(clippy::disallowed_methods, reason = "madsim simulates it")]
+    fn now_ms(&self) -> i64 {
+        let since = SystemTime::now().duration_since(UNIX_EPOCH);
+        since.map_or(0, |since| since.as_millis() as i64)
+    }
+
+    fn random(&self) -> u64 {
+        rt::random()
+    }
+
+    fn observe(&self, event: Event) {
+        if let Some(observer) = &self.observer {
+            (observer.0)(&event);
+        }
+        let node = self.id.0;
+        match event {
+            Event::RoleChanged {
+                term, role, leader, ..
+            } => {
+                self.counters
+                    .elections_won
+                    .add((role == Role::Leader).into());
+                info!(node, %term, ?role, ?leader, "role changed");
+            }
+            Event::MembershipChanged { index, membership } => {
+                info!(node, %index, ?membership, "membership changed");
+            }
+            Event::SnapshotSaved { meta } => {
+                self.counters.snapshots_saved.add(1);
+                debug!(node, index = %meta.last_index, "saved a snapshot");
+            }
+            Event::SnapshotInstalled { meta, .. } => {
+                self.counters.snapshots_installed.add(1);
+                info!(node, index = %meta.last_index, "installed a snapshot");
+            }
+            Event::Decided { what } => debug!(node, "recovery: {what}"),
+            Event::Stalled => warn!(node, "writes wait for disk space or a file descriptor"),
+            Event::PutOff { why } => warn!(node, "background work is deferred: {why}"),
+            _ => {}
+        }
+    }
+
+    fn wants_entries(&self) -> bool {
+        false
+    }
+}

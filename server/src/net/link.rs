@@ -1,0 +1,150 @@
+//! Sends messages to the peers. Each has its own queue and task, so a slow one delays no other.
+//! Raft repeats what is lost, so a full queue or a broken connection just drops messages.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use afterimage_engine::raft::Message;
+use tokio::sync::mpsc;
+use tracing::{debug, info, warn};
+
+use super::{Shared, Stream, connect};
+use crate::addresses::PEERS_MAX;
+use crate::wire::{Framed, Hello, PeerMessage, WireError};
+use crate::{Membership, NodeId, rt};
+
+const QUEUE_MAX: usize = 256;
+/// Messages that are queued together are written together, up to about this many bytes.
+const WRITE_BYTES: usize = 64 << 10;
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+
+pub struct NewLink {
+    to: NodeId,
+    queue: mpsc::Receiver<Message>,
+}
+
+/// The sending ends of the queues. It never waits, and works outside the runtime.
+pub struct Links {
+    queues: BTreeMap<NodeId, mpsc::Sender<Message>>,
+    new: mpsc::Sender<NewLink>,
+}
+
+impl Links {
+    pub fn new() -> (Links, mpsc::Receiver<NewLink>) {
+        let (new, receiver) = mpsc::channel(PEERS_MAX);
+        let queues = BTreeMap::new();
+        (Links { queues, new }, receiver)
+    }
+
+    /// Returns `false` if the message was dropped.
+    pub fn send(&mut self, message: Message) -> bool {
+        let to = message.to;
+        if !self.queues.contains_key(&to) {
+            let (sender, queue) = mpsc::channel(QUEUE_MAX);
+            if self.new.try_send(NewLink { to, queue }).is_err() {
+                return false;
+            }
+            self.queues.insert(to, sender);
+        }
+        self.queues[&to].try_send(message).is_ok()
+    }
+
+    /// Closes the links to all but the members and the leader, once their queues are empty.
+    pub fn retain(&mut self, members: &Membership, leader: Option<NodeId>) {
+        self.queues.retain(|id, _| {
+            members.voters.contains(id) || members.learners.contains(id) || leader == Some(*id)
+        });
+    }
+}
+
+/// Connects whenever there is something to send.
+pub async fn run(shared: Arc<Shared>, NewLink { to, mut queue }: NewLink) {
+    let (node, peer) = (shared.config.id.0, to.0);
+    // A peer that has restarted hears from the leader before it starts an election.
+    let backoff_max = shared.config.election_timeout / 4;
+    let mut backoff = BACKOFF_MIN;
+    let mut last_failure = None;
+    while let Some(first) = queue.recv().await {
+        let failure = match dial(&shared, to).await {
+            Ok(framed) => {
+                info!(node, peer, "connected to a peer");
+                last_failure = None;
+                let began = rt::now();
+                let Err(failure) = send(&shared, framed, first, &mut queue).await else {
+                    return;
+                };
+                if began.elapsed() > backoff_max {
+                    backoff = BACKOFF_MIN;
+                }
+                failure.to_string()
+            }
+            Err(failure) => {
+                // By the next attempt they would be outdated.
+                let queued = std::iter::from_fn(|| queue.try_recv().ok()).take(QUEUE_MAX);
+                shared
+                    .counters
+                    .messages_dropped
+                    .add(1 + queued.count() as u64);
+                failure.to_string()
+            }
+        };
+        if last_failure.as_ref() == Some(&failure) {
+            debug!(node, peer, "still no connection to a peer: {failure}");
+        } else {
+            warn!(node, peer, "no connection to a peer: {failure}");
+        }
+        last_failure = Some(failure);
+        rt::sleep(backoff).await;
+        backoff = (2 * backoff).min(backoff_max);
+    }
+}
+
+async fn dial(shared: &Shared, to: NodeId) -> Result<Framed<Stream>, WireError> {
+    let config = &shared.config;
+    let Some(address) = shared.addresses.get(to) else {
+        return Err(WireError::Refused("its address is not known".to_owned()));
+    };
+    let hello = Hello {
+        cluster: config.cluster.clone(),
+        to: to.0,
+        from: Some((config.id.0, config.members[&config.id].clone())),
+    };
+    let connect = connect(&config.security, &address, &hello);
+    let connected = rt::timeout(2 * config.election_timeout, connect).await;
+    connected.unwrap_or(Err(WireError::TimedOut("while connecting")))
+}
+
+/// Returns `Ok` once the queue is closed and empty.
+async fn send(
+    shared: &Shared,
+    framed: Framed<Stream>,
+    first: Message,
+    queue: &mut mpsc::Receiver<Message>,
+) -> Result<(), WireError> {
+    let (mut reader, mut writer) = framed.split();
+    let write = async {
+        let mut next = Some(first);
+        while let Some(message) = next {
+            writer.push(&PeerMessage::from(message));
+            shared.counters.messages_sent.add(1);
+            if writer.unflushed_bytes() >= WRITE_BYTES || queue.is_empty() {
+                writer.flush().await?;
+            }
+            next = queue.recv().await;
+        }
+        Ok::<(), WireError>(())
+    };
+    // After a partition or a power cut, TCP alone may take minutes to give up or to resend.
+    let expect_life = async {
+        loop {
+            let sign = rt::timeout(2 * shared.config.election_timeout, reader.read()).await;
+            sign.unwrap_or(Err(WireError::TimedOut("without a sign of life")))?;
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = expect_life => ended,
+        ended = write => ended,
+    }
+}

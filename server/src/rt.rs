@@ -1,0 +1,99 @@
+//! The runtime and the disk: tokio and the real one, or madsim and a simulated one.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+pub use platform::*;
+
+#[cfg(not(madsim))]
+mod platform {
+    use std::io;
+    use std::sync::Arc;
+
+    use afterimage_engine::Job;
+    use afterimage_engine::fs::{Fs, OsFs};
+    pub use tokio::net::{TcpListener, TcpStream, lookup_host};
+    pub use tokio::task::{JoinHandle, spawn};
+    pub use tokio::time::{Instant, sleep, timeout};
+
+    pub async fn disk() -> Arc<dyn Fs> {
+        Arc::new(OsFs)
+    }
+
+    /// Runs `work` on a thread of its own, where it may block. It has no timers or sockets there.
+    pub fn spawn_thread(
+        name: &str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> io::Result<()> {
+        let thread = std::thread::Builder::new().name(name.to_owned());
+        thread.spawn(|| Job::new(work).run()).map(drop)
+    }
+
+    /// Runs file operations. Only for futures of [`spawn_thread`].
+    pub async fn blocking<T>(work: impl FnOnce() -> T + Send + 'static) -> T {
+        work()
+    }
+}
+
+#[cfg(madsim)]
+mod platform {
+    pub use afterimage_madsim::{blocking, disk};
+    pub use madsim::net::{TcpListener, TcpStream, lookup_host};
+    pub use madsim::task::{JoinHandle, spawn};
+    pub use madsim::time::{Instant, sleep, timeout};
+
+    pub fn spawn_thread(
+        _name: &str,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> std::io::Result<()> {
+        spawn(work);
+        Ok(())
+    }
+}
+
+/// The runtime's monotonic clock.
+#[allow(clippy::disallowed_methods, reason = "madsim simulates it")]
+pub fn now() -> Instant {
+    Instant::now()
+}
+
+/// A number that differs from those of other processes, but is not secret. The standard library
+/// seeds its hashers from the system, or under madsim from the seed.
+pub fn random() -> u64 {
+    use std::hash::{BuildHasher, RandomState};
+    RandomState::new().hash_one(())
+}
+
+/// A spawned task that is cancelled when this is dropped.
+pub struct Task(JoinHandle<()>);
+
+impl Task {
+    pub fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
+        Task(spawn(work))
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.0.is_finished()
+    }
+
+    /// Cancels the task, and waits until it has dropped what it holds.
+    pub async fn cancel(self) {
+        self.0.abort();
+        self.await;
+    }
+}
+
+impl Future for Task {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        // The error is the cancellation, or a panic that the panic hook has reported.
+        Pin::new(&mut self.0).poll(context).map(drop)
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}

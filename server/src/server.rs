@@ -1,0 +1,220 @@
+//! Starts a server, and is the handle to it.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::addresses::Addresses;
+use crate::call::{Answer, Call, Session};
+use crate::net::{self, Links, Shared};
+use crate::rt::{self, TcpListener};
+use crate::workers::{self, Inbox, Thread};
+use crate::{Config, Error, NodeId, Security, StateMachine, Status, engine, lock};
+
+/// A running member of a cluster. Clones share it, and it stops when the last one is dropped.
+///
+/// Its calls ask this server once, and fail with [`Error::NotLeader`] unless it leads. They have no
+/// timeout: a leader answers, or steps down when it has lost its quorum, unless its disk hangs or
+/// is full. A [`Client`](crate::Client) finds the leader, retries and times out.
+#[derive(Clone)]
+pub struct Server(Arc<Inner>);
+
+struct Inner {
+    shared: Arc<Shared>,
+    local_addr: SocketAddr,
+    /// Sessions that no call is using. Each may have only one command outstanding.
+    sessions: Mutex<Vec<Session>>,
+    end: Arc<End>,
+    _stop_on_drop: DropGuard,
+}
+
+#[derive(Default)]
+struct End {
+    has_come: CancellationToken,
+    result: OnceLock<Result<(), Error>>,
+}
+
+impl Server {
+    /// Listens, recovers the directory and restores `machine`, which must be in its initial state.
+    /// It does not wait for a leader.
+    pub async fn start(config: Config, machine: impl StateMachine) -> Result<Self, Error> {
+        config.validate()?;
+        let address = config
+            .listen
+            .as_ref()
+            .unwrap_or(&config.members[&config.id]);
+        let failed = || Error::io(format!("listen on {address}"));
+        let resolved = rt::lookup_host(address.as_str()).await.map_err(failed())?;
+        let resolved: Vec<SocketAddr> = resolved.collect();
+        for candidate in &resolved {
+            check_listens_safely(&config, *candidate)?;
+        }
+        let listener = TcpListener::bind(&resolved[..]).await.map_err(failed())?;
+        Server::start_on(listener, config, machine).await
+    }
+
+    /// Like [`Server::start`], with a socket that is already bound, for example to port 0.
+    pub async fn start_on(
+        listener: TcpListener,
+        config: Config,
+        machine: impl StateMachine,
+    ) -> Result<Self, Error> {
+        config.validate()?;
+        let local_addr = listener.local_addr().map_err(Error::io("listen"))?;
+        check_listens_safely(&config, local_addr)?;
+        let (inbox, queues) = Inbox::new();
+        let (links, new_links) = Links::new();
+        let shared = Arc::new(Shared {
+            addresses: Arc::new(Addresses::new(config.members.clone())),
+            config,
+            counters: Arc::default(),
+            inbox,
+            stop: CancellationToken::new(),
+        });
+        // From here on, so that the threads also end if this call is cancelled.
+        let stop_on_drop = shared.stop.clone().drop_guard();
+        let threads = workers::open(shared.clone(), Box::new(machine), links, queues).await?;
+        let end = Arc::new(End::default());
+        let net = net::run(shared.clone(), listener, new_links);
+        rt::spawn(supervise(shared.clone(), net, threads, end.clone()));
+        Ok(Server(Arc::new(Inner {
+            shared,
+            local_addr,
+            sessions: Mutex::default(),
+            end,
+            _stop_on_drop: stop_on_drop,
+        })))
+    }
+
+    /// Where it listens.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.0.local_addr
+    }
+
+    /// Replicates a command, and returns the state machine's answer once it is durable on a quorum.
+    /// After [`Error::Unknown`] there is no safe retry: use a [`Client`](crate::Client) for that.
+    pub async fn propose(&self, command: impl Into<Vec<u8>>) -> Result<Vec<u8>, Error> {
+        let mut session = lock(&self.0.sessions).pop().unwrap_or_else(Session::new);
+        let command = Call::Command {
+            session: session.advance(),
+            body: command.into(),
+        };
+        let result = self.call(command).await;
+        lock(&self.0.sessions).push(session);
+        result
+    }
+
+    /// Queries the state machine. The answer reflects every command that was answered before.
+    pub async fn read(&self, query: impl Into<Vec<u8>>) -> Result<Vec<u8>, Error> {
+        self.call(Call::Read(query.into())).await
+    }
+
+    /// See [`Client::add_learner`](crate::Client::add_learner).
+    pub async fn add_learner(&self, id: NodeId, address: impl Into<String>) -> Result<(), Error> {
+        let call = Call::AddLearner(id.0, address.into());
+        self.call(call).await.map(drop)
+    }
+
+    /// Makes a learner a voter. [`Error::Unavailable`] while it has not caught up.
+    pub async fn promote(&self, id: NodeId) -> Result<(), Error> {
+        self.call(Call::Promote(id.0)).await.map(drop)
+    }
+
+    /// See [`Client::remove`](crate::Client::remove).
+    pub async fn remove(&self, id: NodeId) -> Result<(), Error> {
+        self.call(Call::Remove(id.0)).await.map(drop)
+    }
+
+    /// Hands the leadership to a voter, and returns once that one leads.
+    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), Error> {
+        self.call(Call::TransferLeadership(to.0)).await.map(drop)
+    }
+
+    /// This server's state and counters, whether it leads or not.
+    pub async fn status(&self) -> Result<Status, Error> {
+        match self.0.shared.inbox.call(Call::Status).await? {
+            Answer::Status(status) => Ok(*status),
+            _ => Err(Error::Stopped),
+        }
+    }
+
+    /// Stops the server, and returns as [`Server::stopped`] does. Calls that still wait end with
+    /// [`Error::Unknown`]. To spare the cluster an election timeout, transfer the leadership first.
+    pub async fn shutdown(&self) -> Result<(), Error> {
+        self.0.shared.stop.cancel();
+        self.stopped().await
+    }
+
+    /// Waits until the server has stopped, and its port and directory are free. The error is why it
+    /// stopped by itself, such as a failed sync.
+    pub async fn stopped(&self) -> Result<(), Error> {
+        self.0.end.has_come.cancelled().await;
+        // Without a result, the runtime was shut down under the server.
+        self.0
+            .end
+            .result
+            .get()
+            .cloned()
+            .unwrap_or(Err(Error::Stopped))
+    }
+
+    async fn call(&self, call: Call) -> Result<Vec<u8>, Error> {
+        let unanswered = call.unanswered();
+        self.0
+            .shared
+            .inbox
+            .call(call)
+            .await?
+            .into_result(unanswered)
+    }
+}
+
+impl fmt::Debug for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Server")
+            .field("id", &self.0.shared.config.id)
+            .field("local_addr", &self.0.local_addr)
+            .finish_non_exhaustive()
+    }
+}
+
+fn check_listens_safely(config: &Config, address: SocketAddr) -> Result<(), Error> {
+    if matches!(config.security, Security::Loopback) && !address.ip().to_canonical().is_loopback() {
+        return Err(Error::Config(format!(
+            "{address} is not a loopback address: set `security` to TLS, or to \
+             `Security::Plaintext` if whoever can connect may control the cluster"
+        )));
+    }
+    Ok(())
+}
+
+/// Runs the network until the server stops, then collects the threads' results.
+fn supervise(
+    shared: Arc<Shared>,
+    net: impl Future<Output = ()>,
+    threads: Vec<Thread<()>>,
+    end: Arc<End>,
+) -> impl Future<Output = ()> {
+    // Outside the future, so that they also act if a runtime drops it before its first poll.
+    let guards = [&shared.stop, &end.has_come].map(|token| token.clone().drop_guard());
+    async move {
+        let _guards = guards;
+        net.await;
+        let mut errors = Vec::new();
+        for thread in threads {
+            errors.extend(thread.join().await.err());
+        }
+        // One thread has met the cause, and the others perhaps its consequences.
+        let cause = errors.into_iter().min_by_key(|error| match error {
+            Error::Stopped => 2,
+            Error::Store(engine::Error::Poisoned) => 1,
+            _ => 0,
+        });
+        if let Some(error) = &cause {
+            tracing::error!(node = shared.config.id.0, "the server has stopped: {error}");
+        }
+        end.result.get_or_init(|| cause.map_or(Ok(()), Err));
+    }
+}

@@ -1,0 +1,103 @@
+//! What a server reports about itself.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use afterimage_engine::{Index, Membership, NodeId, Role, Term};
+
+/// One server's view at one moment. It may be behind the cluster's.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// The server that reports.
+    pub id: NodeId,
+    /// Its role in Raft. A learner is a follower.
+    pub role: Role,
+    /// Its current term.
+    pub term: Term,
+    /// The leader of that term, if known.
+    pub leader: Option<NodeId>,
+    /// The newest membership in its log, committed or not.
+    pub membership: Membership,
+    /// The last entry of its log.
+    pub last_index: Index,
+    /// The last entry that it knows to be committed.
+    pub commit_index: Index,
+    /// The last entry that its state machine has applied.
+    pub applied_index: Index,
+    /// The last entry that its snapshot covers.
+    pub snapshot_index: Index,
+    /// Writes wait for space, or for a file descriptor.
+    pub is_disk_full: bool,
+    /// Its counters.
+    pub metrics: Metrics,
+}
+
+macro_rules! metrics {
+    ($(#[doc = $doc:literal] $name:ident,)*) => {
+        /// Counters since the server was started.
+        #[derive(Debug, Clone, Default, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub struct Metrics {
+            $(#[doc = $doc] pub $name: u64,)*
+        }
+
+        impl Metrics {
+            /// Each counter with its name, for an exporter.
+            pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+                [$((stringify!($name), self.$name),)*].into_iter()
+            }
+
+            /// The inverse of `iter`. Missing counters are 0, and extra ones are ignored.
+            pub(crate) fn from_values(values: Vec<u64>) -> Self {
+                let mut values = values.into_iter();
+                Metrics { $($name: values.next().unwrap_or(0),)* }
+            }
+        }
+
+        #[derive(Debug, Default)]
+        pub(crate) struct Counters {
+            $(pub $name: Counter,)*
+        }
+
+        impl Counters {
+            pub fn read(&self) -> Metrics {
+                Metrics { $($name: self.$name.0.load(Relaxed),)* }
+            }
+        }
+    };
+}
+
+// The order is part of the wire format: add at the end.
+metrics! {
+    /// Commands that this server has answered as done.
+    commands,
+    /// Reads that it has answered.
+    reads,
+    /// Groups of writes that were made durable together.
+    log_syncs,
+    /// The time that writing and syncing them took, in microseconds.
+    log_sync_us,
+    /// Snapshots of its own state that it has saved.
+    snapshots_saved,
+    /// Snapshots that it has received from a leader.
+    snapshots_installed,
+    /// Elections that it has won.
+    elections_won,
+    /// Messages that it has written to peers.
+    messages_sent,
+    /// Messages that it has dropped, because the peer was slow or unreachable.
+    messages_dropped,
+    /// Messages from peers that no correct member can have sent.
+    messages_refused,
+    /// Incoming connections that it has closed for a logged reason.
+    connections_refused,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Counter(AtomicU64);
+
+impl Counter {
+    pub fn add(&self, count: u64) {
+        self.0.fetch_add(count, Relaxed);
+    }
+}

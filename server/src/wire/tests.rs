@@ -1,0 +1,153 @@
+//! The bytes of version 1, written out from the format's description. They must never change.
+
+use std::fmt::Debug;
+
+use afterimage_engine::raft::{Body, Message};
+use afterimage_engine::{Entry, EntryKind, SnapshotMeta};
+use serde::de::DeserializeOwned;
+
+use super::*;
+use crate::call::{Answer, Call, Session};
+use crate::{Index, Membership, Metrics, NodeId, Role, Status, Term};
+
+fn frame(value: &impl Serialize) -> Vec<u8> {
+    let mut framed = Framed::new(());
+    framed.push(value);
+    framed.output
+}
+
+/// Also checks that no truncation or extension is accepted, and that no changed byte panics.
+#[track_caller]
+fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T, golden: &[u8]) {
+    let len = (golden.len() as u32).to_be_bytes();
+    assert_eq!(frame(&value), [&len, golden].concat());
+    assert_eq!(decode::<T>(golden).unwrap(), value);
+    assert!(decode::<T>(&[golden, &[0]].concat()).is_err());
+    for at in 0..golden.len() {
+        assert!(decode::<T>(&golden[..at]).is_err());
+        for byte in (0..=255).filter(|byte| *byte != golden[at]) {
+            let mut changed = golden.to_vec();
+            changed[at] = byte;
+            assert_ne!(decode::<T>(&changed).ok().as_ref(), Some(&value));
+        }
+    }
+}
+
+#[track_caller]
+fn check_message(body: Body, golden: &[u8]) {
+    let message = Message {
+        from: NodeId(1),
+        to: NodeId(2),
+        term: Term(300),
+        body,
+    };
+    check(PeerMessage::from(message), &[&[0xac, 2], golden].concat());
+}
+
+fn membership() -> Membership {
+    Membership {
+        voters: vec![NodeId(1), NodeId(2)],
+        learners: vec![NodeId(3)],
+    }
+}
+
+#[test]
+fn handshakes() {
+    let hello = Hello {
+        cluster: "ab".to_owned(),
+        to: 2,
+        from: Some((1, "h:1".to_owned())),
+    };
+    let golden = b"\0\0\0\x13aftrimge\x01\x02ab\x02\x01\x01\x03h:1";
+    assert_eq!(frame(&hello.framed()), golden);
+    assert_eq!(Hello::decode(&golden[4..]).unwrap(), hello);
+    check::<Welcome>(Ok(()), &[0]);
+    check::<Welcome>(Err("no".to_owned()), b"\x01\x02no");
+    assert_eq!(frame(&()), [0; 4], "a sign of life");
+}
+
+#[test]
+#[rustfmt::skip]
+fn messages() {
+    let (last_index, last_term) = (Index(5), Term(6));
+    check_message(Body::PreVote { last_index, last_term }, &[0, 5, 6]);
+    check_message(Body::PreVoteReply { granted: true }, &[1, 1]);
+    check_message(Body::Vote { last_index, last_term, handover: true }, &[2, 5, 6, 1]);
+    check_message(Body::VoteReply { granted: false }, &[3, 0]);
+    let (kind, data) = (EntryKind::Command, [42, 43].into());
+    let entries = vec![Entry { index: Index(8), term: Term(9), kind, timestamp_ms: -2, data }];
+    check_message(
+        Body::Append { prev_index: Index(7), prev_term: Term(6), commit: Index(5), entries },
+        &[4, 7, 6, 5, 1, 8, 9, 2, 3, 2, 42, 43],
+    );
+    check_message(Body::AppendAccepted { match_index: Index(7) }, &[5, 7]);
+    check_message(
+        Body::AppendRejected { prev_index: Index(9), hint_index: Index(8), hint_term: Term(7) },
+        &[6, 9, 8, 7],
+    );
+    check_message(Body::Heartbeat { commit: Index(5), round: 6 }, &[7, 5, 6]);
+    check_message(Body::HeartbeatReply { round: 6 }, &[8, 6]);
+    let meta = SnapshotMeta { last_index, last_term, membership: membership() };
+    check_message(
+        Body::Snapshot { meta, offset: 7, data: vec![42], done: true },
+        &[9, 5, 6, 2, 1, 2, 1, 3, 7, 1, 42, 1],
+    );
+    check_message(Body::SnapshotWanted { last_index, offset: 7 }, &[10, 5, 7]);
+    check_message(Body::TimeoutNow, &[11]);
+}
+
+#[test]
+fn calls() {
+    let session = Session {
+        client: 7,
+        sequence: 8,
+    };
+    let body = vec![42];
+    check(Call::Command { session, body }, &[0, 7, 8, 1, 42]);
+    check(Call::Read(vec![42]), &[1, 1, 42]);
+    check(Call::Status, &[2]);
+    check(Call::AddLearner(7, "h:1".to_owned()), b"\x03\x07\x03h:1");
+    check(Call::Promote(7), &[4, 7]);
+    check(Call::Remove(7), &[5, 7]);
+    check(Call::TransferLeadership(7), &[6, 7]);
+}
+
+#[test]
+fn answers() {
+    check(Answer::Done(vec![42]), &[0, 1, 42]);
+    let redirect = Answer::NotLeader(Some(7), Some("h:1".to_owned()));
+    check(redirect, b"\x01\x01\x07\x01\x03h:1");
+    check(Answer::Busy("x".to_owned()), b"\x02\x01x");
+    check(Answer::Refused("x".to_owned()), b"\x03\x01x");
+    check(Answer::Unknown("x".to_owned()), b"\x04\x01x");
+    check(Answer::TooLarge(7), &[5, 7]);
+    let status = Status {
+        id: NodeId(1),
+        role: Role::Leader,
+        term: Term(4),
+        leader: Some(NodeId(1)),
+        membership: membership(),
+        last_index: Index(9),
+        commit_index: Index(8),
+        applied_index: Index(7),
+        snapshot_index: Index(6),
+        is_disk_full: true,
+        metrics: Metrics {
+            commands: 1,
+            reads: 2,
+            log_syncs: 3,
+            log_sync_us: 4,
+            snapshots_saved: 5,
+            snapshots_installed: 6,
+            elections_won: 7,
+            messages_sent: 8,
+            messages_dropped: 9,
+            messages_refused: 10,
+            connections_refused: 11,
+        },
+    };
+    let fields = [6, 1, 3, 4, 1, 1, 2, 1, 2, 1, 3, 9, 8, 7, 6, 1];
+    let metrics = [11, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11];
+    let golden = [&fields[..], &metrics].concat();
+    check(Answer::Status(Box::new(status)), &golden);
+}

@@ -1,0 +1,85 @@
+//! The thread for the disk work that no call waits for. It looks for work at each tick.
+
+use std::sync::Arc;
+
+use afterimage_engine::store::{Cleaner, CommitHintWriter, Preallocator};
+use afterimage_engine::{Result as StoreResult, Step};
+
+use super::{Workers, run_step};
+use crate::config::ELECTION_TICKS;
+use crate::{Error, lock, rt};
+
+pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
+    let (store, stop) = (&workers.store, &workers.shared.stop);
+    let mut preallocator = Chore::new(store.preallocator());
+    let mut cleaner = Chore::new(store.cleaner());
+    let mut hint_writer = Chore::new(store.hint_writer());
+    let mut save = None;
+    // Unfinished work is left to the next start.
+    while !stop.is_cancelled() {
+        // One step of each in turn: the next segment may be needed while a snapshot is saved.
+        let mut ran = preallocator
+            .step(Preallocator::has_work, Preallocator::step)
+            .await?;
+        ran |= cleaner.step(Cleaner::has_work, Cleaner::step).await?;
+        ran |= hint_writer
+            .step(CommitHintWriter::has_work, CommitHintWriter::step)
+            .await?;
+        if let Some(mut job) = save.take().or_else(|| lock(&workers.save).take()) {
+            ran = true;
+            match rt::blocking(move || job.step().ok_or(job)).await {
+                Ok(result) => drop(workers.with_core(|core| core.node.end_save(result))?),
+                Err(unfinished) => save = Some(unfinished),
+            }
+        }
+        if !ran {
+            stop.run_until_cancelled(workers.background_is_due.notified())
+                .await;
+            if let Some(cleaner) = &mut cleaner.task {
+                cleaner.free_unused();
+            }
+            for pause in [
+                &mut preallocator.pause,
+                &mut cleaner.pause,
+                &mut hint_writer.pause,
+            ] {
+                *pause = pause.saturating_sub(1);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A task of the store that pauses after it has stalled, as on a full disk.
+struct Chore<T> {
+    /// `None` during a step.
+    task: Option<T>,
+    /// In ticks.
+    pause: u32,
+}
+
+impl<T: Send + 'static> Chore<T> {
+    fn new(task: T) -> Self {
+        Chore {
+            task: Some(task),
+            pause: 0,
+        }
+    }
+
+    /// Returns whether it has made progress.
+    async fn step(
+        &mut self,
+        has_work: fn(&T) -> bool,
+        step: fn(&mut T) -> StoreResult<Step>,
+    ) -> Result<bool, Error> {
+        let Some(task) = self.task.take_if(|task| self.pause == 0 && has_work(task)) else {
+            return Ok(false);
+        };
+        let (task, step) = run_step(task, step).await?;
+        self.task = Some(task);
+        if step == Step::Stalled {
+            self.pause = ELECTION_TICKS;
+        }
+        Ok(step == Step::Ran)
+    }
+}

@@ -1,0 +1,110 @@
+//! The bounded queues into the threads. A sender waits while one is full, and with it its socket.
+
+use afterimage_engine::raft::{Body, Message};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+use crate::Error;
+use crate::call::{Answer, Call};
+use crate::core::Caller;
+
+const QUEUE_MAX: usize = 1024;
+/// The most data in each queue, in bytes. It is above the largest frame.
+const QUEUE_BYTES_MAX: usize = 32 << 20;
+
+pub enum Work {
+    Call(Call, Caller),
+    /// With the way to close its connection, and say why.
+    Message(Message, mpsc::Sender<String>),
+    /// With the way to say that it was taken.
+    Tick(oneshot::Sender<()>),
+    /// Another thread has left work in the node or the store.
+    Wake,
+}
+
+impl Work {
+    fn needs_sync(&self) -> bool {
+        match self {
+            Work::Call(call, _) => matches!(call, Call::Command { .. }),
+            Work::Message(message, _) => matches!(message.body, Body::Append { .. }),
+            Work::Tick(_) | Work::Wake => false,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Work::Call(Call::Command { body, .. } | Call::Read(body), _) => body.len(),
+            Work::Message(message, _) => match &message.body {
+                Body::Append { entries, .. } => afterimage_engine::Entry::bytes_of(entries),
+                Body::Snapshot { data, .. } => data.len(),
+                _ => 0,
+            },
+            _ => 0,
+        }
+    }
+}
+
+/// Work, with its share of the queue's bytes.
+pub type Queued = (Work, Option<OwnedSemaphorePermit>);
+
+struct Sender {
+    queue: mpsc::Sender<Queued>,
+    bytes: std::sync::Arc<Semaphore>,
+}
+
+pub struct Inbox {
+    log: Sender,
+    control: Sender,
+}
+
+pub struct Queues {
+    pub log: mpsc::Receiver<Queued>,
+    pub control: mpsc::Receiver<Queued>,
+}
+
+impl Inbox {
+    pub fn new() -> (Inbox, Queues) {
+        let channel = || {
+            let (queue, receiver) = mpsc::channel(QUEUE_MAX);
+            let bytes = Semaphore::new(QUEUE_BYTES_MAX).into();
+            (Sender { queue, bytes }, receiver)
+        };
+        let ((to_log, log), (to_control, control)) = (channel(), channel());
+        let inbox = Inbox {
+            log: to_log,
+            control: to_control,
+        };
+        (inbox, Queues { log, control })
+    }
+
+    pub async fn send(&self, work: Work) -> Result<(), Error> {
+        let to = if work.needs_sync() {
+            &self.log
+        } else {
+            &self.control
+        };
+        let bytes = work.bytes().min(QUEUE_BYTES_MAX) as u32;
+        let share = to.bytes.clone().acquire_many_owned(bytes).await.ok();
+        let sent = to.queue.send((work, share)).await;
+        sent.map_err(|_| Error::Stopped)
+    }
+
+    /// The error means that the call was not taken.
+    pub async fn call(&self, call: Call) -> Result<Answer, Error> {
+        if let Err(why) = call.validate() {
+            return Ok(Answer::Refused(why));
+        }
+        let (caller, answer) = oneshot::channel();
+        self.send(Work::Call(call, caller)).await?;
+        let stopped = |_| Answer::Unknown("the server has stopped".to_owned());
+        Ok(answer.await.unwrap_or_else(stopped))
+    }
+
+    // If a queue is full or closed, its thread needs no waking.
+    pub fn wake_log(&self) {
+        let _ = self.log.queue.try_send((Work::Wake, None));
+    }
+
+    pub fn wake_control(&self) {
+        let _ = self.control.queue.try_send((Work::Wake, None));
+    }
+}

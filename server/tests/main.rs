@@ -1,0 +1,11 @@
+//! The server on real tokio, sockets and files. A new file runs only once it is listed here.
+#![cfg(not(madsim))]
+
+mod cluster;
+mod logs;
+mod refusing;
+mod retrying;
+mod serving;
+mod starting;
+#[cfg(feature = "tls")]
+mod tls;
