@@ -31,33 +31,41 @@ pub(super) struct InFlight {
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Like [`Node::outputs`], but the node keeps its buffer, which saves an allocation per call.
+    pub fn drain_outputs(&mut self) -> impl Iterator<Item = Output> {
+        self.outputs.drain(..)
+    }
+
     /// Does what the core asks for, until it asks for nothing more.
     pub(super) fn drain(&mut self) -> Result<()> {
         loop {
-            let ready = self.raft.ready(&self.store)?;
+            let has_ready = self.raft.prepare_ready(&self.store)?;
             // Report the events before the first commit now, and the rest after the append. The
             // observer must see a leader before its first entry, and an entry before its commit.
             let mut events = self.raft.take_events();
+            if !has_ready && events.is_empty() {
+                break;
+            }
             let is_commit = |event: &Event| matches!(event, Event::Committed { .. });
             let first_commit = events.iter().position(is_commit).unwrap_or(events.len());
             for event in events.drain(..first_commit) {
                 self.host.env.observe(event);
             }
-            let is_done = ready == Ready::default();
-            if !is_done {
+            if has_ready {
+                let ready = self.raft.take_ready();
                 self.handle_ready(ready)?;
             }
             for event in events {
                 self.host.env.observe(event);
             }
-            if is_done {
+            if !has_ready {
                 break;
             }
         }
         self.apply_committed()
     }
 
-    fn handle_ready(&mut self, ready: Ready) -> Result<()> {
+    fn handle_ready(&mut self, mut ready: Ready) -> Result<()> {
         match ready.seq {
             Some(seq) => self.persist(Unsubmitted {
                 seq,
@@ -75,7 +83,8 @@ impl<S: StateMachine> Node<S> {
             ),
         }
         self.outputs
-            .extend(ready.messages.into_iter().map(Output::Send));
+            .extend(ready.messages.drain(..).map(Output::Send));
+        self.raft.reuse(ready.messages);
         for read in &ready.snapshot_reads {
             let message = self
                 .transfers

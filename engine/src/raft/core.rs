@@ -250,8 +250,22 @@ impl Raft {
 
     /// What the host must do now. It must add the entries to `log` before it calls the core again.
     pub fn ready(&mut self, log: &dyn LogView) -> Result<Ready> {
+        self.prepare_ready(log)?;
+        Ok(self.take_ready())
+    }
+
+    /// The first half of [`Raft::ready`]. Returns whether there is anything to take: after most
+    /// ticks there is not, and a `Ready` is large.
+    pub(crate) fn prepare_ready(&mut self, log: &dyn LogView) -> Result<bool> {
         // This is done only now, so that recent proposals and reads share messages.
         self.send_as_leader(log)?;
+        let has_batch = self.durability.hard_state_is_due() || !self.fresh.is_empty();
+        Ok(has_batch || !self.pending.is_empty())
+    }
+
+    /// The second half of [`Raft::ready`].
+    #[inline]
+    pub(crate) fn take_ready(&mut self) -> Ready {
         let mut ready = mem::take(&mut self.pending);
         let hard_state_is_due = self.durability.hard_state_is_due();
         if hard_state_is_due {
@@ -268,7 +282,14 @@ impl Raft {
             ready.after_persist = after_persist.map(|(_, message)| message).collect();
             ready.seq = Some(seq);
         }
-        Ok(ready)
+        ready
+    }
+
+    /// Takes back the emptied `messages` of a `Ready`, so that the next one need not allocate.
+    #[inline]
+    pub(crate) fn reuse(&mut self, messages: Vec<Message>) {
+        assert!(messages.is_empty() && self.pending.messages.is_empty());
+        self.pending.messages = messages;
     }
 
     /// Decisions since the last call, for the observer.

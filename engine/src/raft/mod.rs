@@ -79,6 +79,33 @@ pub struct Ready {
     pub failed_reads: Vec<u64>,
 }
 
+impl Ready {
+    /// The same as `*self == Ready::default()`, without building and dropping one.
+    fn is_empty(&self) -> bool {
+        let Ready {
+            seq: None,
+            hard_state: None,
+            snapshot_piece: None,
+            commit: None,
+            entries,
+            messages,
+            after_persist,
+            snapshot_reads,
+            reads,
+            failed_reads,
+        } = self
+        else {
+            return false;
+        };
+        entries.is_empty()
+            && messages.is_empty()
+            && after_persist.is_empty()
+            && snapshot_reads.is_empty()
+            && reads.is_empty()
+            && failed_reads.is_empty()
+    }
+}
+
 /// Read the snapshot that ends at `last_index`, at `offset` (bytes), and send the piece to `to`, in
 /// `term`. If a newer snapshot has replaced it, the host may have kept it open for this peer. If
 /// not, send the current one from offset 0. Do the same if `last_index` is 0, which no snapshot

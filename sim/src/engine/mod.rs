@@ -23,7 +23,7 @@ pub struct Engine(Node<Kv>);
 
 impl Engine {
     fn pass_on_outputs(&mut self, out: &mut Out<Message>) {
-        for output in self.0.outputs() {
+        for output in self.0.drain_outputs() {
             match output {
                 node::Output::Send(message) => out.send(message.to, message),
                 node::Output::Reply {
@@ -74,6 +74,7 @@ impl Member for Engine {
         self.0.machine().digest()
     }
 
+    #[inline]
     fn has_work(&self, task: usize) -> bool {
         self.0.has_work(Task::ALL[task])
     }
