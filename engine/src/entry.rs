@@ -62,9 +62,10 @@ impl Entry {
 
     /// A short identifier of the entry's content: CRC-32 over kind, timestamp and data.
     pub fn fingerprint(&self) -> u32 {
+        let mut header = [self.kind as u8; 9];
+        header[1..].copy_from_slice(&self.timestamp_ms.to_le_bytes());
         let mut crc = crc32fast::Hasher::new();
-        crc.update(&[self.kind as u8]);
-        crc.update(&self.timestamp_ms.to_le_bytes());
+        crc.update(&header);
         crc.update(&self.data);
         crc.finalize()
     }

@@ -43,23 +43,27 @@ pub(crate) const NUMBER_MAX: u64 = u64::MAX >> 1;
 impl Index {
     /// The index after this one.
     #[must_use]
+    #[inline]
     pub fn next(self) -> Self {
         Index(self.0 + 1)
     }
     /// The index before this one; 0 stays 0.
     #[must_use]
+    #[inline]
     pub fn prev(self) -> Self {
         Index(self.0.saturating_sub(1))
     }
 }
 impl Add<u64> for Index {
     type Output = Index;
+    #[inline]
     fn add(self, n: u64) -> Index {
         Index(self.0 + n)
     }
 }
 impl Sub<u64> for Index {
     type Output = Index;
+    #[inline]
     fn sub(self, n: u64) -> Index {
         Index(self.0 - n)
     }
@@ -67,6 +71,7 @@ impl Sub<u64> for Index {
 /// The distance between two indexes; the left one must not be the smaller.
 impl Sub for Index {
     type Output = u64;
+    #[inline]
     fn sub(self, other: Index) -> u64 {
         self.0 - other.0
     }
@@ -74,6 +79,7 @@ impl Sub for Index {
 impl Term {
     /// The term after this one.
     #[must_use]
+    #[inline]
     pub fn next(self) -> Self {
         Term(self.0 + 1)
     }

@@ -42,13 +42,11 @@ impl Handle {
     }
 
     /// Hands the file to the pool that limits the number of open files. After `release`, the pool
-    /// may close it, and reopen it by its current name.
-    pub fn pooled(self, pool: &Pool) -> Self {
+    /// may close it, and reopen it by its current `name`.
+    pub fn pooled(self, pool: &Pool, name: String) -> Self {
         let Source::AlwaysOpen(file) = self.file else {
             return self;
         };
-        let name = self.path.file_name().unwrap_or_default();
-        let name = name.to_string_lossy().into_owned();
         Handle {
             file: Source::Pooled(pool.hold(name, file)),
             path: self.path,

@@ -69,7 +69,7 @@ impl Dir {
         if self.is_entered {
             name.into()
         } else {
-            self.path.join(name)
+            self.join(name)
         }
     }
 
@@ -87,7 +87,11 @@ impl Dir {
     }
 
     pub fn join(&self, name: &str) -> PathBuf {
-        self.path.join(name)
+        // `Path::join` would allocate twice.
+        let mut path = PathBuf::with_capacity(self.path.as_os_str().len() + 1 + name.len());
+        path.push(&self.path);
+        path.push(name);
+        path
     }
 
     /// Creates the directory itself; `false` if it already exists.

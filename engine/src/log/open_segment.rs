@@ -144,11 +144,19 @@ impl Segment {
     }
 
     /// The records `from..=to`, which must have been written. Stops before their data exceeds
-    /// `max_bytes`, but returns at least one. Checks every record on the way.
-    pub fn read(&self, from: Index, to: Index, max_bytes: usize) -> Result<Vec<Entry>> {
+    /// `max_bytes`, but returns at least one. Checks every record on the way. `buf` is scratch
+    /// space, which the reads of several segments can share.
+    pub fn read(
+        &self,
+        from: Index,
+        to: Index,
+        max_bytes: usize,
+        buf: &mut Vec<u8>,
+    ) -> Result<Vec<Entry>> {
         assert!(self.header.base <= from && from <= to);
         let read_bytes = max_bytes.min(READ_BYTES).min(self.len_of(from, to));
         let mut cursor = self.cursor(from, read_bytes);
+        cursor.scan.use_buffer(std::mem::take(buf));
         let mut entries = Vec::new();
         let mut bytes = 0;
         while cursor.next() <= to {
@@ -162,6 +170,7 @@ impl Segment {
             }
             entries.push(cursor.entry(&header).to_entry());
         }
+        *buf = cursor.scan.into_buffer();
         Ok(entries)
     }
 

@@ -69,6 +69,16 @@ impl Scan {
         }
     }
 
+    /// Reads into the buffer of an earlier scan, which saves filling a new one with zeros.
+    pub fn use_buffer(&mut self, buf: Vec<u8>) {
+        assert_eq!(self.filled, 0, "the scan has read nothing yet");
+        self.buf = buf;
+    }
+
+    pub fn into_buffer(self) -> Vec<u8> {
+        self.buf
+    }
+
     /// Looks for the next record. `file_end` is the file's length, as far as it is known.
     pub fn step(&mut self, file_end: u64) -> Scanned {
         let (bytes, available) = self.unparsed(file_end);

@@ -134,8 +134,24 @@ impl SegmentHeader {
         }))
     }
 
+    /// `log-{base:020}-{generation:016x}.seg`. An open needs it for every segment, and `format!`
+    /// pads one character at a time.
     pub fn file_name(&self) -> String {
-        format!("log-{:020}-{:016x}.seg", self.base.0, self.generation)
+        let mut name = *b"log-00000000000000000000-0000000000000000.seg";
+        put_digits(&mut name[4..24], self.base.0, 10);
+        put_digits(&mut name[25..41], self.generation, 16);
+        str::from_utf8(&name).expect("digits are ASCII").to_owned()
+    }
+}
+
+/// Writes `number` at the end of `field`.
+fn put_digits(field: &mut [u8], mut number: u64, radix: u64) {
+    for digit in field.iter_mut().rev() {
+        if number == 0 {
+            break;
+        }
+        *digit = b"0123456789abcdef"[(number % radix) as usize];
+        number /= radix;
     }
 }
 

@@ -170,7 +170,9 @@ async fn copy(
         let after = log.live.partition_point(|s| s.header.base <= next);
         let (segment, next_segment) = (&log.live[after - 1], log.live.get(after));
         let end = next_segment.map_or(to, |s| s.header.base.prev().min(to));
-        let entries = segment.read(next, end, COPY_BYTES).map_err(as_read_error)?;
+        let entries = segment
+            .read(next, end, COPY_BYTES, &mut Vec::new())
+            .map_err(as_read_error)?;
         next = next + entries.len() as u64;
         new.write(&entries).await?;
     }

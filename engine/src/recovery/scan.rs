@@ -115,7 +115,7 @@ pub(super) async fn read_segments(
             if !generations.insert(header.generation) {
                 return Err(file.corrupt(GENERATION_AT, Corruption::SegmentHeader));
             }
-            let file = file.pooled(files);
+            let file = file.pooled(files, (*name).clone());
             file.release(); // the pool may close it now, and reopens it when it is read
             segments.push(Arc::new(Segment::new(header, file)));
         }

@@ -74,6 +74,10 @@ impl Shared {
             if index == snapshot_index {
                 return Ok(snapshot_term);
             }
+            let cached = state.cache.position(index);
+            if let Some(entry) = cached.and_then(|at| state.cache.iter_from(at).next()) {
+                return Ok(entry.term);
+            }
         }
         self.visit(index, |entry| entry.term)
     }
@@ -83,6 +87,7 @@ impl Shared {
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
         let mut next = from;
+        let mut buf = Vec::new();
         loop {
             let (segment, end) = {
                 let state = self.state();
@@ -102,7 +107,7 @@ impl Shared {
                     Ok(Location::Segment(segment, end)) => (segment, end),
                 }
             };
-            let part = segment.read(next, end, max_bytes.saturating_sub(bytes))?;
+            let part = segment.read(next, end, max_bytes.saturating_sub(bytes), &mut buf)?;
             bytes += part.iter().map(|e| e.data.len()).sum::<usize>();
             // `read` returns one entry even if it does not fit. Keep it only if there is no other.
             if bytes > max_bytes && !entries.is_empty() {

@@ -62,6 +62,7 @@ impl Shared {
 
     /// Locks the state. A panic elsewhere cannot have left it half changed, because no user code
     /// runs in the middle of a change.
+    #[inline]
     pub fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }

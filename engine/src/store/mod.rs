@@ -259,6 +259,7 @@ impl Store {
     }
 
     /// The highest ticket that is durable. All tickets before it are durable too.
+    #[inline]
     pub fn persisted(&self) -> Ticket {
         self.shared.state().persisted
     }
@@ -303,6 +304,7 @@ impl Store {
     /// Tells the store that the log is committed up to `index`: these entries are final in the
     /// whole cluster. If [`Options::commit_hint_every`] is set, the [`CommitHintWriter`] notes
     /// this for the next open, as far as the entries are durable here.
+    #[inline]
     pub fn hint_commit(&self, index: Index) {
         let mut state = self.shared.state();
         state.hint.commit = state.hint.commit.max(index);

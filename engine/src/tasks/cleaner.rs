@@ -49,15 +49,16 @@ impl Cleaner {
 
     /// Whether a step would find work.
     pub fn has_work(&self) -> bool {
-        // Space is freed even in a poisoned store: a caller may be waiting for it.
-        let has_files_to_free = || !self.shared.state().garbage.files.is_empty();
-        self.running.is_some() || has_files_to_free() || self.can_clean()
+        self.running.is_some() || {
+            let state = self.shared.state();
+            // Space is freed even in a poisoned store: a caller may be waiting for it.
+            !state.garbage.files.is_empty() || self.can_clean(&state)
+        }
     }
 
-    fn can_clean(&self) -> bool {
-        let state = self.shared.state();
+    fn can_clean(&self, state: &State) -> bool {
         let has_garbage = !state.garbage.names.is_empty();
-        !state.is_poisoned && (has_garbage || purgeable(&self.shared, &state) > 0)
+        !state.is_poisoned && (has_garbage || purgeable(&self.shared, state) > 0)
     }
 
     /// Does the slow work of freeing: the space of replaced snapshots, the space of files that
@@ -92,7 +93,7 @@ impl Cleaner {
         }
         if self.running.is_none() {
             self.free_unused();
-            if !self.can_clean() {
+            if !self.can_clean(&self.shared.state()) {
                 return Ok(Step::Ran);
             }
             let shared = self.shared.clone();

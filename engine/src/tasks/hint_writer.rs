@@ -28,6 +28,7 @@ impl CommitHintWriter {
     }
 
     /// Whether a step would find work.
+    #[inline]
     pub fn has_work(&self) -> bool {
         self.running.is_some() || {
             let state = self.shared.state();
@@ -56,6 +57,7 @@ impl CommitHintWriter {
 
 /// The hint to write now, if there is one. It never exceeds the durable index: a crash may remove
 /// entries from this log that are committed elsewhere but not durable here.
+#[inline]
 fn due(shared: &Shared, state: &State) -> Option<Index> {
     let every = shared.options.commit_hint_every;
     let index = if rule!(HintsAreDurable) {

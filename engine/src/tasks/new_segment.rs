@@ -148,7 +148,9 @@ impl<'a> NewSegment<'a> {
             base: header.base,
             generation: header.generation,
         });
-        let file = file.renamed(shared.dir.join(&name)).pooled(&shared.files);
+        let file = file
+            .renamed(shared.dir.join(&name))
+            .pooled(&shared.files, name);
         let segment = Segment::with_places(header, file, self.places);
         Ok((Arc::new(segment), end))
     }

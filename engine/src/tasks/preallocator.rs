@@ -41,6 +41,7 @@ impl Preallocator {
     }
 
     /// Whether a step would find work.
+    #[inline]
     pub fn has_work(&self) -> bool {
         self.running.is_some() || {
             let state = self.shared.state();
@@ -82,6 +83,7 @@ impl Preallocator {
     }
 }
 
+#[inline]
 fn may_prepare(state: &State) -> bool {
     // The reserve, the space that the store holds back for a full disk, is refilled first.
     state.prepared.is_none() && state.reserve.is_whole() && !state.is_poisoned

@@ -59,6 +59,7 @@ impl Writer {
     }
 
     /// Whether a step would find work.
+    #[inline]
     pub fn has_work(&self) -> bool {
         self.running.is_some() || self.stalled.is_some() || {
             let state = self.shared.state();
