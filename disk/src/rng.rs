@@ -106,6 +106,7 @@ impl Ratio {
 
     /// Like [`SimRng::chance`], but decided by a hash of the event instead of a stream. So it does
     /// not depend on what was drawn before.
+    #[inline]
     pub fn holds(self, hash: u64) -> bool {
         if self.is_never() {
             return false;
@@ -145,15 +146,24 @@ impl FromStr for Ratio {
 
 /// The XXH3-64 hash of the parts in little-endian. It serves as a random number for a single
 /// message or operation, which does not depend on what was drawn before.
+#[inline]
 pub fn hash(parts: &[u64]) -> u64 {
-    const INLINE: usize = 8;
-    let mut bytes = [0; INLINE * 8];
-    if parts.len() <= INLINE {
-        for (to, part) in bytes.chunks_exact_mut(8).zip(parts) {
-            to.copy_from_slice(&part.to_le_bytes());
-        }
-        return xxh3_64(&bytes[..parts.len() * 8]);
+    // XXH3 of a length that the compiler knows is a few multiplications.
+    match *parts {
+        [a] => hash_array([a]),
+        [a, b] => hash_array([a, b]),
+        [a, b, c] => hash_array([a, b, c]),
+        [a, b, c, d] => hash_array([a, b, c, d]),
+        [a, b, c, d, e] => hash_array([a, b, c, d, e]),
+        _ => hash_slice(parts),
     }
+}
+
+fn hash_array<const N: usize>(parts: [u64; N]) -> u64 {
+    xxh3_64(parts.map(u64::to_le_bytes).as_flattened())
+}
+
+fn hash_slice(parts: &[u64]) -> u64 {
     let bytes: Vec<u8> = parts.iter().flat_map(|part| part.to_le_bytes()).collect();
     xxh3_64(&bytes)
 }
@@ -180,6 +190,14 @@ mod tests {
     }
     const GOLDEN: &str = "[e33c9847ae2ea967, 5ffbdefcef788632, 4e636bbb9c79ee85] \
         [2, 3, 1, 4, 0, 6, 5, 7] [646, 64, 354, 61, 689, 789] 7c68b4906e7ea780";
+
+    #[test]
+    fn a_hash_is_that_of_the_bytes_for_any_number_of_parts() {
+        let parts = [1, 2, u64::MAX, 4, 5 << 40, 6, 7];
+        for len in 0..=parts.len() {
+            assert_eq!(hash(&parts[..len]), hash_slice(&parts[..len]), "{len}");
+        }
+    }
 
     #[test]
     fn concerns_are_independent_streams() {

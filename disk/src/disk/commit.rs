@@ -96,6 +96,7 @@ impl State {
             }
             (MetadataLog::Whole, Commit::All) => self.write_log(|_| true),
             (MetadataLog::Whole, Commit::Until(last)) => self.write_log(|op| op <= last),
+            (MetadataLog::None | MetadataLog::File, _) if self.names.pending.is_empty() => (),
             (MetadataLog::None | MetadataLog::File, _) => {
                 // No shared log: persist the file's names, and the creation of its directories.
                 let above = self.names.cache.with_ancestors(self.file(inode).name.dir);

@@ -266,7 +266,8 @@ impl State {
 
     pub fn sync_dir(&mut self, attempt: &Attempt, dir: &str) -> io::Result<()> {
         let dir = self.names.cache.find_dir(dir)?;
-        let mut coins = SimRng::new(self.draw(Draw::Torn, attempt, 0), "sync_dir");
+        let coins = || SimRng::new(self.draw(Draw::Torn, attempt, 0), "sync_dir");
+        let mut coins = attempt.torn.then(coins);
         // In profiles where syncing a file also persists its name, syncing a directory persists its
         // own name and the creation of its ancestors.
         let (own_node, above) = if self.profile.sync_persists_name {
@@ -279,7 +280,7 @@ impl State {
                 || own_node.as_ref().is_some_and(|own| change.binds(own))
                 || change.creates(&above);
             // If the power is cut during this sync, a coin decides for each change.
-            covered && (!attempt.torn || coins.below(2) == 1)
+            covered && coins.as_mut().is_none_or(|coins| coins.below(2) == 1)
         });
         self.delete_unused(); // a deleted file is kept as long as a power cut could bring it back
         Ok(())

@@ -161,7 +161,7 @@ impl State {
 
     /// The armed crash and the armed fault that fire at this operation.
     fn triggered(&mut self, call: Call<'_>) -> (Option<CrashPoint>, Option<FaultKind>) {
-        if self.armed.is_empty() {
+        if !self.armed.may_match(call.kind) {
             return (None, None);
         }
         // A pattern matches a rename or a link by its new name.
@@ -187,9 +187,11 @@ impl State {
     }
 
     fn short_by_chance(&self, call: Call<'_>) -> Option<FaultKind> {
+        if self.short_io.is_never() || !can_be_short(call.kind, call.offset, call.len) {
+            return None;
+        }
         let draw = hash(&[self.seed, Draw::Short as u64, self.calls]);
-        (can_be_short(call.kind, call.offset, call.len) && self.short_io.holds(draw))
-            .then_some(FaultKind::Short)
+        self.short_io.holds(draw).then_some(FaultKind::Short)
     }
 
     pub fn name_of<'a>(&'a self, on: On<'a>) -> Cow<'a, str> {

@@ -25,10 +25,10 @@ impl State {
         offset: u64,
     ) -> io::Result<usize> {
         let len = self.short_len(attempt, buf.len());
-        self.file(inode)
-            .check_read(offset, len)
+        let file = self.file(inode);
+        file.check_read(offset, len)
             .map_err(|bad| attempt.unreadable(bad))?;
-        let read = self.file(inode).read(&mut buf[..len], offset);
+        let read = file.read(&mut buf[..len], offset);
         attempt.len = read as u64;
         Ok(read)
     }
@@ -166,7 +166,7 @@ impl State {
         }
         // How much of the log this sync commits depends on what is pending, so ask before syncing.
         let commit = self.commit_of_sync(inode, mode, /* part */ None);
-        let file = self.touch(inode);
+        let mut file = self.touch(inode);
         if let Some(fault @ (FaultKind::Eio | FaultKind::Enospc)) = attempt.fault {
             file.fail_sync();
             *seen = file.failed_syncs;
@@ -174,8 +174,8 @@ impl State {
         }
         if attempt.fault.is_some_and(FaultKind::is_latent) {
             self.lose_sector(attempt, inode); // a lost or misdirected write: it causes no error
+            file = self.touch(inode);
         }
-        let file = self.touch(inode);
         file.sync();
         let seen_before = std::mem::replace(seen, file.failed_syncs);
         self.after_sync(inode);

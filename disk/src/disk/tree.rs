@@ -216,23 +216,30 @@ impl Tree {
 
     /// The full path of a name; if its directory was removed, the last path that it had.
     pub fn path(&self, name: &Name) -> String {
-        let mut path = String::new();
-        self.write_path(name, &mut path);
+        self.path_with_room(name, 0)
+    }
+
+    /// The path, with spare capacity for `room` bytes, so that it is allocated only once.
+    fn path_with_room(&self, name: &Name, room: usize) -> String {
+        let len = name.entry.len() + room;
+        let mut path = match self.dir_name(name.dir) {
+            Some(above) => self.path_with_room(above, len + 1) + "/",
+            None => String::with_capacity(len),
+        };
+        path.push_str(&name.entry);
         path
     }
 
-    fn write_path(&self, name: &Name, path: &mut String) {
-        if let Some(above) = self.above(name.dir).next() {
-            self.write_path(above, path);
-            path.push('/');
+    fn dir_name(&self, dir: u64) -> Option<&Name> {
+        if dir == ROOT {
+            return None;
         }
-        path.push_str(&name.entry);
+        self.dirs.get(&dir)?.name.as_ref()
     }
 
     /// The name of the directory, the name of its parent, and so on up to the root, which has none.
     pub fn above(&self, dir: u64) -> impl Iterator<Item = &Name> {
-        let name = |dir: u64| self.dirs.get(&dir)?.name.as_ref();
-        std::iter::successors(name(dir), move |above| name(above.dir))
+        std::iter::successors(self.dir_name(dir), |above| self.dir_name(above.dir))
     }
 
     /// The directory and those above it.

@@ -26,8 +26,12 @@ impl Pattern {
         }
     }
 
+    fn matches_kind(&self, kind: OpKind) -> bool {
+        self.kind.is_none_or(|wanted| wanted == kind)
+    }
+
     pub fn matches(&self, kind: OpKind, name: &str) -> bool {
-        if self.kind.is_some_and(|wanted| wanted != kind) {
+        if !self.matches_kind(kind) {
             return false;
         }
         let name = match name.rsplit_once('/') {
@@ -92,8 +96,14 @@ pub(super) struct Armed {
 }
 
 impl Armed {
-    pub fn is_empty(&self) -> bool {
-        self.crash.is_none() && self.fails.is_empty()
+    /// Whether any trigger counts operations of this kind, depending on their file's name.
+    pub fn may_match(&self, kind: OpKind) -> bool {
+        let crash = self.crash.as_ref().filter(|_| kind.mutates());
+        crash.is_some_and(|crash| crash.pattern.matches_kind(kind))
+            || self
+                .fails
+                .iter()
+                .any(|fail| fail.pattern.matches_kind(kind))
     }
 
     /// Counts one operation. Returns where in it the power is cut, if it is.
