@@ -14,19 +14,21 @@ pub struct AckedDurable;
 
 impl Checker for AckedDurable {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
-        let node = model.node(id);
+        let node = || model.node(id);
         match what {
             // `Up` has the contents after an open, `Read` those of a running store. Damaged disks
             // are left to the rule `corruption-reported`.
             TraceEvent::Up(contents) | TraceEvent::Read(contents)
-                if node.disk_damage == DiskDamage::None =>
+                if node().disk_damage == DiskDamage::None =>
             {
-                check(&node.store, contents)
+                check(&node().store, contents)
             }
-            TraceEvent::Engine(Event::SnapshotSaved { meta }) => check_not_older(&node.store, meta),
+            TraceEvent::Engine(Event::SnapshotSaved { meta }) => {
+                check_not_older(&node().store, meta)
+            }
             TraceEvent::Engine(Event::SnapshotInstalled { meta, kept_suffix }) => {
-                check_not_older(&node.store, meta)?;
-                check_install(&node.store, meta, *kept_suffix)
+                check_not_older(&node().store, meta)?;
+                check_install(&node().store, meta, *kept_suffix)
             }
             _ => Ok(()),
         }

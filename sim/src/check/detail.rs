@@ -1,11 +1,14 @@
 //! The error type of the checkers: [`ViolationDetail`] describes how an invariant was violated.
 
+use afterimage_engine::NodeId;
+
 use crate::trace::names::EntryName;
 
 /// The result of a check.
 pub type CheckResult = Result<(), ViolationDetail>;
 
 /// A violation with this description, which is about no particular log entry.
+#[cold]
 pub fn broken(text: impl Into<String>) -> CheckResult {
     Err(ViolationDetail::from(text.into()))
 }
@@ -19,6 +22,7 @@ pub struct ViolationDetail {
 
 impl ViolationDetail {
     /// `text` is about this entry.
+    #[cold]
     pub fn of(entry: impl Into<EntryName>, text: String) -> Self {
         ViolationDetail {
             text,
@@ -26,7 +30,14 @@ impl ViolationDetail {
         }
     }
 
+    /// Names the node before the text.
+    #[cold]
+    pub fn of_node(self, id: NodeId) -> Self {
+        self.prefixed(&format!("n{id}"))
+    }
+
     /// Puts `prefix` and a colon before the text.
+    #[cold]
     pub fn prefixed(self, prefix: &str) -> Self {
         ViolationDetail {
             text: format!("{prefix}: {}", self.text),

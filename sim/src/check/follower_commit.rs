@@ -24,14 +24,14 @@ pub struct FollowerCommit {
 
 impl Checker for FollowerCommit {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
-        let node = model.node(id);
+        let node = || model.node(id);
         match what {
             TraceEvent::Engine(Event::RoleChanged { term, role, .. }) => {
                 self.followers.remove(&id);
                 if *role != Role::Leader {
                     self.followers.insert(id, *term);
                     // Forget old terms, but not the durable one: a restart may go back to it.
-                    let oldest = node.store.hard_state().term.min(*term);
+                    let oldest = node().store.hard_state().term.min(*term);
                     self.shown
                         .retain(|&(to, sent_in), _| to != id || sent_in >= oldest);
                 }
@@ -44,7 +44,7 @@ impl Checker for FollowerCommit {
                 let terms = (id, *term)..=(id, Term(u64::MAX));
                 let sent = self.shown.range(terms).map(|(_, index)| *index).max();
                 // Entries covered by a snapshot are known to be committed.
-                let shown = sent.unwrap_or_default().max(node.store.snapshot_index());
+                let shown = sent.unwrap_or_default().max(node().store.snapshot_index());
                 if *index > shown {
                     return broken(format!("commits {index}, its leader showed {shown}"));
                 }

@@ -25,28 +25,35 @@ struct Newest {
     memory: HardState,
 }
 
+impl HardStateMonotonic {
+    fn node(&mut self, id: NodeId) -> &mut Newest {
+        self.nodes.entry(id).or_default()
+    }
+}
+
 impl Checker for HardStateMonotonic {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, _: &ClusterModel) -> CheckResult {
-        let newest = self.nodes.entry(id).or_default();
         match what {
             TraceEvent::Boot { .. } => {
-                newest.memory = HardState::default();
+                self.node(id).memory = HardState::default();
                 Ok(())
             }
             TraceEvent::Up(contents) => {
+                let newest = self.node(id);
                 newest.durable = contents.hard_state;
                 advance(&mut newest.memory, contents.hard_state)
             }
             TraceEvent::Engine(Event::HardStateDurable { hard_state }) => {
-                advance(&mut newest.durable, *hard_state)
+                advance(&mut self.node(id).durable, *hard_state)
             }
             TraceEvent::Engine(Event::Voted { term, candidate }) => {
-                advance(&mut newest.memory, in_term(*term, Some(*candidate)))
+                advance(&mut self.node(id).memory, in_term(*term, Some(*candidate)))
             }
             // The term of a pre-candidate may be one that it only asks about, and has not entered.
             TraceEvent::Engine(Event::RoleChanged { term, role, .. })
                 if *role != Role::PreCandidate =>
             {
+                let newest = self.node(id);
                 let vote = newest.memory.vote.filter(|_| newest.memory.term == *term);
                 advance(&mut newest.memory, in_term(*term, vote))
             }

@@ -17,13 +17,13 @@ pub struct LeaderCompleteness;
 
 impl Checker for LeaderCompleteness {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
-        let node = model.node(id);
+        let node = || model.node(id);
         match what {
             TraceEvent::Engine(Event::RoleChanged { term, role, .. }) if *role == Role::Leader => {
-                check_entries(model, node, *term)
+                check_entries(model, node(), *term)
             }
-            TraceEvent::Engine(Event::Committed { index, .. }) => match node.leader_term {
-                Some(term) => check_commit(node, *index, term),
+            TraceEvent::Engine(Event::Committed { index, .. }) => match node().leader_term {
+                Some(term) => check_commit(node(), *index, term),
                 None => Ok(()),
             },
             _ => Ok(()),

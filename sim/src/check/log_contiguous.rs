@@ -12,12 +12,14 @@ pub struct LogContiguous;
 
 impl Checker for LogContiguous {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
-        let node = model.node(id);
+        let node = || model.node(id);
         match what {
-            TraceEvent::Engine(Event::Appended { entries }) => check_appended(&node.store, entries),
+            TraceEvent::Engine(Event::Appended { entries }) => {
+                check_appended(&node().store, entries)
+            }
             TraceEvent::Up(contents) => check_contents(contents),
             TraceEvent::Read(contents) => {
-                check_contents(contents).and_then(|()| check_end(&node.store, contents))
+                check_contents(contents).and_then(|()| check_end(&node().store, contents))
             }
             _ => Ok(()),
         }

@@ -25,10 +25,10 @@ struct Known {
 
 impl Checker for LogMatching {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
-        let node = model.node(id);
+        let node = || model.node(id);
         match what {
             TraceEvent::Engine(Event::Appended { entries }) => {
-                self.check_appended(&node.store, entries)
+                self.check_appended(&node().store, entries)
             }
             TraceEvent::Engine(Event::SnapshotSaved { .. } | Event::SnapshotInstalled { .. }) => {
                 let keep = (model.snapshot_everywhere(), Term(0));

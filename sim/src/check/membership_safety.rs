@@ -52,7 +52,7 @@ impl Checker for MembershipSafety {
 
 impl MembershipSafety {
     fn check_event(&mut self, id: NodeId, event: &Event, model: &ClusterModel) -> CheckResult {
-        let node = model.node(id);
+        let node = || model.node(id);
         match event {
             Event::Appended { entries } => self.note_entries(id, entries),
             Event::HardStateDurable { hard_state } => self.note_vote(id, *hard_state),
@@ -60,19 +60,19 @@ impl MembershipSafety {
                 self.check_snapshot(meta)?;
             }
             Event::RoleChanged { term, role, .. } if *role == Role::Leader => {
-                self.check_election(id, node, *term)?;
-                self.check_uses_its_log(node)?;
+                self.check_election(id, node(), *term)?;
+                self.check_uses_its_log(node())?;
             }
             Event::MembershipChanged { index, membership } => {
-                self.note_change(id, node, *index, membership);
-                if let (Some(term), Some(former)) = (node.leader_term, &node.membership) {
-                    check_change(node, term, former, membership)?;
+                self.note_change(id, node(), *index, membership);
+                if let (Some(term), Some(former)) = (node().leader_term, &node().membership) {
+                    check_change(node(), term, former, membership)?;
                 }
             }
-            Event::Committed { index, .. } if node.leader_term.is_some() => {
-                check_commit(model, node, *index)?;
-                self.check_uses_its_log(node)?;
-                check_not_removed(id, node)?;
+            Event::Committed { index, .. } if node().leader_term.is_some() => {
+                check_commit(model, node(), *index)?;
+                self.check_uses_its_log(node())?;
+                check_not_removed(id, node())?;
             }
             _ => {}
         }

@@ -47,13 +47,14 @@ use crate::verdict::{Invariant, Particulars, Violation};
 
 /// Watches a run and reports when its rule is broken. Each checker implements the methods that it
 /// needs. `model` is the state before the record.
-trait Checker: Fork + Send + Sync {
-    /// Judges one record that is not a message. The only file operations passed here are those
-    /// that damage the disk silently. The others are judged by what is read back.
+trait Checker {
+    /// Judges one record that is not a message, or the beginning or end of a phase. The only file
+    /// operations passed here are those that damage the disk silently. The others are judged by
+    /// what is read back.
     fn record(&mut self, record: &Record, model: &ClusterModel) -> CheckResult {
         let Some(id) = record.node else { return Ok(()) };
         let checked = self.on_node(id, &record.event, model);
-        checked.map_err(|detail| detail.prefixed(&format!("n{id}")))
+        checked.map_err(|detail| detail.of_node(id))
     }
     /// Called by the default [`Checker::record`] for each record that belongs to a node.
     fn on_node(&mut self, _id: NodeId, _what: &TraceEvent, _model: &ClusterModel) -> CheckResult {
@@ -71,88 +72,83 @@ trait Checker: Fork + Send + Sync {
     fn hash_memory(&self, _hasher: &mut Xxh3) {}
 }
 
-/// A checker that can be copied, to judge several possible continuations of a run.
-trait Fork {
-    fn fork(&self) -> Box<dyn Checker>;
+/// Defines a struct of checkers, each with the rule under whose name it reports. They are fields
+/// and not boxes, because most ignore most records: a call then costs more than the check.
+macro_rules! checkers {
+    ($(#[$doc:meta])* $list:ident: $($module:ident::$checker:ident => $rule:ident,)*) => {
+        $(#[$doc])*
+        #[derive(Clone, Default)]
+        struct $list {
+            $($module: $module::$checker,)*
+        }
+
+        impl $list {
+            /// Asks the checkers in their order, until one finds its rule broken.
+            #[inline]
+            fn ask(&mut self, ask: impl Fn(&mut dyn Checker) -> CheckResult) -> Result<(), Box<Violation>> {
+                $(ask(&mut self.$module).map_err(|detail| violation(Invariant::$rule, detail))?;)*
+                Ok(())
+            }
+
+            fn hash_memory(&self, hasher: &mut Xxh3) {
+                $(self.$module.hash_memory(hasher);)*
+            }
+        }
+    };
 }
 
-impl<T: Checker + Clone + 'static> Fork for T {
-    fn fork(&self) -> Box<dyn Checker> {
-        Box::new(self.clone())
-    }
+checkers! {
+    /// The checkers that look at one store at a time. They judge before the others, and in this
+    /// order: if one record breaks several rules, the first checker names the failure.
+    StoreCheckers:
+    corruption_reported::CorruptionReported => CorruptionReported,
+    acked_durable::AckedDurable => AckedDurable,
+    no_resurrection::NoResurrection => NoResurrection,
+    log_contiguous::LogContiguous => LogContiguous,
+    snapshot_covers_log::SnapshotCoversLog => SnapshotCoversLog,
+    recovery_idempotent::RecoveryIdempotent => RecoveryIdempotent,
+    recovery_available::RecoveryAvailable => RecoveryAvailable,
+    hard_state_monotonic::HardStateMonotonic => HardStateMonotonic,
 }
 
-impl Clone for Box<dyn Checker> {
-    fn clone(&self) -> Self {
-        (**self).fork()
-    }
-}
-
-/// A checker, and the rule under whose name it reports.
-type Rule = (Invariant, Box<dyn Checker>);
-
-fn rule<C: Checker + Default + 'static>(invariant: Invariant) -> Rule {
-    (invariant, Box::new(C::default()))
-}
-
-/// The checkers that look at one store at a time. They judge before the others, and in this order:
-/// if one record breaks several rules, the first checker names the failure.
-fn store_checkers() -> Vec<Rule> {
-    vec![
-        rule::<corruption_reported::CorruptionReported>(Invariant::CorruptionReported),
-        rule::<acked_durable::AckedDurable>(Invariant::AckedDurable),
-        rule::<no_resurrection::NoResurrection>(Invariant::NoResurrection),
-        rule::<log_contiguous::LogContiguous>(Invariant::LogContiguous),
-        rule::<snapshot_covers_log::SnapshotCoversLog>(Invariant::SnapshotCoversLog),
-        rule::<recovery_idempotent::RecoveryIdempotent>(Invariant::RecoveryIdempotent),
-        rule::<recovery_available::RecoveryAvailable>(Invariant::RecoveryAvailable),
-        rule::<hard_state_monotonic::HardStateMonotonic>(Invariant::HardStateMonotonic),
-    ]
-}
-
-fn cluster_checkers() -> Vec<Rule> {
-    vec![
-        rule::<persist_before_send::PersistBeforeSend>(Invariant::PersistBeforeSend),
-        rule::<election_safety::ElectionSafety>(Invariant::ElectionSafety),
-        rule::<log_matching::LogMatching>(Invariant::LogMatching),
-        rule::<leader_completeness::LeaderCompleteness>(Invariant::LeaderCompleteness),
-        rule::<membership_safety::MembershipSafety>(Invariant::MembershipSafety),
-        rule::<state_machine_safety::StateMachineSafety>(Invariant::StateMachineSafety),
-        rule::<follower_commit::FollowerCommit>(Invariant::StateMachineSafety),
-        rule::<newer_term::NewerTerm>(Invariant::HardStateMonotonic),
-        rule::<fresh_reads::FreshReads>(Invariant::FreshReads),
-        rule::<converges::Converges>(Invariant::Converges),
-        rule::<linearizable::Linearizable>(Invariant::Linearizable),
-    ]
+checkers! {
+    ClusterCheckers:
+    persist_before_send::PersistBeforeSend => PersistBeforeSend,
+    election_safety::ElectionSafety => ElectionSafety,
+    log_matching::LogMatching => LogMatching,
+    leader_completeness::LeaderCompleteness => LeaderCompleteness,
+    membership_safety::MembershipSafety => MembershipSafety,
+    state_machine_safety::StateMachineSafety => StateMachineSafety,
+    follower_commit::FollowerCommit => StateMachineSafety,
+    newer_term::NewerTerm => HardStateMonotonic,
+    fresh_reads::FreshReads => FreshReads,
+    converges::Converges => Converges,
+    linearizable::Linearizable => Linearizable,
 }
 
 /// All checkers and their shared model. Only the first violation is kept: a run is not judged any
 /// further after that, because one broken rule breaks others.
 #[derive(Clone)]
 pub struct Checkers {
-    checkers: Vec<Rule>,
-    /// The index in `checkers` of the first cluster checker.
-    cluster_from: usize,
+    of_stores: StoreCheckers,
+    of_cluster: Option<Box<ClusterCheckers>>,
     model: ClusterModel,
     violation: Option<Violation>,
 }
 
 impl Checkers {
     pub fn of_a_cluster() -> Self {
-        Checkers::with(store_checkers(), cluster_checkers())
+        Checkers {
+            of_cluster: Some(Box::default()),
+            ..Checkers::of_a_store()
+        }
     }
 
     /// Without the checkers that compare members of a cluster.
     pub fn of_a_store() -> Self {
-        Checkers::with(store_checkers(), Vec::new())
-    }
-
-    fn with(mut checkers: Vec<Rule>, of_a_cluster: Vec<Rule>) -> Self {
-        let cluster_from = checkers.len();
-        checkers.extend(of_a_cluster);
         Checkers {
-            checkers,
-            cluster_from,
+            of_stores: StoreCheckers::default(),
+            of_cluster: None,
             model: ClusterModel::default(),
             violation: None,
         }
@@ -168,8 +164,9 @@ impl Checkers {
             node.store.hash(&mut memory);
             node.disk_damage.hash(&mut memory);
         }
-        for (_, checker) in &self.checkers {
-            checker.hash_memory(&mut memory);
+        self.of_stores.hash_memory(&mut memory);
+        if let Some(of_cluster) = &self.of_cluster {
+            of_cluster.hash_memory(&mut memory);
         }
         memory.digest()
     }
@@ -179,20 +176,20 @@ impl Checkers {
         if self.violation.is_some() {
             return self.violation.as_ref();
         }
-        let model = &self.model;
-        // Messages and file operations are most of the records, and few checkers need them.
-        let found = match &record.event {
+        // Messages, file operations and phases are most of the records. Few checkers need them, and
+        // they do not change the model.
+        let checked = match &record.event {
             TraceEvent::Sent(_) | TraceEvent::Delivered { .. } | TraceEvent::Dropped { .. } => {
-                let of_a_cluster = &mut self.checkers[self.cluster_from..];
-                first_violation(of_a_cluster, |checker| checker.message(record, model))
+                let of_cluster = self.of_cluster.as_mut()?;
+                of_cluster.ask(|checker| checker.message(record, &self.model))
             }
-            TraceEvent::Disk(_) if DiskDamage::of(&record.event) == DiskDamage::None => None,
-            _ => first_violation(&mut self.checkers, |checker| checker.record(record, model)),
+            TraceEvent::Disk(_) if DiskDamage::of(&record.event) == DiskDamage::None => Ok(()),
+            TraceEvent::Engine(Event::Begin(_) | Event::End(_)) => Ok(()),
+            _ => self
+                .ask_all(|checker, model| checker.record(record, model))
+                .map(|()| self.model.apply(record)),
         };
-        let Some(mut violation) = found else {
-            self.model.apply(record);
-            return None;
-        };
+        let mut violation = *checked.err()?;
         let about = particulars(record);
         // Prefer the entry that the checker named to the record's own.
         let entry = violation.about.entry.or(about.entry);
@@ -202,9 +199,22 @@ impl Checkers {
 
     /// Ends the run. Returns its first violation.
     pub fn finish(mut self) -> Option<Violation> {
-        let at_the_end = |checker: &mut dyn Checker| checker.finish(&self.model);
-        self.violation
-            .or_else(|| first_violation(&mut self.checkers, at_the_end))
+        if self.violation.is_some() {
+            return self.violation;
+        }
+        let checked = self.ask_all(|checker, model| checker.finish(model));
+        Some(*checked.err()?)
+    }
+
+    fn ask_all(
+        &mut self,
+        ask: impl Fn(&mut dyn Checker, &ClusterModel) -> CheckResult,
+    ) -> Result<(), Box<Violation>> {
+        self.of_stores.ask(|checker| ask(checker, &self.model))?;
+        match &mut self.of_cluster {
+            Some(of_cluster) => of_cluster.ask(|checker| ask(checker, &self.model)),
+            None => Ok(()),
+        }
     }
 
     /// The cluster's state as derived from the records, up to but excluding the first violation.
@@ -218,17 +228,11 @@ impl Checkers {
     }
 }
 
-/// Asks the checkers in their order, until one finds its rule broken.
-fn first_violation(
-    rules: &mut [Rule],
-    ask: impl Fn(&mut dyn Checker) -> CheckResult,
-) -> Option<Violation> {
-    rules.iter_mut().find_map(|(invariant, checker)| {
-        let ViolationDetail { text, entry } = ask(checker.as_mut()).err()?;
-        let mut violation = Violation::new(*invariant, text);
-        violation.about.entry = entry;
-        Some(violation)
-    })
+#[cold]
+fn violation(invariant: Invariant, detail: ViolationDetail) -> Box<Violation> {
+    let mut violation = Violation::new(invariant, detail.text);
+    violation.about.entry = detail.entry;
+    Box::new(violation)
 }
 
 /// The node, message or other details that a record is about.

@@ -69,6 +69,7 @@ pub const DISK_LOST: &str = "disk-lost";
 
 impl DiskDamage {
     /// The damage that the record reports for the disk of its node.
+    #[inline]
     pub fn of(what: &TraceEvent) -> Self {
         match what {
             TraceEvent::Fault { kind: DISK_LOST } => DiskDamage::Lost,

@@ -15,14 +15,14 @@ pub struct NoResurrection;
 
 impl Checker for NoResurrection {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
-        let node = model.node(id);
+        let node = || model.node(id);
         match what {
-            TraceEvent::Up(contents) => check(&node.store, contents),
-            TraceEvent::Read(contents) => check_read(&node.store, contents),
+            TraceEvent::Up(contents) => check(&node().store, contents),
+            TraceEvent::Read(contents) => check_read(&node().store, contents),
             TraceEvent::Engine(Event::SnapshotInstalled {
                 meta,
                 kept_suffix: true,
-            }) => check_kept_suffix(&node.store, meta),
+            }) => check_kept_suffix(&node().store, meta),
             _ => Ok(()),
         }
     }

@@ -37,6 +37,9 @@ struct Boot {
 
 impl Checker for RecoveryIdempotent {
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
+        if let TraceEvent::Engine(_) = what {
+            return Ok(());
+        }
         let node = model.node(id);
         let boot = self.nodes.entry(id).or_default();
         if DiskDamage::of(what) != DiskDamage::None {

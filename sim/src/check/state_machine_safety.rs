@@ -36,15 +36,15 @@ impl Checker for StateMachineSafety {
 
 impl StateMachineSafety {
     fn check_event(&mut self, id: NodeId, model: &ClusterModel, event: &Event) -> CheckResult {
-        let node = model.node(id);
+        let node = || model.node(id);
         match event {
-            Event::Committed { index, .. } => check_commit(model, node, *index),
+            Event::Committed { index, .. } => check_commit(model, node(), *index),
             // An append at an index that the log already has truncates the log there.
             Event::Appended { entries } => match entries.first() {
-                Some(first) => check_truncation(node, first.index),
+                Some(first) => check_truncation(node(), first.index),
                 None => Ok(()),
             },
-            Event::TruncateRequested { from } => check_truncation(node, *from),
+            Event::TruncateRequested { from } => check_truncation(node(), *from),
             Event::Applied { entry } => self.check_applied(id, model, *entry),
             Event::Restored {
                 last_index,
