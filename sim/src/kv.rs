@@ -74,7 +74,7 @@ pub(crate) fn answered_value(reply: &Reply) -> (Option<u64>, Option<u64>) {
 pub fn encode(operation: &Operation, padding: usize) -> (RequestKind, Vec<u8>) {
     match *operation {
         Operation::Put { key, value } => {
-            let mut body = Vec::with_capacity(PUT_HEADER + padding);
+            let mut body = Vec::with_capacity(PUT_HEADER + padding.next_multiple_of(8));
             body.extend_from_slice(&key.to_le_bytes());
             body.extend_from_slice(&value.to_le_bytes());
             let mut word = value;
@@ -83,9 +83,9 @@ pub fn encode(operation: &Operation, padding: usize) -> (RequestKind, Vec<u8>) {
                 word = word
                     .wrapping_mul(6_364_136_223_846_793_005)
                     .wrapping_add(1_442_695_040_888_963_407);
-                let left = PUT_HEADER + padding - body.len();
-                body.extend_from_slice(&word.to_be_bytes()[..left.min(8)]);
+                body.extend_from_slice(&word.to_be_bytes());
             }
+            body.truncate(PUT_HEADER + padding);
             (RequestKind::Command, body)
         }
         Operation::Get { key } => (RequestKind::Query, key.to_le_bytes().to_vec()),
@@ -241,9 +241,7 @@ impl StateMachine for Kv {
         let slot = self.slots.get(&fields.u32());
         assert!(fields.rest.is_empty(), "a get is a key and nothing else");
         let (version, value) = slot.map_or((0, 0), |slot| (slot.version, slot.value));
-        let mut answer = version.to_le_bytes().to_vec();
-        answer.extend_from_slice(&value.to_le_bytes());
-        answer
+        [version.to_le_bytes(), value.to_le_bytes()].concat()
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {

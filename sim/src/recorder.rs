@@ -18,6 +18,9 @@ pub(crate) struct Recorder {
     digest: Digest,
     /// The counters so far. [`Recorder::into_report`] fills in the rest.
     report: RunReport,
+    /// How often each kind of fault had an effect. A search of this short list mostly compares
+    /// lengths, where a map would compare text.
+    faults: Vec<(&'static str, u64)>,
     /// Counts rare situations.
     sometimes: Sometimes,
     /// Keeps the highest values, such as the longest log.
@@ -38,6 +41,7 @@ impl Recorder {
         Recorder {
             digest: Digest::default(),
             report: RunReport::empty(Plan::default(), Verdict::Vacuous),
+            faults: Vec::new(),
             sometimes: Sometimes::new(),
             watermarks: Watermarks::default(),
             checkers,
@@ -141,7 +145,10 @@ impl Recorder {
 
     /// Counts a fault that had an effect.
     pub fn fault(&mut self, kind: &'static str) {
-        *self.report.faults.entry(kind).or_default() += 1;
+        match self.faults.iter_mut().find(|(known, _)| *known == kind) {
+            Some((_, count)) => *count += 1,
+            None => self.faults.push((kind, 1)),
+        }
     }
 
     /// Reports a measurement that is in no record. The report keeps the maximum for each label.
@@ -177,10 +184,11 @@ impl Recorder {
         let violation = self.own_violation.or(self.checkers.finish());
         let verdict = match &violation {
             Some(violation) => Verdict::Fail(violation.invariant),
-            None if self.report.faults.is_empty() => Verdict::Vacuous,
+            None if self.faults.is_empty() => Verdict::Vacuous,
             None => Verdict::Pass,
         };
         let is_single_store = resolved.scenario == STORE;
+        let faults = self.faults.into_iter().collect();
         RunReport {
             verdict,
             violation,
@@ -190,7 +198,8 @@ impl Recorder {
                 fs_ops,
                 ..self.report.activity
             },
-            kinds: resolved.kinds(&self.report.faults),
+            kinds: resolved.kinds(&faults),
+            faults,
             sometimes: self.sometimes.counts_with_spots(is_single_store),
             watermarks: self.watermarks.highest().clone(),
             resolved,

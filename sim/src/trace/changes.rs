@@ -54,9 +54,9 @@ impl Changes {
     }
 
     fn event(&mut self, id: NodeId, event: &Event) -> Vec<&'static str> {
-        let node = self.nodes.entry(id).or_default();
         match event {
             Event::RoleChanged { role, term, .. } => {
+                let node = self.nodes.entry(id).or_default();
                 node.leads = *role == Role::Leader;
                 node.proposed.clear();
                 let expected_term = self.successors.get(&id).map(|former| former.next());
@@ -65,6 +65,7 @@ impl Changes {
                 }
             }
             Event::MembershipChanged { index, membership } => {
+                let node = self.nodes.entry(id).or_default();
                 let former = std::mem::replace(&mut node.membership, membership.clone());
                 let before = std::mem::replace(&mut node.changed_at, *index);
                 if node.leads {
@@ -75,9 +76,12 @@ impl Changes {
                     return vec!["change-undone"];
                 }
             }
-            Event::Committed { index, .. } if !node.proposed.is_empty() => {
-                let done = node.proposed.extract_if(.., |(at, _)| *at <= *index);
-                return done.map(|(_, label)| label).collect();
+            Event::Committed { index, .. } => {
+                let node = self.nodes.entry(id).or_default();
+                if !node.proposed.is_empty() {
+                    let done = node.proposed.extract_if(.., |(at, _)| *at <= *index);
+                    return done.map(|(_, label)| label).collect();
+                }
             }
             _ => {}
         }

@@ -14,20 +14,27 @@ use super::Record;
 #[derive(Clone, Default)]
 pub struct Digest {
     hash: Xxh3,
-    /// The current record; the buffer is reused.
+    /// The latest records, which are not in `hash` yet.
     bytes: Bytes,
 }
 
+/// Records are hashed once there are this many bytes of them: XXH3 is slow on short pieces.
+const BATCH_BYTES: usize = 2048;
+
 impl Digest {
     pub fn record(&mut self, record: &Record) {
-        self.bytes.0.clear();
         record.hash(&mut self.bytes);
-        self.hash.update(&self.bytes.0);
+        if self.bytes.0.len() >= BATCH_BYTES {
+            self.hash.update(&self.bytes.0);
+            self.bytes.0.clear();
+        }
     }
 
     /// The digest of all records so far.
     pub fn value(&self) -> u64 {
-        self.hash.digest()
+        let mut hash = self.hash.clone();
+        hash.update(&self.bytes.0);
+        hash.digest()
     }
 }
 

@@ -50,7 +50,7 @@ pub struct Sometimes {
 /// The work that is under way at a node.
 #[derive(Debug, Clone, Default)]
 struct Node {
-    phases: BTreeSet<Phase>,
+    phases: Vec<Phase>,
     /// Temporary files of this incarnation that wait for their rename.
     temporary: BTreeMap<String, Temporary>,
     /// A rename was done, and no directory was synced since.
@@ -113,18 +113,24 @@ impl Sometimes {
         if matches!(record.event, TraceEvent::Fault { kind } if kind == "leader-in-minority") {
             self.count("leader-in-minority");
         }
-        let mut reached = self.changes.record(record);
+        for label in self.changes.record(record) {
+            self.count(label);
+        }
         let Some(id) = record.node else { return };
         if let TraceEvent::Sent(_) | TraceEvent::Delivered { .. } = record.event {
             return; // Messages reach no label.
         }
         let node = self.nodes.entry(id).or_default();
+        let mut reached = None;
         match &record.event {
-            TraceEvent::Engine(event) => reached.extend(node.event(event)),
-            TraceEvent::Disk(op) => reached.extend(node.op(op)),
+            TraceEvent::Engine(event) => reached = node.event(event),
+            TraceEvent::Disk(op) => reached = node.op(op),
             TraceEvent::PowerCut(report) => {
-                reached.extend(node.crash(report));
+                let labels = node.crash(report);
                 node.stop(SincePowerCut::NoKill);
+                for label in labels {
+                    self.count(label);
+                }
             }
             TraceEvent::Killed => node.stop(SincePowerCut::Killed),
             TraceEvent::Died { .. } | TraceEvent::OpenFailed { .. } => {
@@ -142,7 +148,7 @@ impl Sometimes {
             }
             _ => {}
         }
-        for label in reached {
+        if let Some(label) = reached {
             self.count(label);
         }
     }
@@ -166,12 +172,8 @@ impl Node {
     /// Updates the node's state, and returns the label reached, if any. `op` does the same.
     fn event(&mut self, event: &Event) -> Option<&'static str> {
         match event {
-            Event::Begin(phase) => {
-                self.phases.insert(*phase);
-            }
-            Event::End(phase) => {
-                self.phases.remove(phase);
-            }
+            Event::Begin(phase) if !self.phases.contains(phase) => self.phases.push(*phase),
+            Event::End(phase) => self.phases.retain(|other| other != phase),
             Event::RoleChanged { role, .. } => self.leads = *role == Role::Leader,
             Event::Appended { entries } => {
                 if let (Some(first), Some(last)) = (entries.first(), entries.last()) {

@@ -53,9 +53,11 @@ impl<M: Member> World<M> {
     /// Calls the process under the watchdog. The outcome is not acted on here: see `after_call`.
     pub(super) fn call(&mut self, node: NodeId, command: Command<M>) -> CallResult<M> {
         let now_us = self.now_us;
-        let machine = self.machine(node);
+        let machine = &mut self.machines[node.0 as usize - 1];
         machine.env.set_now(now_us, machine.clock_ahead_ms);
-        watched(node, command.function(), || machine.process.call(command))
+        watched(node, command.function(), || {
+            machine.process.call(command, &mut self.out)
+        })
     }
 
     pub(super) fn handle(&mut self, node: NodeId, input: Input<M::Message>) {
@@ -133,8 +135,11 @@ impl<M: Member> World<M> {
         }
     }
 
-    fn send_outputs(&mut self, node: NodeId, outputs: Vec<Output<M::Message>>) {
-        for output in outputs {
+    fn send_outputs(&mut self, node: NodeId, mut outputs: Vec<Output<M::Message>>) {
+        if outputs.is_empty() {
+            return;
+        }
+        for output in outputs.drain(..) {
             match output {
                 Output::Send { to, message } => self.send(node, to, message),
                 Output::Reply {
@@ -144,37 +149,58 @@ impl<M: Member> World<M> {
                 } => self.send_reply(node, client, sequence, reply),
             }
         }
+        self.out.0 = outputs;
     }
 
     /// Records what the process and its disk did. Returns how long the file operations took, in
     /// microseconds.
     pub(super) fn take_records(&mut self, node: NodeId) -> u64 {
-        let (mut events, mut ops) = mem::take(&mut self.buffers);
-        let machine = self.machine(node);
-        machine.env.swap_events(&mut events);
-        machine.disk.swap_ops(&mut ops);
+        let machine = &self.machines[node.0 as usize - 1];
+        machine.env.swap_events(&mut self.events);
+        machine.disk.swap_ops(&mut self.ops);
         // Without a log to compare them with, the checkers can't judge events.
         if machine.is_up() && !machine.shows_log {
-            events.clear();
+            self.events.clear();
         }
-        let opening = !machine.is_up();
+        if !self.events.is_empty() {
+            self.record_events(node);
+        }
+        let (took_us, stalled_us) = if self.ops.is_empty() {
+            (0, 0)
+        } else {
+            self.record_ops(node)
+        };
+        // Stalls are not multiplied: they could then outlast the phase of the run that has faults.
+        took_us.max(WAKE_US) * self.machine(node).slow_factor() + stalled_us
+    }
+
+    fn record_events(&mut self, node: NodeId) {
+        let mut events = mem::take(&mut self.events);
         for event in events.drain(..) {
             // Arms or disarms a planned power cut that aims at a phase, such as a segment roll.
             self.watch_phase(node, &event);
             self.record(Some(node), TraceEvent::Engine(event));
         }
-        let took_us = self.draw_duration_us(node, &ops);
+        self.events = events;
+    }
+
+    /// Returns the result of `draw_duration_us`.
+    fn record_ops(&mut self, node: NodeId) -> (u64, u64) {
+        let mut ops = mem::take(&mut self.ops);
+        let opening = !self.machine(node).is_up();
+        let duration_us = self.draw_duration_us(node, &ops);
         self.fs_ops += ops.len() as u64;
         for op in ops.drain(..) {
             self.op_stats.count(opening, &op);
             self.record(Some(node), TraceEvent::Disk(op));
         }
-        self.buffers = (events, ops);
-        took_us
+        self.ops = ops;
+        duration_us
     }
 
-    /// How long `ops`, the latest operations of this node's disk, take together.
-    fn draw_duration_us(&mut self, node: NodeId, ops: &[OpRecord]) -> u64 {
+    /// How long `ops`, the latest operations of this node's disk, take together, and how long the
+    /// disk stalls besides.
+    fn draw_duration_us(&mut self, node: NodeId, ops: &[OpRecord]) -> (u64, u64) {
         let first_number = self.machine(node).disk.op_count() - ops.len() as u64;
         let timing = &self.plan.disk;
         let (mut took_us, mut stalled_us) = (0, 0);
@@ -190,8 +216,7 @@ impl<M: Member> World<M> {
                 self.recorder.fault("disk-stall");
             }
         }
-        // Stalls are not multiplied: they could then outlast the phase of the run that has faults.
-        took_us.max(WAKE_US) * self.machine(node).slow_factor() + stalled_us
+        (took_us, stalled_us)
     }
 }
 

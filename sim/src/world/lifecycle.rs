@@ -151,7 +151,7 @@ impl<M: Member> World<M> {
             machine.busy_until_us = now_us + took_us;
         }
         machine.shows_log = inspected.contents.is_some();
-        let contents = inspected.contents.unwrap_or_default();
+        let contents = *inspected.contents.unwrap_or_default();
         // `Some` if reading back found corrupt files. No restart is queued then.
         let died = TraceEvent::died_of(&contents);
         self.record(Some(node), TraceEvent::Up(contents));

@@ -40,7 +40,7 @@ use self::queue::Queue;
 use self::schedule::Schedule;
 use crate::check::Checkers;
 use crate::disk::OpRecord;
-use crate::member::Member;
+use crate::member::{Member, Out};
 use crate::plan::Plan;
 use crate::recorder::Recorder;
 use crate::report::RunReport;
@@ -119,8 +119,10 @@ pub(super) struct World<M: Member> {
     /// With `Heal::Core`, the minimal quorum that is healed and must converge alone. `None`: all.
     core: Option<Vec<NodeId>>,
     is_finished: bool,
-    /// Empty buffers for what a member records. They are reused.
-    buffers: (Vec<Event>, Vec<OpRecord>),
+    /// Buffers for what a call of a member produces. They are empty between calls, and reused.
+    events: Vec<Event>,
+    ops: Vec<OpRecord>,
+    out: Out<M::Message>,
 }
 
 impl<M: Member> World<M> {
@@ -146,7 +148,9 @@ impl<M: Member> World<M> {
             queue_len_max: 0,
             core: None,
             is_finished: false,
-            buffers: Default::default(),
+            events: Vec::new(),
+            ops: Vec::new(),
+            out: Out::default(),
         };
         world.record(None, TraceEvent::Members(world.initial_members()));
         // Steps are queued before the boots, so that a step at time 0 precedes them.
@@ -259,13 +263,15 @@ impl<M: Member> World<M> {
         self.healed_us.is_some()
     }
 
+    #[inline(always)] // so that the event, which is large, is built in place
     fn record(&mut self, node: Option<NodeId>, event: TraceEvent) {
-        self.watch_milestone(node, &event); // an `await` step of the plan may be waiting for it
-        self.recorder.record(&Record {
+        let record = Record {
             time_us: self.now_us,
             node,
             event,
-        });
+        };
+        self.watch_milestone(node, &record.event); // an `await` step may be waiting for it
+        self.recorder.record(&record);
     }
 
     fn report(mut self) -> RunReport {

@@ -14,16 +14,21 @@ pub(super) struct SimNet {
     seed: u64,
     /// From the plan: fault rates, latency, and bandwidth in bytes per millisecond.
     settings: Net,
-    /// The number of messages sent so far on each link.
-    sent: BTreeMap<Link, u64>,
+    traffic: BTreeMap<Link, Traffic>,
     /// Partitions, by the id of the step that began them.
     cuts: BTreeMap<u32, Cut>,
     /// Links that lose one kind of message, by the id of the step that asked for it.
     losses: BTreeMap<u32, (MessageKind, BTreeSet<Link>)>,
     /// Links that stay cut until the end of the run.
     severed: BTreeSet<Link>,
-    /// The time until which each link is busy with earlier messages, if its bandwidth is limited.
-    busy_until_us: BTreeMap<Link, u64>,
+}
+
+/// What was sent on one link.
+#[derive(Debug, Default)]
+struct Traffic {
+    messages: u64,
+    /// The time until which the link is busy with them, if its bandwidth is limited.
+    busy_until_us: u64,
 }
 
 /// The sender and the receiver.
@@ -144,9 +149,9 @@ impl SimNet {
     /// Decides the fate of the next message on this link. The caller checks `is_cut` and `loses`.
     pub fn send(&mut self, now_us: u64, link: Link, bytes: u64) -> Fate {
         let (from, to) = link;
-        let sent = self.sent.entry(link).or_default();
-        *sent += 1;
-        let (seed, number) = (self.seed, *sent);
+        let traffic = self.traffic.entry(link).or_default();
+        traffic.messages += 1;
+        let (seed, number) = (self.seed, traffic.messages);
         let draw = |d: Draw| hash(&[seed, from.0, to.0, number, d as u64]);
         let happens = |ratio: Ratio, d: Draw| !ratio.is_never() && ratio.holds(draw(d));
         let mut fate = Fate::default();
@@ -154,7 +159,7 @@ impl SimNet {
             fate.dropped = Some("loss");
             return fate;
         }
-        let Some(wait_us) = self.wait_us(now_us, link, bytes) else {
+        let Some(wait_us) = traffic.wait_us(now_us, bytes, self.settings.bandwidth) else {
             fate.dropped = Some("queue");
             return fate;
         };
@@ -180,20 +185,21 @@ impl SimNet {
         }
         fate
     }
+}
 
+impl Traffic {
     /// How long the bandwidth delays the message: it waits for the messages before it, and for the
     /// transfer of its own bytes. `None`: the link drops it.
-    fn wait_us(&mut self, now_us: u64, link: Link, bytes: u64) -> Option<u64> {
-        if self.settings.bandwidth == 0 {
+    fn wait_us(&mut self, now_us: u64, bytes: u64, bandwidth: u64) -> Option<u64> {
+        if bandwidth == 0 {
             return Some(0);
         }
-        let busy = self.busy_until_us.entry(link).or_default();
-        let begins_us = now_us.max(*busy);
+        let begins_us = now_us.max(self.busy_until_us);
         if begins_us - now_us > BACKLOG_US_MAX {
             return None;
         }
-        *busy = begins_us + bytes * 1000 / self.settings.bandwidth;
-        Some(*busy - now_us)
+        self.busy_until_us = begins_us + bytes * 1000 / bandwidth;
+        Some(self.busy_until_us - now_us)
     }
 }
 

@@ -14,7 +14,7 @@ const NTH_MAX: u64 = 8;
 /// The counts, by whether the member was opening its store, the operation, and the kind of file.
 /// A fault that is planned for a recovery must aim at an operation that occurs in one.
 #[derive(Debug, Default)]
-pub(super) struct OpStats(BTreeMap<(bool, OpKind, FileKind), Seen>);
+pub(super) struct OpStats([[BTreeMap<FileKind, Seen>; OpKind::ALL.len()]; 2]);
 
 #[derive(Debug)]
 struct Seen {
@@ -38,13 +38,13 @@ struct FileKind {
 impl OpStats {
     pub fn count(&mut self, opening: bool, op: &OpRecord) {
         let path = op.to.as_ref().unwrap_or(&op.path);
-        let name = path.rsplit('/').next().unwrap_or(path);
+        let name = path.rfind('/').map_or(&**path, |slash| &path[slash + 1..]);
         let new = || Seen {
             pattern: pattern(name),
             count: 0,
         };
-        let key = (opening, op.kind, file_kind(name));
-        self.0.entry(key).or_insert_with(new).count += 1;
+        let files = &mut self.0[usize::from(opening)][op.kind as usize];
+        files.entry(file_kind(name)).or_insert_with(new).count += 1;
     }
 
     /// Replaces `?` with a kind of file, by the random number `draw`, and chooses the operation if
@@ -66,9 +66,9 @@ impl OpStats {
             None => kind.mutates(),
         };
         let mut candidates = Vec::new();
-        for ((while_opening, kind, _), seen) in &self.0 {
-            if *while_opening == opening && fits(*kind) {
-                candidates.push((*kind, seen));
+        for (kind, files) in OpKind::ALL.into_iter().zip(&self.0[usize::from(opening)]) {
+            if fits(kind) {
+                candidates.extend(files.values().map(|seen| (kind, seen)));
             }
         }
         if candidates.is_empty() {

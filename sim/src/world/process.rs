@@ -49,7 +49,8 @@ pub(super) struct CallResult<M: Member> {
     pub outputs: Vec<Output<M::Message>>,
     /// The background task can't go on for now, for example because the disk is full.
     pub is_stalled: bool,
-    pub contents: Option<Contents>,
+    /// Boxed, because few calls have any, and every call returns a `CallResult`.
+    pub contents: Option<Box<Contents>>,
     pub answer: Option<Answer>,
     /// `None` while the store is still being opened, and after a panic.
     pub status: Option<Status>,
@@ -81,18 +82,27 @@ pub(super) enum Process<M> {
 }
 
 impl<M: Member> Process<M> {
-    /// Carries out a command. A panic is caught and reported in the outcome.
-    pub fn call(&mut self, command: Command<M>) -> CallResult<M> {
-        let done = panics::caught(|| self.carry_out(command));
-        done.unwrap_or_else(|panic| CallResult {
-            panic: Some(panic),
-            ..CallResult::default()
-        })
+    /// Carries out a command. A panic is caught and reported in the outcome. `out` is an empty
+    /// buffer, which moves into the outcome if the member has outputs.
+    pub fn call(&mut self, command: Command<M>, out: &mut Out<M::Message>) -> CallResult<M> {
+        let mut outcome = CallResult::default();
+        let carry_out = || self.carry_out(command, out, &mut outcome);
+        if let Err(panic) = panics::caught(carry_out) {
+            out.0.clear();
+            outcome = CallResult {
+                panic: Some(panic),
+                ..CallResult::default()
+            };
+        }
+        outcome
     }
 
-    fn carry_out(&mut self, command: Command<M>) -> CallResult<M> {
-        let mut outcome = CallResult::default();
-        let mut out = Out::default();
+    fn carry_out(
+        &mut self,
+        command: Command<M>,
+        out: &mut Out<M::Message>,
+        outcome: &mut CallResult<M>,
+    ) {
         let result = match (command, &mut *self) {
             (Command::Boot(start), _) => {
                 *self = Process::Opening(Box::pin(M::open(*start)));
@@ -107,28 +117,29 @@ impl<M: Member> Process<M> {
                     }
                 }
             }
-            (Command::Handle(input), Process::Up(member)) => member.handle(input, &mut out),
+            (Command::Handle(input), Process::Up(member)) => member.handle(input, out),
             (Command::Step(task), Process::Up(member)) => member
-                .step(task, &mut out)
+                .step(task, out)
                 .map(|step| outcome.is_stalled = step == Step::Stalled),
             (Command::Operate(ask), Process::Up(member)) => member
-                .operate(ask, &mut out)
+                .operate(ask, out)
                 .map(|answer| outcome.answer = answer),
             (Command::Inspect, Process::Up(member)) => member
                 .contents()
-                .map(|contents| outcome.contents = contents),
+                .map(|contents| outcome.contents = contents.map(Box::new)),
             (Command::Status, Process::Up(_)) => Ok(()),
             _ => unreachable!("the command does not fit the state of the process"),
         };
         outcome.error = result.err();
         if let Process::Up(member) = self {
-            outcome.outputs = out.0;
+            if !out.0.is_empty() {
+                std::mem::swap(&mut outcome.outputs, &mut out.0);
+            }
             outcome.status = Some(member.status());
             for task in 0..M::TASKS {
                 outcome.has_work[task] = member.has_work(task);
             }
         }
-        outcome
     }
 
     /// A hash of the state of a member that is up.

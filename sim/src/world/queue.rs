@@ -6,12 +6,12 @@ use std::collections::BinaryHeap;
 
 #[derive(Debug)]
 pub(super) struct Queue<T> {
-    /// Time, order of insertion, and index in `slots`. The entries are small because a heap moves
-    /// them often.
-    heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
+    /// From the highest bits down: the time (64), the order of insertion (32), and the index in
+    /// `slots` (32). A heap moves and compares its entries often, and one number needs no branch.
+    heap: BinaryHeap<Reverse<u128>>,
     slots: Vec<Option<T>>,
     free_slots: Vec<usize>,
-    inserted: u64,
+    inserted: u32,
 }
 
 impl<T> Queue<T> {
@@ -25,7 +25,7 @@ impl<T> Queue<T> {
     }
 
     pub fn push(&mut self, time_us: u64, event: T) {
-        self.inserted += 1;
+        self.inserted = self.inserted.strict_add(1); // a run is stopped long before
         let slot = if let Some(slot) = self.free_slots.pop() {
             self.slots[slot] = Some(event);
             slot
@@ -33,7 +33,8 @@ impl<T> Queue<T> {
             self.slots.push(Some(event));
             self.slots.len() - 1
         };
-        self.heap.push(Reverse((time_us, self.inserted, slot)));
+        let entry = u128::from(time_us) << 64 | u128::from(self.inserted) << 32 | slot as u128;
+        self.heap.push(Reverse(entry));
     }
 
     pub fn len(&self) -> usize {
@@ -41,7 +42,8 @@ impl<T> Queue<T> {
     }
 
     pub fn pop(&mut self) -> Option<(u64, T)> {
-        let Reverse((time_us, _, slot)) = self.heap.pop()?;
+        let Reverse(entry) = self.heap.pop()?;
+        let (time_us, slot) = ((entry >> 64) as u64, entry as u32 as usize);
         self.free_slots.push(slot);
         let event = self.slots[slot].take();
         Some((time_us, event.expect("each entry of the heap has a slot")))
