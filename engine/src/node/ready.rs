@@ -2,6 +2,8 @@
 //! once what they promise is durable, and applies committed entries. A node calls `drain` after
 //! each call of the core.
 
+use std::mem;
+
 use crate::error::Result;
 use crate::event::Event;
 use crate::raft::{LogView, Message, Ready};
@@ -39,11 +41,12 @@ impl<S: StateMachine> Node<S> {
     /// Does what the core asks for, until it asks for nothing more.
     pub(super) fn drain(&mut self) -> Result<()> {
         loop {
-            let has_ready = self.raft.prepare_ready(&self.store)?;
+            let ready = self.raft.lend_ready(&self.store)?;
+            let is_done = ready.is_none();
             // Report the events before the first commit now, and the rest after the append. The
             // observer must see a leader before its first entry, and an entry before its commit.
             let mut events = self.raft.take_events();
-            if !has_ready && events.is_empty() {
+            if is_done && events.is_empty() {
                 break;
             }
             let is_commit = |event: &Event| matches!(event, Event::Committed { .. });
@@ -51,29 +54,31 @@ impl<S: StateMachine> Node<S> {
             for event in events.drain(..first_commit) {
                 self.host.env.observe(event);
             }
-            if has_ready {
-                let ready = self.raft.take_ready();
-                self.handle_ready(ready)?;
+            if let Some(mut ready) = ready {
+                self.handle_ready(&mut ready)?;
+                self.raft.reuse(ready);
             }
             for event in events {
                 self.host.env.observe(event);
             }
-            if !has_ready {
+            if is_done {
                 break;
             }
         }
         self.apply_committed()
     }
 
-    fn handle_ready(&mut self, mut ready: Ready) -> Result<()> {
-        match ready.seq {
+    /// Leaves `ready` empty.
+    fn handle_ready(&mut self, ready: &mut Ready) -> Result<()> {
+        ready.commit = None; // `apply_committed` asks the core
+        match ready.seq.take() {
             Some(seq) => self.persist(Unsubmitted {
                 seq,
                 batch: Batch {
-                    hard_state: ready.hard_state,
-                    entries: ready.entries,
+                    hard_state: ready.hard_state.take(),
+                    entries: mem::take(&mut ready.entries),
                 },
-                after_persist: ready.after_persist,
+                after_persist: mem::take(&mut ready.after_persist),
             })?,
             None => assert!(
                 ready.hard_state.is_none()
@@ -84,22 +89,21 @@ impl<S: StateMachine> Node<S> {
         }
         self.outputs
             .extend(ready.messages.drain(..).map(Output::Send));
-        self.raft.reuse(ready.messages);
-        for read in &ready.snapshot_reads {
+        for read in ready.snapshot_reads.drain(..) {
             let message = self
                 .transfers
-                .read(&self.store, self.config.raft.id, read)?;
+                .read(&self.store, self.config.raft.id, &read)?;
             self.outputs.push(Output::Send(message));
         }
-        for read in ready.reads {
+        for read in ready.reads.drain(..) {
             self.clients.confirmed(read);
         }
-        for context in ready.failed_reads {
+        for context in ready.failed_reads.drain(..) {
             self.clients
                 .refused(context, self.raft.leader(), &mut self.outputs);
         }
         // This comes last: it calls the core, which expects its `Ready` to be handled by then.
-        if let Some(piece) = ready.snapshot_piece {
+        if let Some(piece) = ready.snapshot_piece.take() {
             self.take_piece(piece);
         }
         Ok(())

@@ -54,7 +54,9 @@ pub struct Raft {
     pub(super) receiving: Option<Receiving>,
     pub(super) timer: Timer,
     /// The content of the next `Ready`.
-    pub(super) pending: Ready,
+    pub(super) pending: Box<Ready>,
+    /// An empty `Ready`, to replace `pending` with.
+    spare: Option<Box<Ready>>,
     /// Messages that wait until a batch is durable, each with the number of that batch. `ready`
     /// hands them out with their batch. If that was handed out before, `persisted` releases them.
     held: Vec<(u64, Message)>,
@@ -127,7 +129,8 @@ impl Raft {
                 timeout_ticks: 0,
                 entropy,
             },
-            pending: Ready::default(),
+            pending: Box::default(),
+            spare: None,
             held: Vec::new(),
             events: Vec::new(),
             reported_role: (hard_state.term, Role::Follower, None),
@@ -250,46 +253,47 @@ impl Raft {
 
     /// What the host must do now. It must add the entries to `log` before it calls the core again.
     pub fn ready(&mut self, log: &dyn LogView) -> Result<Ready> {
-        self.prepare_ready(log)?;
-        Ok(self.take_ready())
+        self.complete_pending(log)?;
+        Ok(mem::take(&mut self.pending))
     }
 
-    /// The first half of [`Raft::ready`]. Returns whether there is anything to take: after most
-    /// ticks there is not, and a `Ready` is large.
-    pub(crate) fn prepare_ready(&mut self, log: &dyn LogView) -> Result<bool> {
+    /// Like [`Raft::ready`], but `None` if there is nothing to do, as after most ticks. The caller
+    /// empties the `Ready`, which is large, and returns it with its buffers to [`Raft::reuse`].
+    #[inline]
+    pub(crate) fn lend_ready(&mut self, log: &dyn LogView) -> Result<Option<Box<Ready>>> {
+        self.complete_pending(log)?;
+        if self.pending.is_empty() {
+            return Ok(None);
+        }
+        let empty = self.spare.take().unwrap_or_default();
+        Ok(Some(mem::replace(&mut self.pending, empty)))
+    }
+
+    #[inline]
+    pub(crate) fn reuse(&mut self, ready: Box<Ready>) {
+        assert!(ready.is_empty(), "all of a `Ready` is handled");
+        self.spare = Some(ready);
+    }
+
+    fn complete_pending(&mut self, log: &dyn LogView) -> Result<()> {
         // This is done only now, so that recent proposals and reads share messages.
         self.send_as_leader(log)?;
-        let has_batch = self.durability.hard_state_is_due() || !self.fresh.is_empty();
-        Ok(has_batch || !self.pending.is_empty())
-    }
-
-    /// The second half of [`Raft::ready`].
-    #[inline]
-    pub(crate) fn take_ready(&mut self) -> Ready {
-        let mut ready = mem::take(&mut self.pending);
         let hard_state_is_due = self.durability.hard_state_is_due();
         if hard_state_is_due {
             let vote = self.hard_state.vote.filter(|_| rule!(VotesAreWritten));
             let term = self.hard_state.term;
-            ready.hard_state = Some(HardState { term, vote });
+            self.pending.hard_state = Some(HardState { term, vote });
         }
-        ready.entries = mem::take(&mut self.fresh);
-        if hard_state_is_due || !ready.entries.is_empty() {
-            let last = ready.entries.last().map_or(Index(0), |entry| entry.index);
+        if hard_state_is_due || !self.fresh.is_empty() {
+            let last = self.fresh.last().map_or(Index(0), |entry| entry.index);
             let seq = self.durability.submit(last);
             let waits_for_this = |(needed, _): &mut (u64, Message)| *needed == seq;
             let after_persist = self.held.extract_if(.., waits_for_this);
-            ready.after_persist = after_persist.map(|(_, message)| message).collect();
-            ready.seq = Some(seq);
+            self.pending.after_persist = after_persist.map(|(_, message)| message).collect();
+            self.pending.entries = mem::take(&mut self.fresh);
+            self.pending.seq = Some(seq);
         }
-        ready
-    }
-
-    /// Takes back the emptied `messages` of a `Ready`, so that the next one need not allocate.
-    #[inline]
-    pub(crate) fn reuse(&mut self, messages: Vec<Message>) {
-        assert!(messages.is_empty() && self.pending.messages.is_empty());
-        self.pending.messages = messages;
+        Ok(())
     }
 
     /// Decisions since the last call, for the observer.

@@ -287,6 +287,11 @@ impl Raft {
         // The leader has no `Progress`, and counts as having answered the current round.
         let answered = |id| leader.progress.get(&id).map_or(current, |p| p.round);
         let round = if rule!(ReadsAskAQuorum) {
+            // Counting is cheaper than sorting, and most calls confirm nothing.
+            let has_news = |id| !leader.reads.is_confirmed(answered(id));
+            if !quorum::holds_for_majority(self.members.current(), has_news) {
+                return;
+            }
             quorum::reached_by_majority(self.members.current(), answered)
         } else {
             current

@@ -81,6 +81,7 @@ pub struct Ready {
 
 impl Ready {
     /// The same as `*self == Ready::default()`, without building and dropping one.
+    #[inline]
     fn is_empty(&self) -> bool {
         let Ready {
             seq: None,

@@ -60,7 +60,11 @@ impl Reads {
 
     /// Whether a round is still waiting for answers.
     pub(super) fn awaits_answers(&self) -> bool {
-        self.confirmed < self.round
+        !self.is_confirmed(self.round)
+    }
+
+    pub(super) fn is_confirmed(&self, round: u64) -> bool {
+        round <= self.confirmed
     }
 
     /// A quorum has answered `round`: its reads and all earlier ones are confirmed.
