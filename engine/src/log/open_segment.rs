@@ -17,7 +17,7 @@ use crate::rule::rule;
 use crate::sync::{Mutex, MutexGuard, lock};
 
 /// The most bytes that `Segment::read` and `visit` read at once, except for a larger record.
-const READ_BYTES: usize = 64 << 10;
+pub(crate) const READ_BYTES: usize = 64 << 10;
 /// A cursor reads at least one page at once: a smaller read would cost as much.
 const READ_MIN: usize = 4 << 10;
 const READ_MAX: usize = 1 << 20;
@@ -145,7 +145,7 @@ impl Segment {
 
     /// The records `from..=to`, which must have been written. Stops before their data exceeds
     /// `max_bytes`, but returns at least one. Checks every record on the way. `buf` is scratch
-    /// space, which the reads of several segments can share.
+    /// space, which the caller may keep for the next read.
     pub fn read(
         &self,
         from: Index,

@@ -196,6 +196,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_name_has_padded_numbers() {
+        for (base, generation) in [(0, 0), (7, 0xfe), (1000, 0x100), (u64::MAX, u64::MAX)] {
+            let header = SegmentHeader {
+                log_id: 0,
+                base: Index(base),
+                generation,
+                nonce: 0,
+                prev: Link::default(),
+                floor: Index(0),
+                created_at_ms: 0,
+            };
+            let expected = format!("log-{base:020}-{generation:016x}.seg");
+            assert_eq!(header.file_name(), expected);
+        }
+    }
+
+    #[test]
     fn a_name_is_accepted_only_as_it_is_written() {
         let name = "log-00000000000000000007-00000000000000fe.seg";
         assert_eq!(parse_name(name), Some((Index(7), 0xfe)));

@@ -2,11 +2,13 @@
 //! to find out where an entry is, never while a file is read. If a purge unlinks the file in the
 //! meantime, the open handle keeps its content.
 
+use std::mem;
+
 use super::{Shared, State};
 use crate::entry::{Entry, EntryRef};
 use crate::error::{Error, Result};
 use crate::ids::{Index, Term};
-use crate::log::open_segment::SharedSegment;
+use crate::log::open_segment::{READ_BYTES, SharedSegment};
 
 pub(crate) enum Location {
     /// The cache, at this position.
@@ -87,10 +89,9 @@ impl Shared {
         let mut entries: Vec<Entry> = Vec::new();
         let mut bytes = 0;
         let mut next = from;
-        let mut buf = Vec::new();
         loop {
-            let (segment, end) = {
-                let state = self.state();
+            let (segment, end, mut buf) = {
+                let mut state = self.state();
                 match state.locate(next) {
                     Err(Error::Unavailable { .. }) if !entries.is_empty() => return Ok(entries),
                     Err(e) => return Err(e),
@@ -104,17 +105,26 @@ impl Shared {
                         }
                         return Ok(entries);
                     }
-                    Ok(Location::Segment(segment, end)) => (segment, end),
+                    Ok(Location::Segment(segment, end)) => {
+                        (segment, end, mem::take(&mut state.read_buffer))
+                    }
                 }
             };
             let part = segment.read(next, end, max_bytes.saturating_sub(bytes), &mut buf)?;
+            if buf.len() <= READ_BYTES {
+                self.state().read_buffer = buf;
+            }
             bytes += part.iter().map(|e| e.data.len()).sum::<usize>();
             // `read` returns one entry even if it does not fit. Keep it only if there is no other.
             if bytes > max_bytes && !entries.is_empty() {
                 return Ok(entries);
             }
             next = next + part.len() as u64;
-            entries.extend(part);
+            if entries.is_empty() {
+                entries = part;
+            } else {
+                entries.extend(part);
+            }
             if bytes >= max_bytes {
                 return Ok(entries);
             }

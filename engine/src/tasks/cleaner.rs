@@ -48,6 +48,7 @@ impl Cleaner {
     }
 
     /// Whether a step would find work.
+    #[inline]
     pub fn has_work(&self) -> bool {
         self.running.is_some() || {
             let state = self.shared.state();
@@ -56,6 +57,7 @@ impl Cleaner {
         }
     }
 
+    #[inline]
     fn can_clean(&self, state: &State) -> bool {
         let has_garbage = !state.garbage.names.is_empty();
         !state.is_poisoned && (has_garbage || purgeable(&self.shared, state) > 0)
