@@ -53,6 +53,19 @@ impl SectorData {
         Arc::new(SectorData { hash, bytes })
     }
 
+    /// The sector `old`, or a hole, with `part` written at byte `from`.
+    pub fn written(old: Option<&Arc<Self>>, from: usize, part: &[u8]) -> Arc<Self> {
+        if let Ok(whole) = part.try_into() {
+            return SectorData::new(whole);
+        }
+        let mut bytes = [0; SECTOR];
+        if let Some(old) = old {
+            bytes = old.bytes;
+        }
+        bytes[from..from + part.len()].copy_from_slice(part);
+        SectorData::new(bytes)
+    }
+
     /// Like `new`, but even zeros get their own allocation: `decay.rs` compares sectors by address.
     pub fn unshared(bytes: [u8; SECTOR]) -> Arc<Self> {
         let hash = SectorData::new(bytes).hash;

@@ -151,9 +151,7 @@ impl Inode {
         let fresh = old.is_none() && !self.reserved.contains(&piece.sector);
         let block = block_of(piece.sector);
         let reserved = self.reserved.overlaps(&sectors_of(&(block..block + 1)));
-        let mut bytes = old.map_or([0; SECTOR], |data| *data.bytes());
-        bytes[piece.from..piece.from + piece.len].copy_from_slice(part);
-        let data = Some(SectorData::new(bytes));
+        let data = Some(SectorData::written(old, piece.from, part));
         self.cache.set(piece.sector, data.clone());
         self.pending.push(Version {
             op,

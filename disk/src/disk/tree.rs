@@ -182,7 +182,8 @@ impl Tree {
             return Ok(&ROOT_NODE);
         }
         let (dir, entry) = self.parent_and_name(path)?;
-        self.get(dir, entry).ok_or(ErrorKind::NotFound.into())
+        self.get(dir, entry)
+            .ok_or_else(|| ErrorKind::NotFound.into())
     }
 
     /// Splits a path into the number of its directory and its last name.
