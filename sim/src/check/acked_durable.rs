@@ -13,6 +13,7 @@ use crate::trace::{Contents, TraceEvent};
 pub struct AckedDurable;
 
 impl Checker for AckedDurable {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = || model.node(id);
         match what {

@@ -82,6 +82,7 @@ struct Reported {
 }
 
 impl Checker for CorruptionReported {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = model.node(id);
         let tracked = self.nodes.entry(id).or_default();

@@ -24,6 +24,7 @@ impl Checker for ElectionSafety {
         }
     }
 
+    #[inline(always)]
     fn message(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
         if let TraceEvent::Sent(sent) = &record.event
             && let Claim::Leads(term, _) = sent.claim

@@ -23,6 +23,7 @@ pub struct FollowerCommit {
 }
 
 impl Checker for FollowerCommit {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = || model.node(id);
         match what {
@@ -54,6 +55,7 @@ impl Checker for FollowerCommit {
         }
     }
 
+    #[inline(always)]
     fn message(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
         if let TraceEvent::Sent(sent) = &record.event
             && let Claim::Leads(term, Some(end)) = sent.claim

@@ -32,6 +32,7 @@ impl HardStateMonotonic {
 }
 
 impl Checker for HardStateMonotonic {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, _: &ClusterModel) -> CheckResult {
         match what {
             TraceEvent::Boot { .. } => {

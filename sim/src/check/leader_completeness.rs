@@ -16,6 +16,7 @@ use crate::trace::TraceEvent;
 pub struct LeaderCompleteness;
 
 impl Checker for LeaderCompleteness {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = || model.node(id);
         match what {

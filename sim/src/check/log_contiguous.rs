@@ -11,6 +11,7 @@ use crate::trace::{Contents, TraceEvent};
 pub struct LogContiguous;
 
 impl Checker for LogContiguous {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = || model.node(id);
         match what {

@@ -24,6 +24,7 @@ struct Known {
 }
 
 impl Checker for LogMatching {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = || model.node(id);
         match what {

@@ -34,6 +34,7 @@ pub struct MembershipSafety {
 }
 
 impl Checker for MembershipSafety {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         if let Some((index, membership)) = &model.members
             && !self.history.contains_key(index)

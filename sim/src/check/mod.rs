@@ -51,6 +51,7 @@ trait Checker {
     /// Judges one record that is not a message, or the beginning or end of a phase. The only file
     /// operations passed here are those that damage the disk silently. The others are judged by
     /// what is read back.
+    #[inline(always)]
     fn record(&mut self, record: &Record, model: &ClusterModel) -> CheckResult {
         let Some(id) = record.node else { return Ok(()) };
         let checked = self.on_node(id, &record.event, model);
@@ -73,7 +74,8 @@ trait Checker {
 }
 
 /// Defines a struct of checkers, each with the rule under whose name it reports. They are fields
-/// and not boxes, because most ignore most records: a call then costs more than the check.
+/// and not boxes, and their methods are inlined, because most ignore most records: a call then costs
+/// more than the check.
 macro_rules! checkers {
     ($(#[$doc:meta])* $list:ident: $($module:ident::$checker:ident => $rule:ident,)*) => {
         $(#[$doc])*

@@ -19,6 +19,7 @@ pub struct NewerTerm {
 }
 
 impl Checker for NewerTerm {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, _: &ClusterModel) -> CheckResult {
         if let TraceEvent::Boot { .. } = what {
             self.answered.remove(&id);
@@ -26,6 +27,7 @@ impl Checker for NewerTerm {
         Ok(())
     }
 
+    #[inline(always)]
     fn message(&mut self, record: &Record, _: &ClusterModel) -> CheckResult {
         let Some(id) = record.node else {
             return Ok(());
@@ -38,8 +40,8 @@ impl Checker for NewerTerm {
                 }
             }
             TraceEvent::Sent(sent) => {
-                let newest = self.answered.get(&id).copied().unwrap_or_default();
                 if let Claim::Leads(term, _) | Claim::HandsOver(term) = sent.claim
+                    && let Some(&newest) = self.answered.get(&id)
                     && term < newest
                 {
                     let text = format!("n{id}: leads in term {term}, answered in term {newest}");

@@ -14,6 +14,7 @@ use crate::trace::{Contents, TraceEvent};
 pub struct NoResurrection;
 
 impl Checker for NoResurrection {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         let node = || model.node(id);
         match what {

@@ -10,6 +10,7 @@ use crate::trace::{Record, TraceEvent};
 pub struct PersistBeforeSend;
 
 impl Checker for PersistBeforeSend {
+    #[inline(always)]
     fn message(&mut self, record: &Record, model: &ClusterModel) -> CheckResult {
         let TraceEvent::Sent(sent) = &record.event else {
             return Ok(());

@@ -11,6 +11,7 @@ use crate::trace::TraceEvent;
 pub struct RecoveryAvailable;
 
 impl Checker for RecoveryAvailable {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         match what {
             // Bad disks are judged by `corruption-reported`.

@@ -36,6 +36,7 @@ struct Boot {
 }
 
 impl Checker for RecoveryIdempotent {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         if let TraceEvent::Engine(_) = what {
             return Ok(());

@@ -10,6 +10,7 @@ use crate::trace::{Contents, TraceEvent};
 pub struct SnapshotCoversLog;
 
 impl Checker for SnapshotCoversLog {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         match what.contents() {
             // Corruption on a disk that a fault has damaged is left to `corruption-reported`.

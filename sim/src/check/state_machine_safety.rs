@@ -21,6 +21,7 @@ pub struct StateMachineSafety {
 }
 
 impl Checker for StateMachineSafety {
+    #[inline(always)]
     fn on_node(&mut self, id: NodeId, what: &TraceEvent, model: &ClusterModel) -> CheckResult {
         match what {
             TraceEvent::Boot { .. } => {
