@@ -54,9 +54,11 @@ pub(crate) fn watched<T>(node: NodeId, function: Function, call: impl FnOnce() -
     CALLS.with_borrow(|calls| {
         let latest = node.0 * NAMES.len() as u64 + function as u64;
         calls.latest.store(latest, Ordering::Relaxed);
-        calls.count.fetch_add(1, Ordering::Relaxed);
+        // Only this thread writes the count, so it needs no atomic addition.
+        let count = calls.count.load(Ordering::Relaxed);
+        calls.count.store(count + 1, Ordering::Relaxed);
         let result = call();
-        calls.count.fetch_add(1, Ordering::Relaxed);
+        calls.count.store(count + 2, Ordering::Relaxed);
         result
     })
 }

@@ -153,6 +153,7 @@ impl Sometimes {
         }
     }
 
+    #[cold]
     fn count(&mut self, label: &'static str) {
         assert!(LABELS.contains(&label), "{label} is not in the list");
         *self.counts.entry(label).or_default() += 1;
@@ -161,6 +162,7 @@ impl Sometimes {
 
 impl Node {
     /// The process has ended, and with it all work that was under way. Its snapshot stays on disk.
+    #[cold]
     fn stop(&mut self, since_power_cut: SincePowerCut) {
         *self = Node {
             has_snapshot: self.has_snapshot,
@@ -252,6 +254,7 @@ impl Node {
 
     /// The labels that a power cut reaches in the node's current state. `short` strips a path to a
     /// name such as `segment.tmp`, which is a segment before its rename to `log-..`.
+    #[cold]
     fn crash(&self, report: &CrashReport) -> Vec<&'static str> {
         let torn = |kinds: &[&str]| {
             let is_of_kind = |name: &String| kinds.iter().any(|kind| short(name).starts_with(kind));

@@ -55,9 +55,11 @@ impl<M: Member> World<M> {
         let now_us = self.now_us;
         let machine = &mut self.machines[node.0 as usize - 1];
         machine.env.set_now(now_us, machine.clock_ahead_ms);
+        let mut outcome = CallResult::default();
         watched(node, command.function(), || {
-            machine.process.call(command, &mut self.out)
-        })
+            machine.process.call(command, &mut self.out, &mut outcome);
+        });
+        outcome
     }
 
     pub(super) fn handle(&mut self, node: NodeId, input: Input<M::Message>) {

@@ -142,7 +142,7 @@ impl<M: Member> World<M> {
             Ask::Transfer => Operate::Transfer(node),
         };
         let mut outcome = self.call(leader, Command::Operate(operate));
-        let answer = outcome.answer.take();
+        let answer = outcome.answer.take().map(|answer| *answer);
         self.after_call(leader, outcome, None);
         // An accepted change returns the position of its entry. An accepted transfer has none.
         match (answer, pending.ask) {

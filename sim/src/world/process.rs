@@ -49,9 +49,9 @@ pub(super) struct CallResult<M: Member> {
     pub outputs: Vec<Output<M::Message>>,
     /// The background task can't go on for now, for example because the disk is full.
     pub is_stalled: bool,
-    /// Boxed, because few calls have any, and every call returns a `CallResult`.
+    /// This and `answer` are boxed, because few calls have them, and every call's result is moved.
     pub contents: Option<Box<Contents>>,
-    pub answer: Option<Answer>,
+    pub answer: Option<Box<Answer>>,
     /// `None` while the store is still being opened, and after a panic.
     pub status: Option<Status>,
     /// Which background tasks have something to do.
@@ -84,17 +84,19 @@ pub(super) enum Process<M> {
 impl<M: Member> Process<M> {
     /// Carries out a command. A panic is caught and reported in the outcome. `out` is an empty
     /// buffer, which moves into the outcome if the member has outputs.
-    pub fn call(&mut self, command: Command<M>, out: &mut Out<M::Message>) -> CallResult<M> {
-        let mut outcome = CallResult::default();
-        let carry_out = || self.carry_out(command, out, &mut outcome);
-        if let Err(panic) = panics::caught(carry_out) {
+    pub fn call(
+        &mut self,
+        command: Command<M>,
+        out: &mut Out<M::Message>,
+        outcome: &mut CallResult<M>,
+    ) {
+        if let Err(panic) = panics::caught(|| self.carry_out(command, out, outcome)) {
             out.0.clear();
-            outcome = CallResult {
+            *outcome = CallResult {
                 panic: Some(panic),
                 ..CallResult::default()
             };
         }
-        outcome
     }
 
     fn carry_out(
@@ -123,7 +125,7 @@ impl<M: Member> Process<M> {
                 .map(|step| outcome.is_stalled = step == Step::Stalled),
             (Command::Operate(ask), Process::Up(member)) => member
                 .operate(ask, out)
-                .map(|answer| outcome.answer = answer),
+                .map(|answer| outcome.answer = answer.map(Box::new)),
             (Command::Inspect, Process::Up(member)) => member
                 .contents()
                 .map(|contents| outcome.contents = contents.map(Box::new)),
