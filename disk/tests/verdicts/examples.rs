@@ -2,8 +2,8 @@
 
 use afterimage_disk::disk::{Profile, SimFs};
 use afterimage_disk::explain::{
-    CheckError, CheckRequest, Coverage, Options, Report, SearchError, SearchOutcome, StateChecker,
-    Verdict, search_recording,
+    CheckError, CheckRequest, Coverage, CrashState, Kind, Options, Report, SearchError,
+    SearchOutcome, StateChecker, Verdict, search_recording,
 };
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::FsExt;
@@ -110,6 +110,53 @@ fn a_lost_block_in_the_middle_of_a_write_is_found() {
         db[0] != b'x' || db[12_287] != b'x' || !db.contains(&b'0')
     });
     assert!(text.contains("db is half written"), "{text}");
+}
+
+/// One record in two appends. The second begins in a block that the first one adds.
+fn record_in_two_writes() -> Program {
+    let mut program = Program::default();
+    program
+        .existing("log", 1_994)
+        .append("log", b'a', 3_861)
+        .append("log", b'b', 6_899)
+        .sync("log")
+        .ack();
+    program
+}
+
+/// The loader drops a record that lacks one of its three headers or its end, and rejects one that
+/// has them all and a wrong checksum.
+fn loads_record(disk: &SimFs, acks: usize) -> bool {
+    let log = read(disk, "log");
+    let is_written = |offset: usize| log.get(offset).is_some_and(|byte| *byte != 0);
+    if [1_994, 5_855, 7_000, 12_753].into_iter().all(is_written) {
+        !log.contains(&0)
+    } else {
+        acks == 0
+    }
+}
+
+#[test]
+fn no_sync_is_advised_within_a_record_that_tears_anyway() {
+    let (outcome, text) = search(&record_in_two_writes(), &loads_record);
+    let kinds = outcome.explained.findings.iter().map(|found| found.kind);
+    assert_eq!(Vec::from_iter(kinds), [Kind::Torn], "{text}");
+}
+
+#[test]
+fn a_failure_that_needs_a_write_back_replays() {
+    let program = record_in_two_writes();
+    let options = Options {
+        level: Level::Torn,
+        ..Options::default()
+    };
+    let outcome = Check::new(&loads_record).search(&program.recording, options);
+    let findings = outcome.explained.findings;
+    assert!(findings.iter().any(|found| found.kind == Kind::Torn));
+    for found in findings {
+        let state = CrashState::of(&program.recording, &found.crash).unwrap();
+        assert!(!loads_record(&state.disk, state.promised), "{found:?}");
+    }
 }
 
 #[test]

@@ -80,6 +80,12 @@ impl Program {
         self.write(path, self.lens[file.0 as usize], byte, len)
     }
 
+    /// Overwrites the first byte of the last `len`.
+    fn mark(&mut self, path: &str, len: usize) -> &mut Self {
+        let file = self.open(path);
+        self.write(path, self.lens[file.0 as usize] - len, b'!', 1)
+    }
+
     pub fn truncate(&mut self, path: &str) -> &mut Self {
         let file = self.open(path);
         self.lens[file.0 as usize] = 0;
@@ -122,11 +128,14 @@ pub fn random(seed: u64, names: [&str; 3], with_log: bool) -> Recording {
     let mut rng = SimRng::new(seed, "program");
     let mut program = Program::default();
     program.existing(names[0], 600).existing("log", 10);
-    for byte in (b'a'..).take(3 + rng.below(5) as usize) {
+    for byte in (b'a'..).take(3 + rng.below(4) as usize) {
         let index = rng.below(3) as usize;
-        let (path, len) = (names[index], *rng.pick(&[10, 10, 600]));
-        match rng.below(12) {
+        let (path, len) = (names[index], *rng.pick(&[10, 10, 600, 5_000]));
+        match rng.below(14) {
             0..=2 => program.append(path, byte, len),
+            // A record in two writes, and one with a commit mark that is set afterwards.
+            12 => program.append(path, byte, 2_500).append(path, byte, len),
+            13 => program.append(path, byte, len).mark(path, len),
             3 | 4 => program.write(path, 0, byte, len),
             5 => program.truncate(path),
             6 => program.rename(path, names[(index + 1) % 3]),

@@ -198,7 +198,8 @@ fn is_true(
     passes: super::Passes<'_>,
 ) -> Result<(), String> {
     let (crash, kind) = (&found.crash, found.kind_name());
-    assert_eq!((crash.profile, crash), (found.profile, &found.smallest));
+    assert_eq!(crash, &found.smallest);
+    assert!([found.profile, Profile::POSIX_WORST].contains(&crash.profile));
     let state = CrashState::of(recording, &crash.to_string().parse().unwrap()).unwrap();
     ensure(!passes(&state.disk, state.promised), || {
         format!("{crash} ({kind}) passes")
