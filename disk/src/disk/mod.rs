@@ -178,6 +178,17 @@ impl SimFs {
         }
     }
 
+    /// Makes a sync that shares its number with the previous operation, and is not recorded. Later
+    /// operations keep their numbers, and so all that is drawn from those.
+    pub(crate) fn unnumbered<T>(&self, sync: impl FnOnce() -> T) -> T {
+        let number = self.disk.state().mutations;
+        self.disk.state().mutations = number.saturating_sub(1);
+        let result = sync();
+        self.disk.state().mutations = number;
+        self.take_ops();
+        result
+    }
+
     /// Makes the whole filesystem durable, except pages that a failed sync marked as clean. Unlike
     /// [`Process::sync_all`], this is not an operation of the process: it has no number and meets
     /// no fault. Use it to prepare a disk before a test.

@@ -28,6 +28,8 @@ pub(super) struct Cause {
     pub smallest: Failure,
     /// See [`Shrunk::blamed`].
     pub blamed: Vec<Effect>,
+    /// The syncs of earlier causes, which were in place in that failure.
+    pub found_with: Syncs,
     /// The event that makes the loss harmful. `None`: the check fails before anything happened.
     pub fatal: Option<usize>,
     pub reason: Reason,
@@ -66,13 +68,14 @@ pub(super) enum Reason {
 }
 
 impl Cause {
-    fn new(Shrunk { failure, blamed }: Shrunk) -> Self {
+    fn new(Shrunk { failure, blamed }: Shrunk, found_with: &Syncs) -> Self {
         Cause {
             // `at` counts the events before the crash. The crash is as early as possible, so the
             // last of them is the fatal one.
             fatal: failure.crash.at.checked_sub(1),
             smallest: failure,
             blamed,
+            found_with: found_with.clone(),
             reason: Reason::Unknown,
             needs: Vec::new(),
             syncs: Vec::new(),
@@ -121,7 +124,7 @@ impl<'a> Search<'a> {
             self.excuse(found, &smallest);
             return self.explain_kill(timeline, &syncs, smallest);
         }
-        let mut cause = Cause::new(shrunk);
+        let mut cause = Cause::new(shrunk, &syncs);
         let trial = Trial { timeline, known };
         self.look_for_sync_between_pages(&mut cause, trial)?;
         if !cause.is_missing_sync() {
@@ -194,7 +197,7 @@ impl<'a> Search<'a> {
         })?;
         let causes = examples.into_iter().map(|failure| {
             let blamed = Vec::new();
-            let mut cause = Cause::new(Shrunk { failure, blamed });
+            let mut cause = Cause::new(Shrunk { failure, blamed }, syncs);
             let is_in_place = |fatal: usize| self.outline.steps[fatal].in_place;
             cause.reason = if cause.fatal.is_some_and(is_in_place) {
                 Reason::InPlace

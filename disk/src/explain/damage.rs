@@ -23,12 +23,9 @@ pub(super) fn losses(
     cause: &Cause,
 ) -> io::Result<Vec<Loss>> {
     let crash = &cause.smallest.crash;
-    let timeline = if crash.profile == timelines.chosen.profile {
-        &timelines.chosen
-    } else {
-        &timelines.unordered
-    };
-    let before = timeline.moment(&Syncs::new(), crash.at)?;
+    let before = timelines
+        .of(crash.profile)
+        .moment(&Syncs::new(), crash.at)?;
     let after = before.crashed(crash);
     let damage = Damage {
         search,

@@ -174,6 +174,8 @@ fn finding(teller: &Teller<'_>, found: &Finding, shown: &ShownCrash<'_>) -> Valu
         "harm": teller.harm(found),
         "why": teller.why(found),
         "missing": missing.collect::<Vec<Value>>(),
+        // The other files or directories that lack the same sync.
+        "others": found.other_paths(teller.recording, &teller.outline).iter().map(|path| named(path)).collect::<Vec<&str>>(),
         "any": found.one_is_enough,
         // In how many other places the same sync is missing.
         "again": found.places.len().saturating_sub(found.sync_count()),

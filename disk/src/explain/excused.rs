@@ -189,6 +189,8 @@ impl Search<'_> {
                 less != *crash
                     && predictor.image(&less) != state.image
                     && predictor.image(&without.keeping(is_part)) == image_without
+                    // It is forced to persist then, and not just out of sight.
+                    && !moment.resolved(&without).lost.into_iter().any(is_part)
             })
         });
         let Some(&(_, promised)) = shown else {

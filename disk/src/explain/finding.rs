@@ -57,7 +57,9 @@ pub struct Finding {
     pub harmless_after: Option<usize>,
     /// The kind of filesystem on which it was found.
     pub profile: Profile,
-    /// The crash that reproduces it, on `profile`. `says`, `lost` and `fatal` describe this one.
+    /// The crash that reproduces it. `says`, `lost` and `fatal` describe this one. It is on
+    /// `profile`, unless that leaves the state only after earlier changes were written back. Then
+    /// it is the crash on `POSIX_WORST` that leaves the same files.
     pub crash: Crash,
     /// The same as `crash`: each failure is shrunk before it is reported.
     pub smallest: Crash,
@@ -165,6 +167,7 @@ impl Finding {
         search: &Search<'_>,
         timelines: &Timelines<'_>,
         cause: Cause,
+        profile: Profile,
         all_syncs: &Syncs,
     ) -> io::Result<Self> {
         // A sync that was added for another cause may also meet a need of this one.
@@ -213,7 +216,7 @@ impl Finding {
             // `kill_window_end` counts the events before the first harmless kill; 0 for no kill.
             harmless_after: cause.kill_window_end.checked_sub(1),
             missing,
-            profile: cause.smallest.crash.profile,
+            profile,
             crash: cause.smallest.crash.clone(),
             smallest: cause.smallest.crash,
             says: cause.smallest.message,

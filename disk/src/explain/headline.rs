@@ -62,6 +62,7 @@ impl Teller<'_> {
         };
         let mut sentences = vec![why];
         sentences.extend(self.mistimed_syncs(found));
+        sentences.extend(self.write_back(found));
         sentences.join(" ")
     }
 

@@ -19,13 +19,14 @@ use super::teller::frame_of;
 use super::timeline::Timelines;
 use crate::recording::{FileNames, Op, Scope, role};
 
-impl Search<'_> {
-    /// One finding for each cause, however often it was found.
+impl<'a> Search<'a> {
+    /// One finding for each cause, however often it was found. Also returns whether a cause is left
+    /// out, because its files can't be written out until the missing syncs are added.
     pub fn findings(
-        &self,
-        timelines: &Timelines<'_>,
+        &mut self,
+        timelines: &Timelines<'a>,
         causes: Vec<Cause>,
-    ) -> io::Result<Vec<Finding>> {
+    ) -> io::Result<(Vec<Finding>, bool)> {
         let path_of = |cause: &Cause| self.path_of(cause);
         let in_place = causes.iter().filter(|one| one.reason == Reason::InPlace);
         let changed_in_place: BTreeSet<_> = in_place.map(path_of).collect();
@@ -58,13 +59,20 @@ impl Search<'_> {
             }
         }
         let all_syncs = syncs_for(shown.iter().flat_map(|(_, cause)| &cause.needs));
-        let mut findings = Vec::new();
-        for (_, cause) in shown {
-            findings.push(Finding::of(self, timelines, cause, &all_syncs)?);
+        let (mut findings, mut is_any_left_out) = (Vec::new(), false);
+        let mut has_sync = false;
+        for (_, mut cause) in shown {
+            let profile = cause.smallest.crash.profile;
+            if !self.make_replayable(&mut cause, timelines)? && has_sync {
+                is_any_left_out = true;
+                continue;
+            }
+            has_sync |= cause.is_missing_sync() && profile == self.options.profile;
+            findings.push(Finding::of(self, timelines, cause, profile, &all_syncs)?);
         }
         // In the order of the program's operations.
         findings.sort_by_key(|found| found.missing.first().map(|first| first.after));
-        Ok(findings)
+        Ok((findings, is_any_left_out))
     }
 
     /// Adds a cause to a known one with the same key. The better example of the two is kept.
@@ -90,6 +98,7 @@ impl Search<'_> {
         if !cause.is_missing_sync() && rank(&cause) < rank(known) {
             std::mem::swap(&mut known.blamed, &mut cause.blamed);
             std::mem::swap(&mut known.smallest, &mut cause.smallest);
+            std::mem::swap(&mut known.found_with, &mut cause.found_with);
             std::mem::swap(&mut known.fatal, &mut cause.fatal);
             std::mem::swap(&mut known.reason, &mut cause.reason);
             std::mem::swap(&mut known.kill_window_end, &mut cause.kill_window_end);

@@ -19,10 +19,10 @@
 //!
 //! `run` is the whole search, `search` finds the next failure, `checks` calls the `checker`, and
 //! `cause` explains a failure. `refine` drops the syncs that are not needed, and `merge` makes one
-//! `finding` of all causes that are alike. `coverage` says what was searched. `text`, `headline`
-//! and `data` put a finding into words and into JSON. `pages` deals with memory maps, `setup` with
-//! a check that rejects the initial files, and `excused` with repeats of a failure that no sync
-//! prevents.
+//! `finding` of all causes that are alike, with a crash that `replay` has tried. `coverage` says
+//! what was searched. `text`, `headline` and `data` put a finding into words and into JSON. `pages`
+//! deals with memory maps, `setup` with a check that rejects the initial files, and `excused` with
+//! repeats of a failure that no sync prevents.
 
 mod cause;
 mod checker;
@@ -41,6 +41,7 @@ mod outcome;
 mod pages;
 mod places;
 mod refine;
+mod replay;
 mod run;
 mod search;
 mod setup;

@@ -47,15 +47,17 @@ impl Run<'_, '_> {
         Ok(!self.search.is_stopped)
     }
 
-    /// Drops the needs of a cause if the syncs for the other causes are enough.
+    /// Drops the needs of a cause if the syncs for the other causes are enough. That includes a
+    /// sync within an update that has since turned out to fail with it, too.
     pub fn drop_superfluous(&mut self, strategies: &[Strategy]) -> io::Result<()> {
+        let is_any_unpreventable = !self.causes.iter().all(Cause::is_missing_sync);
         for index in 0..self.causes.len() {
             let cause = &self.causes[index];
             let is_own = cause.smallest.crash.profile == self.timelines.chosen.profile;
             let other_syncs = self.syncs_of_others(index, |cause| self.is_on_chosen(cause));
             if is_own
                 && !cause.needs.is_empty()
-                && !other_syncs.is_empty()
+                && (is_any_unpreventable || !other_syncs.is_empty())
                 && self.are_enough(&other_syncs, strategies)?
             {
                 self.causes[index].needs.clear();

@@ -53,6 +53,8 @@ pub(super) struct Run<'s, 'a> {
     posix_excused: Option<Excused>,
     /// The syncs with which the search was last repeated, and how many states that took.
     proved: Option<(Syncs, u64)>,
+    /// How many causes were on the chosen disk when superfluous ones were last dropped.
+    pruned: usize,
     checks_max: u64,
 }
 
@@ -72,6 +74,7 @@ impl<'s, 'a> Run<'s, 'a> {
             finished: BTreeMap::new(),
             posix_excused: None,
             proved: None,
+            pruned: 0,
             checks_max: u64::MAX,
         })
     }
@@ -97,8 +100,12 @@ impl<'s, 'a> Run<'s, 'a> {
         self.move_deadlines()?;
         self.prove()?;
         self.prove_alternatives(&self.strategies())?;
-        let (proof, coverage) = (self.proof(), self.coverage());
-        let findings = self.search.findings(&self.timelines, self.causes)?;
+        let (mut proof, mut coverage) = (self.proof(), self.coverage());
+        let (findings, is_any_left_out) = self.search.findings(&self.timelines, self.causes)?;
+        if is_any_left_out {
+            proof = None;
+            coverage.leave_out("a failure that needs the missing syncs: add them, and test again");
+        }
         Ok((findings, self.passes, proof, coverage))
     }
 }
@@ -320,18 +327,13 @@ impl Run<'_, '_> {
 
     /// Repeats the whole search with all syncs in place.
     fn prove(&mut self) -> io::Result<()> {
-        if self.is_over() || !self.needs_proof() {
-            return Ok(());
-        }
         let strategies = self.strategies();
-        if self.search.recording.events.len() <= PRUNE_EVENTS_MAX {
-            self.drop_superfluous(&strategies)?;
-            if self.proved.is_none() {
-                self.drop_harmless()?;
-            }
-        }
         // A new cause on the way was hidden by another one.
-        while self.needs_proof() {
+        while !self.is_over() {
+            self.prune(&strategies)?;
+            if !self.needs_proof() {
+                break;
+            }
             let (syncs, states) = (syncs_for(&self.needs()), self.search.progress.states);
             for strategy in &strategies {
                 if !self.whole_pass(*strategy)? {
@@ -339,6 +341,20 @@ impl Run<'_, '_> {
                 }
             }
             self.proved = Some((syncs, self.search.progress.states - states));
+        }
+        Ok(())
+    }
+
+    /// Drops the syncs that are not needed, if a cause is new.
+    fn prune(&mut self, strategies: &[Strategy]) -> io::Result<()> {
+        let causes = self.causes.iter().filter(|cause| self.is_on_chosen(cause));
+        let count = causes.count();
+        let is_new = std::mem::replace(&mut self.pruned, count) < count;
+        if is_new && self.search.recording.events.len() <= PRUNE_EVENTS_MAX {
+            self.drop_superfluous(strategies)?;
+            if self.proved.is_none() {
+                self.drop_harmless()?;
+            }
         }
         Ok(())
     }

@@ -128,16 +128,7 @@ impl<'a> Search<'a> {
         let mut needed = crash.damaged_events();
         if needed.len() > 1 && crash.profile != unordered.profile {
             let moment = unordered.moment(syncs, crash.at)?;
-            let mut loss = crash.clone();
-            // That disk has more lengths from the middle of a write. They go with its last one.
-            for effect in moment.pending() {
-                let part = Part::Size;
-                if matches!(effect.part, Part::PartialSize(_))
-                    && crash.lost.contains(&Effect { part, ..effect })
-                {
-                    loss.add(effect);
-                }
-            }
+            let mut loss = moment.with_all_lengths(crash);
             for size in chunk_sizes(crash) {
                 // The latest first: they are the ones that an earlier loss takes with it.
                 for chunk in Vec::from_iter(loss.damaged_events()).rchunks(size) {

@@ -309,6 +309,15 @@ fn likely(pending: &Pending<'_>, since_last: SinceLast) -> Vec<Vec<bool>> {
         for is_torn in &torn {
             lose(is_torn);
         }
+        // A write that begins within a block changes that one in place, so it can tear there even
+        // if the filesystem adds new blocks as a whole.
+        let is_in_first_block = |index: &&usize| pending.block(**index) == pending.block(first);
+        if let Op::Write { offset, .. } = pending.op(first)
+            && !offset.is_multiple_of(SECTOR * SECTORS_PER_BLOCK)
+            && let Some(end) = sectors.iter().rfind(is_in_first_block)
+        {
+            lose(&|index| index == *end);
+        }
         // A record with a header and a footer looks whole if only its middle is lost.
         if let Some(blocks) = pending.block(first).zip(pending.block(last))
             && blocks.1 - blocks.0 >= 2

@@ -118,6 +118,17 @@ impl<'a> Teller<'a> {
         sentences
     }
 
+    /// Says why the crash ID names another profile than the finding, if it does.
+    pub fn write_back(&self, found: &Finding) -> Option<String> {
+        (found.crash.profile != found.profile).then(|| {
+            format!(
+                "On {} this happens once earlier changes have reached the disk, by a sync or by \
+                 the kernel's write-back.",
+                found.profile
+            )
+        })
+    }
+
     /// Says at which points a kill of the process, without a power cut, causes the failure.
     pub fn kill_sentence(&self, found: &Finding) -> String {
         let fatal = self.refer_to_fatal(found);

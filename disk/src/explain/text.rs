@@ -89,7 +89,11 @@ impl Teller<'_> {
         if let Some(place) = first.and_then(|first| self.source(first.after)) {
             writeln!(f, "   in:   {}", one_line(place))?;
         }
-        for sentence in self.mistimed_syncs(found) {
+        for sentence in self
+            .mistimed_syncs(found)
+            .into_iter()
+            .chain(self.write_back(found))
+        {
             wrapped(f, "   ", "   ", &sentence)?;
         }
         writeln!(f)?;
@@ -129,7 +133,9 @@ impl Teller<'_> {
             let (fatal, state) = (self.refer_to_fatal(found), self.damage(found));
             format!("The power went right after {fatal}: {state}.")
         };
-        wrapped(f, "", "", &moment)?;
+        for sentence in [moment].into_iter().chain(self.write_back(found)) {
+            wrapped(f, "", "", &sentence)?;
+        }
         writeln!(f, "{}", self.advice(found))?;
         if let Some(place) = found.fatal.and_then(|fatal| self.source(fatal)) {
             writeln!(f, "The last operation came from {}.", one_line(place))?;

@@ -8,7 +8,7 @@ use std::io;
 use std::ops::{ControlFlow, Range};
 
 use super::crash::{Crash, Effect};
-use crate::disk::{CrashPredictor, Fates, Keep, Profile, SimFs, Unit};
+use crate::disk::{CrashPredictor, Fates, Keep, Part, Profile, SimFs, Unit};
 use crate::recording::{Op, Player, Recording, Scope, prepare};
 
 /// Syncs to add to a recording, each right before the event with this number.
@@ -30,6 +30,16 @@ pub(super) struct Timelines<'a> {
     pub chosen: Timeline<'a>,
     /// A disk without ordering guarantees: losing one write does not force the loss of others.
     pub unordered: Timeline<'a>,
+}
+
+impl<'a> Timelines<'a> {
+    pub fn of(&self, profile: Profile) -> &Timeline<'a> {
+        if profile == self.chosen.profile {
+            &self.chosen
+        } else {
+            &self.unordered
+        }
+    }
 }
 
 /// The disk at the moment `at`. Events are played in order, except within a [`WriteBack`].
@@ -95,13 +105,13 @@ impl<'a> Timeline<'a> {
                 break;
             }
             if self.all_synced_before == Some(at) {
-                player.play(&Op::SyncAll)?;
+                moment.disk.unnumbered(|| player.play(&Op::SyncAll))?;
             }
             let mut page_syncs = Vec::new();
             while let Some((_, scope)) = syncs.next_if(|(before, _)| *before <= at) {
                 match scope {
                     Scope::Pages { .. } => page_syncs.push(scope),
-                    _ => player.sync(scope)?,
+                    _ => moment.disk.unnumbered(|| player.sync(scope))?,
                 }
             }
             // A page sync belongs between two pages of a memory map, so `write_back` places it. It
@@ -112,7 +122,7 @@ impl<'a> Timeline<'a> {
             // `played` is `at`, unless a page sync reorders the events of a write-back.
             let (syncs_before, played) = write_back.next(at);
             for scope in syncs_before {
-                player.sync(scope)?;
+                moment.disk.unnumbered(|| player.sync(scope))?;
             }
             let event = &self.recording.events[played];
             moment.promised += usize::from(event.op.is_print());
@@ -120,7 +130,6 @@ impl<'a> Timeline<'a> {
                 let what = format!("event {played}, {}: {error}", event.op.kind());
                 io::Error::new(error.kind(), what)
             })?;
-            // The disk numbers the added syncs too, so they get an origin: the event after them.
             let ops = moment.disk.take_ops();
             let mutating = ops.iter().filter(|op| op.kind.mutates());
             moment.origins.extend(mutating.map(|op| Origin {
@@ -213,6 +222,34 @@ impl ReplayedDisk {
     /// The effects that are not durable yet.
     pub fn pending(&self) -> Vec<Effect> {
         self.effects(&self.disk.pending())
+    }
+
+    /// A crash from another profile, for the unordered disk. That one has more lengths from the
+    /// middle of a write, which are lost with its last one.
+    pub fn with_all_lengths(&self, crash: &Crash) -> Crash {
+        let (mut loss, part) = (crash.clone(), Part::Size);
+        for effect in self.pending() {
+            if matches!(effect.part, Part::PartialSize(_))
+                && crash.lost.contains(&Effect { part, ..effect })
+            {
+                loss.add(effect);
+            }
+        }
+        loss
+    }
+
+    /// What this crash really loses, once the profile's rules have added what must persist.
+    pub fn resolved(&self, crash: &Crash) -> Crash {
+        let predictor = self.predictor();
+        let fates = Fates::Explicit(predictor.keep(crash));
+        let kept = self.disk.fork().power_cut(&fates).keep;
+        let mut resolved = Crash::kill(crash.profile, crash.at);
+        for (unit, effect) in predictor.disk.units().iter().zip(&predictor.effects) {
+            if kept.contains(*unit) == effect.part.is_garbage() {
+                resolved.add(*effect);
+            }
+        }
+        resolved
     }
 
     /// The disk after this crash.

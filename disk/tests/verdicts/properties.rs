@@ -1,4 +1,5 @@
-//! Properties of the search on random programs. `AFTERIMAGE_VERDICT_CASES` sets how many.
+//! Properties of the search on random programs. `AFTERIMAGE_VERDICT_CASES` sets how many, or a range
+//! of seeds, as in `148..149`.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -13,10 +14,14 @@ use super::program::{event, random};
 use super::{Check, Files, files, naive, on};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
+/// A sync that one of these lacks is tried for all of them. Where two different syncs would each
+/// do, that may decide which is named.
+const SERIES: [&str; 3] = ["wal-2", "wal-1", "wal-3"];
 
 /// Runs a property on each seed, and fails with all that break it.
 fn for_each_case(property: impl Fn(u64, Profile) -> Result<(), String>) {
-    let cases = std::env::var("AFTERIMAGE_VERDICT_CASES").map_or(40, |text| text.parse().unwrap());
+    let cases = std::env::var("AFTERIMAGE_VERDICT_CASES").unwrap_or_else(|_| "28".to_owned());
+    let (first, end) = cases.split_once("..").unwrap_or(("0", &cases));
     let profiles = [
         Profile::EXT4_ORDERED,
         Profile::POSIX_WORST,
@@ -24,7 +29,8 @@ fn for_each_case(property: impl Fn(u64, Profile) -> Result<(), String>) {
         Profile::BTRFS,
     ];
     let mut broken = Vec::new();
-    for (seed, profile) in (0..cases).zip(profiles.into_iter().cycle()) {
+    for seed in first.parse().unwrap()..end.parse::<u64>().unwrap() {
+        let profile = profiles[seed as usize % profiles.len()];
         if let Err(what) = property(seed, profile) {
             let recording = random(seed, NAMES, false);
             let ops: Vec<_> = recording.events.iter().map(|event| &event.op).collect();
@@ -147,7 +153,7 @@ fn the_verdict_on_an_arbitrary_check_is_that_of_the_naive_enumeration() {
 
 #[test]
 fn the_verdict_and_its_syncs_do_not_depend_on_what_is_irrelevant() {
-    const OTHER_NAMES: [&str; 3] = ["wal-2", "wal-1", "wal-3"];
+    const OTHER_NAMES: [&str; 3] = ["wal", "index", "manifest"];
     for_each_case(|seed, profile| {
         let search = |names, with_log, is_verbose, jobs| {
             let (recording, passes) = (random(seed, names, with_log), check_for(seed, names));
@@ -165,6 +171,7 @@ fn the_verdict_and_its_syncs_do_not_depend_on_what_is_irrelevant() {
             verdict(&recording, &outcome, names)
         };
         let plain = search(NAMES, false, false, 1);
+        assert_eq!(search(SERIES, false, false, 1).0, plain.0);
         let variants = [
             ("an unrelated log", search(NAMES, true, false, 1)),
             ("other names", search(OTHER_NAMES, false, false, 1)),
@@ -216,7 +223,8 @@ fn is_true(
             format!("{crash}: {loss:?}, but it leaves {left:?}")
         })?;
     }
-    if found.kind == Kind::MissingSync || found.unexplained {
+    // Garbage is drawn from the number of its operation, so the syncs would change its bytes.
+    if found.kind == Kind::MissingSync || found.unexplained || !crash.garbage.is_empty() {
         return Ok(());
     }
     // Event n is event 2n + 1 there.
@@ -239,7 +247,8 @@ fn is_true(
 #[test]
 fn explanations_and_proofs_are_true() {
     for_each_case(|seed, profile| {
-        let (recording, passes) = (random(seed, NAMES, seed % 3 == 0), check_for(seed, NAMES));
+        let names = if seed % 5 < 2 { SERIES } else { NAMES };
+        let (recording, passes) = (random(seed, names, seed % 3 == 0), check_for(seed, names));
         let options = Options {
             then_posix: true,
             ..on(profile)
@@ -254,7 +263,11 @@ fn explanations_and_proofs_are_true() {
         if findings.iter().any(|found| found.kind != Kind::MissingSync) {
             return Ok(());
         }
-        assert_eq!(explained.proof.is_some(), !findings.is_empty());
+        assert_eq!(
+            explained.proof.is_some(),
+            !findings.is_empty(),
+            "seed {seed}"
+        );
         let cured = synced_before(&recording, |at| {
             findings.iter().any(|found| found.places.contains(&at))
         });

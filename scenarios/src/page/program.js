@@ -205,7 +205,8 @@ function header() {
   if (f.part.about) fact('When', f.part.about);
   if (f.profile !== doc.profile) fact('Where', `Only POSIX permits this: it was not found on ${doc.profile}, but another filesystem may do it.`);
   const again = f.again ? p(`The same is missing ${f.again === 1 ? 'once' : many(f.again, 'time')} more in this run.`) : '';
-  if (f.missing.length) fact('Fix', ...f.missing.map((m, k) => p(k ? (f.any ? 'Or: ' : 'And: ') : '', make('b', {}, ...prose(m.text)), source(m.source))), again);
+  const others = f.others.length ? p('The same sync is missing for ', ...f.others.flatMap((path, k) => [k ? ', ' : '', make('code', {}, path)]), '.') : '';
+  if (f.missing.length) fact('Fix', ...f.missing.map((m, k) => p(k ? (f.any ? 'Or: ' : 'And: ') : '', make('b', {}, ...prose(m.text)), source(m.source))), others, again);
   else fact('Fix', p(f.advice, source(f.source)));
   fact('Rerun', commandBox(doc.again));
   fact('Files', commandBox(filesOf(f)));

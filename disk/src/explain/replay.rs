@@ -1,0 +1,54 @@
+//! Makes sure that the crash of a finding fails on the recording as it is, which is what `replay`
+//! plays.
+//!
+//! A failure is found with the syncs of earlier findings in place, and a sync can make a state
+//! possible. On ext4, a new block becomes visible as a whole, but one that a sync has allocated is
+//! overwritten in place and can tear. The kernel's write-back does the same at any time, so the
+//! state is real without the sync, too. The profiles have no timers, though. Such a state is
+//! therefore named by a crash on the unordered disk that leaves the same files.
+
+use std::io;
+
+use super::cause::Cause;
+use super::search::Search;
+use super::timeline::{Syncs, Timelines};
+use crate::disk::{Part, Profile};
+
+impl<'a> Search<'a> {
+    /// Changes the example of `cause`, if it does not fail without the added syncs. Returns whether
+    /// it fails without them now.
+    pub fn make_replayable(
+        &mut self,
+        cause: &mut Cause,
+        timelines: &Timelines<'a>,
+    ) -> io::Result<bool> {
+        let (crash, image) = (cause.smallest.crash.clone(), cause.smallest.state.image);
+        if cause.found_with.is_empty() {
+            return Ok(true);
+        }
+        let timeline = timelines.of(crash.profile);
+        let plain = timeline.moment(&Syncs::new(), crash.at)?;
+        if plain.predictor().image(&crash) == image {
+            return Ok(true);
+        }
+        if let Some(failure) = self.failure_of(&plain, &crash) {
+            cause.smallest = failure;
+            return Ok(true);
+        }
+        let unordered = timelines.unordered.moment(&Syncs::new(), crash.at)?;
+        let synced = timeline.moment(&cause.found_with, crash.at)?;
+        let mut same = unordered.with_all_lengths(&synced.resolved(&crash));
+        same.profile = Profile::POSIX_WORST;
+        // The two disks number the lengths from the middle of a write differently.
+        let lengths = same.lost.iter();
+        let lengths = lengths.filter(|effect| matches!(effect.part, Part::PartialSize(_)));
+        let with_length = lengths.map(|length| same.keeping(|effect| effect == *length));
+        let mut predictor = unordered.predictor();
+        let mut crashes = std::iter::once(same.clone()).chain(with_length);
+        let Some(same) = crashes.find(|crash| predictor.image(crash) == image) else {
+            return Ok(false);
+        };
+        cause.smallest.crash = same;
+        Ok(true)
+    }
+}
