@@ -36,9 +36,9 @@ interleave rounds="100000":
 properties cases="100000":
     PROPTEST_RNG_SEED=$(date +%s) PROPTEST_CASES={{cases}} cargo test --package afterimage-disk --lib properties
 
-# The verdicts of the search for missing syncs against a naive enumeration, with new random cases.
-verdicts cases="5000":
-    PROPTEST_RNG_SEED=$(date +%s) AFTERIMAGE_VERDICT_CASES={{cases}} cargo test --package afterimage-disk --test integration verdicts::properties
+# The verdicts of the search for missing syncs against a naive enumeration. Takes a count or a range of seeds.
+verdicts cases="2000":
+    AFTERIMAGE_VERDICT_CASES={{cases}} cargo test --package afterimage-disk --test integration verdicts::properties
 
 # Arbitrary bytes into a decoder, for as long as you like: `just fuzz segment`.
 fuzz target *args:
@@ -81,7 +81,7 @@ explore-all *args:
 # second; those that survive it, in full. Needs cargo-mutants, and hours.
 cargo-mutants *args:
     -cargo mutants {{args}} -- the_engine_survives_one_crash
-    cargo mutants --iterate {{args}} -- the_engine_survives_every_crash
+    cargo mutants --iterate {{args}} -- --test exhaustive the_engine_survives_every_crash
 
 # A long campaign, to the end whatever it finds: 20,000 seeds.
 campaign *args:

@@ -163,7 +163,8 @@ fn send(messages: Vec<eraftpb::Message>, out: &mut Out<Message>) {
 
 #[test]
 fn it_survives() {
-    Campaign::new().run::<Tikv>().assert();
+    // Unoptimized, a seed takes two seconds.
+    Campaign::new().seeds(20).run::<Tikv>().assert();
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Cuts the power at every file operation of the workloads in `WORKLOADS`, also twice in a row and
-//! with torn writes. The engine must break no invariant, and planted bugs (mutants) must be found.
+//! Cuts the power at every file operation of the workloads in `WORKLOADS`, also with torn writes.
+//! The engine must break no invariant, and planted bugs (mutants) must be found.
 
-use afterimage_sim::explore::{Bounds, Counts, Explored, Level, explore};
+use afterimage_sim::explore::{Bounds, Explored, Level, explore};
 use afterimage_sim::mutants;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
 use afterimage_sim::plan::{NamedPlan, WORKLOADS};
@@ -24,62 +24,29 @@ fn describe(explored: &Explored) -> String {
     violations.collect()
 }
 
-/// Asserts that no workload fails at this level with `depth` crashes in a row. Returns the counts.
-fn survives(level: Level, depth: u32) -> Vec<(&'static str, Counts)> {
-    let survived = WORKLOADS.iter().map(|scenario| {
+/// A part of `exhaustive.rs` that takes a second. It catches most wrong changes of the engine, which
+/// keeps `just cargo-mutants` fast.
+#[test]
+fn the_engine_survives_one_crash_of_every_workload() {
+    for scenario in WORKLOADS {
         let bounds = Bounds {
-            level: level.min(scenario.level_max()),
-            depth,
+            level: Level::Torn.min(scenario.level_max()),
+            depth: 1,
             jobs: JOBS,
             violations: 1,
             ..Bounds::default()
         };
         let explored = explore(&scenario.plan(), None, bounds, &mut |_| true);
+        let (name, counts) = (scenario.name, explored.counts);
         assert!(
             explored.violations.is_empty(),
-            "{}: {}",
-            scenario.name,
+            "{name}: {}",
             describe(&explored)
         );
-        assert!(explored.complete, "{}", scenario.name);
-        (scenario.name, explored.counts)
-    });
-    survived.collect()
-}
-
-#[test]
-fn the_engine_survives_every_crash_of_every_workload() {
-    let mut totals = [0; 4];
-    for (name, counts) in survives(Level::Torn, 2) {
-        for (sum, count) in totals.iter_mut().zip([
-            counts.states,
-            counts.crash_points,
-            counts.distinct_images,
-            counts.recoveries,
-        ]) {
-            *sum += count;
-        }
-        // Lower bounds, so that a workload can't pass by doing almost nothing.
-        assert!(counts.crash_points > 500, "{name}: {counts:?}");
-        assert!(counts.distinct_images > 400, "{name}: {counts:?}");
-        assert!(counts.recoveries > counts.distinct_images);
-        assert!(counts.states > counts.recoveries);
-    }
-    // The documentation quotes these totals, and must stay up to date.
-    let page = include_str!("../../docs/explore.md").replace(',', "");
-    let row = totals.map(|sum| sum.to_string()).join(" | ");
-    assert!(
-        page.contains(&row),
-        "docs/explore.md has other sums than {row}"
-    );
-}
-
-/// A part of the above that takes a second. It catches most wrong changes of the engine, which
-/// keeps `just cargo-mutants` fast.
-#[test]
-fn the_engine_survives_one_crash_of_every_workload() {
-    for (name, counts) in survives(Level::TwoFlips, 1) {
-        assert!(counts.recoveries > 30, "{name}: {counts:?}");
+        assert!(
+            explored.complete && counts.recoveries > 30,
+            "{name}: {counts:?}"
+        );
     }
 }
 

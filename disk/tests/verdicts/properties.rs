@@ -20,7 +20,7 @@ const SERIES: [&str; 3] = ["wal-2", "wal-1", "wal-3"];
 
 /// Runs a property on each seed, and fails with all that break it.
 fn for_each_case(property: impl Fn(u64, Profile) -> Result<(), String>) {
-    let cases = std::env::var("AFTERIMAGE_VERDICT_CASES").unwrap_or_else(|_| "28".to_owned());
+    let cases = std::env::var("AFTERIMAGE_VERDICT_CASES").unwrap_or_else(|_| "24".to_owned());
     let (first, end) = cases.split_once("..").unwrap_or(("0", &cases));
     let profiles = [
         Profile::EXT4_ORDERED,

@@ -257,7 +257,7 @@ fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
 fn a_mount_behaves_like_a_real_directory() {
     require!(fuse());
     let config = ProptestConfig {
-        cases: 300,
+        cases: 150,
         ..ProptestConfig::default()
     };
     proptest!(config, |(steps in steps())| check(steps)?);

@@ -1,0 +1,46 @@
+//! Cuts the power twice in a row at every file operation of every workload, with torn writes. It
+//! would take a sixth of `cargo test`, so CI runs it by itself: `cargo test --test exhaustive`.
+
+use afterimage_sim::explore::{Bounds, Level, explore};
+use afterimage_sim::plan::WORKLOADS;
+
+#[test]
+fn the_engine_survives_every_crash_of_every_workload() {
+    let mut totals = [0; 4];
+    for scenario in WORKLOADS {
+        let bounds = Bounds {
+            level: Level::Torn.min(scenario.level_max()),
+            depth: 2,
+            jobs: 2,
+            violations: 1,
+            ..Bounds::default()
+        };
+        let explored = explore(&scenario.plan(), None, bounds, &mut |_| true);
+        let (name, counts) = (scenario.name, explored.counts);
+        if let Some(found) = explored.violations.first() {
+            let at = found.crash_point();
+            panic!("{name}: {:?} at {at}\n{}", found.violation, found.plan);
+        }
+        assert!(explored.complete, "{name}");
+        for (sum, count) in totals.iter_mut().zip([
+            counts.states,
+            counts.crash_points,
+            counts.distinct_images,
+            counts.recoveries,
+        ]) {
+            *sum += count;
+        }
+        // Lower bounds, so that a workload can't pass by doing almost nothing.
+        assert!(counts.crash_points > 500, "{name}: {counts:?}");
+        assert!(counts.distinct_images > 400, "{name}: {counts:?}");
+        assert!(counts.recoveries > counts.distinct_images);
+        assert!(counts.states > counts.recoveries);
+    }
+    // The documentation quotes these totals, and must stay up to date.
+    let page = include_str!("../../docs/explore.md").replace(',', "");
+    let row = totals.map(|sum| sum.to_string()).join(" | ");
+    assert!(
+        page.contains(&row),
+        "docs/explore.md has other sums than {row}"
+    );
+}
