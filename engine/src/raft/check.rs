@@ -62,6 +62,9 @@ impl Raft {
                 self.differs(std::iter::once(first).chain(rest), settled, log)?
                     .then_some("the entries contradict what is committed or verified")
             }
+            Body::Snapshot { meta, .. } if self.receives_other(message.term, meta) => {
+                Some("the pieces of one snapshot describe it differently")
+            }
             Body::Snapshot { meta, .. } => {
                 let last = std::iter::once((meta.last_index, meta.last_term));
                 self.differs(last, settled, log)?
@@ -73,6 +76,11 @@ impl Raft {
                 (self.finishing_install().is_some_and(is_discarded))
                     .then_some("it commits entries that a snapshot is replacing")
             }
+            // Requests for votes wait until the candidate's own vote is durable.
+            Body::VoteReply { granted: true } => (is_this_term
+                && matches!(self.state, State::Candidate(_))
+                && self.durability.hard_state_waits_for().is_some())
+            .then_some("it grants a vote that was never asked for"),
             Body::AppendAccepted { match_index } => (leading.is_some()
                 && *match_index > self.view(log).last_index())
             .then_some("it acknowledges entries that were never sent"),

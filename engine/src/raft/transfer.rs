@@ -172,6 +172,13 @@ impl Raft {
         self.finishing_install().is_some()
     }
 
+    /// Whether the leader of `term` has begun to send another snapshot with the same last index.
+    pub(super) fn receives_other(&self, term: Term, meta: &SnapshotMeta) -> bool {
+        self.receiving.as_ref().is_some_and(|known| {
+            known.term == term && known.meta.last_index == meta.last_index && known.meta != *meta
+        })
+    }
+
     /// The last index of the snapshot that may replace the log at any moment.
     pub(super) fn finishing_install(&self) -> Option<Index> {
         let receiving = self.receiving.as_ref()?;
