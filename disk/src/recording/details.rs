@@ -7,6 +7,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -30,9 +31,17 @@ pub enum Detail {
     File { at: usize, file: FileId, stat: Stat },
     /// The same for a directory, a symbolic link, a FIFO or a socket.
     Path { at: usize, path: String, stat: Stat },
+    /// The absolute path at which the program saw the recorded directory. `at` is 0.
+    Directory { at: usize, path: String },
 }
 
 impl Detail {
+    /// `None` if the path is not UTF-8.
+    pub fn directory(path: &Path) -> Option<Detail> {
+        let path = path.to_str()?.to_owned();
+        Some(Detail::Directory { at: 0, path })
+    }
+
     /// The number of events up to and including the one that it is about.
     pub fn at(&self) -> usize {
         let (Detail::Ranges { at, .. }
@@ -40,7 +49,8 @@ impl Detail {
         | Detail::Chown { at }
         | Detail::Utimes { at }
         | Detail::File { at, .. }
-        | Detail::Path { at, .. }) = self;
+        | Detail::Path { at, .. }
+        | Detail::Directory { at, .. }) = self;
         *at
     }
 
@@ -52,14 +62,18 @@ impl Detail {
         | Detail::Chown { at }
         | Detail::Utimes { at }
         | Detail::File { at, .. }
-        | Detail::Path { at, .. }) = &mut self;
+        | Detail::Path { at, .. }
+        | Detail::Directory { at, .. }) = &mut self;
         *at += events;
         self
     }
 
-    /// Whether it has times, which differ from one run of a program to the next.
+    /// Whether it has times or a temporary path, which differ from one run of a program to the next.
     pub(super) fn is_stat(&self) -> bool {
-        matches!(self, Detail::File { .. } | Detail::Path { .. })
+        matches!(
+            self,
+            Detail::File { .. } | Detail::Path { .. } | Detail::Directory { .. }
+        )
     }
 }
 
@@ -127,6 +141,15 @@ impl Recording {
         let details = self.details().collect();
         self.data.truncate(self.written().len());
         details
+    }
+
+    /// Where the program saw the recorded directory, if the recording says so.
+    pub fn directory(&self) -> Option<PathBuf> {
+        let mut initial = self.details().take_while(|detail| detail.at() == 0);
+        initial.find_map(|detail| match detail {
+            Detail::Directory { path, .. } => Some(path.into()),
+            _ => None,
+        })
     }
 
     /// The printed lines, byte for byte, without their line ends.

@@ -134,6 +134,7 @@ impl Recording {
                 (Detail::File { at, stat, .. } | Detail::Path { at, stat, .. }, _) => {
                     *at <= self.events.len() && stat.atime.1.max(stat.mtime.1) < 1_000_000_000
                 }
+                (Detail::Directory { at, .. }, _) => *at == 0,
                 (Detail::Ranges { .. }, Some(Op::Sync { .. }))
                 | (Detail::Line { .. }, Some(Op::Print { .. }))
                 | (Detail::Chown { .. } | Detail::Utimes { .. }, Some(Op::Mode { .. })) => true,
