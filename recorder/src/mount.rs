@@ -186,7 +186,7 @@ impl Mount {
         self.shared.keeper.ask(Job::Stop);
         let joined = self.keeper.take().map_or(Ok(()), JoinHandle::join);
         self.shared.turns.close();
-        session.end()?;
+        session.end(&self.point.path())?;
         joined.map_err(|_| io::Error::other("a thread of the mount panicked"))
     }
 }

@@ -87,8 +87,8 @@ impl Drop for MountPoint {
         // The library may not exist. A directory that can't be removed is empty, and in use by a
         // process that the recorder did not start.
         let _ = std::fs::remove_file(library_path(&self.base));
-        let removed =
-            std::fs::remove_dir(self.path()).and_then(|()| std::fs::remove_dir(&self.base));
+        let _ = std::fs::remove_dir(self.path()); // The session may have removed it.
+        let removed = std::fs::remove_dir(&self.base);
         if let Some(mut input) = self.watcher.stdin.take()
             && removed.is_ok()
         {

@@ -1,6 +1,7 @@
 //! The FUSE session of a `Mount`: answers the kernel's requests in the background until `end`.
 
 use std::io;
+use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Mutex, PoisonError};
 use std::thread::Builder;
@@ -35,8 +36,11 @@ impl Session {
     }
 
     /// Unmounts, and waits up to `END_TIMEOUT` for the remaining requests to be answered.
-    pub fn end(mut self) -> io::Result<()> {
+    pub fn end(mut self, mount_point: &Path) -> io::Result<()> {
         self.unmounter.unmount()?;
+        // Mount namespaces, such as those of another search's checks, keep their copy of the mount
+        // until its mount point is gone. If this fails, `MountPoint` tries again.
+        let _ = std::fs::remove_dir(mount_point);
         let ended = self
             .ended
             .into_inner()
