@@ -1,15 +1,21 @@
 //! The user's check: what it may be, and how it is run on the files that a crash left.
 //!
 //! [`Checker`] writes each state of the simulated disk to real files. [`CheckRunner`] runs the
-//! check on them. The modules `verdicts` and `unchanged` avoid redundant work.
+//! check on them, under a `supervisor` and in the `isolation` that the system allows. The modules
+//! `verdicts` and `state_dir` avoid redundant work.
 
 mod budget;
 mod checker;
+mod isolation;
+mod listeners;
 mod message;
+mod patch;
+mod place;
 mod process;
 mod runner;
 mod server;
-mod unchanged;
+mod state_dir;
+mod supervisor;
 mod verdicts;
 mod watch;
 
@@ -20,8 +26,9 @@ use std::sync::Arc;
 
 pub(crate) use budget::Budget;
 pub(crate) use checker::{Checker, trouble_in};
-pub use process::kill_checks_and_exit;
+pub use isolation::Isolation;
 pub(crate) use runner::CheckRunner;
+pub use supervisor::kill_checks_and_exit;
 
 /// How to check the files that a crash left in `DIR`. `ACKS` is a file with the lines that the
 /// program printed before the crash. The check should verify that they are still true.
@@ -73,7 +80,9 @@ pub enum Trouble {
     #[error("the program does not start again on its own files, so give a --check: {0}")]
     NoRestart(String),
     #[error(
-        "the check's answers differ from run to run: it failed ({0}), and passed on the same files"
+        "the check's answers differ from run to run: it failed ({0}), and passed on the same \
+         files. If parallel checks share a port, pass --private-network; if they share a file, put \
+         $AFTERIMAGE_JOB into its name, or pass --jobs 1"
     )]
     Flaky(String),
     #[error("the server answers with more than one line; the second is: {0}")]

@@ -7,7 +7,7 @@ use afterimage_disk::explain::{Explained, Options, Progress, search_recording};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
-use crate::check::{Budget, Check, Checker, Trouble, trouble_in};
+use crate::check::{Budget, Check, Checker, Isolation, Trouble, trouble_in};
 use crate::recording::Recording;
 use crate::recovery::{SecondCrashes, crash_recoveries};
 use crate::report::{TestReport, TestResult};
@@ -105,6 +105,16 @@ pub fn search<'a>(
     explore: &Explore,
     watch: &(dyn Fn(&Progress) -> bool + Sync),
 ) -> Result<TestResult<'a>, Trouble> {
+    search_isolated(recording, explore, Isolation::default(), watch)
+}
+
+/// [`search`], with more than the usual isolation of the checks.
+pub fn search_isolated<'a>(
+    recording: &'a Recording,
+    explore: &Explore,
+    isolation: Isolation,
+    watch: &(dyn Fn(&Progress) -> bool + Sync),
+) -> Result<TestResult<'a>, Trouble> {
     let profile = explore.options.profile;
     let no_scratch = |source| Trouble::LayOut {
         dir: std::env::temp_dir(),
@@ -115,7 +125,7 @@ pub fn search<'a>(
         _ => (SOUND_MAX, explore.time / 3),
     };
     let budget = Budget::new(explore.time - kept_for_second, watch);
-    let checker = Checker::new(explore, recording, &budget).map_err(no_scratch)?;
+    let checker = Checker::new(explore, isolation, recording, &budget).map_err(no_scratch)?;
     checker.begin(&finished(recording, profile).map_err(Trouble::Play)?)?;
     let options = Options {
         sound_max,
@@ -134,7 +144,7 @@ pub fn search<'a>(
     if recording.notes.keys().any(|note| crate::leaves_out(note)) {
         coverage.leave_out("crash states that the recording does not show: see its notes");
     }
-    let warnings = Vec::from_iter(checker.warning()?);
+    let warnings = checker.warnings()?;
     let found = Found {
         explained,
         second,
@@ -142,7 +152,7 @@ pub fn search<'a>(
         as_before: outcome.suppressed,
         set_aside: checker.set_aside(),
     };
-    let report = TestReport {
+    let mut report = TestReport {
         search: explore.describe(),
         complete: coverage.is_complete(),
         coverage: Some(coverage),
@@ -155,6 +165,7 @@ pub fn search<'a>(
         shard: Some(options.shard).filter(|shard| *shard != Shard::ALL),
         ..TestReport::of(recording, &found, profile.name)
     };
+    report.notes.extend(checker.notes());
     Ok(TestResult {
         recording,
         found,

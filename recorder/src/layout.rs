@@ -13,8 +13,10 @@ use std::ops::ControlFlow;
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
 use std::path::{Path, PathBuf};
 
-use afterimage_disk::disk::{Attributes, Entry, Kind, SimFs};
-use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
+use afterimage_disk::disk::{Attributes, Entry, Kind, SimFs, Stat};
+use rustix::fs::{
+    AtFlags, CWD, FileType, Mode, Timespec, Timestamps, UTIME_NOW, mknodat, utimensat,
+};
 
 use crate::recording::Rights;
 
@@ -27,7 +29,7 @@ const SET_ID: u32 = 0o6000;
 /// and times that they have on the disk. Where it has none, `rights` counts. Owners are restored
 /// only when running as root.
 pub fn lay_out(disk: &SimFs, rights: &Rights<'_>, dir: &Path) -> io::Result<()> {
-    lay_out_with(disk, disk.entries(), rights, dir, &mut |_, _| false)
+    lay_out_with(disk, disk.entries(), rights, dir, &mut |_, _, _| false)
 }
 
 /// Like [`lay_out`], for a recording that anybody may have made: nothing gets a set-user-id or
@@ -38,18 +40,19 @@ pub fn lay_out_without_set_id(
     dir: &Path,
 ) -> io::Result<Vec<String>> {
     let mut layout = Layout::new(disk, rights, SET_ID);
-    layout.write(disk.entries(), dir, &mut |_, _| false)?;
+    layout.write(disk.entries(), dir, &mut |_, _, _| false)?;
     Ok(layout.masked)
 }
 
 /// Like `lay_out`, for the given `entries`. `reuse` is asked first for each file: it may put an
-/// existing copy with the right bytes and owner at the path, and returns whether it did.
+/// existing copy with the right bytes and attributes at the path, and returns whether it did. For a
+/// directory, it may put one there that is as new, except for files that it then claims.
 pub(crate) fn lay_out_with(
     disk: &SimFs,
     entries: Vec<Entry>,
     rights: &Rights<'_>,
     dir: &Path,
-    reuse: &mut dyn FnMut(&Entry, &Path) -> bool,
+    reuse: &mut dyn FnMut(&Entry, Attributes, &Path) -> bool,
 ) -> io::Result<()> {
     Layout::new(disk, rights, /* mask */ 0).write(entries, dir, reuse)
 }
@@ -78,7 +81,7 @@ impl<'a> Layout<'a> {
         &mut self,
         entries: Vec<Entry>,
         dir: &Path,
-        reuse: &mut dyn FnMut(&Entry, &Path) -> bool,
+        reuse: &mut dyn FnMut(&Entry, Attributes, &Path) -> bool,
     ) -> io::Result<()> {
         let mut files: BTreeMap<u64, PathBuf> = BTreeMap::new();
         let mut dirs = vec![(String::new(), dir.to_owned(), self.disk.root_attributes())];
@@ -90,7 +93,9 @@ impl<'a> Layout<'a> {
             attributes.mode = mode.or(Some(0o644));
             match &entry.kind {
                 Kind::Dir => {
-                    fs::create_dir(&to)?;
+                    if !reuse(&entry, attributes, &to) {
+                        fs::create_dir(&to)?;
+                    }
                     attributes.mode = mode;
                     dirs.push((entry.path, to, attributes));
                     continue;
@@ -100,12 +105,13 @@ impl<'a> Layout<'a> {
                         fs::hard_link(first, &to)?;
                         continue;
                     }
-                    if !reuse(&entry, &to) {
-                        let mut options = File::options();
-                        let file = options.write(true).create_new(true).mode(0o600).open(&to)?;
-                        write(self.disk, entry.id, *len, &file)?;
-                    }
                     files.insert(entry.id, to.clone());
+                    if reuse(&entry, attributes, &to) {
+                        continue;
+                    }
+                    let mut options = File::options();
+                    let file = options.write(true).create_new(true).mode(0o600).open(&to)?;
+                    write(self.disk, entry.id, *len, &file)?;
                 }
                 Kind::Symlink { target } => {
                     symlink(target, &to)?;
@@ -136,18 +142,22 @@ impl<'a> Layout<'a> {
             self.masked
                 .extend((mode & self.mask != 0).then(|| path.to_owned()));
         }
-        if let Some(stat) = attributes.stat {
-            let time = |(tv_sec, nanos): (i64, u32)| {
-                let tv_nsec = nanos.into();
-                Timespec { tv_sec, tv_nsec }
-            };
-            let times = Timestamps {
-                last_access: time(stat.atime),
-                last_modification: time(stat.mtime),
-            };
-            utimensat(CWD, to, &times, AtFlags::SYMLINK_NOFOLLOW)?;
+        if attributes.stat.is_some() {
+            utimensat(CWD, to, &times(attributes.stat), AtFlags::SYMLINK_NOFOLLOW)?;
         }
         Ok(())
+    }
+}
+
+/// The times that a file gets: the current time if it has none.
+pub(crate) fn times(stat: Option<Stat>) -> Timestamps {
+    let time = |time: Option<(i64, u32)>| {
+        let (tv_sec, tv_nsec) = time.map_or((0, UTIME_NOW), |(of, nanos)| (of, nanos.into()));
+        Timespec { tv_sec, tv_nsec }
+    };
+    Timestamps {
+        last_access: time(stat.map(|stat| stat.atime)),
+        last_modification: time(stat.map(|stat| stat.mtime)),
     }
 }
 

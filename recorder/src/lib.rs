@@ -26,9 +26,9 @@ pub use afterimage_disk::recording;
 
 pub use check::Trouble;
 #[doc(hidden)]
-pub use check::{Check, Function, kill_checks_and_exit};
+pub use check::{Check, Function, Isolation, kill_checks_and_exit};
 #[doc(hidden)]
-pub use explore::{Explore, Found, explore, search};
+pub use explore::{Explore, Found, explore, search, search_isolated};
 #[doc(hidden)]
 pub use layout::{lay_out, lay_out_without_set_id};
 #[doc(hidden)]

@@ -95,7 +95,7 @@ pub(crate) fn crash_recoveries(
         program: recording,
         checker,
         mount: &mount,
-        runner: CheckRunner::new(&explore.check, &preload),
+        runner: checker.runner(&preload)?,
         check_limit: explore.check_limit,
         left_out: BTreeSet::new(),
     };
@@ -209,13 +209,15 @@ impl RecoveryRecorder<'_, '_> {
             // It may have needed an operation that the recorder refuses, or more time.
             self.leave_out("the rest of some recoveries: the check failed while it was recorded");
         }
-        let (changes, details) = dir.take_with_details();
+        let (changes, mut details) = dir.take_with_details();
         if changes.events.iter().all(|event| event.op.is_print()) {
             return Ok(None);
         }
         let mut recovery = if is_kill {
             self.program.until(crash.at)
         } else {
+            let path = self.program.directory();
+            details.splice(..0, path.and_then(|path| Detail::directory(&path)));
             Recording {
                 command: vec!["the recovery".to_owned()],
                 before,

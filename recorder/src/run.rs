@@ -5,6 +5,7 @@ mod interpreter;
 mod program;
 pub(crate) use program::{command, print_at_once};
 mod supervisor;
+pub(crate) use supervisor::kill_all;
 
 use std::ffi::OsString;
 use std::io;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::mount::{Mount, MountError, TreeError};
-use crate::recording::{End, Recording};
+use crate::recording::{Detail, End, Recording};
 use crate::source::Sampler;
 use supervisor::Supervised;
 
@@ -77,7 +78,8 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
     if saw_raw_syncs {
         dir.saw_all_syncs();
     }
-    let (mut changes, details) = dir.take_with_details();
+    let (mut changes, mut details) = dir.take_with_details();
+    details.splice(..0, Detail::directory(dir.path()));
     drop(dir);
     mount.close()?;
     if !saw_raw_syncs {

@@ -23,6 +23,18 @@ pub fn begin_write_back(file: &OwnedFd) {
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
+/// Whether no other descriptor and no memory map of any process refers to the file: only then does
+/// the kernel grant a write lease. `false` where leases are not available.
+pub fn is_only_user_of(file: &impl AsRawFd) -> bool {
+    const F_SETSIG: libc::c_int = 10;
+    // SAFETY: no pointer is passed.
+    let set = |what, to: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), what, to) == 0 };
+    // Opening the file meanwhile would send `SIGIO`, which kills. `SIGURG` is ignored.
+    set(F_SETSIG, libc::SIGURG)
+        && set(libc::F_SETLEASE, libc::F_WRLCK)
+        && set(libc::F_SETLEASE, libc::F_UNLCK)
+}
+
 /// Sends an `ioctl` without data (see `mount/codes.rs`) to the mount, and waits for the reply.
 pub fn send_ioctl(file: &impl AsRawFd, code: u32) {
     // SAFETY: the argument is null, so no memory is accessed. The result is ignored, because a

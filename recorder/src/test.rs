@@ -9,8 +9,8 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explore::Level;
 
-use crate::check::{Check, Trouble};
-use crate::explore::{Explore, search};
+use crate::check::{Check, Isolation, Trouble};
+use crate::explore::{Explore, search_isolated};
 use crate::recording::{End, Recording};
 use crate::report::{Outcome, TestReport};
 use crate::run::{Program, RecordError, record};
@@ -36,6 +36,7 @@ use crate::run::{Program, RecordError, record};
 pub struct Test {
     program: Program,
     explore: Explore,
+    isolation: Isolation,
     require_complete: bool,
 }
 
@@ -48,6 +49,7 @@ impl Test {
         Test {
             program: Program::new(&program),
             explore: Explore::new(Check::Restart(program)),
+            isolation: Isolation::default(),
             require_complete: false,
         }
     }
@@ -59,6 +61,22 @@ impl Test {
         check: impl Fn(&Path, &[String]) -> Result<(), String> + Send + Sync + 'static,
     ) -> Self {
         self.explore.check = Check::Function(Arc::new(check));
+        self
+    }
+
+    /// Like [`Test::check`], with a shell command that runs as `COMMAND DIR ACKS`. Unlike a closure,
+    /// it is isolated: it sees the files at the path where the program saw them, it has a timeout,
+    /// and what it leaves running is killed.
+    pub fn check_command(mut self, command: impl Into<String>) -> Self {
+        self.explore.check = Check::Command(command.into());
+        self
+    }
+
+    /// Gives each check a network of its own, with only a loopback interface, so that parallel
+    /// checks can use the same port. Where that is not possible, as for a closure, checks run one
+    /// at a time on the host's network, and the report says so.
+    pub fn private_network(mut self) -> Self {
+        self.isolation.private_network = true;
         self
     }
 
@@ -117,7 +135,7 @@ impl Test {
     pub fn report(&self) -> Result<(TestReport, String), TestError> {
         let recording = record(&self.program, /* stop */ &AtomicBool::new(false))?;
         succeeded(&recording)?;
-        let result = search(&recording, &self.explore, /* go on? */ &|_| true)?;
+        let result = search_isolated(&recording, &self.explore, self.isolation, &|_| true)?;
         let text = result.to_string();
         Ok((result.report, text))
     }

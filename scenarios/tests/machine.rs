@@ -20,6 +20,14 @@ pub fn ptrace() -> Result<(), String> {
     traced.map(drop).map_err(|error| format!("ptrace: {error}"))
 }
 
+/// The right to make mount, PID and network namespaces, if need be in a user namespace.
+pub fn namespaces() -> Result<(), &'static str> {
+    let mut unshare = std::process::Command::new("unshare");
+    let made = unshare.args(["-Urmnpf", "--mount-proc", "true"]).output();
+    let is_allowed = made.is_ok_and(|made| made.status.success());
+    is_allowed.then_some(()).ok_or("`unshare -Urmnpf` fails")
+}
+
 /// Where a browser is: in `CHROMIUM`, or on the path.
 pub fn browser() -> Result<PathBuf, &'static str> {
     let named = std::env::var_os("CHROMIUM").map(PathBuf::from);

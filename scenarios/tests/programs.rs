@@ -3,6 +3,7 @@
 //! 1 a bug was found, 2 an error, 3 inconclusive, 130 interrupted.
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
+mod isolation;
 mod verdicts;
 
 use std::fs;
@@ -251,29 +252,33 @@ fn the_shards_of_a_search_find_what_takes_two_crashes() {
     shell.run_expecting("afterimage merge 0.json 1.json 2.json 3.json 4.json", 1);
 }
 
-/// The check sends SIGINT to `afterimage` the first time that it is recorded as a recovery. Its
-/// directory is then under the recorder's mount point, `files/`.
+/// The check sends SIGINT to `afterimage` the first time that it is recorded as a recovery. It then
+/// has the recorder's library.
 #[test]
 fn a_search_that_stops_among_the_second_crashes_is_not_complete() {
     require!(fuse());
     let shell = Shell::new();
-    let check = "#!/bin/sh\ncase $1 in */files/*) mkdir once && kill -INT $PPID; esac\n\
+    let check = "#!/bin/sh\ncase $LD_PRELOAD in */preload.so*) mkdir once && kill -INT $PPID; esac\n\
                  echo opened >> $1/log\n";
     shell.script("check", check);
     let report = shell.test("--depth 2 --check ./check", "./save sync sync", 130);
     assert_eq!(report["complete"], false, "{report}");
 }
 
-/// A terminal sends the signal to all processes of the tool's group. Here the server does that.
+/// A terminal sends the signal to all processes of the tool's group. Here a process of that group
+/// does it, when the server asks for it.
 #[test]
 fn ctrl_c_does_not_kill_the_server_and_leaves_a_report() {
     require!(fuse());
     let shell = Shell::new();
     let serve = "#!/bin/sh\nwhile read -r _; do\n\
-                 [ $((asked += 1)) -ne 5 ] || kill -INT -$PPID\necho ok\ndone\n";
+                 [ $((asked += 1)) -ne 5 ] || { echo > now; read -r _ < sent; }\necho ok\ndone\n";
     shell.script("serve", serve);
+    let terminal = "#!/bin/sh\nmkfifo now sent\n\
+                    { read -r _ < now; kill -INT 0; echo > sent; } > /dev/null 2>&1 &\nexec \"$@\"\n";
+    shell.script("terminal", terminal);
     let stopped = shell.run_expecting(
-        "setsid -w afterimage test --jobs 1 --server ./serve -- ./save : :",
+        "setsid -w ./terminal afterimage test --jobs 1 --server ./serve -- ./save : :",
         130,
     );
     let printed = String::from_utf8_lossy(&stopped.stdout);

@@ -8,11 +8,14 @@
 //! `explore.rs` makes the checker and calls `begin`. The search then uses it as a [`StateChecker`].
 //! A [`Trouble`] means that checking itself does not work, not that a state is bad.
 
+mod trial;
+
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use afterimage_disk::disk::{Entry, SimFs};
@@ -21,13 +24,12 @@ use afterimage_disk::explain::{
 };
 use tempfile::TempDir;
 
+use super::isolation::{Isolation, Jobs};
 use super::message::Failure;
-use super::unchanged::UnchangedFiles;
+use super::state_dir::StateDir;
 use super::verdicts::Verdicts;
-use super::watch::Watch;
 use super::{Budget, Check, CheckRunner, Trouble, Verdict};
 use crate::explore::Explore;
-use crate::layout::lay_out_with;
 use crate::lock;
 use crate::recording::{Recording, Rights};
 
@@ -45,10 +47,19 @@ pub(crate) struct Checker<'a> {
     has_opened: AtomicBool,
     /// Whether the check has failed, has used a directory, or may have done so unobserved.
     may_use_files: AtomicBool,
-    root: TempDir,
+    /// Whether a check has run into its time limit.
+    has_timed_out: AtomicBool,
+    /// The slots come before `jobs` and `root`, so that their processes end first.
     idle: Mutex<Vec<Slot<'a>>>,
-    /// How many slots and states there have been. Their files are named by these numbers.
-    slots: AtomicU64,
+    jobs: Jobs,
+    root: TempDir,
+    /// Held while a slot is in use: for writing by a check that has to run alone.
+    running: RwLock<()>,
+    /// Why all checks run alone, once that is known.
+    clash: OnceLock<String>,
+    /// Set if the check failed in namespaces, and passed without them.
+    failure_in_namespaces: OnceLock<String>,
+    /// How many states there have been. Their directories are named by this number.
     states: AtomicU64,
     verdicts: Mutex<Verdicts>,
     budget: &'a Budget<'a>,
@@ -69,11 +80,13 @@ pub(crate) fn trouble_in(error: Option<SearchError>) -> Result<(), Trouble> {
 
 /// The resources for checking one state at a time. A thread takes one from `idle` for each check.
 struct Slot<'a> {
-    /// Sees which files the check opens or changes, so that verdicts and files can be reused.
-    watch: Option<Watch>,
-    unchanged: UnchangedFiles,
-    acks: PathBuf,
     runner: CheckRunner<'a>,
+    files: StateDir,
+    acks: PathBuf,
+    /// Whether no other check runs meanwhile.
+    is_alone: bool,
+    /// Whether the latest check found an address in use, which another one may have held.
+    may_have_clashed: bool,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -85,6 +98,7 @@ enum Cache {
 impl<'a> Checker<'a> {
     pub fn new(
         explore: &'a Explore,
+        isolation: Isolation,
         recording: &'a Recording,
         budget: &'a Budget<'a>,
     ) -> std::io::Result<Self> {
@@ -102,38 +116,40 @@ impl<'a> Checker<'a> {
             slow_checks: AtomicU64::new(0),
             has_opened: AtomicBool::new(false),
             may_use_files: AtomicBool::new(false),
-            root,
+            has_timed_out: AtomicBool::new(false),
             idle: Mutex::default(),
-            slots: AtomicU64::new(0),
+            jobs: Jobs::new(&explore.check, isolation, recording, root.path()),
+            root,
+            running: RwLock::default(),
+            clash: OnceLock::new(),
+            failure_in_namespaces: OnceLock::new(),
             states: AtomicU64::new(0),
             verdicts: Mutex::default(),
             budget,
         })
     }
 
-    /// Tries the check without a crash. It must accept the program's final files, twice.
-    pub fn begin(&self, files: &SimFs) -> Result<(), Trouble> {
-        use explain::Verdict::{Fail, Pass, Stopped};
-        let check = || self.verdict(files, self.printed.len(), Cache::Bypass);
-        let first = check()?;
-        let again = if self.budget.has_time() {
-            check()?
-        } else {
-            Stopped
-        };
-        match (first, again) {
-            (Pass, Fail(message)) | (Fail(message), Pass) => Err(Trouble::Flaky(message)),
-            (Fail(message), _) | (_, Fail(message)) => Err(match self.explore.check {
-                Check::Restart(_) => Trouble::NoRestart(message),
-                _ => Trouble::Refused(message),
-            }),
-            _ => Ok(()),
-        }
+    /// After the search: reasons to doubt the check.
+    pub fn warnings(&self) -> Result<Vec<String>, Trouble> {
+        let not_isolated = self.failure_in_namespaces.get().map(|message| {
+            format!(
+                "the check rejects the program's final files when it runs in namespaces \
+                 ({message}), and accepts them otherwise. So it ran without namespaces"
+            )
+        });
+        Ok(not_isolated.into_iter().chain(self.warning()?).collect())
     }
 
-    /// After the search: a warning if the check's verdicts do not seem to depend on the files.
+    /// After the search: where the isolation of the checks fell short.
+    pub fn notes(&self) -> impl Iterator<Item = String> {
+        let clash = self.clash.get().filter(|_| self.explore.options.jobs > 1);
+        let clash = clash.map(|why| format!("checks ran one at a time: {why}"));
+        self.jobs.note().into_iter().chain(clash)
+    }
+
+    /// A warning if the check's verdicts do not seem to depend on the files.
     #[allow(clippy::disallowed_methods)] // A check reads real files.
-    pub fn warning(&self) -> Result<Option<String>, Trouble> {
+    fn warning(&self) -> Result<Option<String>, Trouble> {
         let advice = match &self.explore.check {
             Check::Restart(_) => return Ok(None),
             _ if self.may_use_files.load(Ordering::Relaxed) => return Ok(None),
@@ -147,10 +163,10 @@ impl<'a> Checker<'a> {
         };
         // inotify does not see `stat`, which is all that `test -s FILE` does.
         if self.budget.has_time() {
-            let mut slot = self.slot();
+            let mut slot = self.slot()?;
             let (printed, acks) = self.acks(self.printed.len());
             let empty = self.root.path().join("empty");
-            let made = std::fs::create_dir(&empty).and_then(|()| std::fs::write(&slot.acks, acks));
+            let made = std::fs::create_dir(&empty).and_then(|()| replace(&slot.acks, &acks));
             made.map_err(|source| self.cannot_write(source))?;
             let limit = self.explore.check_limit;
             let verdict = slot.runner.run(&empty, &slot.acks, printed, limit)?;
@@ -184,16 +200,35 @@ impl<'a> Checker<'a> {
         Trouble::LayOut { dir, source }
     }
 
-    fn slot(&self) -> Slot<'a> {
+    /// A runner with a job of its own. `prepare` changes each command before it is started.
+    pub fn runner<'p>(
+        &self,
+        prepare: &'p (dyn Fn(&mut Command) + Sync),
+    ) -> Result<CheckRunner<'p>, Trouble>
+    where
+        'a: 'p,
+    {
+        let job = self.jobs.start().map_err(|source| Trouble::Start {
+            command: "the check's supervisor".to_owned(),
+            source,
+        })?;
+        Ok(CheckRunner::new(&self.explore.check, job, prepare))
+    }
+
+    fn slot(&self) -> Result<Slot<'a>, Trouble> {
         let idle = lock(&self.idle).pop();
-        idle.unwrap_or_else(|| {
-            let number = self.slots.fetch_add(1, Ordering::Relaxed);
-            Slot {
-                watch: Watch::new(),
-                unchanged: UnchangedFiles::new(self.root.path().join(format!("{number}.kept"))),
-                acks: self.root.path().join(format!("{number}.acks")),
-                runner: CheckRunner::new(&self.explore.check, /* prepare */ &|_command| ()),
-            }
+        idle.map_or_else(|| self.new_slot(), Ok)
+    }
+
+    fn new_slot(&self) -> Result<Slot<'a>, Trouble> {
+        let runner = self.runner(&|_command| ())?;
+        let lives_on = matches!(self.explore.check, Check::Server(_) | Check::Function(_));
+        Ok(Slot {
+            acks: self.root.path().join(format!("{}.acks", runner.job.number)),
+            runner,
+            files: StateDir::new(lives_on),
+            is_alone: true,
+            may_have_clashed: false,
         })
     }
 
@@ -222,6 +257,7 @@ impl<'a> Checker<'a> {
             },
         ) = &verdict
         {
+            self.has_timed_out.store(true, Ordering::Relaxed);
             let unconfirmed = format!("{} (no time was left to confirm it)", timeout.message);
             let left = self.budget.limit_of_repeat(limit);
             if let Some(left) = left {
@@ -238,7 +274,9 @@ impl<'a> Checker<'a> {
         if verdict.is_err() {
             self.may_use_files.store(true, Ordering::Relaxed);
         }
-        if let Some(opened) = opened {
+        slot.may_have_clashed =
+            !slot.is_alone && verdict.as_ref().is_err_and(Failure::is_address_in_use);
+        if let Some(opened) = opened.filter(|_| !slot.may_have_clashed) {
             // The verdict also holds for states that differ only in the bytes of unopened files.
             lock(&self.verdicts).add(&entries, context, opened, verdict.clone());
         }
@@ -247,7 +285,6 @@ impl<'a> Checker<'a> {
 
     /// Writes a state out and runs the check on it. Also returns the files that the check opened,
     /// if they are known.
-    #[allow(clippy::disallowed_methods)] // A check reads real files.
     fn run(
         &self,
         slot: &mut Slot<'_>,
@@ -261,60 +298,96 @@ impl<'a> Checker<'a> {
         // when it gets the next state, and then delete some of them by name.
         let state = self.states.fetch_add(1, Ordering::Relaxed);
         let dir = self.root.path().join(format!("state-{state}"));
-        // Moves in a file that the previous check left unchanged, instead of writing it again. Such
-        // files are matched by content alone, so none is reused if some have other owners.
-        let mut reuse = |entry: &Entry, to: &Path| {
-            self.rights.owners.is_empty() && slot.unchanged.move_to(entry, to)
-        };
-        std::fs::create_dir(&dir)
-            .and_then(|()| lay_out_with(disk, entries.to_vec(), &self.rights, &dir, &mut reuse))
-            .and_then(|()| std::fs::write(&slot.acks, acks))
+        let written = slot.files.write(disk, entries, &self.rights, &dir);
+        written
+            .and_then(|()| replace(&slot.acks, &acks))
             .map_err(|source| self.cannot_write(source))?;
-        let mut watch = slot.watch.as_mut();
-        let are_files_watched = watch.as_mut().is_some_and(|w| w.begin(&dir, entries));
         // Directories are watched only until it is clear that the check uses them.
-        let are_dirs_watched = !self.may_use_files.load(Ordering::Relaxed)
-            && watch
-                .as_mut()
-                .is_some_and(|w| w.add_directories(&dir, entries));
+        let are_dirs_watched =
+            !self.may_use_files.load(Ordering::Relaxed) && slot.files.watch_directories(entries);
         let verdict = slot.runner.run(&dir, &slot.acks, printed, limit)?;
-        // A server may keep files open, so each file that it opened counts as changed.
-        let has_ended = !matches!(self.explore.check, Check::Server(_));
-        let touched = watch.and_then(|watch| watch.touched(has_ended));
+        let touched = slot.files.touched();
+        // What the check has mounted on a file or directory would move along with it.
+        let supervisor = slot.runner.job.supervisor.as_ref();
+        if supervisor.is_some_and(|supervisor| supervisor.have_mounts_changed()) {
+            slot.files.forget_files();
+        }
         if !are_dirs_watched || touched.as_ref().is_none_or(|touched| touched.anything) {
             self.may_use_files.store(true, Ordering::Relaxed);
         }
-        let touched = touched.filter(|_| are_files_watched);
-        if touched
-            .as_ref()
-            .is_some_and(|files| !files.opened.is_empty())
-        {
+        let opened = touched.and_then(|touched| touched.opened);
+        if opened.as_ref().is_some_and(|files| !files.is_empty()) {
             self.has_opened.store(true, Ordering::Relaxed);
         }
         // inotify is trusted only once it has seen this check open a file: one that reads through
         // another filesystem, such as an overlay, may cause no events at all.
-        let touched = touched.filter(|_| self.has_opened.load(Ordering::Relaxed));
-        if let Some(touched) = &touched {
-            slot.unchanged.keep(&dir, entries, &touched.changed);
-        }
-        // If something still writes there, a part may remain. It is removed with `root`.
-        let _ = std::fs::remove_dir_all(&dir);
-        Ok((verdict, touched.map(|touched| touched.opened)))
+        let opened = opened.filter(|_| self.has_opened.load(Ordering::Relaxed));
+        Ok((verdict, opened))
     }
 
-    /// Like `ask`, but with `--integrity` and `--known` applied.
+    /// Runs a check beside the others, or alone if they may disturb it. A repeat always runs alone,
+    /// so that no finding comes from a clash between checks.
     fn verdict(
         &self,
         disk: &SimFs,
         acknowledged: usize,
         cache: Cache,
     ) -> Result<explain::Verdict, Trouble> {
-        let mut slot = self.slot();
-        let verdict = self.verdict_in(&mut slot, disk, acknowledged, cache);
-        lock(&self.idle).push(slot);
-        verdict
+        let check = |is_alone| -> Result<_, Trouble> {
+            let mut slot = self.slot()?;
+            (slot.is_alone, slot.may_have_clashed) = (is_alone, false);
+            let verdict = self.verdict_in(&mut slot, disk, acknowledged, cache);
+            let may_have_clashed = slot.may_have_clashed;
+            lock(&self.idle).push(slot);
+            Ok((verdict?, may_have_clashed))
+        };
+        if self.explore.options.jobs <= 1 {
+            return Ok(check(/* is_alone */ true)?.0);
+        }
+        let mut in_use = None;
+        if cache == Cache::Use {
+            let _beside = self.running.read().unwrap_or_else(PoisonError::into_inner);
+            if self.clash.get().is_none() {
+                match check(/* is_alone */ false)? {
+                    (explain::Verdict::Fail(message), true) => in_use = Some(message),
+                    (verdict, _) => return Ok(verdict),
+                }
+            }
+        }
+        let _alone = self.running.write().unwrap_or_else(PoisonError::into_inner);
+        // The wait may have been long.
+        if cache == Cache::Use && !self.budget.has_time() {
+            return Ok(explain::Verdict::Stopped);
+        }
+        if in_use.is_some() {
+            self.end_servers();
+        }
+        let (verdict, _) = check(/* is_alone */ true)?;
+        if let Some(message) = in_use.filter(|_| verdict == explain::Verdict::Pass) {
+            let why = format!("one failed only beside another ({message})");
+            self.run_alone(&why, /* is_of_network */ true);
+        }
+        Ok(verdict)
     }
 
+    /// From now on, checks run one at a time.
+    fn run_alone(&self, why: &str, is_of_network: bool) {
+        let advice = if !is_of_network || self.jobs.wants_network() || !self.jobs.has_namespaces() {
+            "To run them in parallel, make the address depend on $AFTERIMAGE_JOB"
+        } else {
+            "With --private-network they can run in parallel"
+        };
+        self.clash.get_or_init(|| format!("{why}. {advice}"));
+    }
+
+    /// An idle `--server` check may hold an address. No slot may be in use.
+    fn end_servers(&self) {
+        for slot in lock(&self.idle).iter_mut() {
+            slot.runner.end_server();
+        }
+    }
+
+    /// Like `ask`, but with `--integrity` and `--known` applied.
     fn verdict_in(
         &self,
         slot: &mut Slot<'_>,
@@ -328,6 +401,9 @@ impl<'a> Checker<'a> {
         // Slurm ends a job by signalling all its processes, so the signal may have killed the check.
         if !failure.is_timeout && self.budget.is_cancelled() {
             return Ok(explain::Verdict::Stopped);
+        }
+        if slot.may_have_clashed {
+            return Ok(explain::Verdict::Fail(failure.message));
         }
         // `--integrity` accepts a state that is right for fewer acknowledgements.
         for earlier in (0..acknowledged).take_while(|_| self.explore.integrity) {
@@ -363,6 +439,14 @@ impl StateChecker for Checker<'_> {
     fn may_reject_initial_files(&self) -> bool {
         true
     }
+}
+
+/// Writes a new file: the previous check may have changed more than the bytes of the old one.
+#[allow(clippy::disallowed_methods)] // A check reads real files.
+fn replace(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
+    // It may not exist. If it can't be removed, the next call fails.
+    let _ = std::fs::remove_file(path);
+    std::io::Write::write_all(&mut std::fs::File::create_new(path)?, bytes)
 }
 
 /// A temporary directory. It is in memory, if possible: thousands of states are written there.

@@ -57,6 +57,12 @@ impl Failure {
         }
     }
 
+    /// Whether it is `EADDRINUSE`, in the words of libc, Node or the JVM.
+    pub fn is_address_in_use(&self) -> bool {
+        let texts = ["ddress already in use", "ddress in use", "EADDRINUSE"];
+        texts.iter().any(|text| self.mentions(text))
+    }
+
     pub fn mentions(&self, text: &str) -> bool {
         self.message.contains(text) || self.last_line.contains(text)
     }

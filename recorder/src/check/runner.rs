@@ -2,16 +2,21 @@
 //! command, a long-running server, a restart of the program itself, or a Rust function.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
+use std::os::fd::AsFd;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use afterimage_disk::panics;
 
+use super::isolation::Job;
 use super::message::Failure;
 use super::process::run;
 use super::server::{Answer, Server};
+use super::supervisor::Supervisor;
 use super::{Check, Trouble, Verdict};
 
 pub(crate) struct CheckRunner<'a> {
@@ -20,14 +25,20 @@ pub(crate) struct CheckRunner<'a> {
     prepare: &'a (dyn Fn(&mut Command) + Sync),
     /// The process of a `Check::Server`, which is kept running between states.
     server: Option<Server>,
+    pub(super) job: Job,
 }
 
 impl<'a> CheckRunner<'a> {
-    pub fn new(check: &'a Check, prepare: &'a (dyn Fn(&mut Command) + Sync)) -> Self {
+    pub(super) fn new(
+        check: &'a Check,
+        job: Job,
+        prepare: &'a (dyn Fn(&mut Command) + Sync),
+    ) -> Self {
         CheckRunner {
             check,
             prepare,
             server: None,
+            job,
         }
     }
 
@@ -45,23 +56,24 @@ impl<'a> CheckRunner<'a> {
             let command = command.to_owned();
             move |source| Trouble::Start { command, source }
         };
+        // Where a command finds the files. A server may clean up after a state by name when it has
+        // the next, so it gets a new name each time, and the program's path leads there too.
+        let place = self.job.view.as_ref().map(|view| view.place.clone());
+        let seen = place.as_ref().map_or(dir, |place| &place.path);
         let verdict = match self.check {
             Check::Command(check) => {
                 let mut command = shell(check);
-                command.arg(dir).arg(acks).stdin(Stdio::null());
-                (self.prepare)(&mut command);
-                run(&mut command, limit).map_err(cannot_start(check))?
+                command.arg(seen).arg(acks);
+                let verdict =
+                    no_input().and_then(|input| self.command(command, &input, dir, limit));
+                verdict.map_err(cannot_start(check))?
             }
             Check::Server(check) => {
-                let mut server = if let Some(server) = self.server.take() {
-                    server
-                } else {
-                    let mut command = shell(check);
-                    (self.prepare)(&mut command);
-                    Server::start(command).map_err(cannot_start(check))?
-                };
-                match server.ask(dir, acks, limit).map_err(cannot_start(check))? {
-                    Answer::Verdict(verdict) => {
+                match self
+                    .ask(check, dir, acks, limit)
+                    .map_err(cannot_start(check))?
+                {
+                    Answer::Verdict(verdict, server) => {
                         self.server = Some(server);
                         verdict
                     }
@@ -75,34 +87,94 @@ impl<'a> CheckRunner<'a> {
                 let name = program
                     .first()
                     .map_or("".into(), |name| name.to_string_lossy());
-                let mut command = restart_command(program, dir).map_err(cannot_start(&name))?;
-                (self.prepare)(&mut command);
-                run(&mut command, limit).map_err(cannot_start(&name))?
+                let verdict = restart_command(program, seen)
+                    .and_then(|(command, input)| self.command(command, &input, dir, limit));
+                verdict.map_err(cannot_start(&name))?
             }
             Check::Function(check) => {
                 let verdict = panics::caught(|| check(dir, printed)).flatten();
                 verdict.map_err(|message| Failure::new(&message))
             }
         };
+        if let Some(place) = &place {
+            let dir = seen.to_owned();
+            place
+                .verify()
+                .map_err(|source| Trouble::LayOut { dir, source })?;
+        }
         // Mask the temporary paths, which differ from run to run and from job to job.
-        let (dir, acks) = (dir.to_string_lossy(), acks.to_string_lossy());
-        let masked = |text: &str| text.replace(&*dir, "DIR").replace(&*acks, "ACKS");
+        let [dir, seen, acks] = [dir, seen, acks].map(Path::to_string_lossy);
+        let masked = |text: &str| {
+            let text = text.replace(&*dir, "DIR").replace(&*seen, "DIR");
+            text.replace(&*acks, "ACKS")
+        };
         Ok(verdict.map_err(|failure| failure.map(masked)))
+    }
+
+    /// The next state starts a new server, if the check is one.
+    pub fn end_server(&mut self) {
+        self.server = None;
+    }
+
+    /// Completes a command, and returns the supervisor that is to start it.
+    fn prepare(&self, command: &mut Command) -> &Arc<Supervisor> {
+        command.env("AFTERIMAGE_JOB", self.job.number.to_string());
+        (self.prepare)(command);
+        let supervisor = self.job.supervisor.as_ref();
+        supervisor.expect("only the job of a function has none")
+    }
+
+    fn command(
+        &self,
+        mut command: Command,
+        input: &File,
+        dir: &Path,
+        limit: Duration,
+    ) -> io::Result<Verdict> {
+        let supervisor = self.prepare(&mut command);
+        let check = |mount: Option<&Path>| {
+            run(
+                |output| supervisor.spawn(&command, [input.as_fd(), output, output], mount),
+                limit,
+            )
+        };
+        match &self.job.view {
+            Some(view) => view.with(dir, check),
+            None => check(None),
+        }
+    }
+
+    fn ask(&mut self, check: &str, dir: &Path, acks: &Path, limit: Duration) -> io::Result<Answer> {
+        if let Some(view) = &self.job.view {
+            view.link(dir)?;
+        }
+        let server = if let Some(server) = self.server.take() {
+            server
+        } else {
+            let mut command = shell(check);
+            Server::start(self.prepare(&mut command), &command)?
+        };
+        server.ask(dir, acks, limit)
     }
 }
 
-/// The program's original command line, with `dir` as its directory.
+#[allow(clippy::disallowed_methods)] // A device.
+fn no_input() -> io::Result<File> {
+    File::open("/dev/null")
+}
+
+/// The program's original command line, with `dir` as its directory, and its input.
 #[allow(clippy::disallowed_methods)] // Opens the program's own input.
-fn restart_command(program: &[OsString], dir: &Path) -> io::Result<Command> {
+fn restart_command(program: &[OsString], dir: &Path) -> io::Result<(Command, File)> {
     let command = crate::run::command(program, &std::env::current_dir()?, dir);
-    let mut command = command.ok_or(io::ErrorKind::InvalidInput)?;
+    let command = command.ok_or(io::ErrorKind::InvalidInput)?;
     // If our stdin is a file, the program reads it again from the start. Input from a terminal or a
     // pipe can't be repeated.
-    command.stdin(match std::fs::metadata("/proc/self/fd/0") {
-        Ok(stdin) if stdin.is_file() => std::fs::File::open("/proc/self/fd/0")?.into(),
-        _ => Stdio::null(),
-    });
-    Ok(command)
+    let input = match std::fs::metadata("/proc/self/fd/0") {
+        Ok(stdin) if stdin.is_file() => File::open("/proc/self/fd/0")?,
+        _ => no_input()?,
+    };
+    Ok((command, input))
 }
 
 /// A command as the user wrote it, to which arguments can be added. Plain words are run without a

@@ -3,22 +3,25 @@
 //! crash. It answers with one line: `ok`, or what is wrong.
 
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, PipeReader, PipeWriter, Read, Write};
+use std::os::fd::AsFd;
 use std::path::Path;
-use std::process::{ChildStdin, ChildStdout, Command, Stdio};
+use std::process::Command;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::Verdict;
 use super::message::Failure;
-use super::process::{ProcessGroup, deadline_after, ending, failure_in, is_readable_before};
+use super::process::{deadline_after, ending, failure_in, is_readable_before};
+use super::supervisor::{Running, Supervisor};
 use crate::sys::now;
 
 pub(super) struct Server {
-    processes: ProcessGroup,
-    questions: ChildStdin,
-    answers: ChildStdout,
+    processes: Running,
+    questions: PipeWriter,
+    answers: PipeReader,
     /// Output of the server that was read, but not yet returned as a line.
     unread: Vec<u8>,
     /// The server's standard error since its last answer.
@@ -26,7 +29,8 @@ pub(super) struct Server {
 }
 
 pub(super) enum Answer {
-    Verdict(Verdict),
+    /// With the server, which can be asked again.
+    Verdict(Verdict, Server),
     /// The server died or timed out, which counts as a failed check. It can't be asked again.
     Broken(Failure),
     /// The server printed an extra line, which would be mistaken for the next answer.
@@ -34,22 +38,22 @@ pub(super) enum Answer {
 }
 
 impl Server {
-    pub fn start(mut command: Command) -> io::Result<Self> {
+    pub fn start(supervisor: &Arc<Supervisor>, command: &Command) -> io::Result<Self> {
         let errors = tempfile::tempfile()?;
         // With `APPEND`, the server writes at the start again after `ask` has emptied the file.
         fcntl_setfl(&errors, OFlags::APPEND)?;
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut processes = ProcessGroup::start(command.stderr(errors.try_clone()?))?;
+        let ((input, questions), (answers, output)) = (io::pipe()?, io::pipe()?);
+        let streams = [input.as_fd(), output.as_fd(), errors.as_fd()];
         Ok(Server {
-            questions: processes.leader.stdin.take().expect("it is piped"),
-            answers: processes.leader.stdout.take().expect("it is piped"),
-            processes,
+            processes: supervisor.spawn(command, streams, None)?,
+            questions,
+            answers,
             unread: Vec::new(),
             errors,
         })
     }
 
-    pub fn ask(&mut self, dir: &Path, acks: &Path, limit: Duration) -> io::Result<Answer> {
+    pub fn ask(mut self, dir: &Path, acks: &Path, limit: Duration) -> io::Result<Answer> {
         if let Some(surplus) = self.next_line(now())? {
             return Ok(Answer::Surplus(surplus));
         }
@@ -72,11 +76,12 @@ impl Server {
         if self.errors.metadata()?.len() > 0 {
             self.errors.set_len(0)?;
         }
-        Ok(Answer::Verdict(match &*answer {
+        let verdict = match &*answer {
             "ok" => Ok(()),
             "" => Err(Failure::new("it answers with an empty line")),
             answer => Err(Failure::new(answer)),
-        }))
+        };
+        Ok(Answer::Verdict(verdict, self))
     }
 
     /// The next line that the server prints. `None`: it has ended, or the time is up. With the

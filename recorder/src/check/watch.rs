@@ -1,6 +1,8 @@
 //! Finds out with `inotify` which files of a crash state the user's check opens or changes. States
 //! that differ only in unopened files then need one check, and unchanged files can be reused.
-//! `checker.rs` calls `begin` before the check, and `touched` after it.
+//!
+//! The files themselves are watched, not their names. So it does not matter through which path,
+//! mount or link the check reaches one, and a watch lasts while its file moves from state to state.
 
 use std::collections::BTreeMap;
 use std::mem::MaybeUninit;
@@ -9,25 +11,22 @@ use std::path::Path;
 
 use afterimage_disk::disk::{Entry, Kind};
 use rustix::fs::inotify::{CreateFlags, ReadFlags, Reader, WatchFlags, add_watch, init};
+use rustix::io::Errno;
 
-/// With more files than this, watching them would cost more than it saves.
-const FILES_MAX: usize = 1_000;
-
-/// The files that a check used, as sorted ids of the simulated disk (`Entry::id`).
-#[derive(Default)]
-pub(super) struct Touched {
-    pub opened: Vec<u64>,
-    /// Files that may have other bytes now, or another path, or may be open for writing.
-    pub changed: Vec<u64>,
-    /// Whether any watched file or directory was used.
-    pub anything: bool,
+/// What was done to a file.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(super) struct Uses {
+    pub opened: bool,
+    /// It may have other bytes now.
+    pub written: bool,
+    /// It may have other attributes or names, or is gone.
+    pub altered: bool,
 }
 
-/// Watches the files themselves, not their names, because a check may move them.
 pub(super) struct Watch {
     events: OwnedFd,
-    /// The file id for each watch descriptor.
-    files: BTreeMap<i32, u64>,
+    uses: BTreeMap<i32, Uses>,
+    is_complete: bool,
 }
 
 impl Watch {
@@ -36,78 +35,58 @@ impl Watch {
         let events = init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).ok()?;
         Some(Watch {
             events,
-            files: BTreeMap::new(),
+            uses: BTreeMap::new(),
+            is_complete: true,
         })
     }
 
-    /// After `begin`: also watches the directories, which report the use of any file in them, new
-    /// ones included. Returns whether all of them are watched.
-    pub fn add_directories(&mut self, dir: &Path, entries: &[Entry]) -> bool {
+    /// Returns the watch descriptor.
+    pub fn add_file(&self, path: &Path) -> Option<i32> {
+        // A store to a memory map causes no `MODIFY`. `CLOSE_WRITE` catches that file instead.
+        let uses = WatchFlags::OPEN
+            | WatchFlags::CLOSE_WRITE
+            | WatchFlags::MODIFY
+            | WatchFlags::ATTRIB
+            | WatchFlags::MOVE_SELF
+            | WatchFlags::DONT_FOLLOW;
+        add_watch(&self.events, path, uses).ok()
+    }
+
+    /// Directories report the use of any file in them, new ones included. Returns whether all of
+    /// them are watched.
+    pub fn add_directories(&self, dir: &Path, entries: &[Entry]) -> bool {
         let dirs = entries.iter().filter(|entry| entry.kind == Kind::Dir);
         let mut dirs = std::iter::once("").chain(dirs.map(|entry| &*entry.path));
         let uses = WatchFlags::OPEN | WatchFlags::CREATE | WatchFlags::MOVE | WatchFlags::DELETE;
         dirs.all(|path| add_watch(&self.events, dir.join(path), uses).is_ok())
     }
 
-    /// Starts to watch the files of a state. Returns whether all of them are watched.
-    pub fn begin(&mut self, dir: &Path, entries: &[Entry]) -> bool {
-        self.drain_events(|_, _| ());
-        self.files.clear();
-        if entries.len() > FILES_MAX {
-            return false;
-        }
-        // A store to a memory map causes no `MODIFY`. `CLOSE_WRITE` catches that file instead.
-        let touches = WatchFlags::OPEN
-            | WatchFlags::CLOSE_WRITE
-            | WatchFlags::MODIFY
-            | WatchFlags::ATTRIB
-            | WatchFlags::MOVE_SELF
-            | WatchFlags::DONT_FOLLOW;
-        for Entry { path, id, kind } in entries {
-            let Kind::File { .. } = kind else { continue };
-            let Ok(watch) = add_watch(&self.events, dir.join(path), touches) else {
-                return false;
-            };
-            self.files.insert(watch, *id);
-        }
-        true
-    }
-
-    /// The files used since `begin`; `None` if inotify lost events. `has_ended`: the check has
-    /// closed all its files. A check that runs on as a server may write to an open one later.
-    pub fn touched(&mut self, has_ended: bool) -> Option<Touched> {
-        let mut touched = Touched::default();
-        let files = std::mem::take(&mut self.files);
-        let is_complete = self.drain_events(|watch, what| {
-            // `IGNORED` says that the file of an earlier watch is gone.
-            touched.anything |= what != ReadFlags::IGNORED;
-            let Some(file) = files.get(&watch) else {
-                return;
-            };
-            if what.contains(ReadFlags::OPEN) {
-                touched.opened.push(*file);
-            }
-            if what != ReadFlags::OPEN || !has_ended {
-                touched.changed.push(*file);
-            }
-        });
-        for files in [&mut touched.opened, &mut touched.changed] {
-            files.sort_unstable();
-            files.dedup();
-        }
-        is_complete.then_some(touched)
-    }
-
-    /// Calls `event` for each event so far. Returns `false` if some were lost.
-    fn drain_events(&mut self, mut event: impl FnMut(i32, ReadFlags)) -> bool {
+    /// What was done since `forget_uses`, by watch descriptor. `None` if events were lost.
+    pub fn uses(&mut self) -> Option<&BTreeMap<i32, Uses>> {
         let mut buffer = [MaybeUninit::uninit(); 4096];
         let mut events = Reader::new(&self.events, &mut buffer);
-        let mut complete = true;
-        // The reader returns an error when there are no more events.
-        while let Ok(next) = events.next() {
-            complete &= !next.events().contains(ReadFlags::QUEUE_OVERFLOW);
-            event(next.wd(), next.events());
+        loop {
+            let (watch, what) = match events.next() {
+                Ok(event) => (event.wd(), event.events()),
+                Err(error) => {
+                    self.is_complete &= error == Errno::AGAIN;
+                    return self.is_complete.then_some(&self.uses);
+                }
+            };
+            self.is_complete &= !what.contains(ReadFlags::QUEUE_OVERFLOW);
+            // That says only that the file is gone, and `ATTRIB` has preceded it.
+            if what != ReadFlags::IGNORED {
+                let uses = self.uses.entry(watch).or_default();
+                uses.opened |= what.contains(ReadFlags::OPEN);
+                uses.written |= what.intersects(ReadFlags::MODIFY | ReadFlags::CLOSE_WRITE);
+                uses.altered |= what.intersects(ReadFlags::ATTRIB | ReadFlags::MOVE_SELF);
+            }
         }
-        complete
+    }
+
+    pub fn forget_uses(&mut self) {
+        self.uses();
+        self.uses.clear();
+        self.is_complete = true;
     }
 }

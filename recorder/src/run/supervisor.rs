@@ -123,16 +123,19 @@ fn wait_for(program: Pid, signals: &OwnedFd, socket: &OwnedFd) -> Option<i32> {
 }
 
 /// Kills all children until there are none. Their children then become children of this process.
-fn kill_all() {
+/// Those that this process may not kill, as after `sudo`, are left.
+pub(crate) fn kill_all() {
     while !matches!(wait(WaitOptions::NOHANG), Err(rustix::io::Errno::CHILD)) {
-        if kill_children().is_none() || wait(WaitOptions::empty()).is_err() {
+        if kill_children() != Some(true) || wait(WaitOptions::empty()).is_err() {
             return;
         }
     }
 }
 
-/// Sends `SIGKILL` to each direct child. `None`: `/proc` can't be opened.
-fn kill_children() -> Option<()> {
+/// Sends `SIGKILL` to each direct child, and returns whether any got it. `None`: `/proc` can't be
+/// opened.
+fn kill_children() -> Option<bool> {
+    let mut has_killed = false;
     let flags = OFlags::RDONLY | OFlags::DIRECTORY;
     let proc = openat(CWD, c"/proc", flags, Mode::empty()).ok()?;
     let mut buffer = [MaybeUninit::uninit(); 4096];
@@ -142,10 +145,10 @@ fn kill_children() -> Option<()> {
         if let Some(process) = parse(number).and_then(Pid::from_raw)
             && parent(proc.as_fd(), number) == Some(getpid())
         {
-            let _ = kill_process(process, Signal::KILL);
+            has_killed |= kill_process(process, Signal::KILL).is_ok();
         }
     }
-    Some(())
+    Some(has_killed)
 }
 
 /// The parent of a process, from its `stat`: `12 (name) S 11 ...`.

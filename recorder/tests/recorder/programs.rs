@@ -340,6 +340,33 @@ fn an_incomplete_test_passes_unless_it_requires_to_be_complete() {
 }
 
 #[test]
+fn a_test_runs_a_command_as_its_check() {
+    require!(fuse());
+    let test = |script| Test::new(["sh", "-c", script]).private_network();
+    let check = r#"[ ! -s "$2" ] || grep -qs 1 "$1/a" #"#;
+    let passes = |script| test(script).check_command(check).run().unwrap().0;
+    assert!(passes("echo 1 > a; sync a .; echo saved"));
+    assert!(!passes("echo 1 > a; echo saved"));
+}
+
+#[test]
+fn closures_that_want_a_private_network_take_turns() {
+    require!(fuse());
+    let test = Test::new(["touch", "a", "b", "c"])
+        .jobs(4)
+        .private_network();
+    let is_running = AtomicBool::new(false);
+    let test = test.check(move |_, _| {
+        assert!(!is_running.swap(true, Ordering::SeqCst));
+        std::thread::yield_now();
+        is_running.store(false, Ordering::SeqCst);
+        Ok(())
+    });
+    let (passed, output) = test.run().unwrap();
+    assert!(passed && output.contains("one at a time"), "{output}");
+}
+
+#[test]
 fn files_with_known_failures_are_not_called_sound() {
     require!(fuse());
     let recording = run(&shell("echo 1 > a; echo saved"));

@@ -92,6 +92,10 @@ pub struct CrashCheckArgs {
     /// Timeout of one check. A check that times out is repeated once before it counts as failed
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "20s")]
     pub check_limit: Duration,
+    /// Give each check a network of its own with only a loopback interface, so that parallel
+    /// checks can use the same port
+    #[arg(long)]
+    pub private_network: bool,
     /// Suppress failures whose message contains TEXT; may be repeated
     #[arg(long, value_name = "TEXT")]
     pub known: Vec<String>,

@@ -44,6 +44,7 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
             ("--check", args.checks.check.is_some()),
             ("--server", args.checks.server.is_some()),
             ("--integrity", args.checks.integrity),
+            ("--private-network", args.checks.private_network),
             ("--known", !args.checks.known.is_empty()),
             ("--html", args.search.html.is_some()),
             ("--trust-recording", args.trust_recording),

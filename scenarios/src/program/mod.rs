@@ -22,8 +22,8 @@ use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
 use afterimage_recorder::recording::{End, ReadError, Recording};
 use afterimage_recorder::{
-    Check, Explore, Outcome, Program, TestError, TestReport, TestResult, Trouble, name_of, size,
-    succeeded,
+    Check, Explore, Isolation, Outcome, Program, TestError, TestReport, TestResult, Trouble,
+    name_of, size, succeeded,
 };
 use afterimage_sim::explore::Level;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -121,7 +121,9 @@ fn search_and_report(
     if explore.depth > 2 {
         crate::out::note("a program is crashed at most twice in a row, as with --depth 2");
     }
-    let mut result = match search_with_progress(recording, &explore) {
+    let mut isolation = Isolation::default();
+    isolation.private_network = checks.private_network;
+    let mut result = match search_with_progress(recording, &explore, isolation) {
         Ok(result) => result,
         Err(trouble @ Trouble::Flaky(_)) => {
             crate::error::print(&trouble.to_string());
@@ -185,10 +187,11 @@ pub fn status(report: &TestReport, require_complete: bool) -> Status {
 fn search_with_progress<'a>(
     recording: &'a Recording,
     explore: &Explore,
+    isolation: Isolation,
 ) -> Result<TestResult<'a>, Trouble> {
     let progress = Mutex::new(Progress::new("checks", None));
     let total = grouped(recording.events.len() as u64);
-    afterimage_recorder::search(recording, explore, &|done| {
+    afterimage_recorder::search_isolated(recording, explore, isolation, &|done| {
         let mut progress = progress.lock().unwrap_or_else(|e| e.into_inner());
         progress.set_done(done.checks, || {
             let (pass, current) = (done.pass, grouped(done.events as u64));

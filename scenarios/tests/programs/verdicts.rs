@@ -68,7 +68,7 @@ fn a_search_that_tested_nothing_does_not_pass() {
 fn an_incomplete_search_passes_unless_a_complete_one_is_required() {
     require!(fuse());
     let shell = Shell::for_one_file();
-    let picky = "#!/bin/sh\ncase $1 in */files/*) exit 1; esac\nexec ./has-a \"$@\"\n";
+    let picky = "#!/bin/sh\ncase $LD_PRELOAD in */preload.so*) exit 1; esac\nexec ./has-a \"$@\"\n";
     shell.script("picky", picky);
     shell.run_expecting(&format!("afterimage record -o a.rec -- {SAFE}"), 0);
     let explore = "afterimage explore a.rec --depth 2 --check ./picky --shard 0/1 --json 0.json";

@@ -1,0 +1,250 @@
+//! Decides how far the checks of a search are kept apart, and says where that falls short.
+//!
+//! A *job* runs one check at a time, under its own `Supervisor`. Where the system allows it, the
+//! job has namespaces, in which a directory of its own, the *view*, hides the program's `Place`.
+
+#![allow(clippy::disallowed_methods)] // This module works on real files.
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use super::Check;
+use super::place::Place;
+use super::supervisor::{Namespaces, Supervisor};
+use crate::lock;
+use crate::recording::{Node, Op, Recording};
+
+/// If this variable is set, checks get no namespaces.
+const OPT_OUT: &str = "AFTERIMAGE_NO_NAMESPACES";
+
+/// How checks are isolated, beyond what is always done.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Isolation {
+    /// Each check gets a network of its own, with only a loopback interface.
+    pub private_network: bool,
+}
+
+/// The namespaces that jobs get.
+#[derive(Clone)]
+enum Level {
+    /// The first job will find out.
+    Untried,
+    All,
+    /// A container may hide parts of `/proc`, and then no new one can be mounted.
+    NoPids(String),
+    /// With the reason.
+    None(String),
+}
+
+/// Makes the jobs of a search.
+pub(super) struct Jobs {
+    scratch: PathBuf,
+    wants_network: bool,
+    is_in_process: bool,
+    may_add_user: bool,
+    /// Whether a symbolic link of the recording leads into its directory by an absolute path.
+    has_absolute_links: bool,
+    /// `None` if the recording has no path, or jobs get no namespaces.
+    place: Option<io::Result<Arc<Place>>>,
+    level: Mutex<Level>,
+    made: AtomicU64,
+}
+
+pub(super) struct Job {
+    /// `$AFTERIMAGE_JOB`.
+    pub number: u64,
+    /// `None` for a check in this process.
+    pub supervisor: Option<Arc<Supervisor>>,
+    pub view: Option<View>,
+}
+
+pub(super) struct View {
+    pub place: Arc<Place>,
+    /// Where the place is for this process.
+    pub path: PathBuf,
+}
+
+impl Jobs {
+    pub fn new(check: &Check, isolation: Isolation, recording: &Recording, scratch: &Path) -> Self {
+        let is_in_process = matches!(check, Check::Function(_));
+        let level = if is_in_process {
+            Level::None("a closure runs in the test's process, unlike `check_command`".into())
+        } else if std::env::var_os(OPT_OUT).is_some_and(|value| !value.is_empty()) {
+            Level::None(format!("{OPT_OUT} is set"))
+        } else {
+            Level::Untried
+        };
+        let path = recording.directory();
+        let place = path.as_deref().filter(|_| matches!(level, Level::Untried));
+        Jobs {
+            scratch: scratch.to_owned(),
+            wants_network: isolation.private_network,
+            is_in_process,
+            // In a user namespace, root would lose its rights to the files of other users.
+            may_add_user: !rustix::process::geteuid().is_root() || recording.owners.is_empty(),
+            has_absolute_links: path.as_ref().is_some_and(|dir| links_into(recording, dir)),
+            place: place.map(|path| {
+                let named = |error| io::Error::other(format!("{}: {error}", path.display()));
+                Place::hold(path).map(Arc::new).map_err(named)
+            }),
+            level: Mutex::new(level),
+            made: AtomicU64::new(0),
+        }
+    }
+
+    pub fn start(&self) -> io::Result<Job> {
+        let number = self.made.fetch_add(1, Ordering::Relaxed);
+        let mut level = lock(&self.level);
+        if let Level::Untried = *level {
+            let without_pids = |error: io::Error| {
+                let job = self.in_namespaces(number, /* has_pids */ false)?;
+                Ok((Level::NoPids(error.to_string()), job))
+            };
+            let job = self.in_namespaces(number, /* has_pids */ true);
+            let started: io::Result<_> = job.map(|job| (Level::All, job)).or_else(without_pids);
+            match started {
+                Ok((possible, job)) => {
+                    *level = possible;
+                    return Ok(job);
+                }
+                Err(error) => *level = Level::None(format!("the system refuses them: {error}")),
+            }
+        }
+        if let Level::None(_) = *level {
+            let supervisor = (!self.is_in_process).then(|| Supervisor::start(None));
+            return Ok(Job {
+                number,
+                supervisor: supervisor.transpose()?,
+                view: None,
+            });
+        }
+        self.in_namespaces(number, matches!(*level, Level::All))
+    }
+
+    fn in_namespaces(&self, number: u64, has_pids: bool) -> io::Result<Job> {
+        let mut namespaces = Namespaces::new();
+        namespaces.has_pids = has_pids;
+        namespaces.has_network = self.wants_network;
+        namespaces.may_add_user = self.may_add_user;
+        let mut view = None;
+        if let Some(Ok(place)) = &self.place {
+            let dir = self.scratch.join(format!("{number}.view"));
+            create_dir(&dir)?;
+            namespaces.show(&dir, &place.base, &place.path)?;
+            let below = place.path.strip_prefix(&place.base);
+            view = Some(View {
+                place: place.clone(),
+                path: dir.join(below.expect("the base is above the place")),
+            });
+        }
+        Ok(Job {
+            number,
+            supervisor: Some(Supervisor::start(Some(&namespaces))?),
+            view,
+        })
+    }
+
+    pub fn has_namespaces(&self) -> bool {
+        !matches!(*lock(&self.level), Level::None(_))
+    }
+
+    pub fn wants_network(&self) -> bool {
+        self.wants_network
+    }
+
+    /// Later jobs get no namespaces, and count from 0 again. The earlier ones must have ended.
+    pub fn give_up_namespaces(&self, why: &str) {
+        *lock(&self.level) = Level::None(why.to_owned());
+        self.made.store(0, Ordering::Relaxed);
+    }
+
+    /// Whether `path` leads to something else in each job.
+    pub fn is_private(&self, path: &Path) -> bool {
+        let is_in_view = matches!(&self.place, Some(Ok(place)) if path.starts_with(&place.base));
+        is_in_view && self.has_namespaces()
+    }
+
+    /// What the checks lack, for the report.
+    pub fn note(&self) -> Option<String> {
+        const MOVED: &str = "DIR is not the path at which the program saw its files, so absolute \
+                             paths and symbolic links to them do not work";
+        match (&*lock(&self.level), &self.place) {
+            (Level::None(why), _) if self.is_in_process => (self.has_absolute_links
+                || self.wants_network)
+                .then(|| format!("checks run without namespaces ({why}). {MOVED}")),
+            (Level::None(why), _) => Some(format!(
+                "checks run without namespaces ({why}). {MOVED}. A subreaper kills what a check \
+                 leaves running, and parallel checks can choose ports by $AFTERIMAGE_JOB"
+            )),
+            (_, Some(Err(error))) => Some(format!("{MOVED} ({error})")),
+            (Level::NoPids(why), _) => Some(format!(
+                "checks run without a PID namespace ({why}). A subreaper kills what a check leaves \
+                 running"
+            )),
+            (Level::All | Level::Untried, _) => None,
+        }
+    }
+
+    /// The note, if it may be the reason why the check rejects files that are in order.
+    pub fn note_on_links(&self) -> Option<String> {
+        let is_in_place = matches!(self.place, Some(Ok(_))) && self.has_namespaces();
+        self.note()
+            .filter(|_| self.has_absolute_links && !is_in_place)
+    }
+}
+
+impl View {
+    /// Removes all that the previous check has left at the place and beside it.
+    fn clear(&self) -> io::Result<()> {
+        let files = self.path.parent().expect("it is in the view");
+        if fs::remove_dir_all(files).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
+            // The check has taken away a permission. This is tried again at the end of the search.
+            let aside = tempfile::tempdir_in(files.with_file_name(""))?;
+            fs::rename(files, aside.keep())?;
+        }
+        create_dir(files)
+    }
+
+    /// Puts a symbolic link to `dir` at the place.
+    pub fn link(&self, dir: &Path) -> io::Result<()> {
+        self.clear()?;
+        symlink(dir, &self.path)
+    }
+
+    /// Calls `check` while `dir` is at the place. It is moved there, which is faster than a mount.
+    /// If it can't be, `check` gets it as the directory to mount.
+    pub fn with<T>(
+        &self,
+        dir: &Path,
+        check: impl FnOnce(Option<&Path>) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.clear()?;
+        if fs::rename(dir, &self.path).is_err() {
+            create_dir(&self.path)?;
+            return check(Some(dir));
+        }
+        let result = check(None);
+        // The check may have removed it. Then there are no files to reuse.
+        let _ = fs::rename(&self.path, dir);
+        result
+    }
+}
+
+/// Whatever the umask, a check may pass through it as another user.
+fn create_dir(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    fs::set_permissions(dir, Permissions::from_mode(0o755))
+}
+
+fn links_into(recording: &Recording, dir: &Path) -> bool {
+    let is_inside = |target: &str| Path::new(target).starts_with(dir);
+    let mut before = recording.before.iter().map(|existing| &existing.node);
+    let mut ops = recording.events.iter().map(|event| &event.op);
+    before.any(|node| matches!(node, Node::Symlink { target } if is_inside(target)))
+        || ops.any(|op| matches!(op, Op::Symlink { target, .. } if is_inside(target)))
+}

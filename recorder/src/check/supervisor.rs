@@ -1,0 +1,221 @@
+//! The supervisor of a job: a process that starts the job's checks, one at a time, and kills all
+//! that each leaves behind. This is the side that talks to it, and `child` is the process itself.
+//!
+//! It is forked once, and holds the job's namespaces. Forking the search for each check would cost
+//! time in proportion to its memory.
+
+mod child;
+mod namespaces;
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{self, IoSlice, Read};
+use std::mem::MaybeUninit;
+use std::net::Shutdown;
+use std::os::fd::BorrowedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::process::{Command, ExitStatus};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use rustix::process::{Pid, WaitOptions, waitpid};
+
+use super::process::is_readable_before;
+use crate::lock;
+pub(super) use namespaces::Namespaces;
+
+/// A request begins with the length of its strings, and the number of arguments among them. The
+/// strings end with a zero each: the working directory, the directory to mount (either may be
+/// empty), the arguments, and the environment. The three standard streams are attached.
+type Header = [[u8; 4]; 2];
+/// The request to kill the running check.
+const STOP: Header = [[0; 4]; 2];
+/// An `errno`, or 0 and a wait status. There is one when the supervisor is ready, and one for each
+/// check when all its processes have ended.
+type Reply = [[u8; 4]; 2];
+
+/// The connections to all supervisors of this process.
+static RUNNING: Mutex<Vec<Arc<UnixStream>>> = Mutex::new(Vec::new());
+
+/// Ends this process in the middle of a search, after the checks that are running.
+pub fn kill_checks_and_exit(status: i32) -> ! {
+    // The lock is kept, so that a search which loses its checks can't end and report that.
+    let running = lock(&RUNNING);
+    for socket in running.iter() {
+        let _ = socket.shutdown(Shutdown::Write);
+    }
+    // A process may be stuck in the kernel, so the wait for each hang-up has a limit.
+    let limit = Timespec {
+        tv_sec: 1,
+        tv_nsec: 0,
+    };
+    for socket in running.iter() {
+        let _ = poll(&mut [PollFd::new(socket, PollFlags::empty())], Some(&limit));
+    }
+    std::process::exit(status)
+}
+
+/// It ends, with its check, when this is dropped or this process dies.
+pub(super) struct Supervisor {
+    process: Pid,
+    socket: Arc<UnixStream>,
+    /// Its `/proc/PID/mountinfo`.
+    mounts: Option<File>,
+}
+
+/// A started check, with all processes that it starts. They are killed when this is dropped.
+pub(super) struct Running {
+    supervisor: Arc<Supervisor>,
+    has_ended: bool,
+}
+
+impl Supervisor {
+    #[allow(clippy::disallowed_methods)] // About a process, not a file of our own.
+    pub fn start(namespaces: Option<&Namespaces>) -> io::Result<Arc<Self>> {
+        let (ours, theirs) = UnixStream::pair()?;
+        let socket = Arc::new(ours);
+        let process = child::fork(theirs, namespaces)?;
+        lock(&RUNNING).push(socket.clone());
+        let mut supervisor = Supervisor {
+            process,
+            socket,
+            mounts: None,
+        };
+        supervisor.reply()?;
+        supervisor.mounts = File::open(format!("/proc/{}/mountinfo", process.as_raw_pid())).ok();
+        Ok(Arc::new(supervisor))
+    }
+
+    /// Whether anything was mounted or unmounted for the checks since this was last asked.
+    pub fn have_mounts_changed(&self) -> bool {
+        self.mounts.as_ref().is_none_or(|mounts| {
+            let changed = &mut [PollFd::new(mounts, PollFlags::PRI)];
+            poll(changed, Some(&Timespec::default())) != Ok(0)
+        })
+    }
+
+    /// The ancestor of all processes of the checks.
+    pub fn process(&self) -> Pid {
+        self.process
+    }
+
+    /// Starts a check in a process group of its own, which Ctrl-C does not reach: an interrupted
+    /// check would look like a failed one. While it runs, `mount` is at the program's path.
+    pub fn spawn(
+        self: &Arc<Self>,
+        command: &Command,
+        streams: [BorrowedFd<'_>; 3],
+        mount: Option<&Path>,
+    ) -> io::Result<Running> {
+        self.send(&request(command, mount)?, &streams)?;
+        Ok(Running {
+            supervisor: self.clone(),
+            has_ended: false,
+        })
+    }
+
+    fn send(&self, mut bytes: &[u8], mut files: &[BorrowedFd<'_>]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+            let mut control = SendAncillaryBuffer::new(&mut space);
+            if !files.is_empty() {
+                control.push(SendAncillaryMessage::ScmRights(files));
+            }
+            let data = [IoSlice::new(bytes)];
+            match sendmsg(&self.socket, &data, &mut control, SendFlags::NOSIGNAL) {
+                Ok(len) => (bytes, files) = (&bytes[len..], &[]),
+                Err(Errno::INTR) => (),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    fn reply(&self) -> io::Result<ExitStatus> {
+        let mut reply = Reply::default();
+        let killed = |_| io::Error::other("the check's supervisor was killed");
+        let read = (&*self.socket).read_exact(reply.as_flattened_mut());
+        read.map_err(killed)?;
+        match reply.map(i32::from_ne_bytes) {
+            [0, status] => Ok(ExitStatus::from_raw(status)),
+            [errno, _] => Err(io::Error::from_raw_os_error(errno)),
+        }
+    }
+}
+
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        // Both fail only if the supervisor has ended already.
+        let _ = self.socket.shutdown(Shutdown::Write);
+        let _ = rustix::io::retry_on_intr(|| waitpid(Some(self.process), WaitOptions::empty()));
+        lock(&RUNNING).retain(|socket| !Arc::ptr_eq(socket, &self.socket));
+    }
+}
+
+impl Running {
+    /// Waits for the status of the first process, and kills the rest. `None`: it did not end in
+    /// time. An error may also mean that it could not be started.
+    pub fn finish(mut self, deadline: Instant) -> io::Result<Option<ExitStatus>> {
+        if !is_readable_before(&self.supervisor.socket, deadline)? {
+            return self.kill().map(|_| None);
+        }
+        self.has_ended = true;
+        self.supervisor.reply().map(Some)
+    }
+
+    fn kill(&mut self) -> io::Result<ExitStatus> {
+        self.has_ended = true;
+        self.supervisor.send(STOP.as_flattened(), &[])?;
+        self.supervisor.reply()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if !self.has_ended {
+            // Only `finish` can report an error.
+            let _ = self.kill();
+        }
+    }
+}
+
+fn request(command: &Command, mount: Option<&Path>) -> io::Result<Vec<u8>> {
+    let changed: BTreeMap<&OsStr, Option<&OsStr>> = command.get_envs().collect();
+    let inherited: Vec<(OsString, OsString)> = std::env::vars_os().collect();
+    let inherited = inherited.iter().map(|(name, value)| (&**name, &**value));
+    let variables = inherited
+        .filter(|(name, _)| !changed.contains_key(name))
+        .chain(
+            changed
+                .iter()
+                .filter_map(|(name, to)| Some((*name, (*to)?))),
+        );
+    let dirs = [command.get_current_dir(), mount];
+    let dirs = dirs.map(|dir| dir.map_or(OsStr::new(""), Path::as_os_str));
+    let words = dirs.into_iter().chain([command.get_program()]);
+    let mut request = vec![0; size_of::<Header>()];
+    for word in words.chain(command.get_args()) {
+        // `Command` has replaced any word with a zero byte.
+        request.extend_from_slice(word.as_bytes());
+        request.push(0);
+    }
+    for (name, value) in variables {
+        for part in [name.as_bytes(), b"=", value.as_bytes(), b"\0"] {
+            request.extend_from_slice(part);
+        }
+    }
+    let len = request.len() - size_of::<Header>();
+    if len > child::STRINGS_LEN_MAX {
+        return Err(Errno::TOOBIG.into());
+    }
+    let header: Header = [len, 1 + command.get_args().len()].map(|n| (n as u32).to_ne_bytes());
+    request[..size_of::<Header>()].copy_from_slice(header.as_flattened());
+    Ok(request)
+}
