@@ -5,7 +5,9 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use afterimage_disk::numbers::{plural, seconds};
-use afterimage_sim::linear::{self, Done, Explanation, HistoryFile, Judgement, Model, Semantics};
+use afterimage_sim::linear::{
+    self, Call, Done, Explanation, HistoryFile, Judgement, Model, Semantics,
+};
 use serde::Serialize;
 
 use crate::cli::CheckArgs;
@@ -172,6 +174,13 @@ fn print(out: &mut Out, input: &HistoryFile, explanation: &Explanation) -> Resul
     writeln!(out, "  conflict  these operations have no valid order:")?;
     for operation in &explanation.stuck {
         writeln!(out, "              {}", input.describe(operation))?;
+    }
+    let is_null = |seen: &String| explanation.model == Model::Register && seen == "null";
+    if matches!(&explanation.last.call, Call::Read { seen: Some(seen) } if is_null(seen)) {
+        writeln!(
+            out,
+            "  note      a read of null saw no value; Knossos would let it match any"
+        )?;
     }
     Ok(())
 }

@@ -70,6 +70,12 @@ fn check_follows_jepsen_unless_told_otherwise() {
         "0 :invoke :cas [0 1]\n0 :fail :cas [0 1]\n0 :invoke :read nil\n0 :ok :read 0",
     );
     shell.text("check in --model register", 1);
+    shell.put("lost", "0 :invoke :read nil\n0 :ok :read nil");
+    assert!(
+        shell
+            .text("check lost --model register --initial 0", 1)
+            .contains("Knossos")
+    );
     shell.text("check in --model cas-register --initial 0", 0);
     let strict = shell.json("check in --model register --initial 0 --strict-cas", 1);
     assert_eq!(strict["prefix"]["lines"], 2);

@@ -51,6 +51,8 @@ fn the_shards_of_a_campaign_add_up_to_it() {
     shell.refuses("merge 0.json longer.json", "shard 0 was given twice");
     shell.put("no.json", "{}");
     shell.refuses("merge no.json", "not the report of a shard");
+    shell.put("cut.json", "{\n\"seeds\":");
+    shell.refuses("merge cut.json", "EOF while parsing a value at line 2");
     shell.refuses("run --shard 3/3", "from 0 to N-1");
 }
 

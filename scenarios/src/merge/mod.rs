@@ -66,9 +66,10 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
     let mut shards = Shards::default();
     let mut parts = Vec::new();
     for (path, report) in args.files.iter().zip(reports) {
-        let report: R = serde_json::from_value(report).map_err(|_| not_a_shard(path))?;
+        let report: R = serde_json::from_value(report).map_err(|why| not_a_shard(path, why))?;
         let shard = report.shard().filter(|shard| shard.number < shard.of);
-        let shard = shard.ok_or_else(|| not_a_shard(path))?;
+        let shard = shard
+            .ok_or_else(|| not_a_shard(path, "no valid `shard`, or totals that do not add up"))?;
         if shard.of > SHARDS_MAX {
             let (count, max) = (grouped(shard.of), grouped(SHARDS_MAX));
             let what = format!("one of {count} shards, but at most {max} can be merged");
@@ -117,7 +118,8 @@ fn merge_as<R: Report>(args: &MergeArgs, reports: Vec<Value>) -> Result<Status, 
 }
 
 fn read(path: &Path) -> Result<Value, Error> {
-    let report = serde_json::from_str(&files::read_text(path)?).map_err(|_| not_a_shard(path))?;
+    let report =
+        serde_json::from_str(&files::read_text(path)?).map_err(|why| not_a_shard(path, why))?;
     match absurd_number("", &report) {
         Some(what) => Err(Error::in_file(path, what)),
         None => Ok(report),
@@ -140,8 +142,9 @@ fn absurd_number(field: &str, value: &Value) -> Option<String> {
     }
 }
 
-fn not_a_shard(path: &Path) -> Error {
-    let what = "not the report of a shard; write one with `--shard K/N --json FILE`";
+fn not_a_shard(path: &Path, why: impl fmt::Display) -> Error {
+    let what =
+        format!("not the report of a shard ({why}); write one with `--shard K/N --json FILE`");
     Error::in_file(path, what)
 }
 

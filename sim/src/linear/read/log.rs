@@ -83,7 +83,7 @@ fn find_entry(text: &str) -> Option<(&str, &str, &str)> {
     }
 }
 
-/// Whether the line's message begins with a number, followed by a keyword or by nothing.
+/// Whether the line's message is a number, alone or with a keyword's colon in the next two words.
 fn begins_like_entry(line: &str) -> bool {
     let after_logger = LOGGERS.iter().find_map(|logger| line.split_once(logger));
     let message = match after_logger {
@@ -93,7 +93,9 @@ fn begins_like_entry(line: &str) -> bool {
         None => line,
     };
     word(message).is_some_and(|(first, rest)| {
-        first.parse::<i64>().is_ok() && word(rest).is_none_or(|(next, _)| next.starts_with(':'))
+        let mut next = rest.split_whitespace().take(2);
+        first.parse::<i64>().is_ok()
+            && (word(rest).is_none() || next.any(|word| word.contains(':')))
     })
 }
 

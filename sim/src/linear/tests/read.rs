@@ -277,6 +277,8 @@ fn a_log_may_have_other_messages_but_no_damaged_operation() {
         "0",
         "0 :o",
         "INFO  jepsen.util - 0 :okay :read 1",
+        "0 ok :read 1",
+        "0 \x1b[32m:ok\x1b[0m :read 1",
         "0 :ok",
         "0 :ok :read",
         "0 :ok :read [1",
