@@ -12,6 +12,7 @@ pub const EPOCH_MS: i64 = 1_700_000_000_000;
 
 /// The state of the simulated clock and random stream of one thread.
 #[derive(Debug, Clone, Copy)]
+#[cfg_attr(madsim, allow(dead_code))] // Only `libc_functions` reads the fields.
 struct Simulated {
     seed: u64,
     /// The number of 64-bit random words generated so far.
@@ -116,27 +117,23 @@ mod libc_functions {
     /// As libc's: `time` can be written to.
     #[unsafe(no_mangle)]
     unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
-        match SIMULATED
-            .get()
-            .and_then(|simulated| read_clock_us(clock, simulated))
-        {
-            Some(us) => {
-                let tv_sec = us.div_euclid(1_000_000);
-                let tv_nsec = us.rem_euclid(1_000_000) * 1000;
-                // SAFETY: the caller guarantees that `time` is writable.
-                unsafe { time.write(timespec { tv_sec, tv_nsec }) };
-                0
-            }
+        let simulated = SIMULATED.get();
+        let Some(us) = simulated.and_then(|simulated| read_clock_us(clock, simulated)) else {
+            let original = CLOCK_GETTIME.load(Ordering::Relaxed);
             // SAFETY: the pointer is null or libc's function of this name and type. It, or else
             // the kernel, gets the caller's arguments.
-            None => unsafe {
-                let original = CLOCK_GETTIME.load(Ordering::Relaxed);
+            return unsafe {
                 match transmute::<*mut c_void, Option<ClockGettime>>(original) {
                     Some(original) => original(clock, time),
                     None => libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int,
                 }
-            },
-        }
+            };
+        };
+        let tv_sec = us.div_euclid(1_000_000);
+        let tv_nsec = us.rem_euclid(1_000_000) * 1000;
+        // SAFETY: the caller guarantees that `time` is writable.
+        unsafe { time.write(timespec { tv_sec, tv_nsec }) };
+        0
     }
 
     /// # Safety
