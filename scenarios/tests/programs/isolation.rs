@@ -94,6 +94,23 @@ echo | tee "$1.log" "$1/new" >> "$1/path"; echo more >> "$1/path"; chmod +x "$2"
     assert_eq!(report["warnings"], json!([]));
 }
 
+/// The directory has enough files to be reused as a whole.
+#[test]
+fn what_a_check_has_mounted_is_gone_in_the_next() {
+    require!(fuse());
+    require!(namespaces());
+    let shell = Shell::new();
+    shell.script(
+        "check",
+        "#!/bin/sh\n[ -e $1/d/1 ] && mount -t tmpfs none $1/d\n",
+    );
+    let setup = "--setup 'mkdir d; cd d; touch $(seq 40)'";
+    shell.run_expecting(&format!("afterimage record -o a.rec {setup} -- touch a"), 0);
+    let explore = format!("afterimage explore a.rec {QUICK} --jobs 1 --check ./check --json -");
+    let report = shell.json(&format!("unshare -Urm {explore}"), 0);
+    assert!(!notes(&report).contains("namespace"), "{report}");
+}
+
 /// Each daemon holds the lock as long as it lives, so the next check can't get it.
 #[test]
 fn no_daemon_outlives_its_check() {

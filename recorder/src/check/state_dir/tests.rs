@@ -138,7 +138,7 @@ type Act<'a> = &'a dyn Fn(&Path) -> io::Result<()>;
 #[test]
 fn nothing_that_a_check_does_reaches_the_next_state() {
     let chmod = |path: PathBuf| fs::set_permissions(path, fs::Permissions::from_mode(0o700));
-    let acts: [(&str, Act<'_>); 17] = [
+    let acts: [(&str, Act<'_>); 18] = [
         ("read", &|dir| fs::read(dir.join("a/f")).map(drop)),
         ("write", &|dir| for_writing(dir).write_all_at(b"x", 9)),
         ("fill", &|dir| for_writing(dir).write_all_at(b"x", 30_000)),
@@ -188,6 +188,17 @@ fn nothing_that_a_check_does_reaches_the_next_state() {
             fs::create_dir_all(dir.join("a/new/inner"))?;
             fs::remove_file(dir.join("a/g"))?;
             fs::rename(dir.join("b"), dir.join("a/g"))
+        }),
+        ("a look-alike, and no event", &|dir| {
+            fs::rename(dir.join("b"), dir.join("old"))?;
+            fs::create_dir(dir.join("b"))?;
+            let (old, new) = (
+                dir.join("old/f").metadata()?,
+                File::create(dir.join("b/f"))?,
+            );
+            new.set_len(old.len())?;
+            let times = FileTimes::new().set_accessed(old.accessed()?);
+            new.set_times(times.set_modified(old.modified()?))
         }),
         ("remove", &|dir| fs::remove_dir_all(dir)),
     ];
