@@ -14,9 +14,10 @@ const WITHOUT: &str = "AFTERIMAGE_NO_NAMESPACES=1";
 /// Few states, for checks that start slowly.
 const QUICK: &str = "--profile ext4-ordered --level 1";
 
-/// Stores its own path, and a link by that path. `$1` syncs the link's target.
+/// Stores its own path, and a link by that path. `$1` syncs the link's target. Its length stays
+/// the same, so only a check that is seen to open it tells the states apart.
 const LINK: &str = "#!/bin/sh
-pwd > path; ln -s \"$PWD/v1\" f; : > v1; sync path v1 .
+pwd > path; ln -s \"$PWD/v1\" f; echo none > v1; sync path v1 .
 echo data | dd of=v1 conv=notrunc status=none; $1 v1; echo saved
 ";
 const READ_LINK: &str = "#!/bin/sh
