@@ -86,7 +86,7 @@ fn wrong_usage_is_one_line_and_status_2() {
         ("check file", "--model"),
         ("check file --model queue", "queue"),
         ("check no/such --model kv", "no/such"),
-        ("check bad.toml --model kv", "bad.toml: line 1: not JSON"),
+        ("check bad.toml --model kv", "line 1: not a history"),
     ] {
         shell.refuses(line, expected);
     }
@@ -96,7 +96,7 @@ fn wrong_usage_is_one_line_and_status_2() {
 #[allow(clippy::disallowed_methods, reason = "the log is a real file")]
 fn keep_searches_a_log_that_is_not_utf8() {
     let shell = Shell::new();
-    fs::write(shell.path("log"), b"\xff\xfe\ncargo sim replay 7\n").expect("written");
+    fs::write(shell.path("log"), b"\xff\xfd\ncargo sim replay 7\n").expect("written");
     let log = fs::File::open(shell.path("log")).expect("opened");
     let output = shell
         .command("keep -")

@@ -136,8 +136,8 @@ fn reports_without_coverage_are_merged_and_claim_none() {
     shell.run_expecting("afterimage merge 0.json --require-complete", 3);
     for (changes, status) in [
         (json!({"checks": 0, "complete": false}), 3),
-        (json!({"wall_s": -1e300}), 0),
-        (json!({"shard": {"number": 0, "of": u64::MAX}}), 3),
+        (json!({"wall_s": -1e300}), 2),
+        (json!({"shard": {"number": 0, "of": u64::MAX}}), 2),
         (json!({"shard": {"number": 0, "of": 0}}), 2),
     ] {
         write(changes);
