@@ -268,6 +268,36 @@ fn requests_that_are_handled_together_share_a_batch_and_a_message() {
     assert_eq!(node.store().status().snapshot_index, Index(11));
 }
 
+#[test]
+fn a_snapshot_with_a_session_from_its_future_is_an_error() {
+    let mut sessions = Sessions::new(Limits::DEFAULT);
+    sessions.record(Index(6), 1, 1, [].into());
+    let (mut frozen, mut data) = (sessions.freeze(), Vec::new());
+    while frozen.read(&mut data, 100) {}
+    let meta = afterimage_testing::meta(1, 5);
+    let body = Body::Snapshot {
+        meta,
+        offset: 0,
+        data,
+        done: true,
+    };
+    let (from, to, term) = (NodeId(2), NodeId(1), Term(1));
+    let mut node = open(&Memory::default());
+    node.handle(Input::Message(Message {
+        from,
+        to,
+        term,
+        body,
+    }))
+    .unwrap();
+    let mut tasks = [Task::Writer, Task::Install].into_iter().cycle().take(1000);
+    let error = tasks.find_map(|task| node.step(task).err()).unwrap();
+    assert!(
+        error.to_string().contains("newer than the snapshot"),
+        "{error}"
+    );
+}
+
 /// A log of three entries, which a cleaner on another thread purges after `first_index` was read.
 struct PurgedMeanwhile;
 
