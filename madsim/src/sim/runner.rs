@@ -36,6 +36,7 @@ pub fn test<F: Future<Output = ()>>(body: impl Fn() -> F + Sync) -> Report {
 #[derive(Debug, Clone)]
 #[must_use = "a test does nothing until `run`"]
 pub struct Test {
+    first_seed: u64,
     seeds: u64,
     disks: DiskConfig,
     madsim: madsim::Config,
@@ -47,6 +48,7 @@ pub struct Test {
 impl Default for Test {
     fn default() -> Self {
         Test {
+            first_seed: 0,
             seeds: 100,
             disks: DiskConfig::default(),
             madsim: madsim::Config::default(),
@@ -63,9 +65,15 @@ impl Test {
         Test::default()
     }
 
-    /// Runs the seeds `0..count`.
+    /// Runs this many seeds, from 0 or from [`Test::first_seed`].
     pub fn seeds(mut self, count: u64) -> Self {
         self.seeds = count;
+        self
+    }
+
+    /// Begins with this seed instead of 0. With `seeds(1)`, that makes a regression test.
+    pub fn first_seed(mut self, seed: u64) -> Self {
+        self.first_seed = seed;
         self
     }
 
@@ -168,7 +176,7 @@ impl Test {
     fn settings(&self) -> Builder {
         let mut settings = Builder::from_env();
         if !is_set("MADSIM_TEST_SEED") {
-            settings.seed = 0;
+            settings.seed = self.first_seed;
         }
         // Not `settings.count`: madsim raises that for its own check of determinism.
         settings.count = match env::var("MADSIM_TEST_NUM") {

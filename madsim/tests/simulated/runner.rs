@@ -20,6 +20,13 @@ fn campaign(bug: Option<Bug>) -> String {
 }
 
 #[test]
+fn a_test_can_begin_at_any_seed() {
+    let test = Test::new().first_seed(41).seeds(1);
+    let result = test.try_run(|| async { panic!("on purpose") });
+    assert!(matches!(result, Err(Error::Failed(failure)) if failure.seed == 41));
+}
+
+#[test]
 fn child() {
     let bug = std::env::var_os("SEEDED_BUG").map(|_| Bug::IgnoredSyncError);
     let verdict = campaign(bug);
