@@ -65,6 +65,15 @@ madsim *args:
     cargo madsim {{args}}
     cargo test --manifest-path madsim/Cargo.toml --target-dir target/madsim-real {{args}}
 
+# The server on real sockets and files, and then its short campaign under madsim.
+server:
+    cargo test --manifest-path server/Cargo.toml --features tls
+    cargo server-sim
+
+# A long campaign of the server under madsim.
+server-campaign seeds="10000":
+    MADSIM_TEST_NUM={{seeds}} cargo server-sim --profile campaign -- --exact campaign --nocapture
+
 # A real log directory: `just log verify DIR`.
 log *args:
     cargo sim log {{args}}
