@@ -148,9 +148,12 @@ impl Client {
         let began = rt::now();
         let mut backoff = BACKOFF_MIN;
         let mut problems = BTreeMap::new();
+        let mut patience = BTreeMap::new();
         let mut may_follow_at_once = true;
         while let Some(left) = self.time_left(began) {
-            let (asked, limit) = (self.target, left.min(self.config.attempt_timeout));
+            let asked = self.target;
+            let patience = patience.entry(asked).or_insert(self.config.attempt_timeout);
+            let limit = left.min(*patience);
             let mut is_redirected = false;
             let problem = match self.attempt(asked, call, limit).await {
                 Ok(Answer::NotLeader(leader, address)) => {
@@ -172,6 +175,10 @@ impl Client {
                 Err(Failure { was_sent, why }) => {
                     may_have_effect |= was_sent;
                     self.target = self.member_after(asked);
+                    // Or a leader that is slower than one attempt would never be heard.
+                    if matches!(why, WireError::TimedOut(_)) {
+                        *patience = patience.saturating_mul(2);
+                    }
                     // An attempt that the call's own deadline has cut short explains little.
                     if self.time_left(began).is_none() && problems.contains_key(&asked) {
                         break;

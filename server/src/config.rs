@@ -164,7 +164,8 @@ pub struct ClientConfig {
     pub security: Security,
     /// How long a call may take, with its retries. Default: 10 s.
     pub timeout: Duration,
-    /// How long to wait for one server before trying the next. Default: 2 s.
+    /// How long to wait for one server before trying the next. Within a call, it doubles for a
+    /// server each time that it runs out. Default: 2 s.
     pub attempt_timeout: Duration,
 }
 
