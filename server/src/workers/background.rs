@@ -28,6 +28,8 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
         if let Some(mut job) = save.take().or_else(|| lock(&workers.save).take()) {
             ran = true;
             match rt::blocking(move || job.step().ok_or(job)).await {
+                // The core may have met the consequence first, and then takes no result.
+                Ok(Err(cause)) if store.is_poisoned() => return Err(cause.into()),
                 Ok(result) => drop(workers.with_core(|core| core.node.end_save(result))?),
                 Err(unfinished) => save = Some(unfinished),
             }
