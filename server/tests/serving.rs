@@ -1,8 +1,11 @@
 //! What the users and the operator of a healthy cluster see.
 
-use afterimage_server::{ANSWER_BYTES_MAX, Error, NodeId, REQUEST_BYTES_MAX, Role};
+use afterimage_server::{ANSWER_BYTES_MAX, Client, Error, NodeId, REQUEST_BYTES_MAX, Role};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 
 use crate::cluster::Cluster;
+use crate::refusing::{frame, hello};
 
 #[tokio::test]
 async fn commands_survive_the_leader_and_a_restart_of_all() {
@@ -74,6 +77,57 @@ async fn a_new_member_gets_a_snapshot_and_takes_over() {
     assert_eq!(client.read("").await.unwrap(), [7; 9000]);
     let last = client.remove(new).await.unwrap_err().to_string();
     assert!(last.contains("member 2 is the last voter"), "{last}");
+}
+
+/// It may have been replaced, and the new leader may have added that member.
+#[tokio::test]
+async fn a_leader_without_a_quorum_does_not_say_that_a_member_is_gone() {
+    let mut cluster = Cluster::started(2).await;
+    let mut client = cluster.client();
+    client.remove(NodeId(9)).await.unwrap();
+    let leader = client.leader().unwrap();
+    cluster.stop(NodeId(3 - leader.0)).await;
+    let result = cluster.servers[&leader].remove(NodeId(9)).await;
+    assert!(matches!(result, Err(Error::NotLeader { .. })), "{result:?}");
+}
+
+#[tokio::test]
+async fn a_follower_that_does_not_read_stalls_nobody() {
+    let mut cluster = Cluster::stopped(3);
+    let (leader, slow) = (NodeId(1), cluster.ports[&NodeId(3)].listen());
+    tokio::spawn(async move {
+        let mut unread = Vec::new();
+        loop {
+            let (mut stream, _) = slow.accept().await.unwrap();
+            stream.write_all(&frame(&[0])).await.unwrap();
+            unread.push(stream);
+        }
+    });
+    for id in [2, 1].map(NodeId) {
+        cluster.start(cluster.config(id)).await;
+    }
+    let mut config = cluster.client_config();
+    config.members.remove(&NodeId(3));
+    let mut client = Client::new(config).unwrap();
+    client.propose(vec![1; 200_000]).await.unwrap();
+    client.transfer_leadership(leader).await.unwrap();
+    client.propose(vec![1; 200_000]).await.unwrap();
+
+    // Each answer to a heartbeat makes the leader send that entry again.
+    let before = cluster.until(leader, |_| true).await;
+    let reply = frame(&[before.term.0 as u8, 8, 0]);
+    let mut stream = TcpStream::connect(cluster.address(leader)).await.unwrap();
+    stream
+        .write_all(&[hello(Some(3)), reply.repeat(1000)].concat())
+        .await
+        .unwrap();
+    let dropped = before.metrics.messages_dropped;
+    cluster
+        .until(leader, |status| {
+            status.metrics.messages_dropped > dropped + 300
+        })
+        .await;
+    assert_eq!(client.propose("a").await.unwrap(), b"400001");
 }
 
 #[tokio::test]
