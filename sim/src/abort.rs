@@ -24,7 +24,7 @@ pub(crate) fn naming_seed<T>(plan: &Plan, work: impl FnOnce() -> T) -> T {
     let words = format!(
         "\n{scenario}, seed {seed}: the run aborted the process. To repeat it, set \
          AFTERIMAGE_REPLAY={seed} for a test, or use the command `replay {seed} --scenario \
-         {scenario}`.\n"
+         {scenario}` with the same options.\n"
     );
     // Declared after `words`, so the pointer is withdrawn before the text is freed.
     let _restore = Restore(LAST_WORDS.replace(Some(words.as_str())));

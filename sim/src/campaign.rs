@@ -16,7 +16,8 @@ pub use self::outcome::{Campaigned, Failure};
 use self::outcome::{REPLAY, replay_command};
 use crate::disk::Profile;
 use crate::member::{Member, interned};
-use crate::plan::{Plan, generate::generate_for};
+use crate::plan::Plan;
+use crate::plan::generate::{Fault, generate_with};
 use crate::runner::{Runner, SeedRun};
 use crate::verdict::Verdict;
 
@@ -47,6 +48,7 @@ pub struct Campaign {
     seeds: Option<u64>,
     time: Option<Duration>,
     jobs: usize,
+    faults: Vec<Fault>,
     profile: Profile,
     report_dir: Option<PathBuf>,
     mutant: Option<String>,
@@ -67,6 +69,7 @@ impl Campaign {
             seeds: None,
             time: None,
             jobs: thread::available_parallelism().map_or(1, usize::from),
+            faults: Fault::DEFAULT.to_vec(),
             profile: Profile::default(),
             report_dir: None,
             mutant: None,
@@ -110,6 +113,12 @@ impl Campaign {
         self
     }
 
+    /// The kinds of faults from which each seed draws its own, in place of [`Fault::DEFAULT`].
+    pub fn faults(mut self, faults: impl IntoIterator<Item = Fault>) -> Self {
+        self.faults = faults.into_iter().collect();
+        self
+    }
+
     /// How the members' filesystems may behave at a power cut. The default is the worst that POSIX
     /// allows.
     pub fn profile(mut self, profile: Profile) -> Self {
@@ -150,15 +159,10 @@ impl Campaign {
             let Ok(seed) = seed.parse() else {
                 panic!("{REPLAY}={seed}: the seed must be a decimal number");
             };
-            return self.run_plan(
-                runner,
-                &self.plan(M::NAME, seed),
-                replay_command(Some(seed)),
-            );
+            return self.run_plan(runner, &self.plan::<M>(seed), replay_command(Some(seed)));
         }
-        let name = M::NAME;
         let plan_of = |number| {
-            let plan = self.plan(name, self.first_seed.wrapping_add(number));
+            let plan = self.plan::<M>(self.first_seed.wrapping_add(number));
             Ok::<_, Infallible>((interned(&plan.scenario), plan))
         };
         let mut campaigned = Campaigned::default();
@@ -189,11 +193,11 @@ impl Campaign {
                     "no planned fault had an effect in {count} of {all} seeds, so these tested \
                      nothing. Choose more kinds of faults."
                 );
-                Some(Failure::vacuous(self.plan(name, first), what))
+                Some(Failure::vacuous(self.plan::<M>(first), what))
             }
             (None, None) if campaigned.seeds == 0 => {
                 let what = outcome::NO_SEEDS.to_owned();
-                Some(Failure::vacuous(self.plan(name, self.first_seed), what))
+                Some(Failure::vacuous(self.plan::<M>(self.first_seed), what))
             }
             (None, None) => None,
         };
@@ -223,8 +227,8 @@ impl Campaign {
         Runner::of::<M>(mutant).jobs(self.jobs)
     }
 
-    fn plan(&self, protocol: &str, seed: u64) -> Plan {
-        let mut plan = generate_for(protocol, self.members, seed);
+    fn plan<M: Member>(&self, seed: u64) -> Plan {
+        let mut plan = generate_with(M::NAME, M::HAS_LEADER, self.members, seed, &self.faults);
         plan.disk.profile = self.profile;
         plan
     }
@@ -261,9 +265,8 @@ impl Campaign {
                 let report_file = report_file::write(self, &explained);
                 Some(Failure::explained(explained, report_file))
             }
-            // The plan of a bug that has been fixed may have no faults, or a power cut that now
-            // finds everything synced.
-            Verdict::Vacuous if !report.kinds.is_empty() && report.activity.crashes == 0 => {
+            // The plan of a bug that has been fixed need not have any faults.
+            Verdict::Vacuous if !report.kinds.is_empty() => {
                 let what = "none of the plan's faults had an effect, so it tested nothing.";
                 Some(Failure::vacuous(plan.clone(), what.to_owned()))
             }

@@ -7,18 +7,21 @@
 //! snapshot  count u64, the slots by key, XXH3-64 of the content u64
 //! slot      key u32, version u64, value u64, padding length u32, padding
 //! ```
-//! All little-endian. A version is the index of the entry that wrote it.
+//! All little-endian. A version is the index of the entry that wrote it. The answers of a user's
+//! own state machine have `u64::MAX` in its place.
 
 use std::collections::{BTreeMap, btree_map};
 use std::sync::Arc;
 
 use afterimage_engine::Index;
-use afterimage_engine::node::{Reply, RequestKind, StateMachine};
+use afterimage_engine::node::{Reply, Request, RequestKind, StateMachine};
 use afterimage_engine::store::SnapshotSource;
 use xxhash_rust::xxh3::Xxh3;
 
 const PUT_HEADER: usize = 12;
 const SLOT_HEADER: usize = 24;
+/// Stands for the version of any value in an answer of a state machine that has no versions.
+pub(crate) const UNVERSIONED: u64 = u64::MAX;
 
 /// A client's operation on the key-value state machine.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -31,6 +34,24 @@ pub enum Operation {
     Get {
         key: u32,
     },
+}
+
+impl Operation {
+    /// What a client asks for. `None` if no client has sent these bytes.
+    pub fn of(request: &Request) -> Option<Operation> {
+        decode(request.kind, &request.body)
+    }
+}
+
+/// The answer to a put, without a version.
+pub(crate) fn put_reply() -> Reply {
+    Reply::Done(UNVERSIONED.to_le_bytes().to_vec())
+}
+
+/// The answer to a get, without a version.
+pub(crate) fn get_reply(value: Option<u64>) -> Reply {
+    let numbers = value.map_or([0, 0], |value| [UNVERSIONED, value]);
+    Reply::Done(numbers.map(u64::to_le_bytes).concat())
 }
 
 /// The answer to an [`Operation`].
@@ -61,9 +82,10 @@ pub(crate) fn answered_value(reply: &Reply) -> (Option<u64>, Option<u64>) {
     let Reply::Done(body) = reply else {
         return (None, None);
     };
+    let known = |version| Some(version).filter(|version| *version != UNVERSIONED);
     match Answer::decode(body) {
-        Some(Answer::Put { version }) => (Some(version), None),
-        Some(Answer::Get { version, value }) => (Some(version), Some(value)),
+        Some(Answer::Put { version }) => (known(version), None),
+        Some(Answer::Get { version, value }) => (known(version), Some(value)),
         None => (None, None),
     }
 }

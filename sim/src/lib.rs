@@ -49,3 +49,4 @@ pub use campaign::{Campaign, Campaigned, Failure};
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use deprecated::litmus;
+pub use plan::generate::Fault;

@@ -9,6 +9,7 @@ use crate::mutants::MutantInfo;
 #[derive(Debug, Clone, Copy)]
 pub struct Protocol {
     pub name: &'static str,
+    pub has_leader: bool,
     /// Bugs that can be planted in it.
     pub mutants: &'static [MutantInfo],
 }
@@ -39,8 +40,15 @@ mod tests {
 
     #[test]
     fn a_scenario_has_as_many_members_as_a_plan_can_have() {
-        let (name, mutants) = ("raft", &[]);
-        let members = |scenario| Protocol { name, mutants }.members(scenario);
+        let (name, has_leader, mutants) = ("raft", true, &[]);
+        let members = |scenario| {
+            Protocol {
+                name,
+                has_leader,
+                mutants,
+            }
+            .members(scenario)
+        };
         assert_eq!(members("raft-1"), Some(1));
         assert_eq!(members("raft-0"), None);
         assert_eq!(members("raft-8"), None);

@@ -85,6 +85,11 @@ impl Recorder {
         }
     }
 
+    /// The events as data, if they are kept.
+    pub fn walkthrough(&mut self) -> Option<&mut Walkthrough> {
+        self.walkthrough.as_mut()
+    }
+
     /// Whether details are kept with which a failure can be explained.
     pub fn has_walkthrough(&self) -> bool {
         self.walkthrough.is_some()
@@ -169,6 +174,11 @@ impl Recorder {
         let mut violation = Violation::new(Invariant::NoPanic, detail);
         violation.breaks_expectation = true;
         violation.about.node = Some(node);
+        self.own_violation.get_or_insert(violation);
+    }
+
+    /// Ends the run with this violation, in place of any that a checker has found.
+    pub fn violate(&mut self, violation: Violation) {
         self.own_violation.get_or_insert(violation);
     }
 

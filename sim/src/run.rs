@@ -23,8 +23,12 @@ static CUSTOM_RUN: OnceLock<watchdog::Run> = OnceLock::new();
 ///
 /// If it is called twice.
 pub fn set_protocol<M: Member>() {
-    let (name, mutants) = (M::NAME, M::MUTANTS);
-    let is_first = protocol::CUSTOM.set(Protocol { name, mutants }).is_ok();
+    let custom = Protocol {
+        name: M::NAME,
+        has_leader: M::HAS_LEADER,
+        mutants: M::MUTANTS,
+    };
+    let is_first = protocol::CUSTOM.set(custom).is_ok();
     assert!(is_first, "a program is about one protocol");
     CUSTOM_RUN.get_or_init(|| crate::world::run::<M>);
 }

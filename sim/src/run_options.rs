@@ -14,8 +14,8 @@ pub struct RunOptions {
     pub safeguard: Option<Safeguard>,
 }
 
-/// Switches off one hazard in a rerun of a failed plan. If the failure goes away, that hazard is
-/// its likely cause, and the report prints the `hint`.
+/// Switches off one hazard in a rerun of a failed plan. If the run's records show the mistake
+/// that goes with the hazard, and the failure goes away, the explanation names that as the cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Safeguard {
     /// A process that starts after a failed sync sees the contents of the disk, not of the cache.
@@ -33,7 +33,7 @@ impl Safeguard {
         Safeguard::NothingLost,
     ];
 
-    /// The advice for a failure that goes away with this safeguard.
+    /// The mistake that goes with the hazard.
     pub fn hint(self) -> &'static str {
         match self {
             Safeguard::HonestCache => {

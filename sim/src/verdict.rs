@@ -149,7 +149,8 @@ pub struct Violation {
     pub invariant: Invariant,
     pub detail: String,
     /// A single store did not do what a step of the plan asked for. That is reported under
-    /// `no-panic`; this flag distinguishes it from a real panic.
+    /// `no-panic`; this flag distinguishes it from a real panic. It also marks a protocol's own
+    /// invariant, which is reported under `state-machine-safety`.
     pub breaks_expectation: bool,
     pub about: Box<Particulars>,
 }

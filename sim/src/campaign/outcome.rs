@@ -90,7 +90,8 @@ pub struct Failure {
     /// The trace of the smallest plan and then its [`explanation`](Failure::explanation), or the
     /// first difference between two runs.
     pub trace: String,
-    /// A guess at the bug, given if the plan passes once one difficulty is removed (`Safeguard`).
+    /// The kind of mistake, if the records of the run show it and the plan passes without the hazard
+    /// that it needs. The explanation has the details.
     pub hint: Option<&'static str>,
 }
 

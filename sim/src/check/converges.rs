@@ -16,6 +16,8 @@ use crate::trace::{Record, TraceEvent};
 /// quorum of healthy nodes a committed entry may be gone, so no node has to.
 #[derive(Default, Clone)]
 pub struct Converges {
+    /// The protocol has no leader, and its members need not end in the same state.
+    is_leaderless: bool,
     have_faults_ended: bool,
     /// `None`: the faults ended for all members.
     core: Option<Vec<NodeId>>,
@@ -78,6 +80,13 @@ impl Checker for Converges {
 }
 
 impl Converges {
+    pub fn leaderless() -> Self {
+        Converges {
+            is_leaderless: true,
+            ..Converges::default()
+        }
+    }
+
     /// Whether the node must be up at the end, and agree with the others.
     fn must_converge(&self, model: &ClusterModel, id: NodeId) -> bool {
         let is_in_core = self.core.as_ref().is_none_or(|core| core.contains(&id));
@@ -108,6 +117,9 @@ impl Converges {
         let mut nodes = model.nodes.keys().filter(|id| must_converge(id));
         if let Some(id) = nodes.find(|id| !self.finals.contains_key(id)) {
             return broken(format!("n{id} did not report its final state"));
+        }
+        if self.is_leaderless {
+            return Ok(());
         }
         let members = || self.finals.iter().filter(|(id, _)| model.is_member(**id));
         let Some((first_id, first)) = self.finals.iter().find(|(id, _)| must_converge(id)) else {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use afterimage_engine::node::Reply;
 
 use super::{CheckResult, Checker, ClusterModel, broken};
-use crate::kv::{Answer, Operation};
+use crate::kv::{Answer, Operation, UNVERSIONED};
 use crate::trace::{Record, TraceEvent};
 
 /// Each answer contains the version of the value: the log index of its put. So the order of the
@@ -122,6 +122,10 @@ impl FreshReads {
                 "read {value} of k{key}, it was written to k{}",
                 put.key
             ));
+        }
+        // Without versions, the order of the puts is left to `linearizable`.
+        if version == UNVERSIONED {
+            return Ok(());
         }
         let known = *put.version.get_or_insert(version);
         if known != version {

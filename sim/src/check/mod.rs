@@ -146,6 +146,17 @@ impl Checkers {
         }
     }
 
+    pub(crate) fn of_a_leaderless_cluster() -> Self {
+        let of_cluster = ClusterCheckers {
+            converges: converges::Converges::leaderless(),
+            ..ClusterCheckers::default()
+        };
+        Checkers {
+            of_cluster: Some(Box::new(of_cluster)),
+            ..Checkers::of_a_store()
+        }
+    }
+
     /// Without the checkers that compare members of a cluster.
     pub fn of_a_store() -> Self {
         Checkers {

@@ -9,6 +9,7 @@ mod journal;
 mod service;
 mod wire;
 
+use std::collections::BTreeMap;
 use std::future::Future;
 
 use afterimage_engine::raft::{Change, Refused};
@@ -25,10 +26,17 @@ pub use service::Service;
 pub(crate) use wire::interned;
 pub use wire::{Claim, Sent, Wire};
 
+use crate::kv;
 use crate::plan::Cluster;
 
 /// Why a member gave up. `?` turns an [`std::io::Error`] into this type.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// The members that are up.
+pub type Members<'a, M> = BTreeMap<NodeId, &'a M>;
+
+/// A rule of the protocol's own: see [`Member::invariant`]. The error says what is wrong.
+pub type InvariantCheck<M> = Box<dyn FnMut(&Members<'_, M>) -> Result<(), String>>;
 
 /// One process of the protocol. The simulation calls `open`, then `handle` for each input and
 /// `step` for background work, one call at a time. It kills the process by dropping the value.
@@ -50,6 +58,16 @@ pub trait Member: Sized + 'static {
     /// Bugs that can be planted in it: see [`Start::has`]. They show that a campaign finds such
     /// bugs.
     const MUTANTS: &'static [MutantInfo] = &[];
+
+    /// Whether one member leads. If so, a cluster has converged only once all follow that member
+    /// and have applied the same commands. If not, [`Member::status`] and [`Member::digest`] may
+    /// return defaults, and faults that aim at the leader hit a member that serves a client.
+    const HAS_LEADER: bool = true;
+
+    /// Whether it applies a put only once, however often and at whichever members the client
+    /// repeats it, as [`Service`] does. If not, a client never repeats a put: it leaves the outcome
+    /// unknown, and puts another value.
+    const DEDUPLICATES: bool = true;
 
     /// Starts the process with the current contents of its disk. The power may be cut during the
     /// start, at any file operation.
@@ -77,6 +95,19 @@ pub trait Member: Sized + 'static {
 
     /// A hash of its replicated state. Members that applied the same commands have the same hash.
     fn digest(&self) -> u64;
+
+    /// An invariant over the members' states, which is checked after each call of a member. This
+    /// is called once for each run, so the closure can remember what it has seen, across restarts.
+    /// An error or a panic in it fails the run as `state-machine-safety`.
+    fn invariant() -> Option<InvariantCheck<Self>> {
+        None
+    }
+
+    /// What else must come true after the faults have ended, besides that all members are up and
+    /// all clients answered. The error names the condition that is not met yet.
+    fn converged(_members: &Members<'_, Self>) -> Result<(), String> {
+        Ok(())
+    }
 
     /// Whether this background task has something to do.
     fn has_work(&self, _task: usize) -> bool {
@@ -175,6 +206,17 @@ impl<M> Out<M> {
         });
     }
 
+    /// Acknowledges a put, for a member that has a state machine of its own in place of [`Service`].
+    /// [`Operation::of`](kv::Operation::of) says what a request asks for.
+    pub fn reply_put(&mut self, request: &Request) {
+        self.reply(request.client, request.sequence, kv::put_reply());
+    }
+
+    /// Answers a get in the same way. `None`: the key was never written.
+    pub fn reply_get(&mut self, request: &Request, value: Option<u64>) {
+        self.reply(request.client, request.sequence, kv::get_reply(value));
+    }
+
     /// Takes over the outputs of another `Out`.
     pub fn append(&mut self, other: &mut Self) {
         self.0.append(&mut other.0);
@@ -195,7 +237,7 @@ impl<M> Out<M> {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Status {
     /// Whether it believes that it leads, or is the primary. Clients accept any member that leads,
-    /// and at the end of a run there must be one.
+    /// and at the end of a run there must be one, unless [`Member::HAS_LEADER`] is false.
     pub leader: bool,
     /// Its term, view or ballot, in which no other member may lead. 0 in a protocol without terms.
     pub term: Term,

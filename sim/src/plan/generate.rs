@@ -15,19 +15,23 @@ mod generator;
 mod kind;
 mod members;
 mod partitions;
+mod protocol;
+mod rivals;
 mod settings;
 mod store;
 mod storm;
 mod swarm;
 mod workload;
 
+pub use self::protocol::Fault;
+pub(crate) use self::protocol::generate_with;
 pub use self::storm::STORM;
 
 use self::generator::Focus;
 use self::kind::Kind;
 use self::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
-use super::{Action, Heal, NamedPlan, Plan, STORE, STORIES, WORKLOADS};
-use crate::protocol;
+use super::{Heal, NamedPlan, Plan, STORE, STORIES, WORKLOADS};
+use crate::protocol::{Protocol, custom};
 use crate::rng::{Ratio, SimRng};
 
 /// The scenario in which everything is drawn.
@@ -49,7 +53,7 @@ pub struct UnknownScenario {
 }
 
 fn known_names() -> String {
-    if let Some(protocol) = protocol::custom() {
+    if let Some(protocol) = custom() {
         return format!("{}-3, and other numbers of members", protocol.name);
     }
     let mut names = CLUSTERS.map(|(name, ..)| name).to_vec();
@@ -75,9 +79,18 @@ fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, Unkn
         name: scenario.to_string(),
     };
     // A program that tests a user's protocol has only scenarios of that protocol.
-    if let Some(protocol) = protocol::custom() {
+    if let Some(protocol) = custom() {
         let members = protocol.members(scenario).ok_or_else(unknown)?;
-        return Ok(generate_for(protocol.name, members, seed));
+        let Protocol {
+            name, has_leader, ..
+        } = *protocol;
+        return Ok(generate_with(
+            name,
+            has_leader,
+            members,
+            seed,
+            Fault::DEFAULT,
+        ));
     }
     if let Some(workload) = NamedPlan::workload(scenario) {
         return Ok(workload::draw(workload, seed));
@@ -100,14 +113,8 @@ fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, Unkn
 /// The plan of `seed` for a protocol other than the engine's. Unsynced data can be lost, but no
 /// disk corrupts data, because not every protocol has checksums.
 pub fn generate_for(protocol: &str, members: u32, seed: u64) -> Plan {
-    let scenario = format!("{protocol}-{members}");
-    let mut plan = draw_plan(&scenario, seed, members, &[], /* unbounded */ false);
-    plan.steps.retain(|step| match &step.action {
-        Action::Damage { .. } => false,
-        Action::Fail { trigger, .. } => !trigger.fault.is_latent(), // latent: silent data loss
-        _ => true,
-    });
-    plan
+    let has_leader = true;
+    generate_with(protocol, has_leader, members, seed, Fault::DEFAULT)
 }
 
 /// The plan for a cluster of `nodes` members. `more_kinds` are membership faults: with them, the

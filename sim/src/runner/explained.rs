@@ -5,11 +5,15 @@ use afterimage_disk::lines::wrapped;
 use serde_json::Value;
 
 use super::{Runner, page};
+use crate::disk::Keep;
 use crate::plan::Plan;
 use crate::report::RunReport;
 use crate::run_options::{Detail, RunOptions, Safeguard};
 use crate::verdict::Verdict;
 use crate::walkthrough::{PassingRun, Story, Tone};
+
+/// A cause is named only if the plan passes without its hazard with this many seeds.
+const TIMINGS: u64 = 8;
 
 /// A run with its trace and, if it failed, the explanation.
 #[derive(Debug)]
@@ -32,24 +36,47 @@ impl Runner {
     /// `report` must include the trace.
     pub fn explain_report(&self, report: RunReport, replay: String) -> Explained {
         let walkthrough = report.walkthrough.as_ref();
-        let story = walkthrough.and_then(|walkthrough| walkthrough.story(&report));
-        let passes_with = |safeguard: &Safeguard| {
-            let options = RunOptions {
-                safeguard: Some(*safeguard),
-                ..self.options()
-            };
-            let verdict = self.run_with(&report.resolved, options).verdict;
-            !matches!(verdict, Verdict::Fail(_))
-        };
-        let suspects = Safeguard::ALL.into_iter();
-        let mut suspects = suspects.filter(|_| story.is_some() && !self.is_engine);
+        let mut story = walkthrough.and_then(|walkthrough| walkthrough.story(&report));
+        let mut hint = None;
+        if let (Some(walkthrough), Some(story)) = (walkthrough, &mut story) {
+            let mut suspects = walkthrough.suspects(&report, story).into_iter();
+            if let Some(cause) = suspects.find(|it| self.depends_on(&report, it.safeguard)) {
+                hint = Some(cause.safeguard.hint());
+                cause.blame(story);
+            }
+        }
         Explained {
-            hint: suspects.find(passes_with).map(Safeguard::hint),
-            story,
             report,
             replay,
+            story,
+            hint,
             runner: *self,
         }
+    }
+
+    /// Whether the failure needs the hazard that `safeguard` removes.
+    fn depends_on(&self, failed: &RunReport, safeguard: Safeguard) -> bool {
+        let mut plan = failed.resolved.clone();
+        if safeguard == Safeguard::NothingLost {
+            // If it needs a write that is only partly lost, the mistake may be in the recovery.
+            let mut all_lost = plan.clone();
+            for step in &mut all_lost.steps {
+                step.action.set_keep(Some(Keep::default()));
+            }
+            if self.run(&all_lost).verdict != failed.verdict {
+                return false;
+            }
+        }
+        // Any change can shift the timing so that a run misses a bug. With several timings, a bug
+        // that has another cause is likely to show again.
+        let options = RunOptions {
+            safeguard: Some(safeguard),
+            ..self.options()
+        };
+        (0..TIMINGS).all(|timing| {
+            plan.seed = failed.resolved.seed.wrapping_add(timing);
+            !matches!(self.run_with(&plan, options).verdict, Verdict::Fail(_))
+        })
     }
 }
 
@@ -88,6 +115,9 @@ impl Explained {
         let marks = match (has(Tone::Mistake), has(Tone::Symptom)) {
             (true, true) => "! marks the cause, x the violation.",
             (true, false) => "! marks the cause.",
+            (false, _) if walkthrough.is_foreign && story.reason.is_empty() => {
+                "x marks the violation. No cause was identified."
+            }
             (false, _) => "x marks the violation.",
         };
         lines.push(String::new());

@@ -9,7 +9,7 @@ use afterimage_engine::{EntryId, HardState, Membership, NodeId, SnapshotMeta};
 
 use super::Contents;
 use super::names::{entry_names, node_names, short, short_all};
-use crate::kv::{Answer, Operation};
+use crate::kv::{Answer, Operation, UNVERSIONED};
 
 /// Displays a value of the engine as traces show it.
 pub(crate) struct Shown<T>(pub(crate) T);
@@ -107,6 +107,13 @@ impl Display for Shown<&Reply> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Reply::Done(body) => match Answer::decode(body) {
+                Some(Answer::Put {
+                    version: UNVERSIONED,
+                }) => f.write_str("done"),
+                Some(Answer::Get {
+                    version: UNVERSIONED,
+                    value,
+                }) => write!(f, "done value={value}"),
                 Some(Answer::Put { version }) => write!(f, "done version={version}"),
                 Some(Answer::Get { version, value }) => {
                     write!(f, "done version={version} value={value}")

@@ -17,7 +17,7 @@ use crate::member::{Claim, Sent};
 use crate::report::RunReport;
 use crate::trace::names::{entry_ranges, role_name, short};
 use crate::trace::{Contents, TraceEvent};
-use crate::verdict::Particulars;
+use crate::verdict::{Invariant, Particulars, Violation};
 
 const VERSION: u32 = 1;
 
@@ -61,7 +61,7 @@ impl Walkthrough {
                 "seed": format!("{:#x}", report.resolved.seed),
                 "verdict": report.verdict.to_string(),
                 "invariant": violation.map(|found| found.invariant.name()),
-                "promise": violation.map(|found| found.invariant.promise()),
+                "promise": violation.map(promise),
                 "seen": violation.map(|found| &found.detail),
                 "about": violation.map(|found| particulars_json(&found.about)),
                 "planted": planted,
@@ -83,6 +83,15 @@ impl Walkthrough {
             },
             "events": events,
         })
+    }
+}
+
+fn promise(violation: &Violation) -> &'static str {
+    match violation.invariant {
+        Invariant::StateMachineSafety if violation.breaks_expectation => {
+            "The protocol's own invariant holds."
+        }
+        invariant => invariant.promise(),
     }
 }
 

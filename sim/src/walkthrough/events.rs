@@ -5,6 +5,7 @@
 
 use afterimage_engine::NodeId;
 
+use super::calls::Calls;
 use crate::trace::text::line;
 use crate::trace::{Record, Style, TraceEvent};
 
@@ -56,6 +57,9 @@ pub struct Walkthrough {
     copy: Vec<TraceEvent>,
     /// The event that broke a rule.
     pub(super) broken_at: Option<usize>,
+    /// The members are those of a user's protocol, for which the engine's rules need not hold.
+    pub(crate) is_foreign: bool,
+    pub(super) calls: Calls,
 }
 
 impl Walkthrough {
@@ -79,6 +83,7 @@ impl Walkthrough {
             }
         }
         if let Some(line) = line(record, &Style::CLUSTER) {
+            self.calls.record(self.events.len(), record);
             self.events.push(TraceLine {
                 record: record.clone(),
                 about,

@@ -1,6 +1,7 @@
 //! Collects the events of a simulated run, and afterwards picks the few that explain a failure: its
 //! *story*. This happens only if a trace is asked for, not in the ordinary runs of a campaign.
 
+mod calls;
 mod data;
 pub(crate) mod events;
 mod fate;
@@ -10,6 +11,7 @@ mod story;
 
 pub use events::{About, TraceLine, Walkthrough};
 pub use passing_run::PassingRun;
+pub(crate) use story::Suspect;
 pub use story::{Note, Story, Tone};
 
 use crate::report::RunReport;
@@ -20,6 +22,15 @@ impl Walkthrough {
         let violation = report.violation.as_ref()?;
         let last = self.events.len().checked_sub(1)?;
         let end = self.broken_at.unwrap_or(last);
-        Some(story::tell(&self.events, end, violation, &report.resolved))
+        Some(story::tell(self, end, violation, &report.resolved))
+    }
+
+    /// The mistakes of a user's protocol that the records show, if `story` names no cause yet.
+    pub(crate) fn suspects(&self, report: &RunReport, story: &Story) -> Vec<Suspect> {
+        let has_cause = story.notes.iter().any(|note| note.tone == Tone::Mistake);
+        if !self.is_foreign || has_cause {
+            return Vec::new();
+        }
+        story::suspects(self, story, &report.resolved)
     }
 }

@@ -52,6 +52,12 @@ impl<M: Member> World<M> {
 
     /// Calls the process under the watchdog. The outcome is not acted on here: see `after_call`.
     pub(super) fn call(&mut self, node: NodeId, command: Command<M>) -> CallResult<M> {
+        if let Some(walkthrough) = self.recorder.walkthrough() {
+            walkthrough.call(
+                node,
+                matches!(command, Command::Handle(Input::Message { .. })),
+            );
+        }
         let now_us = self.now_us;
         let machine = &mut self.machines[node.0 as usize - 1];
         machine.env.set_now(now_us, machine.clock_ahead_ms);
@@ -100,6 +106,7 @@ impl<M: Member> World<M> {
             return; // still opening
         };
         self.update_status(node, status);
+        self.check_invariant(node);
         for task in 0..M::TASKS {
             let machine = self.machine(node);
             if !outcome.has_work[task] || machine.task_queued[task] {

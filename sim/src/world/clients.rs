@@ -1,6 +1,7 @@
 //! The simulated clients. Each retries its current operation, at other members if need be, until it
 //! is answered. Members recognise a retry by its client and sequence number, so that it is applied
-//! at most once. The world's event loop calls `handle_client` for each `ClientEvent`.
+//! at most once; if they can't, the client puts a new value instead.
+//! The world's event loop calls `handle_client` for each `ClientEvent`.
 
 use afterimage_engine::NodeId;
 use afterimage_engine::node::{Reply, Request};
@@ -121,7 +122,7 @@ impl<M: Member> World<M> {
                     self.invoke(index, operation, padding);
                 }
             }
-            ClientEvent::Retry => self.send_request(index),
+            ClientEvent::Retry => self.retry(index),
             ClientEvent::Arrive(node, attempt) => {
                 if let Some(request) = self.clients[index].request_of(attempt).cloned()
                     && self.machine(node).is_up()
@@ -137,7 +138,7 @@ impl<M: Member> World<M> {
                 let client = &mut self.clients[index];
                 if client.request_of(attempt).is_some() {
                     client.leader = leader;
-                    self.send_request(index);
+                    self.retry(index);
                 }
             }
             ClientEvent::Reply {
@@ -168,6 +169,18 @@ impl<M: Member> World<M> {
         self.send_request(index);
     }
 
+    fn retry(&mut self, index: usize) {
+        let client = &mut self.clients[index];
+        if !M::DEDUPLICATES
+            && let Some(request) = &client.outstanding
+            && let Some(Operation::Put { key, .. }) = Operation::of(request)
+        {
+            let put = client.put(key);
+            return self.invoke(index, put, /* padding */ 0);
+        }
+        self.send_request(index);
+    }
+
     /// Sends the outstanding operation, for the first time or again.
     fn send_request(&mut self, index: usize) {
         let machines = self.machines.len() as u64;
@@ -187,6 +200,9 @@ impl<M: Member> World<M> {
 
     /// A member answers a client. `client` is its id, which counts from 1.
     pub(super) fn send_reply(&mut self, node: NodeId, client: u64, sequence: u64, reply: Reply) {
+        if let (Some(walkthrough), Reply::Done(_)) = (self.recorder.walkthrough(), &reply) {
+            walkthrough.answer(node, (client, sequence));
+        }
         let event = ClientEvent::Reply {
             node,
             sequence,

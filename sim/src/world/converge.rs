@@ -1,5 +1,5 @@
 //! The end of a run: the faults end, one more client writes, and the cluster must reach one leader
-//! and one state within a time limit.
+//! and one state within a time limit. A protocol may have no leader, and conditions of its own.
 //!
 //! A plan may ask to heal only a *core*: a minimal quorum of voters, and the links among them. The
 //! other members keep their faults, and the core must converge without them.
@@ -14,13 +14,15 @@ use afterimage_engine::NodeId;
 use super::clients::Client;
 use super::machine::{Duty, Machine};
 use super::net::Link;
+use super::own_rules::ask;
 use super::process::Command;
 use super::{SimEvent, World};
 use crate::disk::Fates;
-use crate::member::Member;
+use crate::member::{Member, Status};
 use crate::plan::Heal;
 use crate::rng::hash;
 use crate::trace::TraceEvent;
+use crate::verdict::Violation;
 
 const CHECK_EVERY_US: u64 = 20_000;
 
@@ -80,7 +82,8 @@ impl<M: Member> World<M> {
             unreachable!("the first check is queued when the faults end");
         };
         let since_us = self.now_us - healed_us;
-        let has_converged = self.has_converged();
+        let unmet = self.converged().err();
+        let has_converged = unmet.is_none();
         if !has_converged && since_us < self.plan.cluster.converge_ms * 1000 {
             self.queue_in(CHECK_EVERY_US, SimEvent::CheckConverged);
             return;
@@ -88,6 +91,14 @@ impl<M: Member> World<M> {
         // `None` tells the checkers that it has not converged in time.
         let within_us = has_converged.then_some(since_us);
         self.record(None, TraceEvent::Converged { within_us });
+        // The checker decides whether the cluster had to converge, but does not know what is missing.
+        if let (Some(unmet), Some(violation)) = (unmet, self.recorder.violation()) {
+            let ms = self.plan.cluster.converge_ms;
+            self.recorder.violate(Violation {
+                detail: format!("the cluster did not converge within {ms} ms: {unmet}"),
+                ..violation.clone()
+            });
+        }
         for id in self.ids() {
             if !self.machine(id).is_up() {
                 continue;
@@ -103,7 +114,7 @@ impl<M: Member> World<M> {
     }
 
     /// Whether this member is healed. Without a core, all are.
-    fn is_in_core(&self, id: NodeId) -> bool {
+    pub(super) fn is_in_core(&self, id: NodeId) -> bool {
         self.core.as_ref().is_none_or(|core| core.contains(&id))
     }
 
@@ -152,31 +163,52 @@ impl<M: Member> World<M> {
         }
     }
 
-    fn has_converged(&self) -> bool {
-        let Some(leader) = self.leader() else {
-            return false;
-        };
+    /// The error is the first condition that is not met.
+    fn converged(&self) -> Result<(), String> {
         let model = self.recorder.model();
-        let newest_membership = model.members.as_ref().map(|(_, membership)| membership);
-        let leaders_membership = model.node(leader).membership.as_ref().map(|(_, m)| m);
-        // A membership change that is under way must finish first.
-        if newest_membership != leaders_membership {
-            return false;
-        }
-        // Every client must have its answer, including the last one.
-        if self.clients.iter().any(|c| c.outstanding.is_some()) {
-            return false;
-        }
         // A member with a bad disk need not come up again, nor stay up.
         let must_agree = |id| model.is_member(id) && model.is_healthy(id) && self.is_in_core(id);
-        let status = self.machines[leader.0 as usize - 1].status;
-        let agrees = |m: &Machine<M>| {
-            m.is_up()
-                && m.status.term == status.term
-                && m.status.applied == status.commit
-                && m.status.leader == (m.id == leader)
-        };
-        let mut members = self.machines.iter().filter(|m| must_agree(m.id));
-        members.all(agrees)
+        let members = || self.machines.iter().filter(|m| must_agree(m.id));
+        if let Some(down) = members().find(|m| !m.is_up()) {
+            return Err(format!("n{} is not up", down.id));
+        }
+        let leader = self.leader().filter(|_| M::HAS_LEADER);
+        if M::HAS_LEADER && leader.is_none() {
+            return Err("no member leads (a protocol without a leader must set \
+                        `Member::HAS_LEADER` to false)"
+                .to_owned());
+        }
+        // Every client must have its answer, including the last one.
+        if let Some(client) = self.clients.iter().find(|c| c.outstanding.is_some()) {
+            return Err(format!("c{}#{} has no answer", client.id, client.sequence));
+        }
+        if let Some(leader) = leader {
+            let newest_membership = model.members.as_ref().map(|(_, membership)| membership);
+            let leaders_membership = model.node(leader).membership.as_ref().map(|(_, m)| m);
+            if newest_membership != leaders_membership {
+                return Err("a change of the membership is not finished".to_owned());
+            }
+            let leader = &self.machines[leader.0 as usize - 1];
+            members().try_for_each(|member| follows(member, leader))?;
+        }
+        ask(members(), M::converged)
     }
+}
+
+fn follows<M>(member: &Machine<M>, leader: &Machine<M>) -> Result<(), String> {
+    let (id, own) = (member.id, member.status);
+    let (leader, Status { term, commit, .. }) = (leader.id, leader.status);
+    Err(if own.term != term {
+        format!(
+            "n{id} is in term {}, the leader n{leader} in {term}",
+            own.term
+        )
+    } else if own.leader && id != leader {
+        format!("n{id} and n{leader} both lead")
+    } else if own.applied != commit {
+        let applied = own.applied;
+        format!("n{id} has applied up to {applied}, the leader n{leader} has committed {commit}")
+    } else {
+        return Ok(());
+    })
 }

@@ -18,12 +18,14 @@ mod nemesis;
 mod net;
 mod op_stats;
 mod operator;
+mod own_rules;
 mod partitions;
 mod power_cuts;
 mod process;
 mod queue;
 mod schedule;
 
+use std::any::TypeId;
 use std::mem;
 
 use afterimage_engine::{Event, Membership, NodeId};
@@ -40,7 +42,8 @@ use self::queue::Queue;
 use self::schedule::Schedule;
 use crate::check::Checkers;
 use crate::disk::OpRecord;
-use crate::member::{Member, Out};
+use crate::engine::Engine;
+use crate::member::{InvariantCheck, Member, Out};
 use crate::plan::Plan;
 use crate::recorder::Recorder;
 use crate::report::RunReport;
@@ -110,6 +113,7 @@ pub(super) struct World<M: Member> {
     machines: Vec<Machine<M>>,
     clients: Vec<Client>,
     recorder: Recorder,
+    invariant: Option<InvariantCheck<M>>,
     fs_ops: u64,
     op_stats: OpStats,
     schedule: Schedule,
@@ -132,6 +136,11 @@ impl<M: Member> World<M> {
         let clients = (1..=writers + u64::from(plan.workload.readers))
             .map(|id| Client::new(plan.seed, id, id > writers))
             .collect();
+        let checkers = if M::HAS_LEADER {
+            Checkers::of_a_cluster()
+        } else {
+            Checkers::of_a_leaderless_cluster()
+        };
         let mut world = World {
             plan: plan.clone(),
             options: *options,
@@ -140,7 +149,8 @@ impl<M: Member> World<M> {
             net: SimNet::new(plan.seed, plan.net.clone()),
             machines: ids.map(|id| Machine::new(plan, id)).collect(),
             clients,
-            recorder: Recorder::new(options, Style::CLUSTER, Checkers::of_a_cluster()),
+            recorder: Recorder::new(options, Style::CLUSTER, checkers),
+            invariant: M::invariant(),
             fs_ops: 0,
             op_stats: OpStats::default(),
             schedule: Schedule::default(),
@@ -152,6 +162,9 @@ impl<M: Member> World<M> {
             ops: Vec::new(),
             out: Out::default(),
         };
+        if let Some(walkthrough) = world.recorder.walkthrough() {
+            walkthrough.is_foreign = Self::is_foreign();
+        }
         world.record(None, TraceEvent::Members(world.initial_members()));
         // Steps are queued before the boots, so that a step at time 0 precedes them.
         world.queue_steps(/* from */ 0);
@@ -250,8 +263,22 @@ impl<M: Member> World<M> {
         &mut self.machines[id.0 as usize - 1]
     }
 
-    /// The leader of the highest term, if there is a leader.
+    /// Whether the members are those of a user's protocol, not the engine's.
+    fn is_foreign() -> bool {
+        TypeId::of::<M>() != TypeId::of::<Engine>()
+    }
+
+    /// The leader of the highest term, if there is a leader. In a protocol without one, a member
+    /// that serves a client stands in for it, or else any that could.
     fn leader(&self) -> Option<NodeId> {
+        if !M::HAS_LEADER {
+            let can_serve = |id: &NodeId| {
+                let is_up = |m: &Machine<M>| m.id == *id && m.is_up();
+                self.is_in_core(*id) && self.machines.iter().any(is_up)
+            };
+            let serving = self.clients.iter().filter_map(|client| client.leader);
+            return serving.chain(self.ids()).find(can_serve);
+        }
         self.machines
             .iter()
             .filter(|m| m.leads())

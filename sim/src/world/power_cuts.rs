@@ -114,6 +114,7 @@ impl<M: Member> World<M> {
             Some(step_index) => self.plan.fates(step_index),
             None => Fates::Random(hash(&[self.plan.seed, node.0, self.now_us])),
         };
+        let was_running = !self.machine(node).is_down();
         self.stop_process(node);
         let machine = self.machine(node);
         let report = machine.disk.power_cut(&fates);
@@ -129,6 +130,11 @@ impl<M: Member> World<M> {
         } else {
             DOWN_MS
         };
+        // The recorder counts only a cut that finds unsynced writes. A user's protocol may never
+        // have any between two calls, and still loses its memory.
+        if Self::is_foreign() && was_running && report.lost + report.kept == 0 {
+            self.recorder.fault("power-cut");
+        }
         self.record(Some(node), TraceEvent::PowerCut(report));
         self.boot_in(node, down_ms * 1000);
     }

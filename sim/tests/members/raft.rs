@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// The name of a planted bug: the journal is synced only on ticks, after messages have left.
 const LAZY: &str = "lazy";
+const FORGETS_VOTE: &str = "forgets-vote";
 
 /// `last` and `prev` are the term and the index of an entry.
 #[derive(Debug, Clone)]
@@ -96,8 +97,10 @@ struct Raft<const SHOWS_LOG: bool> {
 impl<const SHOWS_LOG: bool> Member for Raft<SHOWS_LOG> {
     const NAME: &'static str = "toy";
     type Message = Message;
-    const MUTANTS: &'static [MutantInfo] =
-        &[MutantInfo::of_member(LAZY, "it syncs with the next tick")];
+    const MUTANTS: &'static [MutantInfo] = &[
+        MutantInfo::of_member(LAZY, "it syncs with the next tick"),
+        MutantInfo::of_member(FORGETS_VOTE, "a restart keeps the term, but not the vote"),
+    ];
 
     async fn open(start: Start) -> Result<Self, Error> {
         let (journal, records) = Journal::open(&start.host.fs, "/journal")?;
@@ -120,6 +123,9 @@ impl<const SHOWS_LOG: bool> Member for Raft<SHOWS_LOG> {
         };
         for record in records {
             raft.replay(record);
+        }
+        if raft.start.has(FORGETS_VOTE) {
+            raft.vote = None;
         }
         raft.reset_timer();
         Ok(raft)
@@ -443,4 +449,11 @@ fn the_checkers_of_raft_see_a_late_sync_at_once() {
     assert_eq!(seen.verdict.to_string(), "fail(persist-before-send)");
     // It is found within the first seeds, and needs hardly any faults.
     assert!(seen.seed <= 2 && seen.plan.steps.len() <= 2, "{seen}");
+}
+
+#[test]
+fn a_forgotten_vote_is_found_in_the_default_seeds() {
+    let failure = super::paxos::first_failure::<Raft<false>>(FORGETS_VOTE).expect("it is found");
+    assert_eq!(failure.verdict.to_string(), "fail(election-safety)");
+    assert_eq!(failure.hint, None, "{failure}");
 }

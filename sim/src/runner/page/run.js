@@ -394,7 +394,7 @@ function role(s, xa, xb, y) {
   g.lineWidth = 1;
 }
 
-const label = (e, a) => `${e.do} k${e.key}` + (!a ? ', no answer' : !a.ok ? ', refused' : e.do === 'get' ? ` → version ${a.version}` : ` → version ${a.version}`);
+const label = (e, a) => `${e.do} k${e.key}` + (!a ? ', no answer' : !a.ok ? ', refused' : a.version != null ? ` → version ${a.version}` : a.value != null ? ` → ${a.value}` : ', done');
 function operation({ x0, x1, y, e, a }, bad, near) {
   const c = bad ? ink.wrong : ink.ink;
   g.strokeStyle = c; g.lineWidth = 1;

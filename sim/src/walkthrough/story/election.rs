@@ -63,7 +63,9 @@ impl Election {
             text += &format!(" with the vote of {}", names(self.votes.keys()));
         }
         text += ".";
-        if let Some(previous) = self.previous(run) {
+        // The records do not show when a member without a log steps down.
+        let shows_roles = matches!(run.event(self.won_at), TraceEvent::Engine(_));
+        if let Some(previous) = self.previous(run).filter(|_| shows_roles) {
             match run.leadership_end(previous.winner, previous.won_at + 1..usize::MAX) {
                 Some(at) if at < self.won_at => notes.extend(previous.resignation(run, at)),
                 Some(at) if run.ms_between(self.won_at, at) <= SOON_MS => {}

@@ -22,7 +22,12 @@ pub(super) fn explain(run: &History, violation: &Violation) -> Explanation {
         finding,
         ..Explanation::default()
     };
-    let Some(node) = violation.about.node.or(run.node(run.failed_at)) else {
+    // The report of the last member's final state is no reason to look at that member.
+    let is_final = matches!(run.event(run.failed_at), TraceEvent::Final { .. });
+    let last_node = run
+        .node(run.failed_at)
+        .filter(|_| !(is_final && run.is_foreign));
+    let Some(node) = violation.about.node.or(last_node) else {
         return explanation;
     };
     let notes = &mut explanation.notes;

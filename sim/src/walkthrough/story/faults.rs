@@ -49,7 +49,10 @@ fn step_note(run: &History, at: EventIndex, step: &Executed) -> Option<Note> {
             for_ms,
             ..
         } => {
-            let (who, time) = (names(nodes), duration(*for_ms));
+            let ends_it = |other: Executed| *other.action == Action::Mend { step: step.id };
+            let mended_at = executed_steps(run).first_that(ends_it);
+            let ms = mended_at.map_or(*for_ms, |mended_at| run.ms_between(at, mended_at));
+            let (who, time) = (names(nodes), duration(ms));
             if *one_way {
                 format!("For {time}, nothing arrives that {who} sends. What others send does.")
             } else {

@@ -8,12 +8,12 @@ use afterimage_engine::{Event, Index, NodeId, Term};
 
 use super::log::Log;
 use crate::disk::{CrashReport, OpKind, OpOutcome, OpRecord};
-use crate::kv::{Operation, answered_value};
-use crate::member::Claim;
+use crate::kv::{Answer, Operation, answered_value};
+use crate::member::{Claim, Reply};
 use crate::plan::Plan;
 use crate::trace::names::EntryName;
 use crate::trace::{Contents, TraceEvent};
-use crate::walkthrough::events::{About, TraceLine};
+use crate::walkthrough::events::{About, TraceLine, Walkthrough};
 
 /// The position of an event in the run.
 pub(super) type EventIndex = usize;
@@ -25,6 +25,8 @@ pub(super) struct History<'a> {
     /// The event that violated an invariant.
     pub failed_at: EventIndex,
     pub plan: &'a Plan,
+    /// See `Walkthrough::is_foreign`.
+    pub is_foreign: bool,
     events: &'a [TraceLine],
     by_node: BTreeMap<NodeId, Vec<EventIndex>>,
     /// The event in which each message was sent, by the message's number.
@@ -62,17 +64,21 @@ pub(super) struct Request {
     pub client: u64,
     pub key: u32,
     pub is_put: bool,
-    /// The log index of the value that it wrote or read.
+    /// What it wrote or read. `None`: a key that was never written.
+    pub value: Option<u64>,
+    /// The log index of that value; 0 if the state machine has no versions.
     pub version: Index,
     pub invoked_at: EventIndex,
     pub answered_at: EventIndex,
 }
 
 impl<'a> History<'a> {
-    pub fn new(events: &'a [TraceLine], failed_at: EventIndex, plan: &'a Plan) -> Self {
+    pub fn new(walkthrough: &'a Walkthrough, failed_at: EventIndex, plan: &'a Plan) -> Self {
+        let events = &walkthrough.events;
         let mut history = History {
             failed_at,
             plan,
+            is_foreign: walkthrough.is_foreign,
             events,
             by_node: BTreeMap::new(),
             sent: BTreeMap::new(),
@@ -95,6 +101,16 @@ impl<'a> History<'a> {
     /// The event's line in the trace.
     pub fn text(&self, at: EventIndex) -> &'a str {
         &self.events[at].text
+    }
+
+    /// The message that is sent in this event, and its receiver: "`Vote(3)` to n2".
+    pub fn message(&self, at: EventIndex) -> Option<String> {
+        let TraceEvent::Sent(sent) = self.event(at) else {
+            return None;
+        };
+        let mut text = String::new();
+        sent.message.show(&mut text).ok()?;
+        Some(format!("`{}` to n{}", text.trim(), sent.to))
     }
 
     pub fn node(&self, at: EventIndex) -> Option<NodeId> {
@@ -257,14 +273,20 @@ impl<'a> History<'a> {
                 reply,
             } = event
                 && let Some(&(invoked_at, operation)) = invoked.get(&(client, sequence))
-                && let (Some(version), _) = answered_value(reply)
+                && let Reply::Done(body) = reply
+                && Answer::decode(body).is_some()
             {
                 let (Operation::Put { key, .. } | Operation::Get { key }) = *operation;
+                let (version, read) = answered_value(reply);
                 answered.push(Request {
                     client: *client,
                     key,
                     is_put: matches!(operation, Operation::Put { .. }),
-                    version: Index(version),
+                    value: match *operation {
+                        Operation::Put { value, .. } => Some(value),
+                        Operation::Get { .. } => read.filter(|_| version != Some(0)),
+                    },
+                    version: Index(version.unwrap_or(0)),
                     invoked_at,
                     answered_at: at,
                 });

@@ -24,6 +24,10 @@ pub(super) fn last_misuse(
     node: NodeId,
     preferred: Option<FileNumber>,
 ) -> Option<Cause> {
+    // Another protocol may overwrite or delete its files in ways that are safe for it.
+    if run.is_foreign {
+        return None;
+    }
     let mut files = Files::default();
     let (mut on_preferred, mut on_other) = (None, None);
     for (at, event) in run.events_of(node, 0..run.failed_at) {
@@ -357,8 +361,8 @@ mod tests {
                 let options = RunOptions::default().traced(Detail::Story);
                 let report = run_fresh(&plan, options);
                 assert_eq!(report.verdict, Verdict::Pass, "{scenario} {seed}");
-                let events = report.walkthrough.expect("comes with the trace").events;
-                let history = History::new(&events, events.len(), &plan);
+                let walkthrough = report.walkthrough.expect("comes with the trace");
+                let history = History::new(&walkthrough, walkthrough.events.len(), &plan);
                 for node in history.nodes() {
                     operations += history.operations(node, 0..usize::MAX).count();
                     let misuse = last_misuse(&history, node, None);

@@ -22,22 +22,25 @@ mod members;
 mod messages;
 mod misuse;
 mod note;
+mod outside;
 mod reads;
 mod recovery;
 mod rules;
 mod selection;
 mod store;
 mod stuck;
+mod suspects;
 mod words;
 
 use afterimage_engine::{Event, NodeId, Role};
 
 pub use self::note::{Note, Tone};
+pub(crate) use self::suspects::Suspect;
 
 use self::explanation::Explanation;
 use self::history::{EventIndex, History};
 use self::words::{capital, ordinal};
-use super::TraceLine;
+use super::Walkthrough;
 use crate::plan::{Plan, STORE};
 use crate::trace::TraceEvent;
 use crate::trace::names::EntryName;
@@ -101,13 +104,18 @@ impl Story {
 
 /// Explains the failure that the event `failed_at` shows.
 pub(super) fn tell(
-    events: &[TraceLine],
+    walkthrough: &Walkthrough,
     failed_at: EventIndex,
     violation: &Violation,
     plan: &Plan,
 ) -> Story {
-    let run = &History::new(events, failed_at, plan);
-    let explanation = explain(run, violation).unwrap_or_else(|| fallback::explain(run, violation));
+    let run = &History::new(walkthrough, failed_at, plan);
+    let mut explanation =
+        explain(run, violation).unwrap_or_else(|| fallback::explain(run, violation));
+    if run.is_foreign {
+        // First, so that a note about the same event replaces it.
+        explanation.notes.splice(0..0, outside::background(run));
+    }
     let is_single_store = plan.scenario == STORE;
     let mut faults = if is_single_store {
         store::step_notes(run)
@@ -133,13 +141,24 @@ pub(super) fn tell(
     story
 }
 
+pub(super) fn suspects(walkthrough: &Walkthrough, story: &Story, plan: &Plan) -> Vec<Suspect> {
+    let run = History::new(walkthrough, story.end, plan);
+    suspects::find(&run, &walkthrough.calls, story)
+}
+
 fn explain(run: &History, violation: &Violation) -> Option<Explanation> {
     let node = run.node(run.failed_at);
     let explain_refusal = |error| corrupt_file::explain_refusal(run, node?, error);
     let explain_contents = |found| recovery::explain_contents(run, node?, found, violation);
+    let is_about_answers = matches!(
+        violation.invariant,
+        Invariant::FreshReads | Invariant::Linearizable
+    );
     match run.event(run.failed_at) {
-        // A panic may be unrelated to the last event.
-        _ if violation.invariant == Invariant::NoPanic => None,
+        // A panic, or a protocol's own invariant, may be unrelated to the last event.
+        _ if violation.invariant == Invariant::NoPanic || violation.breaks_expectation => None,
+        _ if run.is_foreign && is_about_answers => outside::explain_answers(run, violation),
+        TraceEvent::Leads { term } => leaders::explain_two_leaders(run, node?, *term),
         TraceEvent::Reply { .. } => reads::explain_stale_read(run, violation),
         TraceEvent::Sent(sent) if violation.invariant == Invariant::HardStateMonotonic => {
             messages::explain_ignored_term(run, sent)

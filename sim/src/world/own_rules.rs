@@ -1,0 +1,45 @@
+//! Checks the rules that a protocol states itself, over the states of its members:
+//! [`Member::invariant`] and [`Member::converged`].
+
+use afterimage_engine::NodeId;
+
+use super::World;
+use super::calls::panic_in_words;
+use super::machine::Machine;
+use super::process::Process;
+use crate::member::{Member, Members};
+use crate::panics;
+use crate::verdict::{Invariant, Violation};
+
+impl<M: Member> World<M> {
+    /// Called after each call of `node` that it has survived.
+    pub(super) fn check_invariant(&mut self, node: NodeId) {
+        let Some(invariant) = &mut self.invariant else {
+            return;
+        };
+        if self.recorder.violation().is_some() {
+            return;
+        }
+        if let Err(why) = ask(self.machines.iter(), invariant) {
+            // A released enum can get no new variant, so this shares the name of the closest rule.
+            let detail = format!("the protocol's own invariant: {why}");
+            let mut violation = Violation::new(Invariant::StateMachineSafety, detail);
+            violation.breaks_expectation = true;
+            violation.about.node = Some(node);
+            self.recorder.violate(violation);
+        }
+    }
+}
+
+/// Applies the rule to the members that are up. A failed assertion in it counts as an error.
+pub(super) fn ask<'a, M: Member>(
+    machines: impl Iterator<Item = &'a Machine<M>>,
+    rule: impl FnOnce(&Members<'a, M>) -> Result<(), String>,
+) -> Result<(), String> {
+    let members = machines.filter_map(|machine| match &machine.process {
+        Process::Up(member) if machine.is_up() => Some((machine.id, &**member)),
+        _ => None,
+    });
+    let members = members.collect();
+    panics::caught(|| rule(&members)).unwrap_or_else(|panic| Err(panic_in_words(&panic)))
+}
