@@ -9,4 +9,6 @@ mod programs;
 mod redb;
 #[cfg(unix)]
 mod std_fs;
+#[cfg(unix)]
+mod stores;
 mod verdicts;
