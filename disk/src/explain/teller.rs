@@ -164,13 +164,15 @@ impl<'a> Teller<'a> {
             }
             (Kind::Torn, _) => {
                 "No fsync prevents this. Fix the code that loads the file: drop the unfinished end\n\
-                 and start."
+                 and start. Only a checksum shows where that begins: a record of the right\n\
+                 length may still have zeros or old bytes in it."
             }
             (Kind::InPlace, _) => {
                 "No fsync prevents this: the file is changed in place, and for a moment it is\n\
                  neither the old one nor the new. Fix the code that writes it: write the new\n\
                  content to another file, fsync that, and rename it over this one; or save what it\n\
-                 replaces in a journal first."
+                 replaces in a journal first. A log in preallocated space needs a checksum in\n\
+                 each record instead."
             }
             (_, Some(Op::Print { .. })) if found.kill => {
                 "No fsync prevents this: it is acknowledged before it is written. Perhaps it is\n\
