@@ -90,6 +90,7 @@ pub use profile::{FreshBlock, Growth, MetadataLog, NameOrder, Profile, Tear};
 pub use report::CrashReport;
 #[doc(hidden)]
 pub use text::VERB;
+pub(crate) use trigger::can_be_short;
 pub use trigger::{CrashTrigger, FailTrigger, Pattern};
 
 use pending::Pending;
@@ -257,6 +258,17 @@ impl SimFs {
     /// `damage` does not specify. Returns the exact damage, or `None` if no sector matches.
     pub fn damage(&self, damage: &Damage, draw: u64) -> Option<Damage> {
         self.disk.state().damage(damage, draw)
+    }
+
+    /// A hash of which pending sectors a failed sync has marked as clean, if there are any.
+    pub(crate) fn failed_syncs_hash(&self) -> Option<u64> {
+        let state = self.disk.state();
+        let files = state.touched().filter(|(_, file)| file.has_failed_versions);
+        let versions = files.flat_map(|(_, file)| file.pending.iter());
+        let failed = versions.filter(|version| version.sync_failed);
+        let ids = failed.flat_map(|version| [version.op.boot, version.op.n, version.sector]);
+        let ids: Vec<u64> = ids.map(u64::from).collect();
+        (!ids.is_empty()).then(|| crate::rng::hash(&ids))
     }
 
     /// Whether an error made the filesystem read-only.

@@ -143,7 +143,7 @@ impl Armed {
 
 /// Whether an operation may transfer fewer than its `len` bytes. A write of exactly one aligned
 /// sector may not, because stores rely on it being atomic across a power cut.
-pub(super) fn can_be_short(kind: OpKind, offset: u64, len: u64) -> bool {
+pub(crate) fn can_be_short(kind: OpKind, offset: u64, len: u64) -> bool {
     let sector = SECTOR as u64;
     match kind {
         OpKind::Read => len >= 2,

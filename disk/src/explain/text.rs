@@ -24,7 +24,21 @@ pub struct Report<'a> {
 
 impl fmt::Display for Report<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let teller = Teller::new(self.recording);
+        self.write(f, &Teller::new(self.recording))
+    }
+}
+
+impl Report<'_> {
+    /// The report with these numbers for the events, in place of the recording's own.
+    pub(crate) fn with_numbers(&self, numbers: &[Option<u32>]) -> impl fmt::Display {
+        let mut teller = Teller::new(self.recording);
+        for (step, number) in teller.outline.steps.iter_mut().zip(numbers) {
+            step.number = *number;
+        }
+        fmt::from_fn(move |f| self.write(f, &teller))
+    }
+
+    fn write(&self, f: &mut fmt::Formatter<'_>, teller: &Teller<'_>) -> fmt::Result {
         let is_sync = |found: &&Finding| found.kind == Kind::MissingSync;
         let (missing, others): (Vec<_>, Vec<_>) = self.findings.iter().partition(is_sync);
         if !missing.is_empty() {

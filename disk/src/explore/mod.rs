@@ -18,7 +18,7 @@ mod point;
 mod search;
 
 pub use crate::choices::Level;
-pub use own::{Acks, Explore, Explored, Failure, Outcome};
+pub use own::{Acks, Explore, Explored, Failure, Inconsistent, Outcome};
 #[doc(hidden)]
 pub use point::{CrashKind, Op, Place, Point, RecoveryRun, Trail};
 pub use search::Counts;

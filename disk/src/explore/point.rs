@@ -24,8 +24,8 @@ pub struct Point<P> {
 /// Where in a run the crash comes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// Only runs of the engine have steps; in others this is 0. The first run has the steps of its
-    /// workload. In later runs, step 0 opens the store and step 1 uses it.
+    /// For the engine, the first run has the steps of its workload. In later runs, step 0 opens the
+    /// store and step 1 uses it. For a user's store, it stands for the run's faults: 0 is none.
     pub step: usize,
     /// The crash comes right before this mutating operation of the step, counted from 1.
     /// 0: after the last one.

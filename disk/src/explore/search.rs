@@ -313,6 +313,8 @@ impl<S: SystemUnderTest> Search<'_, S> {
             let mut parts = vec![image, point.key];
             let op_hash = |unit: &Unit| hash(&[unit.op.boot.into(), unit.op.n.into()]);
             parts.extend(units.iter().map(op_hash));
+            // After a failed sync the same changes are pending, but no later sync writes them.
+            parts.extend(point.disk.failed_syncs_hash());
             add(hash(&parts), None, &|| CrashKind::Kill);
         }
     }

@@ -1,17 +1,19 @@
 //! [`Tape`] wraps an `Fs` and records what a store in this process does to it. The result is a
 //! [`Recording`] like that of an external program, so `explain` can search it for missing syncs.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use afterimage_fs::{Advice, File, Fs, Lock, SyncMode};
 
 use super::stacks::Stacks;
-use super::{Allocate, By, Event, FileId, FileNames, Op, Recording, relative};
-use crate::disk::SimFs;
+use super::{Allocate, By, Event, Existing, FileId, FileNames, Node, Op, Recording, relative};
+use crate::disk::{Kind, SimFs};
 
 /// Passes each operation on to another filesystem, which must be empty at first, and records it.
 #[derive(Debug, Clone)]
@@ -51,6 +53,19 @@ impl Tape {
         Tape { fs, state }
     }
 
+    /// A tape that adds to a recording. `fs` must have the files that the recording ends with.
+    pub(crate) fn appending(fs: Arc<dyn Fs>, mut recording: Recording) -> Self {
+        recording.take_details();
+        let state = State {
+            names: FileNames::at(&recording, recording.events.len()),
+            files: recording.next_file().0.saturating_sub(1),
+            recording,
+            ..State::default()
+        };
+        let state = Arc::new(Mutex::new(state));
+        Tape { fs, state }
+    }
+
     /// Records an acknowledgement of the store, as if a program had printed this line.
     pub fn print(&self, line: String) {
         self.state().push(Op::Print { line });
@@ -59,11 +74,9 @@ impl Tape {
     /// Takes out the recording so far.
     pub fn take(&self) -> Recording {
         let mut state = self.state();
+        let mut recording = std::mem::take(&mut state.recording);
         let stacks = std::mem::take(&mut state.stacks).frames();
-        let mut recording = Recording {
-            stacks,
-            ..std::mem::take(&mut state.recording)
-        };
+        recording.stacks.extend(stacks);
         // As version 2, it is played by the same rules as those of the disk that it was made on.
         recording.set_details(&[]);
         recording
@@ -76,6 +89,37 @@ impl Tape {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Recording {
+    /// A recording without events, which starts on the files and directories that `disk` shows.
+    pub(crate) fn starting_on(disk: &SimFs) -> Self {
+        let mut recording = Recording::default();
+        let mut files = BTreeSet::new();
+        for entry in disk.entries() {
+            let (mode, node) = match entry.kind {
+                Kind::Dir => (0o755, Node::Dir),
+                Kind::File { len, .. } => {
+                    let (file, mut extents) = (FileId(entry.id), Vec::new());
+                    let data = &mut recording.data;
+                    if files.insert(file) {
+                        let _ = disk.extents(entry.id, usize::MAX, |offset, bytes| {
+                            extents.push((offset, data.len()..data.len() + bytes.len()));
+                            data.extend_from_slice(bytes);
+                            ControlFlow::<()>::Continue(())
+                        });
+                    }
+                    (0o644, Node::File { file, len, extents })
+                }
+                Kind::Symlink { target } => (0o777, Node::Symlink { target }),
+                Kind::Fifo => (0o644, Node::Fifo),
+                Kind::Socket => (0o644, Node::Socket),
+            };
+            let path = entry.path;
+            recording.before.push(Existing { path, mode, node });
+        }
+        recording
     }
 }
 
@@ -103,7 +147,7 @@ impl State {
 
     fn push(&mut self, op: Op) {
         self.names.follow(&op);
-        let stack = Some(self.stacks.capture());
+        let stack = Some(self.recording.stacks.len() as u32 + self.stacks.capture());
         self.recording.events.push(Event {
             op,
             stack,

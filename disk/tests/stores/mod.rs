@@ -1,75 +1,80 @@
 //! Tests `Explore` as its users meet it: on small stores, correct ones and ones with a seeded bug.
 
+mod faults;
 mod log;
+mod recovery;
+mod replay;
+mod vacuous;
 
-use afterimage_disk::explore::{Acks, Explore, Explored, Level};
+use afterimage_disk::explore::{Acks, Explore, Explored, Failure, Inconsistent, Outcome};
 
 use log::{Log, Variant};
 
+/// Goes on after an error, so the acknowledgements may have gaps.
+fn put_all(log: &mut Log, keys: &[u8], acks: &Acks<u8>) {
+    for key in keys {
+        if log.put(*key).is_ok() {
+            acks.ack(*key);
+        }
+    }
+}
+
+fn verify(log: &Log, acked: &[u8]) -> Outcome {
+    let keys = &log.keys;
+    if acked.iter().all(|key| keys.contains(key)) && !keys.contains(&0) {
+        Ok(())
+    } else {
+        Err(Inconsistent::new(format!("acknowledged {acked:?}, found {keys:?}")).into())
+    }
+}
+
+fn workload(variant: Variant, acks: &Acks<u8>) -> Outcome {
+    put_all(&mut Log::open(variant)?, &[1, 2], acks);
+    Ok(())
+}
+
+/// The template of the tutorial.
 fn explore(explore: Explore, variant: Variant) -> Explored {
-    explore.run(
-        |_, acks| {
+    explore.run_with_recovery(
+        |_, acks| workload(variant, acks),
+        |_, acked, acks| {
             let mut log = Log::open(variant)?;
-            for key in [1, 2] {
-                log.put(key)?;
-                acks.ack(key);
-            }
+            verify(&log, acked)?;
+            let next = log.keys.last().map_or(10, |last| last + 10);
+            put_all(&mut log, &[next], acks);
             Ok(())
-        },
-        |_, acked| {
-            let mut log = Log::open(variant)?;
-            log.put(9)?;
-            let keys = Log::open(variant)?.keys;
-            let is_all_there = acked.iter().chain(&[9]).all(|key| keys.contains(key));
-            if is_all_there && !keys.contains(&0) {
-                Ok(())
-            } else {
-                Err(format!("acknowledged {acked:?}, found {keys:?}").into())
-            }
         },
     )
 }
 
-#[test]
-fn a_repair_without_a_directory_sync_is_found() {
-    let explored = explore(
-        Explore::new().level(Level::All),
-        Variant::RepairWithoutDirSync,
-    );
-    assert!(explored.failure.is_some(), "{explored}");
+/// With a check that writes and reopens the store, but cannot acknowledge.
+fn explore_with_check(explore: Explore, variant: Variant) -> Explored {
+    explore.run(
+        |_, acks| workload(variant, acks),
+        |_, acked| {
+            Log::open(variant)?.put(9)?;
+            let log = Log::open(variant)?;
+            verify(&log, acked)?;
+            verify(&log, &[9])
+        },
+    )
 }
 
-#[test]
-fn an_ignored_sync_error_is_found() {
-    let explored = explore(Explore::new(), Variant::IgnoresSyncError);
-    assert!(explored.failure.is_some(), "{explored}");
+#[track_caller]
+fn failure(explored: Explored) -> Failure {
+    let text = explored.to_string();
+    explored.failure.expect(&text)
 }
 
-#[test]
-fn a_store_that_is_not_on_the_simulated_disk_is_vacuous() {
-    let workload = |_, acks: &Acks<u8>| {
-        acks.ack(1);
-        Ok(())
-    };
-    let explored = Explore::new().run(workload, |_, _| Ok(()));
-    assert!(explored.failure.is_some(), "{explored}");
+/// The text without its line breaks and indentation.
+fn unwrapped(text: &str) -> String {
+    Vec::from_iter(text.split_whitespace()).join(" ")
 }
 
-#[test]
-fn a_record_without_a_checksum_is_told_to_get_one() {
-    let failure = explore(Explore::new(), Variant::NoChecksum)
-        .failure
-        .unwrap();
-    assert!(failure.explanation.contains("checksum"), "{failure}");
-}
-
-#[test]
-fn explanation_and_trace_are_of_one_crash() {
-    for variant in [Variant::NoSync, Variant::NoDirSync, Variant::NoChecksum] {
-        let failure = explore(Explore::new(), variant).failure.unwrap();
-        let words: Vec<_> = failure.explanation.split_whitespace().collect();
-        let first = words.join(" ");
-        let first = first.split("----").next().unwrap();
-        assert!(first.contains(&failure.what), "{failure}");
+#[track_caller]
+fn assert_explains(failure: &Failure, parts: &[&str]) {
+    for part in parts {
+        let is_there = unwrapped(&failure.explanation).contains(part);
+        assert!(is_there, "no {part:?} in:\n{failure}");
     }
 }

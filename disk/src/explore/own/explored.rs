@@ -2,21 +2,17 @@
 
 use std::fmt;
 
-use super::REPLAY;
+use super::{REPLAY, coverage};
 use crate::explore::search::Counts;
 use crate::numbers::plural;
-
-/// In [`Explored::not_covered`] if states of the level were left out.
-pub(super) const CAPPED: &str =
-    "separate losses among the oldest of more than 120 unsynced changes";
-const _: () = assert!(crate::choices::GROUPS_MAX == 120);
 
 /// The result of an exploration.
 #[derive(Debug)]
 pub struct Explored {
     pub counts: Counts,
-    /// Common kinds of file operations that the workload never used, and so were not tested.
-    /// If too much was unsynced to try all states of the level, the last item says so.
+    /// What was not tested: common kinds of file operations that the workload never used, and the
+    /// limits of the options that were on. If too much was unsynced to try all states of the level,
+    /// the last item says so.
     pub not_covered: Vec<&'static str>,
     /// The simplest failure that was found.
     pub failure: Option<Failure>,
@@ -35,14 +31,6 @@ impl Explored {
             None => println!("{self}"),
         }
     }
-
-    pub(super) fn failed(counts: Counts, failure: Failure) -> Self {
-        Explored {
-            counts,
-            not_covered: Vec::new(),
-            failure: Some(failure),
-        }
-    }
 }
 
 impl fmt::Display for Explored {
@@ -50,35 +38,34 @@ impl fmt::Display for Explored {
         if let Some(failure) = &self.failure {
             return failure.fmt(f);
         }
+        if self.not_covered.contains(&coverage::REPLAYED) {
+            return write!(f, "the crashes in {REPLAY} pass; nothing else was tried");
+        }
+        // Only the exhaustive search counts images.
+        let crash = match self.counts.distinct_images {
+            0 => "random crash",
+            _ => "crash",
+        };
         write!(
             f,
             "consistent after {} at {}: {}",
-            plural(self.counts.states, "crash").replace("crashs", "crashes"),
+            plural(self.counts.states, crash).replace("crashs", "crashes"),
             plural(self.counts.crash_points, "crash point"),
             plural(self.counts.recoveries, "check"),
         )?;
-        let mut kinds = &self.not_covered[..];
-        if let Some(others) = kinds.strip_suffix(&[CAPPED]) {
-            write!(f, "\nINCOMPLETE, not tried: {CAPPED}")?;
-            kinds = others;
-        }
-        if !kinds.is_empty() {
-            let kinds = kinds.join(", ");
-            write!(f, "\nnot covered, because it did not happen: {kinds}")?;
-        }
-        Ok(())
+        coverage::write(f, &self.not_covered)
     }
 }
 
-/// A series of crashes after which the check failed.
+/// A series of crashes after which the check failed, or the reason why a test is vacuous.
 #[derive(Debug)]
 pub struct Failure {
-    /// The check's error message.
+    /// The check's error message. For a test that could not have failed, `vacuous: ` and the cause.
     pub what: String,
-    /// Which syncs are missing, or why none helps. Only [`Explore::run`](super::Explore::run) finds
-    /// it, for a single crash. Otherwise it is empty.
+    /// Which syncs are missing, why none helps, or which I/O fault the store does not survive. If
+    /// it names several causes, the other fields are about the first. It is empty in a replay.
     pub explanation: String,
-    /// The crashes, in the form that `AFTERIMAGE_REPLAY` takes.
+    /// The faults and crashes, in the form that `AFTERIMAGE_REPLAY` takes.
     pub crashes: String,
     /// What happened, file operation by file operation.
     pub trace: String,
@@ -92,6 +79,10 @@ impl fmt::Display for Failure {
         writeln!(f, "{}", self.what)?;
         if !self.explanation.is_empty() {
             writeln!(f, "\n{}", self.explanation)?;
+        }
+        if self.trace.is_empty() {
+            // A vacuous test has nothing to replay.
+            return Ok(());
         }
         write!(f, "{}", self.trace)?;
         let command = format!("{REPLAY}='{}' cargo test {test}", self.crashes);

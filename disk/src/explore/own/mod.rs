@@ -1,9 +1,16 @@
 //! Tests a store of your own against every crash: [`Explore`] is what a test calls.
 
+mod coverage;
+mod explanation;
 mod explored;
+mod fault_report;
+mod faults;
+mod process;
+mod replay;
+mod series;
 mod store;
-mod story;
 mod under_test;
+mod vacuity;
 
 use std::error::Error;
 use std::fmt;
@@ -11,12 +18,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use afterimage_fs::Fs;
 
-use super::point::{CrashKind, Place};
-use super::search::{Bounds, Counts, search};
+use super::search::{Bounds, Counts};
 use crate::choices::Level;
 use crate::disk::Profile;
 pub use explored::{Explored, Failure};
-use store::{Closures, Recorders, Store};
+use store::{Closures, Observer, Store};
 use under_test::StoreUnderTest;
 
 /// The result of a workload or a check.
@@ -28,88 +34,108 @@ const REPLAY: &str = "AFTERIMAGE_REPLAY";
 
 /// Explores a store of your own.
 ///
-/// A *workload* uses the store and acknowledges what the store has promised. A *check* opens the
-/// store on the disk that a crash left, and reports what is missing of what was acknowledged by
-/// then. In both, [`std_fs`](crate::std_fs) works on the simulated disk, for stores that use
+/// A *workload* uses the store and acknowledges what must be durable. A *recovery* runs on each
+/// disk that a crash may leave, and does what the next process would: it opens the store, looks for
+/// all that was acknowledged, writes more, and acknowledges that. It is crashed in its turn.
+///
+/// In both closures, [`std_fs`](crate::std_fs) works on the simulated disk, for stores that use
 /// `std::fs`. Both also get the disk as an [`Fs`], for all other stores. There are no other
 /// requirements on the store or its runtime.
 ///
 #[cfg_attr(unix, doc = "```")]
 #[cfg_attr(not(unix), doc = "```ignore")]
-/// use afterimage_disk::explore::Explore;
+/// use afterimage_disk::explore::{Explore, Inconsistent};
 /// use afterimage_disk::std_fs::{self as fs, File};
-/// use std::io::Write;
+/// use std::io::{self, ErrorKind, Write};
 ///
-/// /// Adds a line that is durable on return.
-/// fn append(line: &str) -> std::io::Result<()> {
-///     let mut log = File::options().append(true).create(true).open("log")?;
-///     writeln!(log, "{line}")?;
-///     log.sync_all()?;
-///     File::open(".")?.sync_all()
+/// fn load() -> io::Result<u32> {
+///     match fs::read_to_string("counter") {
+///         Err(error) if error.kind() == ErrorKind::NotFound => Ok(0),
+///         text => text?.parse().map_err(io::Error::other),
+///     }
 /// }
 ///
-/// /// Cuts off a line that a crash has left without its end.
-/// fn recover() -> std::io::Result<()> {
-///     let log = File::options().write(true).create(true).open("log")?;
-///     let text = fs::read("log")?;
-///     let whole = text.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-///     log.set_len(whole as u64)?;
-///     log.sync_all()
+/// /// Returns the new value, which is durable.
+/// fn increment() -> io::Result<u32> {
+///     let next = load()? + 1;
+///     let mut file = File::create("counter.tmp")?;
+///     file.write_all(next.to_string().as_bytes())?;
+///     file.sync_all()?;
+///     fs::rename("counter.tmp", "counter")?;
+///     File::open(".")?.sync_all()?;
+///     Ok(next)
 /// }
 ///
-/// let explored = Explore::new().run(
+/// let explored = Explore::new().io_faults(true).run_with_recovery(
 ///     |_, acks| {
-///         recover()?;
-///         for line in ["one", "two"] {
-///             append(line)?;
-///             acks.ack(line);
+///         for _ in 0..2 {
+///             acks.ack(increment()?);
 ///         }
 ///         Ok(())
 ///     },
-///     |_, acked| {
-///         recover()?;
-///         append("after the crash")?;
-///         recover()?;
-///         let log = fs::read_to_string("log")?;
-///         for line in acked.iter().chain(&["after the crash"]) {
-///             if !log.lines().any(|found| found == *line) {
-///                 return Err(format!("{line:?} is gone: {log:?}").into());
-///             }
+///     |_, acked, acks| {
+///         let (found, last) = (load()?, acked.last().copied().unwrap_or(0));
+///         if found < last {
+///             return Err(Inconsistent::new(format!("counted to {last}, found {found}")).into());
 ///         }
+///         acks.ack(increment()?);
 ///         Ok(())
 ///     },
 /// );
 /// explored.assert();
 /// ```
 ///
-/// The check runs on every disk that a crash may leave. It does what the next process would: it
-/// opens the store, looks for what was acknowledged, *writes*, and opens the store again to look
-/// for that, too. Otherwise a log that appends after a torn record passes: it loses only what comes
-/// after the crash. Because the check writes, the power is cut in the middle of it as well, and it
-/// runs again. What it wrote before does not count as acknowledged then.
+/// Both closures must be deterministic: no clock, no randomness, no racing threads. You can also
+/// acknowledge that something was only begun: an enum of `Begun(x)` and `Done(x)` tells the
+/// recovery what *may* be there. Acknowledgements with the same `Debug` text count as equal.
 ///
-/// Workload and check must be deterministic: no clock, no randomness, no racing threads. You can
-/// also acknowledge that something was only begun: an enum of `Begun(x)` and `Done(x)` tells the
-/// check what *may* be there.
+/// A test that could not have failed fails as *vacuous*: if the workload changes nothing on the
+/// simulated disk, if the recovery never touches that disk or passes on an empty one whatever was
+/// acknowledged, or if the store keeps files on the real disk (see [`Explore::allow_real_io`]).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Explore {
     bounds: Bounds,
     profile: Profile,
+    io_faults: bool,
+    allow_real_io: bool,
+    seeds: Option<u64>,
+    /// Whether the second closure can acknowledge.
+    recovery_acks: bool,
 }
 
 /// What was acknowledged, in order.
 #[derive(Debug)]
 pub struct Acks<A> {
-    list: Mutex<Vec<A>>,
-    recorders: Recorders,
+    list: Mutex<Vec<(A, (usize, String))>>,
+    /// `None` if no crash follows this process.
+    observer: Option<Observer>,
 }
 
 impl<A: fmt::Debug> Acks<A> {
     /// The store has promised this: no crash from here on may lose it.
     pub fn ack(&self, what: A) {
-        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
-        self.recorders.ack(list.len() + 1, &what);
-        list.push(what);
+        if let Some(observer) = &self.observer {
+            let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+            let observed = observer.observe(&what);
+            list.push((what, observed));
+        }
+    }
+}
+
+/// The error with which a closure says that the store gave a wrong answer.
+///
+/// After an injected fault, any other error counts as the store's correct report of that fault.
+/// This one is a failure even then: a store may not answer a failed read with "no such key".
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Inconsistent {
+    message: String,
+}
+
+impl Inconsistent {
+    pub fn new(message: impl Into<String>) -> Self {
+        let message = message.into();
+        Inconsistent { message }
     }
 }
 
@@ -144,69 +170,84 @@ impl Explore {
         self
     }
 
-    /// Runs `workload`, and `check` on everything that a crash of it may leave.
+    /// Whether each file operation also fails, one in each run of a closure: with an I/O error
+    /// before or after it took effect, with a short write, or with a full disk. A failed sync of a
+    /// file behaves as on Linux: its pages count as clean, and a second sync does not write them.
+    ///
+    /// The closure may then return an error or panic, which ends its process, or carry on. Either
+    /// way the crashes follow, and a restart on the same page cache. No fault is injected into the
+    /// recovery from the last crash of a series. Off by default.
+    pub fn io_faults(mut self, on: bool) -> Self {
+        self.io_faults = on;
+        self
+    }
+
+    /// Tries only this many random series of faults and crashes. This is for workloads that are too
+    /// long to be explored exhaustively.
+    pub fn seeds(mut self, seeds: u64) -> Self {
+        self.seeds = Some(seeds);
+        self
+    }
+
+    /// On Linux, a test is vacuous if the workload makes real `write` calls and the recovery makes
+    /// real `read` calls, on the calling thread: some of the store's files seem to be real. Allow
+    /// this if the calls are for something else, such as log messages and a fixture.
+    pub fn allow_real_io(mut self, allow: bool) -> Self {
+        self.allow_real_io = allow;
+        self
+    }
+
+    /// Runs `workload`, and `recovery` on everything that a crash of it, or of a recovery, may
+    /// leave. A recovery gets all that the processes before it have acknowledged, in order.
+    pub fn run_with_recovery<A, W, R>(&self, workload: W, recovery: R) -> Explored
+    where
+        A: Clone + fmt::Debug + Send + Sync,
+        W: Fn(Arc<dyn Fs>, &Acks<A>) -> Outcome + Sync,
+        R: Fn(Arc<dyn Fs>, &[A], &Acks<A>) -> Outcome + Sync,
+    {
+        let explore = Explore {
+            recovery_acks: true,
+            ..*self
+        };
+        explore.explore(&Closures::new(workload, recovery))
+    }
+
+    /// Like [`Explore::run_with_recovery`], with a `check` that cannot acknowledge. What it writes
+    /// is not looked for after the next crash, so a recovery that loses later writes may pass.
     pub fn run<A, W, C>(&self, workload: W, check: C) -> Explored
     where
         A: Clone + fmt::Debug + Send + Sync,
         W: Fn(Arc<dyn Fs>, &Acks<A>) -> Outcome + Sync,
         C: Fn(Arc<dyn Fs>, &[A]) -> Outcome + Sync,
     {
-        self.explore(&Closures::new(workload, check), None)
+        let recovery = |fs: Arc<dyn Fs>, acked: &[A], _: &Acks<A>| check(fs, acked);
+        self.explore(&Closures::new(workload, recovery))
     }
 
-    /// Like `run`, but tries only `seeds` random series of crashes. This is for workloads that are
-    /// too long to be explored exhaustively.
+    /// [`Explore::run`] with [`Explore::seeds`].
     pub fn run_seeds<A, W, C>(&self, seeds: u64, workload: W, check: C) -> Explored
     where
         A: Clone + fmt::Debug + Send + Sync,
         W: Fn(Arc<dyn Fs>, &Acks<A>) -> Outcome + Sync,
         C: Fn(Arc<dyn Fs>, &[A]) -> Outcome + Sync,
     {
-        self.explore(&Closures::new(workload, check), Some(seeds))
+        self.seeds(seeds).run(workload, check)
     }
 
-    /// With `seeds`, tries that many random series of crashes instead of all.
-    fn explore(&self, store: &dyn Store, seeds: Option<u64>) -> Explored {
-        let mut under_test = StoreUnderTest::new(*self, store);
-        if let Some(explored) = under_test.replay() {
-            return explored;
-        }
-        let points = match under_test.run_workload() {
-            Ok(points) => points,
-            Err(failure) => return Explored::failed(Counts::default(), failure),
+    fn explore(&self, store: &dyn Store) -> Explored {
+        let under_test = StoreUnderTest::new(*self, store);
+        let Ok(key) = std::env::var(REPLAY) else {
+            return under_test.run();
         };
-        if let Some(seeds) = seeds {
-            return under_test.try_seeds(&points, seeds);
-        }
-        let searched = search(&under_test, points, self.bounds, &mut |_| true);
-        let found = searched.found.iter().map(|found| found.trail.crashes());
-        let simplest = found.min_by_key(|crashes| complexity(crashes));
-        let recording = under_test.record_workload();
-        let failure = simplest.map(|crashes| Failure {
-            // The recording has only the workload, so it can't explain a crash in a check.
-            explanation: match crashes.len() {
-                1 => under_test.explain(&recording),
-                _ => String::new(),
-            },
-            ..under_test.failure(crashes)
-        });
-        let mut not_covered = recording.never_happened();
-        if failure.is_none() && !searched.complete {
-            not_covered.push(explored::CAPPED);
-        }
+        let series = key.parse();
+        let series = series.unwrap_or_else(|what| panic!("{REPLAY}={key}: {what}"));
+        let (report, fails) = under_test.replay(&series);
+        // The user asked for a replay in order to read it, so it is printed even if nothing fails.
+        print!("{}", report.trace);
         Explored {
-            counts: searched.counts,
-            not_covered,
-            failure,
+            counts: Counts::default(),
+            not_covered: vec![coverage::REPLAYED],
+            failure: fails.then_some(report),
         }
     }
-}
-
-/// The number of crashes, and of the changes that survived them. A failure with fewer is simpler.
-fn complexity(crashes: &[(Place, CrashKind)]) -> (usize, usize) {
-    let kept = crashes.iter().map(|(_, crash_kind)| match crash_kind {
-        CrashKind::Cut(keep) => keep.units().count(),
-        CrashKind::Kill => 0,
-    });
-    (crashes.len(), kept.sum())
 }

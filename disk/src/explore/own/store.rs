@@ -1,5 +1,6 @@
-//! Calls the two closures that a user passes to `Explore`. The *workload* uses the store, and
-//! *acknowledges* each write that must be durable. The *check* looks for these after a crash.
+//! Calls the two closures that a user passes to `Explore`. The *workload* is the first process: it
+//! uses the store, and *acknowledges* each write that must be durable. The *recovery* is each later
+//! one: it looks for what was acknowledged, and may acknowledge more.
 //!
 //! The trait [`Store`] hides their types, so that the code that explores a store is compiled once,
 //! and not again for each test.
@@ -8,125 +9,199 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use afterimage_fs::Fs;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::story::Story;
-use super::{Acks, Outcome};
+use super::{Acks, Inconsistent, Outcome};
 use crate::disk::SimFs;
 use crate::panics;
 use crate::recording::Tape;
 #[cfg(unix)]
 use crate::std_fs::on;
 
-/// A store under test. An error is what the workload or the check returned, or the message of its
-/// panic.
+/// A store under test.
 pub trait Store: Sync {
-    /// Runs the workload once. Returns its acknowledgements and its result.
-    fn work(&self, fs: Arc<dyn Fs>, recorders: Recorders) -> (Acked, Result<(), String>);
-    /// Runs the check on a disk that a crash left.
-    fn check(&self, fs: Arc<dyn Fs>, acked: Acked) -> Result<(), String>;
+    /// Runs one process. Without an observer, its acknowledgements are dropped.
+    fn run(
+        &self,
+        fs: Arc<dyn Fs>,
+        role: Role,
+        observer: Option<Observer>,
+    ) -> (Vec<Ack>, Result<(), Stop>);
 }
 
-/// Refers to the first `count` acknowledgements in `Closures::runs[run]`, without their type.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Acked {
-    run: usize,
-    pub count: usize,
+/// Which closure a process runs.
+#[derive(Debug, Clone, Copy)]
+pub enum Role {
+    Workload,
+    /// With what the processes before it have acknowledged.
+    Recovery(Acked),
 }
 
-impl Acked {
-    /// Only the first `count` acknowledgements: those made before a crash point.
-    pub fn first(self, count: usize) -> Self {
-        Acked { count, ..self }
+impl Role {
+    pub fn acked(self) -> Acked {
+        match self {
+            Role::Workload => Acked::default(),
+            Role::Recovery(acked) => acked,
+        }
     }
 }
 
-pub struct Closures<A, W, C> {
-    workload: W,
-    check: C,
-    /// What each run of the workload acknowledged.
-    runs: Mutex<Vec<Arc<Vec<A>>>>,
+/// The error that a closure returned, or its panic.
+#[derive(Debug, Clone)]
+pub struct Stop {
+    pub message: String,
+    /// The error is an [`Inconsistent`], which no injected fault excuses.
+    pub is_inconsistent: bool,
 }
 
-impl<A, W, C> Closures<A, W, C> {
-    pub fn new(workload: W, check: C) -> Self {
+/// A list of acknowledgements, without their type: the first `count` of `Closures::runs[run]`,
+/// after those that this run began with. The default is the empty list.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Acked {
+    run: usize,
+    count: usize,
+    /// A hash of the whole list.
+    pub key: u64,
+}
+
+/// One acknowledgement of a process.
+#[derive(Debug, Clone)]
+pub struct Ack {
+    /// How many file operations the process had made, reads included.
+    pub ops_before: usize,
+    pub text: String,
+    /// The list that ends with this one.
+    pub acked: Acked,
+}
+
+/// Places acknowledgements among the file operations of one process.
+#[derive(Debug, Clone)]
+pub struct Observer {
+    disk: SimFs,
+    ops_at_start: u64,
+    tape: Option<Tape>,
+}
+
+impl Observer {
+    pub fn new(disk: &SimFs, tape: Option<Tape>) -> Self {
+        Observer {
+            disk: disk.clone(),
+            ops_at_start: disk.op_count(),
+            tape,
+        }
+    }
+
+    /// Returns the number of operations so far, and the text of the acknowledgement.
+    pub fn observe(&self, what: &dyn fmt::Debug) -> (usize, String) {
+        let text = format!("{what:?}");
+        if let Some(tape) = &self.tape {
+            tape.print(text.clone());
+        }
+        ((self.disk.op_count() - self.ops_at_start) as usize, text)
+    }
+}
+
+/// What one process acknowledged.
+struct Run<A> {
+    earlier: Acked,
+    own: Vec<A>,
+}
+
+pub struct Closures<A, W, R> {
+    workload: W,
+    recovery: R,
+    runs: Mutex<Vec<Arc<Run<A>>>>,
+}
+
+impl<A: Clone, W, R> Closures<A, W, R> {
+    pub fn new(workload: W, recovery: R) -> Self {
         Closures {
             workload,
-            check,
+            recovery,
             runs: Mutex::default(),
         }
     }
 
-    fn runs(&self) -> MutexGuard<'_, Vec<Arc<Vec<A>>>> {
+    fn runs(&self) -> MutexGuard<'_, Vec<Arc<Run<A>>>> {
         self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn with_list<T>(&self, acked: Acked, read: &mut dyn FnMut(&[A]) -> T) -> T {
+        if acked.count == 0 {
+            return read(&[]);
+        }
+        let run = self.runs()[acked.run].clone();
+        let own = &run.own[..acked.count];
+        if run.earlier.count == 0 {
+            return read(own);
+        }
+        self.with_list(run.earlier, &mut |earlier| read(&[earlier, own].concat()))
+    }
+
+    fn keep(&self, earlier: Acked, list: Vec<(A, (usize, String))>) -> Vec<Ack> {
+        if list.is_empty() {
+            return Vec::new();
+        }
+        let (own, observed): (Vec<A>, Vec<_>) = list.into_iter().unzip();
+        let run = {
+            let mut runs = self.runs();
+            runs.push(Arc::new(Run { earlier, own }));
+            runs.len() - 1
+        };
+        let mut key = earlier.key;
+        let acks = (1..).zip(observed).map(|(count, (ops_before, text))| {
+            key = xxh3_64_with_seed(text.as_bytes(), key);
+            Ack {
+                ops_before,
+                text,
+                acked: Acked { run, count, key },
+            }
+        });
+        acks.collect()
     }
 }
 
-impl<A, W, C> Store for Closures<A, W, C>
+impl<A, W, R> Store for Closures<A, W, R>
 where
     A: Clone + fmt::Debug + Send + Sync,
     W: Fn(Arc<dyn Fs>, &Acks<A>) -> Outcome + Sync,
-    C: Fn(Arc<dyn Fs>, &[A]) -> Outcome + Sync,
+    R: Fn(Arc<dyn Fs>, &[A], &Acks<A>) -> Outcome + Sync,
 {
-    fn work(&self, fs: Arc<dyn Fs>, recorders: Recorders) -> (Acked, Result<(), String>) {
+    fn run(
+        &self,
+        fs: Arc<dyn Fs>,
+        role: Role,
+        observer: Option<Observer>,
+    ) -> (Vec<Ack>, Result<(), Stop>) {
         let list = Mutex::default();
-        let acks = Acks { list, recorders };
-        let result = call(&fs, &mut || (self.workload)(fs.clone(), &acks));
-        let list = acks
-            .list
-            .into_inner()
-            .unwrap_or_else(PoisonError::into_inner);
-        let (mut runs, count) = (self.runs(), list.len());
-        runs.push(Arc::new(list));
-        let run = runs.len() - 1;
-        (Acked { run, count }, result)
-    }
-
-    fn check(&self, fs: Arc<dyn Fs>, acked: Acked) -> Result<(), String> {
-        let list = self.runs()[acked.run].clone();
-        let acks = &list[..acked.count];
-        call(&fs, &mut || (self.check)(fs.clone(), acks))
+        let acks = Acks { list, observer };
+        let result = call(&fs, &mut || match role {
+            Role::Workload => (self.workload)(fs.clone(), &acks),
+            Role::Recovery(acked) => self.with_list(acked, &mut |acked| {
+                (self.recovery)(fs.clone(), acked, &acks)
+            }),
+        });
+        let list = acks.list.into_inner();
+        let list = list.unwrap_or_else(PoisonError::into_inner);
+        (self.keep(role.acked(), list), result)
     }
 }
 
-/// Calls `closure` with the module `std_fs` redirected to `fs`. A panic becomes an error.
-fn call(fs: &Arc<dyn Fs>, closure: &mut dyn FnMut() -> Outcome) -> Result<(), String> {
-    panics::caught(|| on(fs.clone(), closure))?.map_err(|error| error.to_string())
+/// Calls `closure` with the module `std_fs` redirected to `fs`.
+fn call(fs: &Arc<dyn Fs>, closure: &mut dyn FnMut() -> Outcome) -> Result<(), Stop> {
+    let (message, is_inconsistent) = match panics::caught(|| on(fs.clone(), closure)) {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(error)) => (error.to_string(), error.is::<Inconsistent>()),
+        Err(panic) => (panic, false),
+    };
+    Err(Stop {
+        message,
+        is_inconsistent,
+    })
 }
 
 /// Without `std_fs`, a store uses the `Fs` that it is given.
 #[cfg(not(unix))]
 fn on<T>(_: Arc<dyn Fs>, work: impl FnOnce() -> T) -> T {
     work()
-}
-
-/// Where acknowledgements are recorded: as a counter on the `disk`, and optionally in a readable
-/// trace (`story`) and in a recording for `explain` (`tape`).
-#[derive(Debug, Clone)]
-pub struct Recorders {
-    pub disk: SimFs,
-    pub story: Option<Arc<Mutex<Story>>>,
-    pub tape: Option<Tape>,
-}
-
-impl Recorders {
-    pub fn only_mark(disk: &SimFs) -> Self {
-        Recorders {
-            disk: disk.clone(),
-            story: None,
-            tape: None,
-        }
-    }
-
-    /// Records acknowledgement `number`. The mark tells later crash points how many came before.
-    pub fn ack(&self, number: usize, what: &dyn fmt::Debug) {
-        if let Some(story) = &self.story {
-            let mut story = story.lock().unwrap_or_else(PoisonError::into_inner);
-            story.add_operations(&self.disk);
-            story.add_line("ack", &format!("{what:?}"));
-        }
-        if let Some(tape) = &self.tape {
-            tape.print(format!("{what:?}"));
-        }
-        self.disk.mark(number as u64);
-    }
 }

@@ -1,32 +1,37 @@
-//! Connects a user's store (a workload and a check) to the crash search. `mod.rs` first calls
-//! `run_workload` for the crash points. The search calls `recover` on each crash state. If that
-//! fails, `failure` shrinks the crashes and `explain` looks for the missing sync.
+//! Connects a user's store to the crash search, exhaustive or random, and shrinks what it finds.
 //!
-//! A crash is a `(Place, CrashKind)`: where it happens, and whether it is a kill or a power cut.
+//! The search knows only crash points. So a process that may meet faults is run once without them
+//! and once for each, and its crash points are those of all these runs. `Place::step` says which
+//! faults led to a point.
 
-use std::mem;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::store::{Acked, Recorders, Store};
-use super::story::{self, Story};
-use super::{Explore, Explored, Failure, REPLAY};
+use super::coverage::{self, Seen};
+use super::faults::{self, Fault};
+use super::process::{self, ProcessRun};
+use super::replay::Replay;
+use super::series::{Crash, Series};
+use super::store::{Acked, Role, Store};
+use super::{Explore, Explored, Failure, explanation, vacuity};
 use crate::disk::{Fates, SimFs};
-use crate::explain::{CrashChecker, Options, Report, explain};
 use crate::explore::point::{CrashKind, Place, Point, RecoveryRun};
-use crate::explore::search::{Counts, SystemUnderTest};
-use crate::recording::{Recording, Tape};
+use crate::explore::search::{Counts, SystemUnderTest, search};
 use crate::rng::SimRng;
 
-/// At most this many causes are put into one message.
-const FINDINGS_MAX: usize = 10;
-/// The step of every `Place`: only the engine's workloads are divided into steps.
-const ONLY_STEP: usize = 0;
-
 pub(super) struct StoreUnderTest<'a> {
-    explore: Explore,
-    store: &'a dyn Store,
-    /// All that the workload acknowledged.
-    acked: Acked,
+    pub explore: Explore,
+    pub store: &'a dyn Store,
+    /// The faults of each `Place::step` from 1 on.
+    steps: Mutex<Vec<Vec<Fault>>>,
+    seen: Mutex<Seen>,
+}
+
+/// What one search found.
+struct Searched {
+    counts: Counts,
+    simplest: Option<Series>,
+    is_capped: bool,
 }
 
 impl<'a> StoreUnderTest<'a> {
@@ -34,259 +39,329 @@ impl<'a> StoreUnderTest<'a> {
         StoreUnderTest {
             explore,
             store,
-            acked: Acked::default(),
+            steps: Mutex::default(),
+            seen: Mutex::new(BTreeSet::new()),
         }
     }
 
-    fn new_disk(&self) -> SimFs {
+    pub fn new_disk(&self) -> SimFs {
         SimFs::with_profile(1, self.explore.profile)
     }
 
-    /// Runs the workload, and returns its crash points. Each point's `promised` is the number of
-    /// acknowledgements that the workload had given by then.
-    pub fn run_workload(&mut self) -> Result<Vec<Point<usize>>, Failure> {
-        let disk = self.new_disk();
-        // The disk now *captures* a copy of itself before each mutating operation. Each copy has
-        // the current *mark*, which `Recorders` sets to the number of acknowledgements.
-        disk.capture(true);
-        let (acked, result) = self.store.work(disk.boot(), Recorders::only_mark(&disk));
-        self.acked = acked;
-        if let Err(what) = result {
-            let mut failure = self.failure(/* crashes */ Vec::new());
-            failure.what = format!("the workload failed before any crash: {what}");
-            return Err(failure);
+    /// What the user calls the second closure.
+    pub fn recovery_name(&self) -> &'static str {
+        if self.explore.recovery_acks {
+            "recovery"
+        } else {
+            "check"
         }
-        let mut points = captured_points(&disk, |mark| mark as usize);
-        points.push(Point {
-            place: Place::end(ONLY_STEP),
-            disk: disk.fork(),
-            promised: acked.count,
-            key: acked.count as u64,
-        });
-        Ok(points)
     }
 
-    /// Tries a random series of crashes for each seed, until the check fails. If it never does, the
-    /// result names the common operations, such as a rename, that the workload does not make.
-    pub fn try_seeds(&self, points: &[Point<usize>], seeds: u64) -> Explored {
+    /// The whole exploration.
+    pub fn run(&self) -> Explored {
         let mut counts = Counts::default();
-        match (0..seeds).find_map(|seed| self.try_random_crashes(points, seed, &mut counts)) {
-            Some(crashes) => Explored::failed(counts, self.failure(crashes)),
-            None => Explored {
-                counts,
-                not_covered: self.record_workload().never_happened(),
-                failure: None,
-            },
+        let (not_covered, failure) = match self.verdict(&mut counts) {
+            Ok(limits) => (limits, None),
+            Err(failure) => (Vec::new(), Some(failure)),
+        };
+        let mut all = coverage::not_covered(&self.explore, &lock(&self.seen));
+        all.extend(not_covered);
+        Explored {
+            counts,
+            not_covered: all,
+            failure,
         }
     }
 
-    /// Crashes at a random point of the workload, then of each check, up to `depth` crashes in all.
-    /// Returns the crashes if a check failed.
-    fn try_random_crashes(
-        &self,
-        of_workload: &[Point<usize>],
-        seed: u64,
-        counts: &mut Counts,
-    ) -> Option<Vec<(Place, CrashKind)>> {
+    /// For a pass, returns what has turned out to be untested.
+    fn verdict(&self, counts: &mut Counts) -> Result<Vec<&'static str>, Failure> {
+        let (workload, real_io) =
+            vacuity::watch(|| self.run_process(&self.new_disk(), Role::Workload, &[]));
+        if let Some(what) = workload.violation() {
+            let hint = vacuity::hint(&workload);
+            return Err(Failure {
+                what: format!("the workload failed before any crash: {what}{hint}"),
+                ..self.replay(&Series::default()).0
+            });
+        }
+        let mut limits = Vec::from_iter(vacuity::before_search(self, &workload, real_io)?);
+        let searched = self.search();
+        *counts = searched.counts;
+        if let Some(found) = searched.simplest {
+            return Err(self.failure(found));
+        }
+        let uses_disk = lock(&self.seen).contains(coverage::RECOVERY_USES_DISK);
+        limits.extend(vacuity::after_pass(self, &workload, counts, uses_disk)?);
+        limits.extend(searched.is_capped.then_some(coverage::CAPPED));
+        Ok(limits)
+    }
+
+    fn run_process(&self, disk: &SimFs, role: Role, faults: &[Fault]) -> ProcessRun {
+        let run = ProcessRun::new(self.store, disk, role, faults);
+        let seen = coverage::seen_in(&self.explore, role, &run);
+        lock(&self.seen).extend(seen);
+        run
+    }
+
+    fn search(&self) -> Searched {
+        match self.explore.seeds {
+            Some(seeds) => self.try_seeds(seeds),
+            None => self.try_all(),
+        }
+    }
+
+    fn try_all(&self) -> Searched {
+        let workload = self.crash_points(&self.new_disk(), Role::Workload);
+        if let Some(last_faults) = workload.violation {
+            let crashes = Vec::new();
+            return Searched {
+                counts: Counts::default(),
+                simplest: Some(Series {
+                    crashes,
+                    last_faults,
+                }),
+                is_capped: false,
+            };
+        }
+        let result = search(self, workload.points, self.explore.bounds, &mut |_| true);
+        let found = result.found.into_iter().map(|found| {
+            let crashes = found.trail.crashes().into_iter();
+            Series {
+                crashes: crashes.map(|crash| self.crash(crash)).collect(),
+                last_faults: found.violation,
+            }
+        });
+        Searched {
+            counts: result.counts,
+            simplest: found.min_by_key(Series::complexity),
+            is_capped: !result.complete,
+        }
+    }
+
+    /// The crash points of a process, with and without faults. A violation is given by its faults.
+    fn crash_points(&self, disk: &SimFs, role: Role) -> RecoveryRun<Acked, Vec<Fault>> {
+        let failed = |faults| RecoveryRun {
+            points: Vec::new(),
+            violation: Some(faults),
+        };
+        let run = self.run_process(disk, role, &[]);
+        if run.violation().is_some() {
+            return failed(Vec::new());
+        }
+        let all_faults = self.faults_for(&run);
+        let mut points = run.into_new_points();
+        for faults in all_faults {
+            let run = self.run_process(disk, role, &faults);
+            if run.violation().is_some() {
+                return failed(faults);
+            }
+            let step = self.step_of(faults);
+            points.extend(run.into_new_points().into_iter().map(|mut point| {
+                point.place.step = step;
+                point
+            }));
+        }
+        RecoveryRun {
+            points,
+            violation: None,
+        }
+    }
+
+    fn faults_for(&self, run: &ProcessRun) -> Vec<Vec<Fault>> {
+        if self.explore.io_faults {
+            faults::all(&run.ops)
+        } else {
+            Vec::new()
+        }
+    }
+
+    fn step_of(&self, faults: Vec<Fault>) -> usize {
+        let mut steps = lock(&self.steps);
+        let known = steps.iter().position(|known| *known == faults);
+        1 + known.unwrap_or_else(|| {
+            steps.push(faults);
+            steps.len() - 1
+        })
+    }
+
+    fn crash(&self, (place, kind): (Place, CrashKind)) -> Crash {
+        let index = place.step.checked_sub(1);
+        Crash {
+            faults: index.map_or(Vec::new(), |index| lock(&self.steps)[index].clone()),
+            nth: place.nth,
+            acks_max: None,
+            kind,
+        }
+    }
+
+    /// Tries a random series for each seed, until one fails.
+    fn try_seeds(&self, seeds: u64) -> Searched {
+        let run = self.run_process(&self.new_disk(), Role::Workload, &[]);
+        let workload = (self.faults_for(&run), run.into_new_points());
+        let mut counts = Counts::default();
+        let simplest = (0..seeds).find_map(|seed| self.try_seed(&workload, seed, &mut counts));
+        Searched {
+            counts,
+            simplest,
+            is_capped: false,
+        }
+    }
+
+    /// Crashes at a random point of the workload, then of each recovery, up to `depth` crashes in
+    /// all. Half of these processes meet a fault first, if there are any.
+    fn try_seed(&self, workload: &Choices, seed: u64, counts: &mut Counts) -> Option<Series> {
         let mut rng = SimRng::new(seed, "explore");
-        let mut crashes = Vec::new();
-        let mut of_check: Option<Vec<Point<usize>>> = None;
+        let mut series = Series::default();
+        let (mut disk, mut role) = (self.new_disk(), Role::Workload);
+        let mut recovery: Option<Choices> = None;
         for _ in 0..self.explore.bounds.depth {
-            let points = of_check.as_deref().unwrap_or(of_workload);
+            let (all_faults, points) = recovery.as_ref().unwrap_or(workload);
+            let mut after_fault = None;
+            if !all_faults.is_empty() && rng.below(2) == 0 {
+                series.last_faults.clone_from(rng.pick(all_faults));
+                let run = self.run_process(&disk, role, &series.last_faults);
+                if run.violation().is_some() {
+                    return Some(series);
+                }
+                after_fault = Some(run.into_new_points());
+            }
+            let points = after_fault.as_ref().unwrap_or(points);
             if points.is_empty() {
                 break;
             }
             let point = rng.pick(points);
-            let disk = point.disk.fork();
-            // One crash in eight is a kill.
-            let crash_kind = if rng.below(8) == 0 {
+            (disk, role) = (point.disk.fork(), Role::Recovery(point.promised));
+            // A store that stops after a fault is usually restarted without a reboot.
+            let one_kill_in = if after_fault.is_some() { 2 } else { 8 };
+            let kind = if rng.below(one_kill_in) == 0 {
                 disk.kill();
                 CrashKind::Kill
             } else {
                 CrashKind::Cut(disk.power_cut(&Fates::Random(rng.next_u64())).keep)
             };
+            series.crashes.push(Crash {
+                faults: std::mem::take(&mut series.last_faults),
+                nth: point.place.nth,
+                acks_max: None,
+                kind,
+            });
             counts.crash_points += 1;
             counts.states += 1;
             counts.recoveries += 1;
-            let run = self.recover(
-                &disk,
-                &point.promised,
-                &crash_kind,
-                /* with_points */ true,
-            );
-            crashes.push((point.place.clone(), crash_kind));
-            if run.violation.is_some() {
-                return Some(crashes);
+            if series.crashes.len() == self.explore.bounds.depth as usize {
+                return self.check_last(&disk, role.acked()).then_some(series);
             }
-            of_check = Some(run.points);
+            let run = self.run_process(&disk, role, &[]);
+            if run.violation().is_some() {
+                return Some(series);
+            }
+            recovery = Some((self.faults_for(&run), run.into_new_points()));
         }
         None
     }
 
-    /// Builds the report of a failure. First it shrinks the power cuts: each surviving unsynced
-    /// change is dropped if the check still fails without it.
-    pub fn failure(&self, mut crashes: Vec<(Place, CrashKind)>) -> Failure {
-        for n in 0..crashes.len() {
-            let (place, CrashKind::Cut(mut keep)) = crashes[n].clone() else {
+    /// Whether a recovery fails that no crash follows.
+    fn check_last(&self, disk: &SimFs, acked: Acked) -> bool {
+        let ops_before = disk.op_count();
+        let fails = process::check(self.store, disk, acked).is_err();
+        if disk.op_count() > ops_before {
+            lock(&self.seen).insert(coverage::RECOVERY_USES_DISK);
+        }
+        fails
+    }
+
+    /// Builds the report. Its message, trace and key all come from one replay.
+    fn failure(&self, found: Series) -> Failure {
+        let shrunk = self.shrink(self.simpler(&found).unwrap_or(found));
+        let (series, explanation) = explanation::explain(self, shrunk);
+        Failure {
+            explanation,
+            ..self.replay(&series).0
+        }
+    }
+
+    /// A failure that needs no faults, or fewer crashes. The search stops at its first failures,
+    /// and they may be deep ones.
+    fn simpler(&self, found: &Series) -> Option<Series> {
+        let (mut explore, crashes) = (self.explore, found.crashes.len() as u32);
+        let mut searches = Vec::new();
+        if found.has_faults() {
+            searches.extend((1..=explore.bounds.depth).map(|depth| (false, depth)));
+        }
+        searches.extend((1..crashes).map(|depth| (found.has_faults(), depth)));
+        searches.into_iter().find_map(|bounds| {
+            (explore.io_faults, explore.bounds.depth) = bounds;
+            StoreUnderTest::new(explore, self.store).search().simplest
+        })
+    }
+
+    /// Drops each fault, and each unsynced change that survived, if the series fails without it.
+    fn shrink(&self, mut series: Series) -> Series {
+        let try_without = |series: &mut Series, drop: &dyn Fn(&mut Series)| {
+            let mut smaller = series.clone();
+            drop(&mut smaller);
+            if smaller != *series && Replay::of(self, &smaller).fails_only_at_the_end() {
+                *series = smaller;
+            }
+        };
+        for index in 0..series.crashes.len() {
+            try_without(&mut series, &|series| series.crashes[index].faults.clear());
+            let CrashKind::Cut(keep) = series.crashes[index].kind.clone() else {
                 continue;
             };
-            for unit in keep.clone().units() {
-                keep.remove(unit);
-                crashes[n] = (place.clone(), CrashKind::Cut(keep.clone()));
-                if self.run_crashes(&crashes).failure.is_none() {
-                    keep.insert(unit);
-                }
+            for unit in keep.units() {
+                try_without(&mut series, &|series| {
+                    if let CrashKind::Cut(keep) = &mut series.crashes[index].kind {
+                        keep.remove(unit);
+                    }
+                });
             }
-            crashes[n] = (place, CrashKind::Cut(keep));
         }
-        let last_run = self.run_crashes(&crashes);
-        Failure {
-            what: last_run.failure.unwrap_or_else(|| {
+        series
+    }
+
+    /// The report on a series, without an explanation, and whether the series did fail.
+    pub fn replay(&self, series: &Series) -> (Failure, bool) {
+        let replay = Replay::of(self, series);
+        let fails = replay.violation.is_some();
+        let failure = Failure {
+            what: replay.violation.unwrap_or_else(|| {
                 "the workload does not do the same each time: these crashes pass when repeated"
                     .to_owned()
             }),
             explanation: String::new(),
-            crashes: story::format_crashes(&crashes),
-            trace: last_run.trace,
-        }
-    }
-
-    /// Runs the workload again, and records everything that it does to the disk.
-    pub fn record_workload(&self) -> Recording {
-        let disk = self.new_disk();
-        let tape = Tape::new(disk.boot());
-        let recorders = Recorders {
-            tape: Some(tape.clone()),
-            ..Recorders::only_mark(&disk)
+            crashes: series.to_string(),
+            trace: replay.trace,
         };
-        // The result is ignored: the workload already succeeded in `run_workload`.
-        let _ = self.store.work(Arc::new(tape.clone()), recorders);
-        tape.take()
-    }
-
-    /// Which syncs are missing in the recording, as text.
-    pub fn explain(&self, recording: &Recording) -> String {
-        let options = Options {
-            profile: self.explore.profile,
-            level: self.explore.bounds.level,
-            jobs: self.explore.bounds.jobs,
-            findings_max: FINDINGS_MAX,
-            ..Options::default()
-        };
-        match explain(recording, options, self) {
-            Ok(explained) => Report {
-                recording,
-                findings: &explained.findings,
-            }
-            .to_string(),
-            Err(error) => format!("no explanation: {error}"),
-        }
-    }
-
-    /// Replays the crashes in the environment variable named by `REPLAY`. `None` if it is not set.
-    pub fn replay(&self) -> Option<Explored> {
-        let text = std::env::var(REPLAY).ok()?;
-        let crashes = match story::parse_crashes(&text) {
-            Ok(crashes) => crashes,
-            Err(what) => panic!("{REPLAY}={text}: {what}"),
-        };
-        let run = self.run_crashes(&crashes);
-        // The user asked for a replay in order to read it, so it is printed even if nothing fails.
-        print!("{}", run.trace);
-        let failure = run.failure.map(|what| Failure {
-            what,
-            explanation: String::new(),
-            crashes: text,
-            trace: run.trace,
-        });
-        Some(Explored {
-            counts: Counts::default(),
-            not_covered: Vec::new(),
-            failure,
-        })
-    }
-
-    /// Runs the workload with these crashes, and the check after each of them.
-    fn run_crashes(&self, crashes: &[(Place, CrashKind)]) -> CrashedRun {
-        let disk = self.new_disk();
-        disk.record_ops(true);
-        let story = Arc::new(Mutex::new(Story::default()));
-        let recorders = Recorders {
-            story: Some(story.clone()),
-            ..Recorders::only_mark(&disk)
-        };
-        let mut crashes = crashes.iter();
-        // `story::boot` makes all file operations fail from the place of the crash on, and
-        // `story.crash` then carries the crash out. So only the result of the last process counts.
-        let mut crash = crashes.next();
-        let fs = story::boot(&disk, crash);
-        let (acked, mut result) = self.store.work(fs, recorders);
-        let mut story = story.lock().unwrap_or_else(PoisonError::into_inner);
-        while let Some((_, crash_kind)) = crash {
-            story.crash(&disk, crash_kind);
-            crash = crashes.next();
-            story.add_line("check", "");
-            let fs = story::boot(&disk, crash);
-            result = self.store.check(fs, acked);
-        }
-        story.add_operations(&disk);
-        if let Err(what) = &result {
-            story.add_line("FAIL", what);
-        }
-        CrashedRun {
-            failure: result.err(),
-            trace: mem::take(&mut story.text),
-        }
+        (failure, fails)
     }
 }
 
-impl CrashChecker for StoreUnderTest<'_> {
-    fn check(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
-        self.store.check(disk.boot(), self.acked.first(promised))
-    }
-}
+/// The faults that a process may meet, and its crash points without any.
+type Choices = (Vec<Vec<Fault>>, Vec<Point<Acked>>);
 
-struct CrashedRun {
-    /// What the last check said, if it failed.
-    failure: Option<String>,
-    trace: String,
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl SystemUnderTest for StoreUnderTest<'_> {
-    /// The number of acknowledgements.
-    type Promised = usize;
-    type Violation = String;
+    type Promised = Acked;
+    /// The faults that the failing recovery met.
+    type Violation = Vec<Fault>;
 
     fn recover(
         &self,
         disk: &SimFs,
-        promised: &usize,
+        acked: &Acked,
         _: &CrashKind,
         with_points: bool,
-    ) -> RecoveryRun<usize, String> {
-        disk.capture(with_points);
-        let result = self.check(disk, *promised);
+    ) -> RecoveryRun<Acked, Vec<Fault>> {
+        if with_points {
+            return self.crash_points(disk, Role::Recovery(*acked));
+        }
         RecoveryRun {
-            // A check acknowledges nothing, so all its crash points have the same promises.
-            points: captured_points(disk, |_| *promised),
-            violation: result.err(),
+            points: Vec::new(),
+            violation: self.check_last(disk, *acked).then(Vec::new),
         }
     }
-}
-
-/// The crash points that the disk has captured. `promised` maps the mark that the disk had at a
-/// capture to the number of acknowledgements. That number is also the point's `key`: the search
-/// skips a disk state that it has already checked with the same key.
-fn captured_points(disk: &SimFs, promised: impl Fn(u64) -> usize) -> Vec<Point<usize>> {
-    let captures = disk.take_captures();
-    let points = (1..).zip(captures).map(|(nth, capture)| {
-        let promised = promised(capture.mark);
-        Point {
-            place: Place::of(ONLY_STEP, nth, &capture),
-            disk: capture.disk,
-            promised,
-            key: promised as u64,
-        }
-    });
-    points.collect()
 }

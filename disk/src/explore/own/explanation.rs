@@ -1,0 +1,292 @@
+//! Explains a failure with `explain`, which names the missing syncs in a recording.
+//!
+//! The recording starts on the files that the last power cut but one left, or on an empty disk. It
+//! has each killed process since then, up to its kill, and the process that the last crash ended.
+//! `explain` picks crashes of its own in that process. Each is translated back into a series and
+//! replayed, and the first one replaces the series that the search found. So the explanation, the
+//! trace and the replay key are of one crash.
+
+use super::fault_report;
+use super::process::{self, ProcessRun};
+use super::replay::{Replay, Stage};
+use super::series::{Crash, Series};
+use super::store::{Acked, Store};
+use super::under_test::StoreUnderTest;
+use crate::disk::{Fates, OpOutcome, OpRecord, SimFs, Unit};
+use crate::explain::{self, CrashChecker, Effect, Finding, Kind, Options, Progress, Report};
+use crate::explore::point::CrashKind;
+use crate::lines::wrapped;
+use crate::recording::Recording;
+
+/// At most this many causes are put into one message.
+const FINDINGS_MAX: usize = 10;
+/// A workload whose crashes are only sampled is too long to be searched for an explanation. So only
+/// this many events before the crash are, with this many checks.
+const SAMPLED_EVENTS: usize = 64;
+const SAMPLED_CHECKS: u64 = 5_000;
+
+/// The explanation, and the series that it is about.
+pub(super) fn explain(under_test: &StoreUnderTest<'_>, series: Series) -> (Series, String) {
+    let replay = Replay::of(under_test, &series);
+    let explained = if !replay.fails_only_at_the_end() {
+        (None, String::new())
+    } else if series.has_faults() {
+        (None, fault_report::text(under_test, &series, &replay))
+    } else {
+        match Recorded::of(under_test, &series, &replay) {
+            Some(recorded) => recorded.explain(under_test, &series),
+            None => (None, unexplained(under_test, &series)),
+        }
+    };
+    (explained.0.unwrap_or(series), explained.1)
+}
+
+/// A recording lacks what was deleted before it began, so `explain` misses a failure that takes
+/// those bytes.
+fn unexplained(under_test: &StoreUnderTest<'_>, series: &Series) -> String {
+    let mut text = "UNEXPLAINED: it is not known whether an fsync prevents this.".to_owned();
+    let mut zeroed = series.clone();
+    for crash in &mut zeroed.crashes {
+        if let CrashKind::Cut(keep) = &mut crash.kind {
+            *keep = keep
+                .units()
+                .filter(|unit| !unit.part.is_garbage())
+                .collect();
+        }
+    }
+    if zeroed != *series && Replay::of(under_test, &zeroed).violation.is_none() {
+        text += " It takes a filesystem that shows the bytes of deleted or truncated files in new \
+                 blocks (`garbage` in the trace): without that, the same crashes pass. The code \
+                 that loads the file can tell them apart by a strong checksum in each record that \
+                 also covers its offset and a random number of its file.";
+    }
+    paragraph(&text)
+}
+
+struct Recorded<'a> {
+    store: &'a dyn Store,
+    recording: Recording,
+    /// For each event, the number of its operation in its process. `None`: an acknowledgement.
+    numbers: Vec<Option<u32>>,
+    /// The first event of each process.
+    starts: Vec<usize>,
+    /// What had been acknowledged at the start, and after each acknowledgement.
+    acked: Vec<Acked>,
+    /// The process that the last crash ended.
+    last: ProcessRun,
+    checks_max: u64,
+}
+
+impl<'a> Recorded<'a> {
+    /// `None` if there was no crash, or the store does not do the same again.
+    fn of(under_test: &StoreUnderTest<'a>, series: &Series, replay: &Replay) -> Option<Self> {
+        let (_, earlier) = series.crashes.split_last()?;
+        let last_cut = earlier
+            .iter()
+            .rposition(|crash| crash.kind != CrashKind::Kill);
+        let first = last_cut.map_or(0, |index| index + 1);
+        let is_sampled = under_test.explore.seeds.is_some();
+        let mut recording = Recording::starting_on(&replay.stages[first].disk);
+        let mut acked = vec![replay.stages[first].role.acked()];
+        let (mut numbers, mut starts, mut last) = (Vec::new(), Vec::new(), None);
+        for index in first..series.crashes.len() {
+            let Stage { disk, role, .. } = &replay.stages[index];
+            let run = ProcessRun::recorded(under_test.store, disk, *role, &mut recording);
+            let crash = (index < earlier.len() || is_sampled).then(|| &series.crashes[index]);
+            let stage = Stage::new(disk.clone(), *role, run, crash);
+            starts.push(numbers.len());
+            numbers.extend(numbers_of(&stage));
+            acked.extend(stage.run.acks[..stage.acks].iter().map(|ack| ack.acked));
+            let events = recording.events.get(..numbers.len())?.iter();
+            let are_acks = events.map(|event| event.op.is_print());
+            if !are_acks.eq(numbers.iter().map(Option::is_none)) {
+                return None;
+            }
+            recording = recording.until(numbers.len());
+            last = Some(stage.run);
+        }
+        Some(Recorded {
+            store: under_test.store,
+            recording,
+            numbers,
+            starts,
+            acked,
+            last: last?,
+            checks_max: if is_sampled { SAMPLED_CHECKS } else { u64::MAX },
+        })
+    }
+
+    fn last_start(&self) -> usize {
+        self.starts[self.starts.len() - 1]
+    }
+
+    fn explain(
+        &self,
+        under_test: &StoreUnderTest<'_>,
+        series: &Series,
+    ) -> (Option<Series>, String) {
+        let explore = &under_test.explore;
+        let sampled_from = self.numbers.len().saturating_sub(SAMPLED_EVENTS);
+        let options = Options {
+            profile: explore.profile,
+            level: explore.bounds.level,
+            jobs: explore.bounds.jobs,
+            findings_max: FINDINGS_MAX,
+            safe_events: self
+                .last_start()
+                .max(explore.seeds.map_or(0, |_| sampled_from)),
+            ..Options::default()
+        };
+        let mut findings = match explain::explain(&self.recording, options, self) {
+            Ok(explained) => explained.findings,
+            Err(error) => return (None, format!("no explanation: {error}\n")),
+        };
+        // This is the order of the report.
+        findings.sort_by_key(|finding| finding.kind != Kind::MissingSync);
+        let replayed = findings.into_iter().filter_map(|mut finding| {
+            let mut series = series.clone();
+            *series.crashes.last_mut()? = self.crash_of(&finding.crash)?;
+            finding.says = Replay::of(under_test, &series).violation?;
+            (!finding.unexplained).then_some((finding, series))
+        });
+        let (findings, all): (Vec<Finding>, Vec<Series>) = replayed.unzip();
+        match all.first() {
+            Some(first) => (Some(first.clone()), self.text(findings, &all)),
+            None => (None, unexplained(under_test, series)),
+        }
+    }
+
+    /// The crash of the last process that leaves the same files as this one of the recording.
+    fn crash_of(&self, crash: &explain::Crash) -> Option<Crash> {
+        let before = self.numbers.get(self.last_start()..crash.at)?;
+        let acks = before.iter().filter(|number| number.is_none()).count();
+        let done = before.iter().rev().find_map(|number| *number);
+        let mut changes = self.last.ops.iter().filter(|op| is_recorded(op));
+        let next = changes.find(|op| op.n > u64::from(done.unwrap_or(0)));
+        let nth = next.map_or(0, |op| op.n);
+        let kind = if crash.is_kill() {
+            CrashKind::Kill
+        } else {
+            let disk = self.last.point(nth).disk.fork();
+            let mut kept = Vec::new();
+            for unit in disk.pending() {
+                let (event, part) = (self.event_of(unit)?, unit.part);
+                kept.extend(crash.keeps(Effect { event, part }).then_some(unit));
+            }
+            // The report lists only the latest version of what survives, which makes a shorter key.
+            let report = disk.power_cut(&Fates::Explicit(kept.into_iter().collect()));
+            CrashKind::Cut(report.keep)
+        };
+        let is_early = acks < self.last.acks_before(self.last.index_of(nth));
+        Some(Crash {
+            faults: Vec::new(),
+            nth,
+            acks_max: is_early.then_some(acks),
+            kind,
+        })
+    }
+
+    fn event_of(&self, unit: Unit) -> Option<usize> {
+        let start = match unit.op.boot {
+            0 => self.last_start(),
+            killed => *self.starts.get(killed as usize - 1)?,
+        };
+        (start..self.numbers.len()).find(|event| self.numbers[*event] == Some(unit.op.n))
+    }
+
+    /// `all`: the series of each finding.
+    fn text(&self, mut findings: Vec<Finding>, all: &[Series]) -> String {
+        let mut paragraphs = Vec::new();
+        let mut keys: Vec<String> = all.iter().map(|series| format!("'{series}'")).collect();
+        let earlier = all[0].crashes.len() - 1;
+        if earlier > 0 {
+            paragraphs.push(paragraph(&format!(
+                "This takes {} crashes. The recovery from crash {earlier} passed and carried on. \
+                 What follows is about that recovery, and the crash that ended it.",
+                earlier + 1
+            )));
+        }
+        let is_of_killed = |finding: &Finding| {
+            let mut missing = finding.missing.iter();
+            missing.any(|missing| missing.after < self.last_start())
+        };
+        let is_inherited = findings.iter().any(is_of_killed);
+        let needs_no_loss = earlier > 0 && findings[0].kill && findings[0].kind != Kind::InPlace;
+        if earlier > 0 {
+            // `explain` takes these for an acknowledgement before the write. But the same code has
+            // passed in the workload: the difference is in the files that the recovery started on.
+            let is_at_ack = |finding: &Finding| {
+                finding.kill && finding.fatal.is_some_and(|at| self.numbers[at].is_none())
+            };
+            if is_at_ack(&findings[0]) {
+                findings.clear();
+            }
+            let mut of_findings = findings.iter();
+            keys.retain(|_| of_findings.next().is_some_and(|found| !is_at_ack(found)));
+            findings.retain(|finding| !is_at_ack(finding));
+        }
+        if !findings.is_empty() {
+            let report = Report {
+                recording: &self.recording,
+                findings: &findings,
+            };
+            paragraphs.push(report.with_numbers(&self.numbers).to_string());
+        }
+        if is_inherited {
+            paragraphs.push(paragraph(
+                "The unsynced change was made by a process that was killed. The recovery found it \
+                 in the page cache, and has to sync it before it builds on it. Each process \
+                 numbers its operations from 1.",
+            ));
+        }
+        if needs_no_loss {
+            paragraphs.push(paragraph(
+                "The last crash loses nothing, so no fsync prevents this: the recovery itself \
+                 leaves files that fail. If the crash before it left a torn record, the recovery \
+                 has to detect that by a checksum, and remove it before it appends.",
+            ));
+        }
+        if keys.len() > 1 {
+            paragraphs.push(format!(
+                "The trace below is of the first of these. The replay keys of the others:\n  {}\n",
+                keys[1..].join("\n  ")
+            ));
+        }
+        paragraphs.join("\n")
+    }
+}
+
+/// A recording has no event for a read, or for an operation that was refused.
+fn is_recorded(op: &OpRecord) -> bool {
+    op.kind.mutates() && op.outcome == OpOutcome::Ok
+}
+
+/// See [`Recorded::numbers`].
+pub(super) fn numbers_of(stage: &Stage) -> Vec<Option<u32>> {
+    let mut numbers = Vec::new();
+    let mut acks = stage.run.acks[..stage.acks].iter().peekable();
+    for (index, op) in stage.run.ops[..stage.ops].iter().enumerate() {
+        while acks.next_if(|ack| ack.ops_before <= index).is_some() {
+            numbers.push(None);
+        }
+        if is_recorded(op) {
+            numbers.push(Some(op.n as u32));
+        }
+    }
+    numbers.extend(acks.map(|_| None));
+    numbers
+}
+
+fn paragraph(text: &str) -> String {
+    wrapped("", "", text).join("\n") + "\n"
+}
+
+impl CrashChecker for Recorded<'_> {
+    fn check(&self, disk: &SimFs, promised: usize) -> Result<(), String> {
+        process::check(self.store, disk, self.acked[promised])
+    }
+
+    fn go_on(&self, progress: &Progress) -> bool {
+        progress.checks < self.checks_max
+    }
+}

@@ -1,0 +1,133 @@
+//! Runs one process of a store to its end, and keeps a copy of the disk at each crash point. The
+//! search and a replay both crash such a copy, so they cannot disagree, and the store never sees
+//! its own crash as an error.
+
+use std::sync::Arc;
+
+use super::faults::Fault;
+use super::store::{Ack, Acked, Observer, Role, Stop, Store};
+use crate::disk::{OpOutcome, OpRecord, SimFs};
+use crate::explore::point::{Place, Point};
+use crate::recording::{Recording, Tape};
+
+/// What one process did.
+pub(super) struct ProcessRun {
+    role: Role,
+    /// All its file operations, reads included.
+    pub ops: Vec<OpRecord>,
+    pub acks: Vec<Ack>,
+    /// One before each mutating operation, and one at the end.
+    pub points: Vec<Point<Acked>>,
+    pub stop: Option<Stop>,
+}
+
+impl ProcessRun {
+    /// Runs on a copy of `disk`.
+    pub fn new(store: &dyn Store, disk: &SimFs, role: Role, faults: &[Fault]) -> Self {
+        let disk = disk.fork();
+        for fault in faults {
+            fault.arm(&disk);
+        }
+        ProcessRun::on(store, &disk, role, None)
+    }
+
+    /// The same without faults. Appends to `recording`, which must end with the files of `disk`.
+    pub fn recorded(
+        store: &dyn Store,
+        disk: &SimFs,
+        role: Role,
+        recording: &mut Recording,
+    ) -> Self {
+        ProcessRun::on(store, &disk.fork(), role, Some(recording))
+    }
+
+    fn on(store: &dyn Store, disk: &SimFs, role: Role, recording: Option<&mut Recording>) -> Self {
+        disk.record_ops(true);
+        disk.capture(true);
+        let mut fs = disk.boot();
+        let earlier = recording.as_deref().cloned();
+        let tape = earlier.map(|earlier| Tape::appending(fs.clone(), earlier));
+        if let Some(tape) = &tape {
+            fs = Arc::new(tape.clone());
+        }
+        let (acks, result) = store.run(fs, role, Some(Observer::new(disk, tape.clone())));
+        if let (Some(recording), Some(tape)) = (recording, tape) {
+            *recording = tape.take();
+        }
+        let mut run = ProcessRun {
+            role,
+            ops: disk.take_ops(),
+            acks,
+            points: Vec::new(),
+            stop: result.err(),
+        };
+        let mutating = (0..).zip(&run.ops).filter(|(_, op)| op.kind.mutates());
+        let places = mutating
+            .zip(disk.take_captures())
+            .map(|((index, op), capture)| (index, Place::of(0, op.n, &capture), capture.disk));
+        let end = (run.ops.len(), Place::end(0), disk.fork());
+        let points = places.chain([end]).map(|(ops_before, place, disk)| {
+            let promised = run.acked(run.acks_before(ops_before));
+            Point {
+                place,
+                disk,
+                promised,
+                key: promised.key,
+            }
+        });
+        run.points = points.collect();
+        run
+    }
+
+    /// How many acknowledgements came before the operation with this index in `ops`.
+    pub fn acks_before(&self, op: usize) -> usize {
+        self.acks.partition_point(|ack| ack.ops_before <= op)
+    }
+
+    /// All that was acknowledged, up to the first `count` acknowledgements of this process.
+    pub fn acked(&self, count: usize) -> Acked {
+        let last = self.acks[..count].last();
+        last.map_or(self.role.acked(), |ack| ack.acked)
+    }
+
+    /// The index in `ops` of the mutating operation `nth`, or their number if there is none.
+    pub fn index_of(&self, nth: u64) -> usize {
+        let is_it = |op: &OpRecord| op.kind.mutates() && op.n == nth;
+        self.ops.iter().position(is_it).unwrap_or(self.ops.len())
+    }
+
+    /// The crash point before the mutating operation `nth`, or the end if there is none.
+    pub fn point(&self, nth: u64) -> &Point<Acked> {
+        let mut points = self.points.iter();
+        let point = points.find(|point| point.place.nth == nth || point.place.is_end());
+        point.expect("the last point is the end")
+    }
+
+    /// The index in `ops` of the first operation that met a fault.
+    pub fn first_fault(&self) -> Option<usize> {
+        let is_fault = |op: &OpRecord| matches!(op.outcome, OpOutcome::Injected(_));
+        self.ops.iter().position(is_fault)
+    }
+
+    /// What is wrong, if anything. After a fault, a store may stop with an error or a panic.
+    pub fn violation(&self) -> Option<&str> {
+        let stop = self.stop.as_ref()?;
+        (stop.is_inconsistent || self.first_fault().is_none()).then_some(&*stop.message)
+    }
+
+    /// The crash points that no other run has: those after the fault, if there was one. There are
+    /// none if the process changed and acknowledged nothing.
+    pub fn into_new_points(mut self) -> Vec<Point<Acked>> {
+        if self.points.len() == 1 && self.acks.is_empty() {
+            return Vec::new();
+        }
+        let mutations = self.first_fault().map_or(0, |index| self.ops[index].n);
+        self.points.split_off(mutations as usize)
+    }
+}
+
+/// Runs the recovery on `disk` itself, only for its verdict.
+pub(super) fn check(store: &dyn Store, disk: &SimFs, acked: Acked) -> Result<(), String> {
+    let (_, result) = store.run(disk.boot(), Role::Recovery(acked), None);
+    result.map_err(|stop| stop.message)
+}

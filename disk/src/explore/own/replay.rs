@@ -1,0 +1,169 @@
+//! Runs one series of faults and crashes from the start, and writes its trace.
+
+use super::process::ProcessRun;
+use super::series::{Crash, Series};
+use super::store::Role;
+use super::under_test::StoreUnderTest;
+use crate::disk::{CrashPoint, CrashReport, Fates, OpOutcome, OpRecord, SimFs};
+use crate::explore::point::CrashKind;
+
+/// One process of a series.
+pub(super) struct Stage {
+    /// What it started on.
+    pub disk: SimFs,
+    pub role: Role,
+    /// What it does if no crash ends it.
+    pub run: ProcessRun,
+    /// How many of its operations and acknowledgements came before the crash.
+    pub ops: usize,
+    pub acks: usize,
+}
+
+pub(super) struct Replay {
+    pub stages: Vec<Stage>,
+    pub trace: String,
+    /// What the last process found wrong.
+    pub violation: Option<String>,
+}
+
+/// What the next process reads after a kill.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum PageCache {
+    Kept,
+    /// Without the pages whose sync failed.
+    Evicted,
+}
+
+impl Replay {
+    pub fn of(under_test: &StoreUnderTest<'_>, series: &Series) -> Self {
+        Replay::with(under_test, series, PageCache::Kept)
+    }
+
+    pub fn with(under_test: &StoreUnderTest<'_>, series: &Series, cache: PageCache) -> Self {
+        let mut replay = Replay {
+            stages: Vec::new(),
+            trace: String::new(),
+            violation: None,
+        };
+        let (mut disk, mut role) = (under_test.new_disk(), Role::Workload);
+        for (index, faults) in series.faults().enumerate() {
+            let crash = series.crashes.get(index);
+            let run = ProcessRun::new(under_test.store, &disk, role, faults);
+            let stage = Stage::new(disk.clone(), role, run, crash);
+            replay.add_process(&stage);
+            if let Some(crash) = crash {
+                disk = stage.run.point(crash.nth).disk.fork();
+                role = Role::Recovery(stage.run.acked(stage.acks));
+                replay.add_crash(&stage, crash, &disk);
+                if cache == PageCache::Evicted {
+                    disk.evict();
+                }
+                replay.add_line(under_test.recovery_name(), "");
+            } else {
+                replay.add_end(&stage.run);
+                replay.violation = stage.run.violation().map(str::to_owned);
+            }
+            replay.stages.push(stage);
+        }
+        replay
+    }
+
+    /// Whether the last process fails, and is the first to do so.
+    pub fn fails_only_at_the_end(&self) -> bool {
+        let mut stages = self.stages.iter();
+        let first = stages.position(|stage| stage.run.violation().is_some());
+        first == Some(self.stages.len() - 1)
+    }
+
+    fn add_line(&mut self, verb: &str, what: &str) {
+        self.trace += format!("  {verb:<16}{what}").trim_end();
+        self.trace.push('\n');
+    }
+
+    fn add_op(&mut self, op: &OpRecord) {
+        let number = if op.kind.mutates() {
+            format!(".{}", op.n)
+        } else {
+            String::new()
+        };
+        self.trace += &format!("  {number:<4} ");
+        let formatted = op.write(&mut self.trace, |path| path.into());
+        formatted.expect("a String can't fail");
+        self.trace.push('\n');
+    }
+
+    /// Adds the acknowledgements and the file operations, except successful reads.
+    fn add_process(&mut self, stage: &Stage) {
+        let mut acks = stage.run.acks[..stage.acks].iter().peekable();
+        for index in 0..=stage.ops {
+            while let Some(ack) = acks.next_if(|ack| ack.ops_before <= index) {
+                self.add_line("ack", &ack.text);
+            }
+            let op = stage.run.ops[..stage.ops].get(index);
+            if let Some(op) = op.filter(|op| op.counts()) {
+                self.add_op(op);
+            }
+        }
+    }
+
+    fn add_end(&mut self, run: &ProcessRun) {
+        match (run.violation(), &run.stop) {
+            (Some(what), _) => self.add_line("FAIL", what),
+            (None, Some(stop)) => self.add_line("stopped", &stop.message),
+            (None, None) => (),
+        }
+    }
+
+    /// Ends the process by a power cut or a kill of `disk`, and adds what was lost.
+    fn add_crash(&mut self, stage: &Stage, crash: &Crash, disk: &SimFs) {
+        if stage.acks == stage.run.acks_before(stage.ops) {
+            match stage.run.ops.get(stage.ops) {
+                Some(next) => self.add_op(&OpRecord {
+                    outcome: OpOutcome::Crash(CrashPoint::Before),
+                    ..next.clone()
+                }),
+                None => self.add_end(&stage.run),
+            }
+        }
+        match &crash.kind {
+            CrashKind::Cut(keep) => {
+                let report = disk.power_cut(&Fates::Explicit(keep.clone()));
+                let CrashReport { lost, kept, .. } = report;
+                self.add_line("CRASH", &format!("lost={lost} kept={kept}"));
+                for fate in report.fates {
+                    self.trace += &format!("       {fate}\n");
+                }
+            }
+            CrashKind::Kill => {
+                disk.kill();
+                self.add_line("killed", "");
+            }
+        }
+    }
+}
+
+impl Stage {
+    pub fn new(disk: SimFs, role: Role, run: ProcessRun, crash: Option<&Crash>) -> Self {
+        let mut ops = run.index_of(crash.map_or(0, |crash| crash.nth));
+        let mut acks = run.acks_before(ops);
+        let acks_max = crash.and_then(|crash| crash.acks_max);
+        if let Some(max) = acks_max.filter(|max| *max < acks) {
+            acks = max;
+            // The trace ends before the first acknowledgement that is left out, but it has every
+            // change that the disk has.
+            let is_change =
+                |op: &OpRecord| op.kind.mutates() && !matches!(op.outcome, OpOutcome::Refused(_));
+            let last_change = run.ops[..ops].iter().rposition(is_change);
+            ops = last_change
+                .map_or(0, |index| index + 1)
+                .max(run.acks[max].ops_before);
+        }
+        Stage {
+            disk,
+            role,
+            run,
+            ops,
+            acks,
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Finds tests that cannot fail: the store is not on the simulated disk, or the check does not
+//! notice when that disk loses everything.
+
+use std::io::Read;
+
+use super::process::{self, ProcessRun};
+use super::under_test::StoreUnderTest;
+use super::{Failure, coverage};
+use crate::disk::{OpKind, OpOutcome, OpRecord, SimFs};
+use crate::explore::search::Counts;
+use crate::lines::wrapped;
+use crate::numbers::plural;
+
+const NOT_SIMULATED: &str = "Only `afterimage_disk::std_fs` and the `Fs` that the closures are \
+    given reach the simulated disk. If the store imports `std_fs` under `cfg(test)`, the test must \
+    be in `src/`: for a test in `tests/`, the library is compiled without `cfg(test)`, and uses \
+    `std::fs`. There, select the import with a Cargo feature.";
+
+/// The `read` and `write` system calls of a thread. The simulated disk makes none.
+#[derive(Clone, Copy, Default)]
+pub(super) struct RealIo {
+    reads: u64,
+    writes: u64,
+}
+
+impl RealIo {
+    /// `None` where the kernel does not count them. This makes exactly one read itself.
+    #[allow(clippy::disallowed_methods, reason = "it looks for real I/O")]
+    fn of_this_thread() -> Option<Self> {
+        let mut bytes = [0; 512];
+        let mut file = std::fs::File::open("/proc/thread-self/io").ok()?;
+        let len = file.read(&mut bytes).ok()?;
+        let text = str::from_utf8(&bytes[..len]).ok()?;
+        let field = |name| {
+            let mut lines = text.lines();
+            lines.find_map(|line| line.strip_prefix(name)?.parse().ok())
+        };
+        Some(RealIo {
+            reads: field("syscr: ")?,
+            writes: field("syscw: ")?,
+        })
+    }
+}
+
+/// Runs `work`, and counts its real I/O on this thread.
+pub(super) fn watch<T>(work: impl FnOnce() -> T) -> (T, RealIo) {
+    let before = RealIo::of_this_thread();
+    let result = work();
+    let counts = before.zip(RealIo::of_this_thread());
+    let real_io = counts.map(|(before, after)| RealIo {
+        reads: after.reads.saturating_sub(before.reads + 1),
+        writes: after.writes.saturating_sub(before.writes),
+    });
+    (result, real_io.unwrap_or_default())
+}
+
+/// What to add to the error of a workload that failed without any crash.
+pub(super) fn hint(workload: &ProcessRun) -> String {
+    if workload.ops.is_empty() {
+        let text = format!("It has not touched the simulated disk. {NOT_SIMULATED}");
+        format!("\n{}", wrapped("", "", &text).join("\n"))
+    } else {
+        String::new()
+    }
+}
+
+/// Fails if the store's files are elsewhere. A search would then report crashes that mean nothing.
+/// Otherwise returns what is untested.
+pub(super) fn before_search(
+    under_test: &StoreUnderTest<'_>,
+    workload: &ProcessRun,
+    of_workload: RealIo,
+) -> Result<Option<&'static str>, Failure> {
+    if !workload.ops.iter().any(is_change) {
+        let acks = plural(workload.acks.len() as u64, "acknowledgement");
+        return Err(vacuous(
+            &format!("the workload made {acks}, and changed nothing on the simulated disk"),
+            NOT_SIMULATED,
+        ));
+    }
+    let end = workload.point(0);
+    // What is read only once is the setup of a library, not the store's data.
+    let reads = (0..2).all(|_| {
+        let check = || process::check(under_test.store, &end.disk.fork(), end.promised);
+        watch(check).1.reads > 0
+    });
+    if reads && of_workload.writes > 0 && !under_test.explore.allow_real_io {
+        let name = under_test.recovery_name();
+        return Err(vacuous(
+            &format!("the workload writes outside the simulated disk, and the {name} reads there"),
+            &format!(
+                "Both made real system calls, and no crash affects a real file. {NOT_SIMULATED} If \
+                 these calls are not for the store's data (log messages and a fixture, say), \
+                 set `Explore::allow_real_io`."
+            ),
+        ));
+    }
+    Ok(reads.then_some(coverage::REAL_READS))
+}
+
+/// Fails if the check could not have failed. Otherwise returns what is untested.
+pub(super) fn after_pass(
+    under_test: &StoreUnderTest<'_>,
+    workload: &ProcessRun,
+    counts: &Counts,
+    uses_disk: bool,
+) -> Result<Option<&'static str>, Failure> {
+    let name = under_test.recovery_name();
+    if counts.recoveries == 0 {
+        return Err(vacuous("no crash was tried", "Ask for at least one seed."));
+    }
+    if !uses_disk {
+        return Err(vacuous(
+            &format!("the {name} never touched the simulated disk"),
+            &format!("It has to open the store anew, and not use one in memory. {NOT_SIMULATED}"),
+        ));
+    }
+    let (Some(first), Some(last)) = (workload.acks.first(), workload.acks.last()) else {
+        return Ok(None);
+    };
+    // A check that works rejects a disk that lacks what was acknowledged. Each prefix is tried,
+    // because the workload may delete what it wrote.
+    let rejects = |disk: &SimFs, skipped: usize| {
+        let mut acks = workload.acks[skipped..].iter().rev();
+        acks.any(|ack| process::check(under_test.store, &disk.fork(), ack.acked).is_err())
+    };
+    let between = &workload.ops[first.ops_before..last.ops_before];
+    let next_change = between.iter().find(|op| is_change(op));
+    let rejects_stale = next_change.map(|op| rejects(&workload.point(op.n).disk, 1));
+    if rejects_stale != Some(true) && !rejects(&under_test.new_disk(), 0) {
+        return Err(vacuous(
+            &format!("the {name} passes on an empty disk, whatever was acknowledged"),
+            &format!(
+                "So it would not notice a loss. Either it does not look for what was \
+                 acknowledged, or it finds that in memory or in real files. {NOT_SIMULATED}"
+            ),
+        ));
+    }
+    Ok((rejects_stale == Some(false)).then_some(coverage::LATER_ACKS))
+}
+
+fn is_change(op: &OpRecord) -> bool {
+    let is_sync = matches!(op.kind, OpKind::Sync | OpKind::SyncDir);
+    op.kind.mutates() && !is_sync && op.outcome == OpOutcome::Ok
+}
+
+fn vacuous(cause: &str, remedy: &str) -> Failure {
+    Failure {
+        what: format!("vacuous: {cause}"),
+        explanation: wrapped("", "", remedy).join("\n"),
+        crashes: String::new(),
+        trace: String::new(),
+    }
+}

@@ -1,0 +1,208 @@
+//! The message, the explanation, the trace and the replay key of a failure are of one crash.
+
+use std::process::Command;
+
+use afterimage_disk::disk::Profile;
+use afterimage_disk::explore::{Explore, Explored, Failure};
+use proptest::prelude::*;
+
+use super::log::Variant;
+use super::{explore, explore_with_check, unwrapped};
+
+const BUGS: [Variant; 12] = [
+    Variant::NoSync,
+    Variant::NoDirSync,
+    Variant::NoChecksum,
+    Variant::NoRepair,
+    Variant::RepairWithoutDirSync,
+    Variant::RepairWithoutFileSync,
+    Variant::RepairInPlace,
+    Variant::IgnoresSyncError,
+    Variant::IgnoresWriteError,
+    Variant::IgnoresShortWrite,
+    Variant::RetriesSync,
+    Variant::AppendsAfterError,
+];
+/// From this one on, `BUGS` need a fault.
+const FIRST_FAULT_BUG: usize = 7;
+
+/// The bug, the profile, whether the recovery acknowledges, and whether crashes are sampled.
+type Case = (usize, usize, bool, bool);
+
+/// Tells a child process which case to run. A key is read from the environment, which the tests of
+/// one process share.
+const CASE: &str = "REPLAYED_CASE";
+
+fn run((bug, profile, acknowledges, is_sampled): Case) -> Explored {
+    let mut options = Explore::new().profile(Profile::ALL[profile]);
+    if bug >= FIRST_FAULT_BUG {
+        options = options.io_faults(true).depth(1);
+    }
+    if is_sampled {
+        options = options.seeds(300);
+    }
+    if acknowledges {
+        explore(options, BUGS[bug])
+    } else {
+        explore_with_check(options, BUGS[bug])
+    }
+}
+
+/// In a child process, runs its case and returns true.
+fn is_child() -> bool {
+    let Ok(case) = std::env::var(CASE) else {
+        return false;
+    };
+    println!("RESULT {}", run(serde_json::from_str(&case).unwrap()));
+    true
+}
+
+/// What this test prints for the case, with `AFTERIMAGE_REPLAY` set.
+fn replayed(case: Case, key: &str) -> String {
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args([
+            std::thread::current().name().unwrap(),
+            "--exact",
+            "--nocapture",
+        ])
+        .env(CASE, serde_json::to_string(&case).unwrap())
+        .env("AFTERIMAGE_REPLAY", key)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let printed = String::from_utf8(output.stdout).unwrap();
+    printed.split_once("RESULT ").unwrap().1.to_owned()
+}
+
+/// A line of an explanation or of a trace, as its number or `ack`, and its first operand.
+fn event(line: &str) -> Option<(&str, &str)> {
+    let words: Vec<&str> = line.split_whitespace().collect();
+    let (number, operand) = match words[..] {
+        ["ack", what] => return Some(("ack", what.trim_matches('"'))),
+        [number, "fsync", "directory", path, ..] | [number, _, path, ..] => (number, path),
+        _ => return None,
+    };
+    let number = number.trim_start_matches('.');
+    let is_done = !line.contains("CRASH") && !line.contains("refused");
+    (number.parse::<u32>().is_ok() && is_done).then(|| (number, operand.trim_end_matches(',')))
+}
+
+/// Compares the first crash that the explanation draws with the last one of the trace.
+fn assert_one_crash(failure: &Failure) {
+    let (drawn, ending) = failure.explanation.split_once("----").unwrap();
+    assert!(unwrapped(drawn).contains(&failure.what), "{failure}");
+    let drawn: Vec<&str> = drawn.rsplit_once("\n\n").unwrap().1.lines().collect();
+
+    let is_restart = |line: &&str| matches!(line.trim(), "check" | "recovery");
+    let lines: Vec<&str> = failure.trace.lines().collect();
+    let process = lines.rsplit(is_restart).nth(1).unwrap();
+    let is_crash = |line: &&str| line.starts_with("  CRASH") || *line == "  killed";
+    let (before, crash) = process.split_at(process.iter().position(is_crash).unwrap());
+    assert_eq!(
+        ending.starts_with(" killed"),
+        crash[0] == "  killed",
+        "{failure}"
+    );
+
+    let traced: Vec<_> = before.iter().filter_map(|line| event(line)).collect();
+    let shown: Vec<_> = drawn.iter().filter_map(|line| event(line)).collect();
+    assert_eq!(shown.last(), traced.last(), "{failure}");
+    assert!(shown.iter().all(|one| traced.contains(one)), "{failure}");
+
+    let lost = crash.iter().filter_map(|line| {
+        let number = line.trim().strip_prefix("lost  .")?;
+        number.split_whitespace().next()
+    });
+    let lost: Vec<&str> = lost.collect();
+    for line in drawn.iter().filter(|line| line.contains("<- ")) {
+        assert!(lost.contains(&event(line).unwrap().0), "{line}\n{failure}");
+    }
+}
+
+/// The fault that the explanation names is the one in the trace.
+fn assert_one_fault(failure: &Failure) {
+    let named = failure.explanation.split(['(', ')']).nth(1).unwrap();
+    let mut lines = failure.trace.lines();
+    let fault = lines.find(|line| line.contains("FAULT") || line.ends_with("short"));
+    assert_eq!(event(fault.unwrap()).unwrap().0, named, "{failure}");
+}
+
+fn assert_consistent(case: Case, failure: &Failure) {
+    if case.0 >= FIRST_FAULT_BUG {
+        assert_one_fault(failure);
+    } else if failure.explanation.contains("----") {
+        assert_one_crash(failure);
+    } else {
+        assert!(failure.explanation.contains("loses nothing"), "{failure}");
+        assert!(failure.crashes.ends_with(":kill"), "{failure}");
+    }
+    let last_line = format!("  FAIL            {}\n", failure.what);
+    assert!(failure.trace.ends_with(&last_line), "{failure}");
+    let again = replayed(case, &failure.crashes);
+    let expected = format!("{}\n{}", failure.what, failure.trace);
+    assert!(again.starts_with(&expected), "{again}\n{failure}");
+}
+
+#[test]
+fn every_bug_is_reported_as_one_crash() {
+    if is_child() {
+        return;
+    }
+    let posix = Profile::ALL
+        .iter()
+        .position(|profile| *profile == Profile::default());
+    for bug in 0..BUGS.len() {
+        let case = (bug, posix.unwrap(), true, false);
+        assert_consistent(case, &super::failure(run(case)));
+    }
+}
+
+#[test]
+fn a_report_is_of_one_crash_whatever_the_options() {
+    if is_child() {
+        return;
+    }
+    let cases = std::env::var("PROPTEST_CASES").map_or(16, |cases| cases.parse().unwrap());
+    let config = ProptestConfig {
+        cases,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    };
+    let case = (
+        0..BUGS.len(),
+        0..Profile::ALL.len(),
+        any::<bool>(),
+        any::<bool>(),
+    );
+    proptest!(config, |(case in case)| {
+        let failure = run(case).failure;
+        // Some filesystems forgive some bugs.
+        prop_assume!(failure.is_some());
+        assert_consistent(case, &failure.unwrap());
+    });
+}
+
+#[test]
+fn keys_of_the_first_release_replay() {
+    if is_child() {
+        return;
+    }
+    let posix = Profile::ALL
+        .iter()
+        .position(|profile| *profile == Profile::default());
+    let no_checksum = (2, posix.unwrap(), false, false);
+    let again = replayed(no_checksum, "10:9#");
+    assert!(
+        again.starts_with("acknowledged [], found {0, 9}\n"),
+        "{again}"
+    );
+    let crash = "  .10  sync       log  CRASH before
+  CRASH           lost=1 kept=1
+       lost  .9    sector 0      log @0+300 zeroed
+       kept  .9    size          log 0 -> 300
+  check
+";
+    assert!(again.contains(crash), "{again}");
+    let passing = replayed(no_checksum, "10:kill end:none");
+    assert!(passing.contains("nothing else was tried"), "{passing}");
+}

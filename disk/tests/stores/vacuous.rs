@@ -1,0 +1,130 @@
+//! A test that could not have failed does not pass.
+
+#![allow(clippy::disallowed_methods, reason = "these stores use real files")]
+
+use std::path::Path;
+use std::sync::Mutex;
+
+use afterimage_disk::explore::{Acks, Explore, Explored, Outcome};
+use afterimage_disk::std_fs as fs;
+
+use super::log::{Log, Variant};
+use super::{explore, failure, put_all, unwrapped, verify, workload};
+
+#[track_caller]
+fn assert_vacuous(explored: Explored, cause: &str) {
+    let text = unwrapped(&failure(explored).to_string());
+    assert!(
+        text.starts_with("vacuous: ") && text.contains(cause),
+        "{text}"
+    );
+    assert!(!text.contains("see it again"), "{text}");
+}
+
+fn put_real(dir: &Path, acks: &Acks<u8>) -> Outcome {
+    std::fs::write(dir.join("7"), "7")?;
+    acks.ack(7);
+    Ok(())
+}
+
+#[test]
+fn a_store_on_the_real_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let workload = |_, acks: &Acks<u8>| put_real(dir.path(), acks);
+    let cause = "made 1 acknowledgement, and changed nothing on the simulated disk";
+    assert_vacuous(Explore::new().run(workload, |_, _| Ok(())), cause);
+    let sampled = Explore::new().run_seeds(9, workload, |_, _| Ok(()));
+    assert_vacuous(sampled, "cfg(test)");
+
+    let missing = dir.path().join("missing");
+    let explored = Explore::new().run(|_, acks| put_real(&missing, acks), |_, _| Ok(()));
+    let what = failure(explored).what;
+    assert!(what.contains("not touched the simulated disk"), "{what}");
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_store_with_some_files_on_the_real_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |explore: Explore| {
+        explore.depth(1).run(
+            |_, acks| {
+                workload(Variant::Correct, acks)?;
+                put_real(dir.path(), acks)
+            },
+            |_, acked| {
+                let mut log = Log::open(Variant::Correct)?;
+                log.keys
+                    .insert(std::fs::read_to_string(dir.path().join("7"))?.parse()?);
+                verify(&log, acked)
+            },
+        )
+    };
+    assert_vacuous(run(Explore::new()), "writes outside the simulated disk");
+    let allowed = run(Explore::new().allow_real_io(true));
+    allowed.assert();
+    let limit = "INCOMPLETE, not tried: what the check reads from outside";
+    assert!(allowed.to_string().contains(limit), "{allowed}");
+}
+
+#[test]
+fn a_check_that_asks_the_store_in_memory() {
+    let store = Mutex::new(None);
+    let explored = Explore::new().run(
+        |_, acks| {
+            let mut log = Log::open(Variant::NoSync)?;
+            put_all(&mut log, &[1, 2], acks);
+            *store.lock().unwrap() = Some(log);
+            Ok(())
+        },
+        |_, acked| verify(store.lock().unwrap().as_ref().unwrap(), acked),
+    );
+    assert_vacuous(explored, "the check never touched the simulated disk");
+}
+
+#[test]
+fn a_check_that_ignores_the_acknowledgements() {
+    let explored = Explore::new().depth(1).run(
+        |_, acks| workload(Variant::NoSync, acks),
+        |_, _| verify(&Log::open(Variant::NoSync)?, &[]),
+    );
+    assert_vacuous(explored, "passes on an empty disk");
+}
+
+#[test]
+fn a_check_of_only_the_first_acknowledgement_is_incomplete() {
+    let explored = Explore::new().depth(1).run(
+        |_, acks| workload(Variant::Correct, acks),
+        |_, acked| verify(&Log::open(Variant::Correct)?, &acked[..acked.len().min(1)]),
+    );
+    let limit = "INCOMPLETE, not tried: acknowledgements after the first";
+    assert!(explored.to_string().contains(limit), "{explored}");
+}
+
+#[test]
+fn no_seeds() {
+    let explored = explore(Explore::new().seeds(0), Variant::NoSync);
+    assert_vacuous(explored, "no crash was tried");
+}
+
+/// Its first acknowledgement comes before any operation, and its last one holds on an empty disk.
+#[test]
+fn a_workload_that_announces_and_deletes_is_not_vacuous() {
+    let explored = Explore::new().run(
+        |_, acks| {
+            acks.ack("begun");
+            fs::write("file", "")?;
+            fs::File::open(".")?.sync_all()?;
+            acks.ack("created");
+            fs::write("other", "")?;
+            acks.ack("deleting");
+            Ok(fs::remove_file("file")?)
+        },
+        |_, acked| match (acked.last(), fs::exists("file")?) {
+            (Some(&"created"), false) => Err("it is gone".into()),
+            _ => Ok(()),
+        },
+    );
+    explored.assert();
+    assert!(!explored.to_string().contains("INCOMPLETE"), "{explored}");
+}
