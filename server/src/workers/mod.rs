@@ -2,7 +2,7 @@
 //!
 //! - `log` takes what needs a sync: commands, and a leader's entries. It proposes all that has
 //!   queued up as one batch, which goes to the followers at once, and then writes and syncs it.
-//! - `control` takes all else, so that heartbeats, acknowledgements and reads wait for no sync.
+//! - `control` takes all else, so that heartbeats and acknowledgements wait for no sync.
 //! - `background` saves snapshots, preallocates segments and deletes old ones.
 //!
 //! Each holds the core's lock only between file operations, except for those of an install.
