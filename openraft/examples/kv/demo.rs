@@ -254,7 +254,7 @@ fn write_keys(
     for n in 0..count {
         let put = Put {
             key: format!("w{writer}-{n}"),
-            value: writer << 32 | n,
+            value: (writer << 32 | n).to_string(),
         };
         let request = Request::Put(put.clone());
         let began = Instant::now();

@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::Types;
 
-pub type Map = BTreeMap<String, u64>;
+pub type Map = BTreeMap<String, String>;
 
 /// The one command.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Put {
     pub key: String,
-    pub value: u64,
+    pub value: String,
 }
 
 impl fmt::Display for Put {
@@ -51,7 +51,7 @@ impl Machine<Types> for Kv {
     }
 
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
-        let bytes = postcard::to_stdvec(&*self.lock()).expect("a map of numbers");
+        let bytes = postcard::to_stdvec(&*self.lock()).expect("a map of strings");
         Box::new(std::io::Cursor::new(bytes))
     }
 

@@ -37,8 +37,39 @@ struct Node {
     members: BTreeMap<u64, BasicNode>,
 }
 
+/// The settings of the store and of OpenRaft.
+pub struct Settings {
+    options: Options,
+    config: Config,
+}
+
+impl Settings {
+    /// The default limits. The election timeout is drawn from `election_ms .. 2 * election_ms`.
+    pub fn with_timeouts(heartbeat_ms: u64, election_ms: u64) -> Self {
+        Settings {
+            options: Options::default(),
+            config: Config {
+                heartbeat_interval: heartbeat_ms,
+                election_timeout_min: election_ms,
+                election_timeout_max: election_ms.saturating_mul(2),
+                ..Config::default()
+            },
+        }
+    }
+
+    /// Small limits, so that even a short demonstration fills and purges segments.
+    pub fn demonstration() -> Self {
+        let mut settings = Settings::with_timeouts(100, 400);
+        settings.options.segment_bytes = 256 << 10;
+        settings.options.commit_hint_every = 50;
+        settings.config.snapshot_policy = SnapshotPolicy::LogsSinceLast(500);
+        settings.config.max_in_snapshot_log_to_keep = 100;
+        settings
+    }
+}
+
 /// Runs until it is killed. `addresses`: of node 1, node 2 and so on.
-pub fn run(id: u64, dir: &Path, addresses: &str) -> Result<(), Box<dyn Error>> {
+pub fn run(id: u64, dir: &Path, addresses: &str, settings: Settings) -> Result<(), Box<dyn Error>> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
@@ -46,13 +77,14 @@ pub fn run(id: u64, dir: &Path, addresses: &str) -> Result<(), Box<dyn Error>> {
     let members = (1..)
         .zip(addresses.split(',').map(BasicNode::new))
         .collect();
-    runtime.block_on(serve(id, dir, members))
+    runtime.block_on(serve(id, dir, members, settings))
 }
 
 async fn serve(
     id: u64,
     dir: &Path,
     members: BTreeMap<u64, BasicNode>,
+    settings: Settings,
 ) -> Result<(), Box<dyn Error>> {
     let address = &members.get(&id).ok_or("this node has no address")?.addr;
     let listener = TcpListener::bind(address).await?;
@@ -62,25 +94,12 @@ async fn serve(
             env: Arc::new(SystemEnv::unobserved()?),
         })
     };
-    // Small limits, so that even a short demonstration fills and purges segments.
-    let options = Options {
-        segment_bytes: 256 << 10,
-        commit_hint_every: 50,
-        ..Options::default()
-    };
+    let Settings { options, config } = settings;
     std::fs::create_dir_all(dir)?;
     let log = LogStore::<Types>::open(host()?, &dir.join("log"), options.clone())?;
     let kv = Kv::default();
     let machine = Machine::open(host()?, &dir.join("snapshot"), options, kv.clone())?;
     let snapshots = machine.snapshots().clone();
-    let config = Config {
-        heartbeat_interval: 100,
-        election_timeout_min: 400,
-        election_timeout_max: 800,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(500),
-        max_in_snapshot_log_to_keep: 100,
-        ..Config::default()
-    };
     // Turns off `enable_leader_restore`, which is unsafe if a power cut takes the log's end.
     let config = afterimage_openraft::safe(config)?;
     let raft = Raft::new(id, config, Network, log, machine).await?;
