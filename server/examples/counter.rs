@@ -1,0 +1,71 @@
+//! A replicated counter.
+
+use std::io::Cursor;
+
+use afterimage_server::{Client, ClientConfig, Config, NodeId, Server};
+use afterimage_server::{Index, SnapshotSource, StateMachine};
+
+#[derive(Default)]
+struct Counter {
+    total: i64,
+    /// The pieces of a snapshot that is being loaded.
+    arriving: Vec<u8>,
+}
+
+fn decode(bytes: &[u8]) -> Option<i64> {
+    str::from_utf8(bytes).ok()?.parse().ok()
+}
+
+impl StateMachine for Counter {
+    fn apply(&mut self, _: Index, command: &[u8]) -> Vec<u8> {
+        // Never panic here: the command is in the log, and would stop every node at every start.
+        let Some(total) = decode(command).and_then(|n| self.total.checked_add(n)) else {
+            return b"not a number, or too large".to_vec();
+        };
+        self.total = total;
+        total.to_string().into_bytes()
+    }
+
+    fn query(&self, _: &[u8]) -> Vec<u8> {
+        self.total.to_string().into_bytes()
+    }
+
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        Box::new(Cursor::new(self.total.to_string().into_bytes()))
+    }
+
+    fn reset(&mut self) {
+        *self = Counter::default();
+    }
+
+    fn restore(&mut self, piece: &[u8]) {
+        self.arriving.extend_from_slice(piece);
+    }
+
+    fn restored(&mut self) -> Result<(), String> {
+        self.total = decode(&std::mem::take(&mut self.arriving)).ok_or("not a number")?;
+        Ok(())
+    }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let addresses = std::env::var("MEMBERS").map_err(|_| "set MEMBERS to ADDRESS,ADDRESS,...")?;
+    let members = (1..).map(NodeId).zip(addresses.split(','));
+    let mut client = Client::new(ClientConfig::new("counter", members.clone()))?;
+
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let answer = match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["serve", id] => {
+            let dir = format!("data-{id}");
+            let config = Config::new("counter", NodeId(id.parse()?), dir, members);
+            let server = Server::start(config, Counter::default()).await?;
+            return Ok(server.stopped().await?);
+        }
+        ["add", amount] => client.propose(amount).await?,
+        ["get"] => client.read("").await?,
+        _ => return Err("usage: counter serve ID | add AMOUNT | get".into()),
+    };
+    println!("{}", String::from_utf8(answer)?);
+    Ok(())
+}
