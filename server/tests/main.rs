@@ -3,6 +3,7 @@
 
 mod cluster;
 mod logs;
+mod processes;
 mod refusing;
 mod retrying;
 mod serving;

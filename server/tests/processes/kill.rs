@@ -1,0 +1,221 @@
+//! Three `kv` processes under load are killed with SIGKILL, again and again. Afterwards each node
+//! has every acknowledged write exactly once, at the position that its answer gave.
+//!
+//! `AFTERIMAGE_ROUNDS` sets the number of rounds. A kill keeps the page cache, so a missing sync
+//! does not show here: power cuts are simulated.
+
+use std::collections::BTreeMap;
+use std::os::unix::process::ExitStatusExt;
+use std::process::Stdio;
+
+use afterimage_server::{Client, ClientConfig, Error, NodeId, Role};
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::{Child, Command};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::{Ports, example, patiently};
+
+#[path = "../../examples/kv/command.rs"]
+mod command;
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const WRITERS: u64 = 16;
+const SIGKILL: i32 = 9;
+
+struct Cluster {
+    running: BTreeMap<NodeId, Child>,
+    ports: Ports,
+    dir: TempDir,
+}
+
+impl Cluster {
+    fn client(&self) -> Client {
+        let members = NODES.into_iter().zip(self.ports.addresses());
+        Client::new(ClientConfig::new("kv", members)).unwrap()
+    }
+
+    /// Starts those of the nodes that are down, and waits until they have recovered their logs.
+    async fn start(&mut self, nodes: &[NodeId]) {
+        for &id in nodes {
+            if self.running.contains_key(&id) {
+                continue;
+            }
+            let mut node = Command::new(example("kv"))
+                .args(["--nodes", &self.ports.list(), "--election-ms", "100"])
+                .args(["--small", "--supervised", "node", &id.0.to_string()])
+                .current_dir(&self.dir)
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .kill_on_drop(true)
+                .spawn()
+                .unwrap();
+            let mut lines = BufReader::new(node.stdout.take().unwrap()).lines();
+            let line = patiently("a start", lines.next_line()).await.unwrap();
+            assert!(line.is_some(), "{id:?} does not start");
+            self.running.insert(id, node);
+        }
+    }
+
+    async fn kill(&mut self, victims: &[NodeId]) {
+        for id in victims {
+            self.running.get_mut(id).unwrap().start_kill().unwrap();
+        }
+        for id in victims {
+            let status = self.running.remove(id).unwrap().wait().await.unwrap();
+            assert_eq!(status.signal(), Some(SIGKILL), "{id:?} ended by itself");
+        }
+    }
+}
+
+/// An acknowledged append of `token`, after which the value was `end` bytes long.
+struct Write {
+    token: String,
+    end: usize,
+}
+
+/// What the writers were told.
+#[derive(Default)]
+struct History {
+    /// By key.
+    writes: BTreeMap<String, Vec<Write>>,
+    count: u64,
+    /// The node that gave the last acknowledgement.
+    leader: Option<NodeId>,
+    is_over: bool,
+}
+
+/// Appends unique tokens to keys that all writers share, each until it is acknowledged.
+async fn write(writer: u64, mut client: Client, history: watch::Sender<History>) {
+    for n in 0.. {
+        if history.borrow().is_over {
+            return;
+        }
+        // A new key now and then keeps the values small enough to read.
+        let key = (history.borrow().count / 5000).to_string();
+        let token = format!("{writer}.{n} ");
+        let append = command::Command::Append {
+            key: &key,
+            value: &token,
+        };
+        let mut result = client.propose(append.encode()).await;
+        let answer = loop {
+            result = match result {
+                Ok(answer) => break answer,
+                Err(Error::Unknown(_)) => client.retry().await,
+                Err(Error::Unavailable(_)) => client.propose(append.encode()).await,
+                Err(error) => panic!("{token}: {error}"),
+            };
+        };
+        let end = String::from_utf8(answer).unwrap().parse().unwrap();
+        history.send_modify(|history| {
+            let writes = history.writes.entry(key).or_default();
+            writes.push(Write { token, end });
+            history.count += 1;
+            history.leader = client.leader();
+        });
+    }
+}
+
+/// Waits for `more` acknowledgements, and returns the leader.
+async fn progress(history: &watch::Sender<History>, more: u64) -> NodeId {
+    let wanted = history.borrow().count + more;
+    let mut changes = history.subscribe();
+    let reached = changes.wait_for(|history| history.count >= wanted);
+    let history = patiently("acknowledgements", reached).await.unwrap();
+    history.leader.unwrap()
+}
+
+async fn steps_down(mut client: Client, id: NodeId) {
+    while !matches!(client.status(id).await, Ok(status) if status.role != Role::Leader) {}
+}
+
+/// Only a leader answers reads, so this makes `id` the leader.
+async fn read_from(client: &mut Client, id: NodeId, key: &str) -> String {
+    loop {
+        // With so short an election timeout, a handover can fail or be undone.
+        if client.leader() != Some(id) {
+            client.transfer_leadership(id).await.ok();
+        }
+        let answer = client.read(key).await.unwrap();
+        if client.leader() == Some(id) {
+            let value: Option<String> = postcard::from_bytes(&answer).unwrap();
+            return value.unwrap_or_default();
+        }
+    }
+}
+
+fn check(id: NodeId, value: &str, writes: &[Write]) {
+    let mut ends: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    let mut end = 0;
+    for token in value.split_inclusive(' ') {
+        end += token.len();
+        ends.entry(token).or_default().push(end);
+    }
+    let mut moved = Vec::new();
+    for Write { token, end } in writes {
+        match ends.remove(token.as_str()).unwrap_or_default()[..] {
+            [] => panic!("{id:?} lost the acknowledged write {token}"),
+            [found] if found == *end => {}
+            [_] => moved.push(token),
+            _ => panic!("{id:?} applied the write {token}more than once"),
+        }
+    }
+    assert!(ends.is_empty(), "{id:?} has writes of no one: {ends:?}");
+    assert!(moved.is_empty(), "{id:?} contradicts answers: {moved:?}");
+}
+
+#[tokio::test]
+async fn every_acknowledged_write_is_applied_exactly_once() {
+    let rounds: u64 = std::env::var("AFTERIMAGE_ROUNDS").map_or(5, |n| n.parse().unwrap());
+    let mut cluster = Cluster {
+        running: BTreeMap::new(),
+        ports: Ports::reserve(),
+        dir: tempfile::tempdir().unwrap(),
+    };
+    cluster.start(&NODES).await;
+    let history = watch::Sender::new(History::default());
+    let writers = (0..WRITERS).map(|writer| write(writer, cluster.client(), history.clone()));
+    let writers: JoinSet<()> = writers.collect();
+
+    for round in 0..rounds {
+        // The count varies, so that kills fall on all phases of a snapshot.
+        let leader = progress(&history, 3 * WRITERS + round * 37 % 200).await;
+        let followers = [0, 1].map(|n| NodeId((leader.0 + (round + n) % 2) % 3 + 1));
+        match round % 5 {
+            kind @ (0 | 1) => {
+                let victim = if kind == 0 { leader } else { followers[0] };
+                cluster.kill(&[victim]).await;
+                // The other two go on, far enough that the victim will need a snapshot.
+                progress(&history, 300).await;
+            }
+            2 => cluster.kill(&NODES).await,
+            3 => cluster.kill(&[leader, followers[0]]).await,
+            _ => {
+                // Whatever the leader acknowledges while it is alone, the others will overwrite.
+                cluster.kill(&followers).await;
+                patiently("a resignation", steps_down(cluster.client(), leader)).await;
+                cluster.kill(&[leader]).await;
+                cluster.start(&followers).await;
+                progress(&history, 3 * WRITERS).await;
+            }
+        }
+        cluster.start(&NODES).await;
+    }
+    history.send_modify(|history| history.is_over = true);
+    patiently("the last answers", writers.join_all()).await;
+
+    let History { writes, count, .. } = history.send_replace(History::default());
+    let mut client = cluster.client();
+    for id in NODES {
+        for (key, writes) in &writes {
+            let value = patiently("a handover", read_from(&mut client, id, key)).await;
+            check(id, &value, writes);
+        }
+        let snapshot_index = client.status(id).await.unwrap().snapshot_index;
+        assert!(snapshot_index.0 > 0, "{id:?} never had a snapshot");
+    }
+    cluster.kill(&NODES).await;
+    println!("{rounds} rounds of kills; all {count} acknowledged writes are on each node once");
+}

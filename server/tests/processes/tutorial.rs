@@ -1,0 +1,48 @@
+//! The tutorial's program is the example `counter`, and its shell session prints what the page shows.
+
+use tokio::process::Command;
+
+use super::{Ports, example, patiently};
+
+const PAGE: &str = include_str!("../../../docs/replicate.md");
+
+/// The lines of all code blocks with this info string.
+fn blocks(info: &str) -> Vec<&'static str> {
+    let blocks = PAGE.split("```").skip(1).step_by(2);
+    let bodies = blocks.filter_map(|block| block.strip_prefix(info)?.strip_prefix('\n'));
+    bodies.flat_map(str::lines).collect()
+}
+
+#[test]
+fn the_page_shows_the_example() {
+    let example: Vec<_> = include_str!("../../examples/counter.rs").lines().collect();
+    assert_eq!(blocks("rust src/main.rs"), example);
+}
+
+#[tokio::test]
+async fn the_session_prints_what_the_page_shows() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
+    let built = dir.path().join("target/debug");
+    std::fs::create_dir_all(&built).unwrap();
+    std::os::unix::fs::symlink(example("counter"), built.join("counter")).unwrap();
+
+    let mut script = String::from("set -e; trap 'jobs -p | xargs -r kill -9' EXIT\n");
+    let mut shown = String::new();
+    for line in blocks("console") {
+        match line.strip_prefix("$ ") {
+            Some(command) if command.starts_with("export MEMBERS=") => {
+                script += &format!("export MEMBERS={}\n", ports.list());
+            }
+            Some(command) => script += &format!("{command}\n"),
+            None => shown += &format!("{line}\n"),
+        }
+    }
+    assert!(!shown.is_empty(), "the page has no session");
+
+    let mut bash = Command::new("bash");
+    bash.args(["-c", &script]).current_dir(&dir);
+    let output = patiently("the session", bash.output()).await.unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(String::from_utf8_lossy(&output.stdout), shown, "{errors}");
+    assert!(output.status.success(), "{errors}");
+}
