@@ -99,7 +99,7 @@ fn a_failure_that_takes_bytes_deleted_before_the_recovery_says_so() {
             _ => Ok(()),
         },
     );
-    assert_explains(&failure(explored), &["without that, the same crashes pass"]);
+    assert_explains(&failure(explored), &["the bytes of deleted files"]);
 }
 
 #[test]
