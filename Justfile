@@ -70,6 +70,10 @@ server:
     cargo test --manifest-path server/Cargo.toml --features tls
     cargo server-sim
 
+# Three processes of the server under load, with this many rounds of SIGKILL.
+server-kill rounds="500":
+    AFTERIMAGE_ROUNDS={{rounds}} cargo test --manifest-path server/Cargo.toml processes::kill -- --nocapture
+
 # A long campaign of the server under madsim.
 server-campaign seeds="10000":
     MADSIM_TEST_NUM={{seeds}} cargo server-sim --profile campaign -- --exact campaign --nocapture
@@ -99,6 +103,10 @@ campaign *args:
 # The engine against bare loops and other logs: see docs/performance.md.
 bench *args:
     cd bench && cargo run --release -- {{args}}
+
+# Three nodes of the server beside etcd and OpenRaft: see docs/performance.md. Needs etcd.
+bench-cluster *args:
+    cd bench/cluster && cargo build --release && cargo run --release -- {{args}}
 
 # Simulated time per second on one core.
 bench-sim:

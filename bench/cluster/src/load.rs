@@ -1,0 +1,145 @@
+//! One turn of each measurement: writes, the bare loop of syncs, and a failover.
+
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use tokio::task::JoinSet;
+use tokio::time::{interval, sleep, timeout};
+
+use crate::Result;
+use crate::cluster::{Client, Cluster, PATIENCE, System, cpu_time};
+
+pub const KEYS: usize = 10_000;
+pub const KEY_BYTES: usize = 16;
+pub const VALUE_BYTES: usize = 256;
+/// After a kill, each surviving node gets a new attempt this often.
+const PROBE_EVERY: Duration = Duration::from_millis(10);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
+
+pub struct Turn {
+    /// Of every acknowledged write.
+    pub latencies: Vec<Duration>,
+    pub took: Duration,
+    pub nodes_cpu: Duration,
+    pub generator_cpu: Duration,
+}
+
+/// Each client sends its next write to the leader when the last one is acknowledged. An error ends
+/// the benchmark, so no failed write is counted.
+pub async fn writes(
+    cluster: &mut Cluster,
+    clients: usize,
+    shares_connection: bool,
+    length: Duration,
+) -> Result<Turn> {
+    let leader = cluster.leader().await?;
+    let mut connected = Vec::new();
+    for _ in 0..clients {
+        let mut client = match connected.first() {
+            Some(Client::Etcd(first)) if shares_connection => Client::Etcd(first.clone()),
+            _ => cluster.nodes[leader].connect().await?,
+        };
+        client.put("connected", "").await?;
+        connected.push(client);
+    }
+
+    let (nodes_cpu, generator_cpu) = (cluster.cpu_time()?, cpu_time(std::process::id())?);
+    let began = Instant::now();
+    let mut tasks = JoinSet::<Result<_>>::new();
+    for (first, mut client) in connected.into_iter().enumerate() {
+        tasks.spawn(async move {
+            let (value, mut latencies) = ("v".repeat(VALUE_BYTES), Vec::new());
+            while began.elapsed() < length {
+                let key = format!("{:0KEY_BYTES$}", (first + latencies.len() * clients) % KEYS);
+                let sent = Instant::now();
+                client.put(&key, &value).await?;
+                latencies.push(sent.elapsed());
+            }
+            Ok(latencies)
+        });
+    }
+    let latencies = timeout(length + PATIENCE, tasks.join_all()).await?;
+    let took = began.elapsed();
+    Ok(Turn {
+        latencies: latencies.into_iter().collect::<Result<Vec<_>>>()?.concat(),
+        took,
+        nodes_cpu: cluster.cpu_time()? - nodes_cpu,
+        generator_cpu: cpu_time(std::process::id())? - generator_cpu,
+    })
+}
+
+/// One write of a key and a value and one fdatasync at a time, over synced zeros.
+pub fn bare_syncs(dir: &Path, length: Duration) -> Result<Turn> {
+    const FILE_BYTES: usize = 1 << 20;
+    let file = tempfile::tempfile_in(dir)?;
+    file.write_all_at(&vec![0; FILE_BYTES], 0)?;
+    file.sync_all()?;
+    let record = [b'v'; KEY_BYTES + VALUE_BYTES];
+    let (began, mut latencies) = (Instant::now(), Vec::new());
+    while began.elapsed() < length {
+        let offset = latencies.len() % (FILE_BYTES / record.len()) * record.len();
+        let sent = Instant::now();
+        file.write_all_at(&record, offset as u64)?;
+        file.sync_data()?;
+        latencies.push(sent.elapsed());
+    }
+    Ok(Turn {
+        latencies,
+        took: began.elapsed(),
+        nodes_cpu: Duration::ZERO,
+        generator_cpu: Duration::ZERO,
+    })
+}
+
+pub struct Failover {
+    /// From SIGKILL of the leader until any survivor acknowledges a write.
+    pub cluster: Duration,
+    /// Until `afterimage_server::Client`, connected before the kill, has its answer.
+    pub client: Option<Duration>,
+}
+
+pub async fn failover(cluster: &mut Cluster, settle: Duration) -> Result<Failover> {
+    // The node that was restarted last must have heard from the leader.
+    cluster.leader().await?;
+    sleep(settle).await;
+    let leader = cluster.leader().await?;
+    let mut survivors = cluster.nodes.clone();
+    let victim = survivors.remove(leader);
+    let mut client = match cluster.system {
+        System::Afterimage => Client::afterimage(&cluster.nodes)?,
+        _ => victim.connect().await?,
+    };
+    client.put("before", "").await?;
+
+    let killed = Instant::now();
+    cluster.kill(leader)?;
+    let through_client = async {
+        if cluster.system != System::Afterimage {
+            return Ok(None);
+        }
+        let put = client.put("after", "").await;
+        put.map(|()| Some(killed.elapsed()))
+    };
+    // The attempts overlap, so that no client's timeouts and backoff are measured.
+    let through_probes = timeout(PATIENCE, async {
+        let (mut probes, mut ticks) = (JoinSet::new(), interval(PROBE_EVERY));
+        loop {
+            tokio::select! {
+                Some(probe) = probes.join_next() => if matches!(probe, Ok(Ok(Ok(())))) {
+                    return killed.elapsed();
+                },
+                _ = ticks.tick() => for &node in &survivors {
+                    let put = async move { node.connect().await?.put("probe", "").await };
+                    probes.spawn(timeout(PROBE_TIMEOUT, put));
+                },
+            }
+        }
+    });
+    let (client, probed) = tokio::join!(through_client, through_probes);
+    cluster.restart(leader)?;
+    Ok(Failover {
+        cluster: probed?,
+        client: client?,
+    })
+}

@@ -1,0 +1,190 @@
+//! Benchmarks three nodes of `afterimage-server` beside etcd and OpenRaft, on loopback, with every
+//! write synced. The systems take turns within each round, so that they see the same machine load.
+//!
+//! `just bench-cluster --help` lists the options. `docs/performance.md` describes the method.
+
+#![allow(
+    clippy::disallowed_methods,
+    reason = "a benchmark measures real time and files"
+)]
+
+mod cluster;
+#[path = "../../../server/examples/kv/command.rs"]
+mod command;
+mod etcd;
+mod load;
+mod open_raft;
+mod report;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Parser, value_parser};
+
+use crate::cluster::{Cluster, System};
+use crate::load::{KEY_BYTES, KEYS, VALUE_BYTES};
+use crate::report::Row;
+
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Three nodes of afterimage-server, etcd and OpenRaft, in one interleaved run.
+#[derive(Parser)]
+struct Settings {
+    /// Where the data goes: on the disk to measure, since a tmpfs syncs nothing
+    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/target"))]
+    dir: PathBuf,
+    /// The etcd program: a name in PATH, or an absolute path
+    #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
+    etcd: PathBuf,
+    /// The systems to measure
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "afterimage,etcd,openraft"
+    )]
+    among: Vec<System>,
+    /// The numbers of concurrent clients
+    #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "1,64",
+          value_parser = value_parser!(u16).range(1..=1000))]
+    clients: Vec<u16>,
+    /// The rounds of writes for each number of clients, after one that is not measured
+    #[arg(long, value_name = "N", default_value = "7")]
+    rounds: usize,
+    /// The length of one system's turn in a round
+    #[arg(long, value_name = "N", default_value = "1000", value_parser = value_parser!(u64).range(1..))]
+    turn_ms: u64,
+    /// How often each system's leader is killed
+    #[arg(long, value_name = "N", default_value = "9")]
+    failovers: usize,
+    /// Elections start after one to two such timeouts; heartbeats are a tenth of it apart
+    #[arg(long, value_name = "N", default_value = "500")]
+    election_ms: u64,
+}
+
+impl Settings {
+    /// Afterimage's server fixes this ratio, which is also etcd's default.
+    fn heartbeat_ms(&self) -> u64 {
+        self.election_ms / 10
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Contestant {
+    BareLoop,
+    /// A position in the list of clusters, and whether its clients share one connection.
+    Cluster(usize, bool),
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> ExitCode {
+    let settings = Settings::parse();
+    // Dropping the run kills its nodes and removes their data.
+    let result = tokio::select! {
+        result = run(&settings) => result,
+        _ = tokio::signal::ctrl_c() => Err("interrupted".into()),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run(settings: &Settings) -> Result {
+    std::fs::create_dir_all(&settings.dir)?;
+    println!(
+        "in {}; {KEYS} keys of {KEY_BYTES} B, values of {VALUE_BYTES} B; {} rounds of {} ms",
+        settings.dir.display(),
+        settings.rounds,
+        settings.turn_ms
+    );
+    print_load_average()?;
+    let mut clusters = Vec::new();
+    for &system in &settings.among {
+        clusters.push(Cluster::start(system, settings).await?);
+    }
+    if settings.rounds > 0 {
+        for &clients in &settings.clients {
+            writes(&mut clusters, clients.into(), settings).await?;
+        }
+    }
+    if settings.failovers > 0 {
+        failovers(&mut clusters, settings).await?;
+    }
+    println!();
+    print_load_average()
+}
+
+fn print_load_average() -> Result {
+    let load = std::fs::read_to_string("/proc/loadavg")?;
+    let averages: Vec<_> = load.split(' ').take(3).collect();
+    println!("load average: {}", averages.join(" "));
+    Ok(())
+}
+
+async fn writes(clusters: &mut [Cluster], clients: usize, settings: &Settings) -> Result {
+    let (mut contestants, mut rows) = (Vec::new(), Vec::new());
+    let mut enter = |contestant, name| {
+        contestants.push(contestant);
+        let turns = Vec::new();
+        rows.push(Row { name, turns });
+    };
+    enter(Contestant::BareLoop, "bare sync loop".to_owned());
+    for (at, Cluster { system, .. }) in clusters.iter().enumerate() {
+        enter(Contestant::Cluster(at, false), format!("{system:?}"));
+        // gRPC can multiplex, which saves etcd system calls.
+        if *system == System::Etcd && clients > 1 {
+            let name = "Etcd, one connection".to_owned();
+            enter(Contestant::Cluster(at, true), name);
+        }
+    }
+    let length = Duration::from_millis(settings.turn_ms);
+    for round in 0..=settings.rounds {
+        // The order rotates, so that no one always pays for work left over from another's turn.
+        for at in (0..rows.len()).map(|turn| (round + turn) % contestants.len()) {
+            let turn = match contestants[at] {
+                Contestant::BareLoop => load::bare_syncs(&settings.dir, length / 4),
+                Contestant::Cluster(cluster, shares) => {
+                    load::writes(&mut clusters[cluster], clients, shares, length).await
+                }
+            };
+            let turn = turn.map_err(|error| format!("{}: {error}", rows[at].name))?;
+            if round > 0 {
+                rows[at].turns.push(turn);
+            }
+        }
+    }
+    let count = |row: &&Row| -> usize { row.turns.iter().map(|turn| turn.latencies.len()).sum() };
+    let etcd = rows.iter().filter(|row| row.name.starts_with("Etcd"));
+    report::print_writes(clients, &rows, etcd.max_by_key(count).unwrap_or(&rows[0]));
+    Ok(())
+}
+
+async fn failovers(clusters: &mut [Cluster], settings: &Settings) -> Result {
+    let (mut times, mut client_times) = (vec![Vec::new(); clusters.len()], Vec::new());
+    let settle = Duration::from_millis(settings.election_ms);
+    for _ in 0..settings.failovers {
+        for (cluster, times) in clusters.iter_mut().zip(&mut times) {
+            let failover = load::failover(cluster, settle).await;
+            let failover = failover.map_err(|error| format!("{:?}: {error}", cluster.system))?;
+            times.push(failover.cluster);
+            client_times.extend(failover.client);
+        }
+    }
+    println!(
+        "\nfailover in ms: median and range of {} kills; election timeout {} ms, heartbeat {} ms",
+        settings.failovers,
+        settings.election_ms,
+        settings.heartbeat_ms()
+    );
+    for (cluster, times) in clusters.iter().zip(&times) {
+        report::print_failovers(&format!("{:?}", cluster.system), times);
+    }
+    if !client_times.is_empty() {
+        report::print_failovers("Afterimage's Client", &client_times);
+    }
+    Ok(())
+}
