@@ -7,6 +7,8 @@ jobs:
     timeout-minutes: 40
     steps:
       - uses: actions/checkout@v4
+      # The tests of isolated checks need user namespaces.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
 
   # The trait and the simulated disk are for every system; the real one is for Linux.
