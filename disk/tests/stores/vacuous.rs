@@ -46,25 +46,28 @@ fn a_store_on_the_real_disk() {
 #[cfg(target_os = "linux")]
 fn a_store_with_some_files_on_the_real_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let run = |explore: Explore| {
-        explore.depth(1).run(
-            |_, acks| {
-                workload(Variant::Correct, acks)?;
-                put_real(dir.path(), acks)
-            },
-            |_, acked| {
-                let mut log = Log::open(Variant::Correct)?;
-                log.keys
-                    .insert(std::fs::read_to_string(dir.path().join("7"))?.parse()?);
-                verify(&log, acked)
-            },
-        )
+    let write = |_, acks: &Acks<u8>| {
+        workload(Variant::Correct, acks)?;
+        put_real(dir.path(), acks)
     };
-    assert_vacuous(run(Explore::new()), "writes outside the simulated disk");
-    let allowed = run(Explore::new().allow_real_io(true));
-    allowed.assert();
-    let limit = "INCOMPLETE, not tried: what the check reads from outside";
-    assert!(allowed.to_string().contains(limit), "{allowed}");
+    let check = |_, acked: &[u8]| -> Outcome {
+        let mut log = Log::open(Variant::Correct)?;
+        log.keys
+            .insert(std::fs::read_to_string(dir.path().join("7"))?.parse()?);
+        verify(&log, acked)
+    };
+    let strict =
+        |explore: Explore| explore.run_with_recovery(write, |fs, acked, _| check(fs, acked));
+    let explore = || Explore::new().depth(1);
+    assert_vacuous(strict(explore()), "writes outside the simulated disk");
+    for allowed in [
+        strict(explore().allow_real_io(true)),
+        explore().run(write, check),
+    ] {
+        allowed.assert();
+        let limit = "INCOMPLETE, not tried: what the check reads from outside";
+        assert!(allowed.to_string().contains(limit), "{allowed}");
+    }
 }
 
 #[test]
@@ -84,11 +87,16 @@ fn a_check_that_asks_the_store_in_memory() {
 
 #[test]
 fn a_check_that_ignores_the_acknowledgements() {
-    let explored = Explore::new().depth(1).run(
-        |_, acks| workload(Variant::NoSync, acks),
-        |_, _| verify(&Log::open(Variant::NoSync)?, &[]),
-    );
+    let write = |_, acks: &Acks<u8>| workload(Variant::NoSync, acks);
+    let check = || -> Outcome { verify(&Log::open(Variant::NoSync)?, &[]) };
+    let explore = || Explore::new().depth(1);
+    let explored = explore().run_with_recovery(write, |_, _, _| check());
     assert_vacuous(explored, "passes on an empty disk");
+    // Released tests of consistency alone keep passing.
+    let explored = explore().run(write, |_, _| check());
+    explored.assert();
+    let limit = "INCOMPLETE, not tried: acknowledgements: the check passes on an empty disk";
+    assert!(explored.to_string().contains(limit), "{explored}");
 }
 
 #[test]

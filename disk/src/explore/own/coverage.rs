@@ -49,8 +49,9 @@ pub(super) const REPLAYED: &str = "all but the replayed crashes";
 pub(super) const REAL_READS: &str = "what the check reads from outside the simulated disk";
 pub(super) const LATER_ACKS: &str = "acknowledgements after the first: the check passes even if \
                                      all that was written since is lost";
+pub(super) const ALL_ACKS: &str = "acknowledgements: the check passes on an empty disk";
 const OTHER_ERRORS: &str = "wrong answers after a fault, unless they are `Inconsistent`";
-const INCOMPLETE: [&str; 3] = [REAL_READS, LATER_ACKS, CAPPED];
+const INCOMPLETE: [&str; 4] = [REAL_READS, ALL_ACKS, LATER_ACKS, CAPPED];
 
 /// What happened in this run, if crashes follow it.
 pub(super) fn seen_in(explore: &Explore, role: Role, run: &ProcessRun) -> Seen {

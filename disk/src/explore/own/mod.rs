@@ -189,9 +189,10 @@ impl Explore {
         self
     }
 
-    /// On Linux, a test is vacuous if the workload makes real `write` calls and the recovery makes
-    /// real `read` calls, on the calling thread: some of the store's files seem to be real. Allow
-    /// this if the calls are for something else, such as log messages and a fixture.
+    /// On Linux, [`Explore::run_with_recovery`] fails as vacuous if the workload makes real `write`
+    /// calls and the recovery makes real `read` calls, on the calling thread: some of the store's
+    /// files seem to be real. Allow this if the calls are for something else, such as log messages
+    /// and a fixture.
     pub fn allow_real_io(mut self, allow: bool) -> Self {
         self.allow_real_io = allow;
         self

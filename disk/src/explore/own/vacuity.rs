@@ -84,7 +84,8 @@ pub(super) fn before_search(
         let check = || process::check(under_test.store, &end.disk.fork(), end.promised);
         watch(check).1.reads > 0
     });
-    if reads && of_workload.writes > 0 && !under_test.explore.allow_real_io {
+    if reads && of_workload.writes > 0 && is_strict(under_test) && !under_test.explore.allow_real_io
+    {
         let name = under_test.recovery_name();
         return Err(vacuous(
             &format!("the workload writes outside the simulated disk, and the {name} reads there"),
@@ -128,6 +129,9 @@ pub(super) fn after_pass(
     let next_change = between.iter().find(|op| is_change(op));
     let rejects_stale = next_change.map(|op| rejects(&workload.point(op.n).disk, 1));
     if rejects_stale != Some(true) && !rejects(&under_test.new_disk(), 0) {
+        if !is_strict(under_test) {
+            return Ok(Some(coverage::ALL_ACKS));
+        }
         return Err(vacuous(
             &format!("the {name} passes on an empty disk, whatever was acknowledged"),
             &format!(
@@ -137,6 +141,12 @@ pub(super) fn after_pass(
         ));
     }
     Ok((rejects_stale == Some(false)).then_some(coverage::LATER_ACKS))
+}
+
+/// Whether a mere sign of a vacuous test fails it. A test that was written for `Explore::run` may
+/// be meant so: it may check consistency alone, or log messages and read a fixture.
+fn is_strict(under_test: &StoreUnderTest<'_>) -> bool {
+    under_test.explore.recovery_acks
 }
 
 fn is_change(op: &OpRecord) -> bool {
