@@ -29,12 +29,8 @@ const CALM: u64 = 2;
 
 pub(super) fn fit(members: u32, has_leader: bool, chosen: &[Fault]) -> bool {
     let can_restart = chosen.contains(&Fault::Kill) || chosen.contains(&Fault::PowerCut);
-    let to_separate = if has_leader {
-        Fault::Partition
-    } else {
-        Fault::Messages
-    };
-    members >= 3 && can_restart && chosen.contains(&to_separate)
+    let can_delay = has_leader || chosen.contains(&Fault::Messages);
+    members >= 3 && can_restart && can_delay && chosen.contains(&Fault::Partition)
 }
 
 /// Replaces the plan's steps.
@@ -80,8 +76,9 @@ pub(super) fn draw(plan: &mut Plan, chosen: &[Fault]) {
     }
 }
 
-/// Replaces the plan's steps with many quick restarts, while all clients compete for one key. Many
-/// messages are late, so a member often hears one rival before its restart and another after it.
+/// Replaces the plan's steps. All clients compete for one key, and two halves of the cluster hear
+/// each other only through one member, which restarts again and again. Half of the messages are
+/// late, so it often answers one half before a restart and the other after it.
 pub(super) fn draw_leaderless(plan: &mut Plan, chosen: &[Fault]) {
     let mut rng = SimRng::new(plan.seed, "plan/rivals");
     plan.cluster.duration_ms = 8000;
@@ -90,22 +87,28 @@ pub(super) fn draw_leaderless(plan: &mut Plan, chosen: &[Fault]) {
         readers: 2,
         keys: 1,
         value_bytes_max: 16,
+        reads: ratio(1, 3),
+        think_ms_max: 5,
         timeout_ms: 300,
-        ..plan.workload
     };
-    plan.net.reorder = ratio(1, 4);
+    plan.net.reorder = ratio(1, 2);
     plan.net.reorder_us_max = 100_000;
 
-    plan.steps.clear();
+    let bridge = NodeId(rng.between(1, u64::from(plan.cluster.nodes)));
+    let target = Target::Node(bridge);
+    plan.steps = vec![Step {
+        id: 1,
+        at_ms: 0,
+        action: partition(Side::Bridge(bridge), plan.cluster.duration_ms),
+    }];
     let mut at_ms = 200;
     while at_ms < plan.cluster.duration_ms {
-        let target = Target::Node(NodeId(rng.between(1, u64::from(plan.cluster.nodes))));
         let (id, action) = (
             plan.steps.len() as u32 + 1,
             restart(&mut rng, target, chosen),
         );
         plan.steps.push(Step { id, at_ms, action });
-        at_ms += rng.between(10, 90);
+        at_ms += rng.between(20, 60);
     }
 }
 
