@@ -90,8 +90,9 @@ const REPLAY: &str = "AFTERIMAGE_REPLAY";
 /// recovery what *may* be there. Acknowledgements with the same `Debug` text count as equal.
 ///
 /// A test that could not have failed fails as *vacuous*: if the workload changes nothing on the
-/// simulated disk, if the recovery never touches that disk or passes on an empty one whatever was
-/// acknowledged, or if the store keeps files on the real disk (see [`Explore::allow_real_io`]).
+/// simulated disk, or the recovery never touches it. [`Explore::run_with_recovery`] also fails if
+/// the recovery passes on an empty disk whatever was acknowledged, or if the store keeps files on
+/// the real disk (see [`Explore::allow_real_io`]).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Explore {
     bounds: Bounds,
