@@ -10,6 +10,7 @@
 //! `Player` replays a recording on a simulated disk, where `explain` searches for missing syncs.
 
 mod details;
+mod disks;
 mod file;
 mod modes;
 mod names;
@@ -30,6 +31,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 pub use crate::disk::Allocate;
 pub use details::Detail;
+pub use disks::{DiskError, Disks};
 #[doc(hidden)]
 pub use file::FORMAT;
 pub use file::ReadError;

@@ -165,6 +165,7 @@ pub fn search_isolated<'a>(
         shard: Some(options.shard).filter(|shard| *shard != Shard::ALL),
         ..TestReport::of(recording, &found, profile.name)
     };
+    report.notes.extend(recording.notes_on_disks());
     report.notes.extend(checker.notes());
     Ok(TestResult {
         recording,

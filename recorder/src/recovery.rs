@@ -218,6 +218,7 @@ impl RecoveryRecorder<'_, '_> {
         } else {
             let path = self.program.directory();
             details.splice(..0, path.and_then(|path| Detail::directory(&path)));
+            details.splice(..0, self.program.disks().details());
             Recording {
                 command: vec!["the recovery".to_owned()],
                 before,

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::mount::{Mount, MountError, TreeError};
-use crate::recording::{Detail, End, Recording};
+use crate::recording::{Detail, Disks, End, Recording};
 use crate::source::Sampler;
 use supervisor::Supervised;
 
@@ -45,6 +45,7 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
         Some(dir) => dir.clone(),
         None => std::env::current_dir()?,
     };
+    let disks = Disks::new(&program.disks).map_err(io::Error::from)?;
     let mount = Mount::new()?;
     let sampler = Arc::new(Sampler::new(&mount.path()));
     let stacks = sampler.clone();
@@ -109,6 +110,15 @@ pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordE
         end,
     };
     recording.set_details(&details);
+    // A program that failed may not have got to its disks, and its failure is the error to report.
+    if recording.end != End::Stopped
+        && !matches!(
+            crate::succeeded(&recording),
+            Err(crate::TestError::Failed { .. })
+        )
+    {
+        recording.set_disks(&disks).map_err(io::Error::from)?;
+    }
     Ok(recording)
 }
 

@@ -86,6 +86,13 @@ impl Test {
         self
     }
 
+    /// Makes a directory inside the program's a disk of its own, as for one node of a cluster. A
+    /// sync there persists nothing elsewhere. The power fails on all disks at once, and on each alone.
+    pub fn disk(mut self, dir: impl AsRef<Path>) -> Self {
+        self.program = self.program.disk(dir.as_ref());
+        self
+    }
+
     /// The kind of filesystem on the disk. The default is ext4.
     pub fn profile(mut self, profile: Profile) -> Self {
         self.explore.options.profile = profile;

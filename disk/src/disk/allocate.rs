@@ -68,7 +68,8 @@ impl State {
         // Collects the removed data, which a power cut may expose in newly allocated blocks.
         // `freed` is taken out for the moment, because `file` borrows all of `self`.
         let mut freed = std::mem::take(&mut self.freed);
-        let dropped = |sector, data| freed.push(sector, data);
+        let volume = self.file(inode).volume;
+        let dropped = |sector, data| freed.of_mut(volume).push(sector, data);
         let file = self.touch(inode);
         match how {
             Allocate::Extend | Allocate::KeepLen => file.reserve(sectors_covering(offset..end)),

@@ -17,6 +17,7 @@ use super::profile::{MetadataLog, Tear};
 use super::range_sync::PartialSync;
 use super::rules::BlockChange;
 use super::state::State;
+use super::volumes::Volume;
 
 /// How much of the log a sync writes. Always `Nothing` without [`MetadataLog::Whole`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,13 +90,14 @@ impl State {
         if !self.profile.sync_persists_name {
             return;
         }
+        let volume = self.file(inode).volume;
         match (self.profile.log, commit) {
             (MetadataLog::Whole, Commit::Nothing) => (),
             (MetadataLog::Whole, Commit::All) if self.profile.tear == Tear::Journal => {
-                self.sync_all();
+                self.sync_volume(volume);
             }
-            (MetadataLog::Whole, Commit::All) => self.write_log(|_| true),
-            (MetadataLog::Whole, Commit::Until(last)) => self.write_log(|op| op <= last),
+            (MetadataLog::Whole, Commit::All) => self.write_log(volume, |_| true),
+            (MetadataLog::Whole, Commit::Until(last)) => self.write_log(volume, |op| op <= last),
             (MetadataLog::None | MetadataLog::File, _) if self.names.pending.is_empty() => (),
             (MetadataLog::None | MetadataLog::File, _) => {
                 // No shared log: persist the file's names, and the creation of its directories.
@@ -115,12 +117,14 @@ impl State {
         if self.profile.log != MetadataLog::Whole {
             return self.persist_only_names(dir, chosen);
         }
-        let pending = self.names.pending.iter();
-        let last = pending.filter(|op| chosen(op)).map(|op| op.op).max();
-        if let Some(last) = last {
-            match self.profile.tear {
-                Tear::Journal => self.write_log_with_data(last),
-                _ => self.write_log(|op| op <= last),
+        for volume in 0..self.volume_count() {
+            let pending = self.names.pending.iter();
+            let pending = pending.filter(|op| op.change.volume == volume && chosen(op));
+            if let Some(last) = pending.map(|op| op.op).max() {
+                match self.profile.tear {
+                    Tear::Journal => self.write_log_with_data(volume, last),
+                    _ => self.write_log(volume, |op| op <= last),
+                }
             }
         }
     }
@@ -135,18 +139,22 @@ impl State {
     }
 
     /// Commits a log that also holds data, up to the operation `last`.
-    fn write_log_with_data(&mut self, last: OpId) {
-        self.persist_only_names(None, |pending| pending.op <= last);
-        for inode in self.pending_inodes() {
+    fn write_log_with_data(&mut self, volume: Volume, last: OpId) {
+        self.persist_only_names(None, |pending| {
+            pending.change.volume == volume && pending.op <= last
+        });
+        for inode in self.pending_inodes_on(volume) {
             self.touch(inode).sync_until(last);
             self.after_sync(inode);
         }
     }
 
     /// Makes the operations in the log durable for which `written` returns true.
-    fn write_log(&mut self, written: impl Fn(OpId) -> bool) {
-        self.persist_only_names(None, |pending| written(pending.op));
-        for inode in self.pending_inodes() {
+    fn write_log(&mut self, volume: Volume, written: impl Fn(OpId) -> bool) {
+        self.persist_only_names(None, |pending| {
+            pending.change.volume == volume && written(pending.op)
+        });
+        for inode in self.pending_inodes_on(volume) {
             if let Some((index, len)) = self.logged_len(inode, &written) {
                 self.touch(inode).persist_len(index, len);
                 self.after_sync(inode);

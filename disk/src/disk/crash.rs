@@ -88,7 +88,8 @@ impl State {
             };
             if paths.links == 0 {
                 report_deleted(self.file(id), &name, &mut report);
-                freed.push_all(&self.file(id).cache);
+                let file = self.file(id);
+                freed.of_mut(file.volume).push_all(&file.cache);
                 self.forget(id);
                 continue;
             }
@@ -103,7 +104,7 @@ impl State {
                 };
                 cut.apply(file, &mut report);
             }
-            let len = file.disk_len;
+            let (len, freed) = (file.disk_len, freed.of_mut(file.volume));
             file.disk
                 .truncate(len, |sector, data| freed.push(sector, data));
             file.restart(paths, self.name_left(&tree, id));
@@ -150,7 +151,8 @@ impl State {
     }
 
     /// What a newly allocated sector shows if this write to it is lost.
-    pub fn garbage(&self, version: &Version) -> Sector {
+    pub fn garbage(&self, file: &Inode, version: &Version) -> Sector {
+        let freed = self.freed.of(file.volume);
         let OpId { boot, n } = version.op;
         let draw = hash(&[
             self.seed,
@@ -160,9 +162,9 @@ impl State {
             u64::from(version.index),
         ]);
         Some(if self.profile.fresh == FreshBlock::Garbage {
-            self.freed.garbage(version.sector, draw)
+            freed.garbage(version.sector, draw)
         } else {
-            let stale = self.freed.stale(version.sector, draw);
+            let stale = freed.stale(version.sector, draw);
             stale.unwrap_or_else(SectorData::zeros)
         })
     }
@@ -241,7 +243,7 @@ impl FileCut<'_> {
                 let lost = version(index);
                 let part = Part::Garbage(lost.index);
                 report.add_kept_unit(Unit { op: lost.op, part });
-                self.state.garbage(lost)
+                self.state.garbage(file, lost)
             }
             Some(Pick::Durable) | None => file.disk.get(chain.sector).cloned(),
         };

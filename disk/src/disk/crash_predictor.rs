@@ -283,7 +283,7 @@ fn sector_hashes(
         .map(|(index, effect)| {
             let version = &file.pending[pending.version_index(chain, index)];
             let garbage = match effect.as_garbage(state.profile.fresh) {
-                Some(_) => hash(state.garbage(version).as_ref()),
+                Some(_) => hash(state.garbage(file, version).as_ref()),
                 None => 0,
             };
             let data = hash(version.data.as_ref());

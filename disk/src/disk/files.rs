@@ -31,7 +31,8 @@ impl State {
 
     pub fn add_file(&mut self, name: Name) -> u64 {
         let id = self.next_id();
-        self.inodes.insert(id, Arc::new(Inode::new(name)));
+        let volume = self.volume_of(&name);
+        self.inodes.insert(id, Arc::new(Inode::new(name, volume)));
         id
     }
 
@@ -109,6 +110,7 @@ impl State {
     ) {
         let change = Change {
             kind,
+            volume: self.volume_of(&first.name),
             first,
             second,
         };
@@ -141,8 +143,8 @@ impl State {
         if self.profile.log == MetadataLog::None {
             let file = self.file_mut(inode);
             file.blocks_freed = true;
-            let image = file.cache.clone();
-            self.freed.push_all(&image);
+            let (image, volume) = (file.cache.clone(), file.volume);
+            self.freed.of_mut(volume).push_all(&image);
         }
     }
 
@@ -188,7 +190,7 @@ impl State {
                 continue;
             }
             if !file.blocks_freed {
-                self.freed.push_all(&file.disk);
+                self.freed.of_mut(file.volume).push_all(&file.disk);
                 Arc::make_mut(file).blocks_freed = true;
             }
             if self.open.contains_key(&id) {

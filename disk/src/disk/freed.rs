@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::image::{Image, SECTOR, SectorData, mix};
+use super::volumes::Volume;
 
 /// How many sectors are remembered. The oldest are dropped first.
 const CAPACITY: usize = 128;
@@ -13,6 +14,34 @@ const CAPACITY: usize = 128;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Freed {
     sectors: Arc<VecDeque<(u32, Arc<SectorData>)>>,
+}
+
+/// A block never shows bytes from another disk.
+#[derive(Debug, Clone, Default)]
+pub(super) struct FreedByVolume {
+    /// Apart from the others, so that a clone allocates nothing if there is only one volume.
+    first: Freed,
+    others: Vec<Freed>,
+}
+
+impl FreedByVolume {
+    pub fn add_volume(&mut self) {
+        self.others.push(Freed::default());
+    }
+
+    pub fn of(&self, volume: Volume) -> &Freed {
+        match usize::from(volume).checked_sub(1) {
+            None => &self.first,
+            Some(index) => &self.others[index],
+        }
+    }
+
+    pub fn of_mut(&mut self, volume: Volume) -> &mut Freed {
+        match usize::from(volume).checked_sub(1) {
+            None => &mut self.first,
+            Some(index) => &mut self.others[index],
+        }
+    }
 }
 
 impl Freed {

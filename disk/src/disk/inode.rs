@@ -16,6 +16,7 @@ use super::image::{BLOCK, Image, Piece, SECTOR, SECTORS, Sector, SectorData, blo
 use super::keep::OpId;
 use super::list::List;
 use super::tree::Name;
+use super::volumes::Volume;
 
 /// The content of one sector after one operation.
 #[derive(Debug, Clone)]
@@ -78,6 +79,7 @@ impl Length {
 pub(super) struct Inode {
     /// The latest name that the file got.
     pub name: Name,
+    pub volume: Volume,
     /// The number of its names in the cache.
     pub links: u32,
     /// The number and the hash of its durable paths.
@@ -116,9 +118,10 @@ pub(super) struct Inode {
 
 impl Inode {
     /// A file that has no name yet. `name` is what it is called until it gets one.
-    pub fn new(name: Name) -> Self {
+    pub fn new(name: Name, volume: Volume) -> Self {
         Inode {
             name,
+            volume,
             ..Inode::default()
         }
     }

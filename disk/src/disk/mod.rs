@@ -65,6 +65,7 @@ mod state;
 mod text;
 mod tree;
 mod trigger;
+mod volumes;
 
 #[cfg(test)]
 mod tests;
@@ -92,6 +93,7 @@ pub use report::CrashReport;
 pub use text::VERB;
 pub(crate) use trigger::can_be_short;
 pub use trigger::{CrashTrigger, FailTrigger, Pattern};
+pub(crate) use volumes::Volume;
 
 use pending::Pending;
 use process::SharedState;

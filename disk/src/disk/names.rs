@@ -3,7 +3,8 @@
 //!
 //! These operations are *pending* until a sync makes them durable. A power cut keeps or loses each
 //! as a whole, but can keep one only together with those that it *builds on*. With
-//! [`NameOrder::Prefix`], an operation builds on all earlier ones. With `Free`, it builds on
+//! [`NameOrder::Prefix`], an operation builds on all earlier ones of its volume. With `Free`, it
+//! builds on
 //! - the previous one on each of its names. So the entry that a rename removed can be created again
 //!   only after that rename;
 //! - if it removes a directory: what was done in that directory. Otherwise a file that was moved
@@ -22,6 +23,7 @@ use super::hash::Delta;
 use super::keep::OpId;
 use super::profile::NameOrder;
 use super::tree::{Name, Node, Tree};
+use super::volumes::Volume;
 
 /// One pending operation.
 #[derive(Debug)]
@@ -36,6 +38,7 @@ pub(super) struct NameOp {
 #[derive(Debug)]
 pub(super) struct Change {
     pub kind: OpKind,
+    pub volume: Volume,
     /// For a rename, the old name.
     pub first: Binding,
     /// For a rename, the new name.
@@ -127,6 +130,7 @@ impl NameOp {
             op: self.op,
             change: Change {
                 kind,
+                volume: self.change.volume,
                 first,
                 second,
             },
@@ -212,7 +216,7 @@ impl Namespace {
         if moves_dir || removed.is_some() || !target_dirs.is_empty() {
             let of_directories = self.pending.iter().filter(|earlier| {
                 let earlier = &earlier.change;
-                moves_dir && earlier.moves_a_directory()
+                moves_dir && earlier.moves_a_directory() && earlier.volume == change.volume
                     || removed.is_some_and(|dir| earlier.is_in(dir))
                     || target_dirs.iter().any(|dir| earlier.binds(dir))
             });
@@ -230,11 +234,11 @@ impl Namespace {
         mut chosen: impl FnMut(&NameOp) -> bool,
     ) -> SyncedNames {
         let mut kept: Vec<bool> = self.pending.iter().map(|op| chosen(op)).collect();
-        let Some(last) = kept.iter().rposition(|kept| *kept) else {
+        if !kept.contains(&true) {
             return SyncedNames::default();
-        };
+        }
         match order {
-            NameOrder::Prefix => kept[..last].fill(true),
+            NameOrder::Prefix => keep_earlier(&self.builds_on(order), &mut kept),
             NameOrder::Free => self.keep_needed(&mut kept),
         }
         let mut durable = SyncedNames::default();
@@ -331,9 +335,16 @@ impl Namespace {
     /// The dependencies among pending operations, as (later, earlier) indexes, sorted by `later`.
     pub fn builds_on(&self, order: NameOrder) -> Vec<(u32, u32)> {
         match order {
-            NameOrder::Prefix => (1..self.pending.len() as u32)
-                .map(|later| (later, later - 1))
-                .collect(),
+            NameOrder::Prefix => {
+                let mut edges = Vec::with_capacity(self.pending.len().saturating_sub(1));
+                for (later, op) in (0..).zip(&self.pending) {
+                    let is_beside = |earlier: &u32| {
+                        self.pending[*earlier as usize].change.volume == op.change.volume
+                    };
+                    edges.extend((0..later).rfind(is_beside).map(|earlier| (later, earlier)));
+                }
+                edges
+            }
             NameOrder::Free => {
                 let pending = (0..).zip(&self.pending);
                 let edges = pending.flat_map(|(later, op)| {

@@ -137,7 +137,8 @@ impl State {
         check_end(0, len)?;
         let mut freed = std::mem::take(&mut self.freed); // `touch` borrows all of `self`
         let file = self.touch(inode);
-        file.set_len(attempt.op, len, |sector, data| freed.push(sector, data));
+        let own = freed.of_mut(file.volume);
+        file.set_len(attempt.op, len, |sector, data| own.push(sector, data));
         self.freed = freed;
         Ok(())
     }
@@ -188,15 +189,9 @@ impl State {
     }
 
     pub fn sync_all(&mut self) {
-        if self.read_only {
-            return;
+        for volume in 0..self.volume_count() {
+            self.sync_volume(volume);
         }
-        for inode in self.pending_inodes() {
-            self.touch(inode).sync();
-            self.after_sync(inode);
-        }
-        self.persist_only_names(/* dir */ None, |_| true); // the data is durable already
-        self.delete_unused();
     }
 
     /// Cuts the power in the middle of a sync of the filesystem: each name and each file has become

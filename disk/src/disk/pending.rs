@@ -12,6 +12,7 @@ use super::names::NameOp;
 use super::profile::{FreshBlock, Growth, MetadataLog, Profile, Tear};
 use super::rules::BlockChange;
 use super::state::State;
+use super::volumes::Volume;
 
 /// One pending effect: a name operation, a length of a file, or a version of a sector.
 #[derive(Debug, Clone, Copy)]
@@ -20,6 +21,8 @@ pub(super) struct Effect {
     pub unit: Unit,
     /// Whether it allocates a block for its sector.
     pub allocates: bool,
+    /// Only set for a name operation. See [`FilePending::volume`] for the others.
+    pub volume: Volume,
     /// The index of its unit in [`Pending::units`]. Like the next field, it is 0 until
     /// [`Pending::assign_indexes`] has been called.
     pub unit_index: u32,
@@ -58,6 +61,7 @@ impl Chain {
 #[derive(Debug)]
 pub(super) struct FilePending {
     pub inode: u64,
+    pub volume: Volume,
     pub durable_len: u64,
     /// The file's pending lengths, oldest first, including those from the middle of a write.
     pub lengths: Vec<Effect>,
@@ -106,17 +110,22 @@ pub(super) struct Pending {
     pub builds_on: Vec<(u32, u32)>,
     /// The files that have pending effects, by inode.
     pub files: Vec<FilePending>,
+    pub volume_count: Volume,
 }
 
 impl Pending {
     pub fn of(state: &State) -> Self {
-        let name_effect = |op: &NameOp| Effect::new(op.unit().for_plans(state.boot));
+        let name_effect = |op: &NameOp| Effect {
+            volume: op.change.volume,
+            ..Effect::new(op.unit().for_plans(state.boot))
+        };
         let file_effects = |(inode, file)| FilePending::of(inode, file, state);
         let name_ops = state.names.pending.iter();
         Pending {
             names: name_ops.map(|op| name_effect(op)).collect(),
             builds_on: state.names.builds_on(state.profile.names),
             files: state.pending_files().map(file_effects).collect(),
+            volume_count: state.volume_count(),
         }
     }
 
@@ -206,6 +215,7 @@ impl FilePending {
         }
         FilePending {
             inode,
+            volume: file.volume,
             durable_len: file.disk_len,
             lengths,
             stages,
@@ -248,6 +258,7 @@ impl Effect {
         Effect {
             unit,
             allocates: false,
+            volume: 0,
             unit_index: 0,
             garbage_index: 0,
         }

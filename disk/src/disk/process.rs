@@ -162,7 +162,7 @@ impl Process {
         })
     }
 
-    fn operate<T>(
+    pub(super) fn operate<T>(
         &self,
         kind: OpKind,
         path: &str,

@@ -76,6 +76,7 @@ struct Metadata {
 
 impl<'a> PowerCut<'a> {
     fn of(state: &'a State, ignored: &'a [&'a str]) -> Self {
+        assert!(state.mounts.is_empty(), "only one journal is considered");
         PowerCut {
             state,
             profile: state.profile,
@@ -227,7 +228,7 @@ impl<'a> PowerCut<'a> {
             file,
             pending,
             profile: &self.profile,
-            freed: &self.state.freed,
+            freed: self.state.freed.of(file.volume),
             len,
         };
         let mut files = self.pending.files.iter();

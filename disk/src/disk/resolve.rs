@@ -11,17 +11,16 @@ use super::fates::{Chooser, Pick, Repair};
 use super::image::{BLOCK, block_of, start_of};
 use super::keep::{OpId, Part};
 use super::names::keep_earlier;
-use super::pending::{Chain, FilePending, Pending};
+use super::pending::{Chain, Effect, FilePending, Pending};
 use super::profile::{MetadataLog, Profile, Tear};
 use super::rules::{BlockChange, Decided, Frontier};
+use super::volumes::Volume;
 
 /// What survives. Its lists are in the order of those in the [`Pending`] that it belongs to.
 #[derive(Debug, Default)]
 pub(super) struct Survivors {
     /// For each name operation, whether it persists.
     pub names: Vec<bool>,
-    /// How far the log is durable, if there is one for the whole filesystem.
-    pub frontier: Frontier,
     pub files: Vec<FileSurvivors>,
 }
 
@@ -29,6 +28,8 @@ pub(super) struct Survivors {
 pub(super) struct FileSurvivors {
     /// Whether the file keeps a name. If not, it is gone.
     pub has_name: bool,
+    /// How far the log of its volume is durable, if all files there share one.
+    frontier: Frontier,
     /// The index of the pending length that it gets. `None`: the durable one.
     pub length: Option<usize>,
     /// One for each *chain*, which is the pending versions of one sector: what that sector gets.
@@ -42,7 +43,6 @@ impl Pending {
     pub fn undecided_outcome(&self) -> Survivors {
         Survivors {
             names: Vec::with_capacity(self.names.len()),
-            frontier: Frontier::default(),
             files: vec![FileSurvivors::default(); self.files.len()],
         }
     }
@@ -67,26 +67,31 @@ impl Pending {
             }
         }
         if profile.log == MetadataLog::Whole {
-            self.resolve_log(profile, repair, chooser, survivors);
+            for volume in 0..self.volume_count {
+                self.resolve_log(volume, profile, repair, chooser, survivors);
+            }
         }
     }
 
-    /// Decides how far the log is durable. A kept length or sector may extend the log, which then
-    /// keeps more names. So these are chosen here, for all files, whether they keep a name or not.
+    /// Decides how far a volume's log is durable. A kept length or sector may extend the log, which
+    /// then keeps more names. So these are chosen here, for all files, even those without a name.
     fn resolve_log(
         &self,
+        volume: Volume,
         profile: &Profile,
         repair: Repair,
         chooser: &mut Chooser<'_>,
         survivors: &mut Survivors,
     ) {
-        let Survivors {
-            names,
-            frontier,
-            files,
-        } = survivors;
-        *frontier = Frontier::default();
-        for (name, kept) in self.names.iter().zip(&*names) {
+        let Survivors { names, files } = survivors;
+        let is_here = |name: &Effect| name.volume == volume;
+        let mut frontier = Frontier::default();
+        for (name, kept) in self
+            .names
+            .iter()
+            .zip(&*names)
+            .filter(|(name, _)| is_here(name))
+        {
             if *kept {
                 frontier.extend_to(name.unit.op);
             } else if repair == Repair::LoseLater {
@@ -94,18 +99,29 @@ impl Pending {
                 frontier.first_lost.get_or_insert(name.unit.op);
             }
         }
-        for (file, survivors) in self.files.iter().zip(&mut *files) {
-            file.choose_with_log(profile, frontier, chooser, survivors);
+        let own = || {
+            let files = self.files.iter().enumerate();
+            files.filter(|(_, file)| file.volume == volume)
+        };
+        for (index, file) in own() {
+            file.choose_with_log(profile, &mut frontier, chooser, &mut files[index]);
         }
         if let Some(last) = frontier.last_kept
             && profile.tear == Tear::Journal
         {
-            let files = self.files.iter().zip(files);
             let last_blocks =
-                files.filter_map(|(file, chosen)| file.last_chosen_block(last, chosen));
+                own().filter_map(|(index, file)| file.last_chosen_block(last, &files[index]));
             frontier.last_block = last_blocks.max();
         }
-        for (name, kept) in self.names.iter().zip(names) {
+        for (index, _) in own() {
+            files[index].frontier = frontier;
+        }
+        for (name, kept) in self
+            .names
+            .iter()
+            .zip(names)
+            .filter(|(name, _)| is_here(name))
+        {
             *kept = frontier.keeps(name.unit.op);
         }
     }
@@ -117,7 +133,6 @@ impl Pending {
         chooser: &mut Chooser<'_>,
         survivors: &mut Survivors,
     ) {
-        let frontier = &mut survivors.frontier;
         for (file, survivors) in self.files.iter().zip(&mut survivors.files) {
             if !survivors.has_name {
                 continue;
@@ -126,12 +141,12 @@ impl Pending {
                 file.choose_without_log(chooser, survivors);
                 continue;
             }
+            let mut frontier = survivors.frontier;
             if profile.log == MetadataLog::File {
-                *frontier = Frontier::default();
-                file.choose_with_log(profile, frontier, chooser, survivors);
+                file.choose_with_log(profile, &mut frontier, chooser, survivors);
             }
             // With one log for all files, `resolve_log` has already made the choice.
-            file.apply_rules(profile, *frontier, survivors);
+            file.apply_rules(profile, frontier, survivors);
         }
     }
 }

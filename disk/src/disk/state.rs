@@ -10,11 +10,11 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::attributes::AttributeTable;
-use super::freed::Freed;
+use super::freed::FreedByVolume;
 use super::inode::Inode;
 use super::names::Namespace;
 use super::profile::Profile;
-use super::tree::ROOT;
+use super::tree::{Name, ROOT};
 use super::trigger::Armed;
 use super::{Capture, OpRecord};
 use crate::rng::Ratio;
@@ -26,6 +26,8 @@ pub(super) struct State {
     /// See [`Profile::allocates_on_rename`].
     pub allocates_on_rename: bool,
     pub names: Namespace,
+    /// The directories that are filesystems of their own: see `volumes.rs`.
+    pub mounts: Vec<Name>,
     pub attributes: AttributeTable,
     /// The hash of the durable names and contents, an XOR over what each contributes.
     pub durable_hash: u64,
@@ -41,7 +43,7 @@ pub(super) struct State {
     /// The files that exist only because a handle is open.
     pub nameless: BTreeSet<u64>,
     /// Old contents of freed sectors, which a power cut may expose in newly allocated blocks.
-    pub freed: Freed,
+    pub freed: FreedByVolume,
     /// The epoch of the running incarnation. Only its handles work.
     live_epoch: Option<u64>,
     last_epoch: u64,
@@ -134,6 +136,7 @@ impl State {
             capturing: false,
             captures: Vec::new(),
             names: self.names.clone(),
+            mounts: self.mounts.clone(),
             attributes: self.attributes.clone(),
             inodes: self.inodes.clone(),
             touched: self.touched.clone(),

@@ -31,6 +31,7 @@ mod coverage;
 mod crash;
 mod damage;
 mod data;
+mod disks;
 mod excused;
 mod file_changes;
 mod finding;

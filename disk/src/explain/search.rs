@@ -15,6 +15,7 @@ use super::checker::{StateChecker, Verdict};
 use super::checks::StateKey;
 use super::coverage::Coverage;
 use super::crash::{Crash, Effect};
+use super::disks::EventDisks;
 use super::excused::Excused;
 use super::outcome::SearchError;
 use super::setup::{Setup, Suppression};
@@ -33,6 +34,7 @@ const BATCH: usize = 16;
 pub(super) struct Search<'a> {
     pub recording: &'a Recording,
     pub outline: Outline,
+    pub disks: EventDisks,
     pub checker: &'a dyn StateChecker,
     pub options: Options,
     pub results: BTreeMap<StateKey, Verdict>,
@@ -134,6 +136,7 @@ impl<'a> Search<'a> {
         Search {
             recording,
             outline: Outline::of(recording),
+            disks: EventDisks::of(recording),
             checker,
             options,
             results: BTreeMap::new(),
@@ -315,7 +318,10 @@ impl<'a> Search<'a> {
             units: predictor.units(),
             effects: &effects,
         };
-        let Choices { choices, cap } = Choices::of(&pending, strategy, since_last, self.is_wide);
+        let Choices { choices, cap } =
+            self.disks.choices(&pending, since_last, |pending, since| {
+                Choices::of(pending, strategy, since, self.is_wide)
+            });
         self.progress.crash_points += 1;
         self.progress.states += choices.len() as u64;
         let images: Vec<u64> = choices.iter().map(|kept| predictor.hash(kept)).collect();

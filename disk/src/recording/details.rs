@@ -33,6 +33,11 @@ pub enum Detail {
     Path { at: usize, path: String, stat: Stat },
     /// The absolute path at which the program saw the recorded directory. `at` is 0.
     Directory { at: usize, path: String },
+    /// This directory is a disk of its own. `at` is 0.
+    Disk { at: usize, path: String },
+    /// The file that a `syncfs` was called on, or the directory of an [`Op::CreateUnnamed`].
+    /// `None`: the [`Op::SyncAll`] is a `sync`, of all disks.
+    Within { at: usize, path: Option<String> },
 }
 
 impl Detail {
@@ -50,7 +55,9 @@ impl Detail {
         | Detail::Utimes { at }
         | Detail::File { at, .. }
         | Detail::Path { at, .. }
-        | Detail::Directory { at, .. }) = self;
+        | Detail::Directory { at, .. }
+        | Detail::Disk { at, .. }
+        | Detail::Within { at, .. }) = self;
         *at
     }
 
@@ -63,7 +70,9 @@ impl Detail {
         | Detail::Utimes { at }
         | Detail::File { at, .. }
         | Detail::Path { at, .. }
-        | Detail::Directory { at, .. }) = &mut self;
+        | Detail::Directory { at, .. }
+        | Detail::Disk { at, .. }
+        | Detail::Within { at, .. }) = &mut self;
         *at += events;
         self
     }

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::{Detail, End, Event, Existing, Frame, Node, Op, Owner, Recording};
+use super::{Detail, Disks, End, Event, Existing, Frame, Node, Op, Owner, Recording};
 
 /// A file with a recording begins with these words.
 pub const FORMAT: &str = "afterimage recording";
@@ -123,6 +123,10 @@ impl Recording {
                 return Err(damaged("its details do not fit its events"));
             }
             recording.set_details(&details);
+            let disks = recording.disks();
+            if Disks::new(disks.paths()) != Ok(disks) {
+                return Err(damaged("its list of disks is not valid"));
+            }
         }
         Ok(recording)
     }
@@ -134,15 +138,18 @@ impl Recording {
                 (Detail::File { at, stat, .. } | Detail::Path { at, stat, .. }, _) => {
                     *at <= self.events.len() && stat.atime.1.max(stat.mtime.1) < 1_000_000_000
                 }
-                (Detail::Directory { at, .. }, _) => *at == 0,
+                (Detail::Directory { at, .. } | Detail::Disk { at, .. }, _) => *at == 0,
                 (Detail::Ranges { .. }, Some(Op::Sync { .. }))
+                | (Detail::Within { .. }, Some(Op::SyncAll | Op::CreateUnnamed { .. }))
                 | (Detail::Line { .. }, Some(Op::Print { .. }))
                 | (Detail::Chown { .. } | Detail::Utimes { .. }, Some(Op::Mode { .. })) => true,
                 _ => false,
             }
         };
         // An event has at most one detail about itself, and that comes before those about files.
-        let follows = |a: &Detail, b: &Detail| a.at() < b.at() || a.at() == b.at() && b.is_stat();
+        let follows = |a: &Detail, b: &Detail| {
+            a.at() < b.at() || a.at() == b.at() && (b.is_stat() || b.at() == 0)
+        };
         details.iter().all(fits) && details.is_sorted_by(follows)
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use afterimage_fs::{File, FileExt, Fs, SyncMode};
 
-use super::{Detail, FileId, Node, Op, Recording};
+use super::{Detail, Disks, FileId, Node, Op, Recording};
 use crate::disk::{FailTrigger, FaultKind, OpKind, OpenFile, Pattern, Process, Profile, SimFs};
 
 /// The disk as the program found it: everything on it is durable.
@@ -47,6 +47,9 @@ pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
         set_stat(&disk, &process, &files, &detail)?;
     }
     disk.sync_all();
+    let disks = recording.disks();
+    disks.of_events(recording)?; // The simulated disk relies on what this checks.
+    disk.mount(disks.paths())?;
     Ok(disk)
 }
 
@@ -86,6 +89,7 @@ pub struct Player<'a> {
     disk: SimFs,
     process: Process,
     files: Files,
+    disks: Disks,
     /// The next detail to apply, and the position of the one after it.
     next_detail: Option<(Detail, usize)>,
 }
@@ -120,6 +124,7 @@ impl<'a> Player<'a> {
             disk: disk.clone(),
             process,
             files,
+            disks: recording.disks(),
             next_detail: recording.read_details(0).next().transpose()?,
         })
     }
@@ -146,6 +151,24 @@ impl<'a> Player<'a> {
                 }
             }
             (Op::Mode { .. }, Some(Detail::Chown { .. } | Detail::Utimes { .. })) => (),
+            (
+                Op::SyncAll,
+                Some(Detail::Within {
+                    path: Some(path), ..
+                }),
+            ) => {
+                self.process.sync_volume(self.disks.of_path(path))?;
+            }
+            (
+                op @ Op::CreateUnnamed { file, .. },
+                Some(Detail::Within {
+                    path: Some(path), ..
+                }),
+            ) => {
+                self.play(op)?;
+                let volume = self.disks.of_path(path);
+                self.process.place_unnamed(self.file(*file)?, volume);
+            }
             (op, _) => self.play(op)?,
         }
         let set_stat = |detail| set_stat(&self.disk, &self.process, &self.files, detail);
@@ -153,7 +176,8 @@ impl<'a> Player<'a> {
     }
 
     /// Carries out one operation of the recording. They must come in order. Unlike
-    /// [`Player::play_event`], this sets no owners and times, and each sync is of the whole file.
+    /// [`Player::play_event`], this sets no owners and times, and each sync is of the whole file or
+    /// of all disks.
     pub fn play(&mut self, op: &Op) -> io::Result<()> {
         let process = &self.process;
         match op {

@@ -15,7 +15,7 @@ use fuser::{Errno, FileType};
 
 use super::log::Log;
 use super::node::{Dir, File, Kind, Node};
-use crate::recording::{Op, Owner};
+use crate::recording::{Detail, Op, Owner};
 
 pub use existing::TreeError;
 
@@ -252,6 +252,13 @@ impl Tree {
             self.log.push(Op::Mode { path, mode });
         }
         Ok(())
+    }
+
+    /// Records that the last event applies to the disk of this node.
+    pub fn record_place(&mut self, ino: u64) {
+        if let path @ Some(_) = self.path(ino) {
+            self.log.add_detail(|at| Detail::Within { at, path });
+        }
     }
 
     pub fn sync_dir(&mut self, ino: u64) {

@@ -15,7 +15,7 @@ use super::inode::{Inode, root_of};
 use super::log::Caller;
 use super::node::{Dir, Kind, Node};
 use super::tree::{New, NewAttributes, Result, Tree};
-use crate::recording::{Op, Owner};
+use crate::recording::{Detail, Op, Owner};
 
 /// Gets a program's output while it runs, to show it to the user.
 pub type Show = Arc<dyn Fn(&[u8]) + Send + Sync>;
@@ -166,8 +166,8 @@ impl Trees {
     }
 
     pub fn create_unnamed(&mut self, ino: INodeNo, mode: u32, owner: Owner) -> Result<FileAttr> {
-        let (tree, _) = self.at(ino)?;
-        let node = tree.create_unnamed(mode, owner);
+        let (tree, parent) = self.at(ino)?;
+        let node = tree.create_unnamed(parent, mode, owner);
         self.count_lookup(Inode::of(ino).sibling(node))
     }
 
@@ -220,6 +220,10 @@ impl Trees {
                 tree.record_stats();
                 tree.log.caller = self.caller.clone();
                 tree.log.push(Op::SyncAll);
+                match inode {
+                    Inode::Node(_, node) => tree.record_place(node),
+                    _ => tree.log.add_detail(|at| Detail::Within { at, path: None }),
+                }
             }
         }
     }

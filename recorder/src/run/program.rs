@@ -16,6 +16,7 @@ use crate::mount::{Show, variable};
 pub struct Program {
     pub(super) command: Vec<OsString>,
     pub(super) setup: Option<String>,
+    pub(super) disks: Vec<PathBuf>,
     pub(super) from: Option<PathBuf>,
     pub(super) environment: Vec<(OsString, OsString)>,
     pub(super) show: Option<Show>,
@@ -30,6 +31,7 @@ impl Program {
         Program {
             command,
             setup: None,
+            disks: Vec::new(),
             from: None,
             environment: Vec::new(),
             show: None,
@@ -39,6 +41,12 @@ impl Program {
     /// A shell command that prepares the directory. What it leaves there is durable.
     pub fn setup(mut self, command: impl Into<String>) -> Program {
         self.setup = Some(command.into());
+        self
+    }
+
+    /// Makes a directory inside the recorded one a disk of its own.
+    pub fn disk(mut self, dir: impl Into<PathBuf>) -> Program {
+        self.disks.push(dir.into());
         self
     }
 

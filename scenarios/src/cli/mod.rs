@@ -7,6 +7,7 @@ mod options;
 mod programs;
 mod shell;
 mod simulation;
+mod storage;
 mod tools;
 
 pub use programs::*;
@@ -14,6 +15,7 @@ pub use shell::{
     base_name, command_line, option, program_name, replay_command, shell_path, shell_word,
 };
 pub use simulation::*;
+pub use storage::StorageArgs;
 pub use tools::*;
 
 use std::ffi::OsString;

@@ -11,6 +11,7 @@ use afterimage_disk::shard::Shard;
 use afterimage_sim::explore::Level;
 use clap::Args;
 
+use super::StorageArgs;
 use super::options::{
     JsonOption, MutantOption, duration, job_numbers, profile_names, workload_or_file,
 };
@@ -24,6 +25,8 @@ pub struct TestArgs {
     /// Shell command that prepares the directory; its files count as durable
     #[arg(long, value_name = "CMD")]
     pub setup: Option<String>,
+    #[command(flatten)]
+    pub storage: StorageArgs,
     /// The program and its arguments. It runs in a new, recorded directory. If an argument
     /// contains {}, it runs in the current directory and {} is replaced by the recorded one
     #[arg(trailing_var_arg = true, required = true, value_name = "PROGRAM")]
@@ -38,6 +41,8 @@ pub struct RecordArgs {
     /// Shell command that prepares the directory; its files count as durable
     #[arg(long, value_name = "CMD")]
     pub setup: Option<String>,
+    #[command(flatten)]
+    pub storage: StorageArgs,
     /// The program and its arguments, as for `test`
     #[arg(trailing_var_arg = true, required = true, value_name = "PROGRAM")]
     pub program: Vec<OsString>,
@@ -62,6 +67,8 @@ pub struct ExploreArgs {
     pub checks: CrashCheckArgs,
     #[command(flatten)]
     pub search: SearchArgs,
+    #[command(flatten)]
+    pub storage: StorageArgs,
     /// Without --check or --server, run the command stored in a recording that you did not make
     /// on this machine
     #[arg(long)]

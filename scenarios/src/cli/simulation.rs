@@ -79,6 +79,9 @@ pub struct ReplayArgs {
     /// New directory for the files that the crash leaves
     #[arg(long, value_name = "DIR", requires = "crash")]
     pub into: Option<PathBuf>,
+    /// For a recording: the directories that are disks of their own [default: the recording's]
+    #[arg(long = "disk", value_name = "DIR", requires = "crash")]
+    pub disks: Vec<PathBuf>,
     /// Scenario of the seed; a file specifies its own [default: raft-3]
     #[arg(long, value_name = "NAME", value_parser = runnable_names(), hide_possible_values = true)]
     pub scenario: Option<String>,

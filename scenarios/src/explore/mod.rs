@@ -45,6 +45,7 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
             ("--server", args.checks.server.is_some()),
             ("--integrity", args.checks.integrity),
             ("--private-network", args.checks.private_network),
+            ("--disk", !args.storage.disks.is_empty()),
             ("--known", !args.checks.known.is_empty()),
             ("--html", args.search.html.is_some()),
             ("--trust-recording", args.trust_recording),

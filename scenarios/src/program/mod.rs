@@ -20,7 +20,7 @@ use afterimage_disk::explain::{Crash, Finding, Kind, Options};
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
-use afterimage_recorder::recording::{End, ReadError, Recording};
+use afterimage_recorder::recording::{Disks, End, ReadError, Recording};
 use afterimage_recorder::{
     Check, Explore, Isolation, Outcome, Program, TestError, TestReport, TestResult, Trouble,
     name_of, size, succeeded,
@@ -28,7 +28,9 @@ use afterimage_recorder::{
 use afterimage_sim::explore::Level;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::cli::{self, CrashCheckArgs, ExploreArgs, RecordArgs, SearchArgs, TestArgs};
+use crate::cli::{
+    self, CrashCheckArgs, ExploreArgs, RecordArgs, SearchArgs, StorageArgs, TestArgs,
+};
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
@@ -63,7 +65,7 @@ impl Outputs {
 
 pub fn test(args: &TestArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
-    let recording = match record_program(&args.program, args.setup.as_deref())? {
+    let recording = match record_program(&args.program, args.setup.as_deref(), &args.storage)? {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
     };
@@ -77,7 +79,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
 }
 
 pub fn record(args: &RecordArgs) -> Result<Status, Error> {
-    let recording = match record_program(&args.program, args.setup.as_deref())? {
+    let recording = match record_program(&args.program, args.setup.as_deref(), &args.storage)? {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
     };
@@ -91,14 +93,32 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
 /// `explore` of a recording.
 pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
-    let recording = load(file)?;
+    let mut recording = load(file)?;
+    let has_new_disks = change_disks(&mut recording, &args.storage.disks, file)?;
     let runs_stored_command = args.checks.check.is_none() && args.checks.server.is_none();
     if runs_stored_command && !args.trust_recording {
         trust::require_own(file, &recording)?;
     }
     search_and_report(&recording, &args.checks, &args.search, outputs, &|| {
-        Ok(file.to_owned())
+        if !has_new_disks {
+            return Ok(file.to_owned());
+        }
+        // A crash ID means a state of these disks, so it needs a recording that has them.
+        files::prepare_dir(Path::new(DEFAULT_DIR))?;
+        let name = plain_name(&[file.with_extension("").into()]);
+        save_under_own_name(&recording, &Path::new(DEFAULT_DIR).join(name))
     })
+}
+
+/// Applies `--disk`, if it is given. Returns whether the recording had other disks.
+fn change_disks(recording: &mut Recording, dirs: &[PathBuf], file: &Path) -> Result<bool, Error> {
+    let disks = Disks::new(dirs).map_err(|error| Error::Other(error.to_string()))?;
+    if disks.is_empty() || disks == recording.disks() {
+        return Ok(false);
+    }
+    let set = recording.set_disks(&disks);
+    set.map(|()| true)
+        .map_err(|error| Error::in_file(file, error))
 }
 
 fn load(file: &Path) -> Result<Recording, Error> {
@@ -248,8 +268,12 @@ fn search_settings(recording: &Recording, checks: &CrashCheckArgs, args: &Search
 fn record_program(
     program: &[OsString],
     setup: Option<&str>,
+    storage: &StorageArgs,
 ) -> Result<Result<Recording, Status>, Error> {
-    let mut recorded = Program::new(program);
+    let mut recorded = storage
+        .disks
+        .iter()
+        .fold(Program::new(program), Program::disk);
     if let Some(setup) = setup {
         recorded = recorded.setup(setup);
     }

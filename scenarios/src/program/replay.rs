@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explain::{Crash, CrashState, Effect};
@@ -14,20 +14,26 @@ use afterimage_disk::lines::printable;
 use afterimage_recorder::lay_out_without_set_id;
 use afterimage_recorder::recording::{Player, Recording, named, prepare};
 
-use super::load;
+use super::{change_disks, load};
 use crate::error::Error;
 use crate::out::{Out, note};
 use crate::seed::SeedOrFile;
 use crate::status::Status;
 
 #[allow(clippy::disallowed_methods)] // The user's own files are real.
-pub fn replay(file: &SeedOrFile, crash: &Crash, into: &Path) -> Result<Status, Error> {
+pub fn replay(
+    file: &SeedOrFile,
+    disks: &[PathBuf],
+    crash: &Crash,
+    into: &Path,
+) -> Result<Status, Error> {
     let SeedOrFile::File(file) = file else {
         return Err(Error::Other(
             "--crash is for a recording, so give its file".to_owned(),
         ));
     };
-    let recording = load(file)?;
+    let mut recording = load(file)?;
+    change_disks(&mut recording, disks, file)?;
     let state = CrashState::of(&recording, crash).map_err(Error::io("play", file))?;
     if let Some(why) = misfit(&recording, crash).map_err(Error::io("play", file))? {
         let what = format!("{crash} is not a crash of this recording: {why}");

@@ -87,9 +87,10 @@ impl Tree {
     }
 
     /// Creates a file without a name (`O_TMPFILE`).
-    pub fn create_unnamed(&mut self, mode: u32, owner: Owner) -> u64 {
+    pub fn create_unnamed(&mut self, parent: u64, mode: u32, owner: Owner) -> u64 {
         let (file, mode) = (self.log.new_file(), mode & 0o7777);
         self.log.push(Op::CreateUnnamed { file, mode });
+        self.record_place(parent);
         self.add(Node::new(Kind::empty_file(file, mode), mode, owner))
     }
 
