@@ -6,6 +6,7 @@
 // them. `recovery` cuts the power again during that check. `report` says what was found.
 //
 // `kill` stands apart: it kills a real process, to confirm a finding without the simulated disk.
+mod capture;
 mod check;
 mod explore;
 #[doc(hidden)]
@@ -24,6 +25,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use afterimage_disk::recording;
 
+pub use capture::tree::TreeError;
+#[doc(hidden)]
+pub use capture::{Call, CallKind, Decision, FaultHook};
+#[doc(hidden)]
+pub use capture::{Changes, notes::leaves_out};
 pub use check::Trouble;
 #[doc(hidden)]
 pub use check::{Check, Function, Isolation, kill_checks_and_exit};
@@ -31,9 +37,9 @@ pub use check::{Check, Function, Isolation, kill_checks_and_exit};
 pub use explore::{Explore, Found, explore, search, search_isolated};
 #[doc(hidden)]
 pub use layout::{lay_out, lay_out_without_set_id};
+pub use mount::MountError;
 #[doc(hidden)]
-pub use mount::{Changes, Dir, Mount, leaves_out};
-pub use mount::{MountError, TreeError};
+pub use mount::{Dir, Mount};
 #[doc(hidden)]
 pub use recovery::{Recovery, SecondCrashes};
 pub use report::{Outcome, TestReport, cause};
@@ -41,7 +47,7 @@ pub use report::{Outcome, TestReport, cause};
 pub use report::{ProgramReport, TestResult, set_aside, size, sound_headline};
 pub use run::RecordError;
 #[doc(hidden)]
-pub use run::{Program, name_of, record};
+pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record};
 #[doc(hidden)]
 pub use test::succeeded;
 pub use test::{Test, TestError};

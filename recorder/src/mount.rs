@@ -1,8 +1,8 @@
 //! A filesystem in memory, mounted through FUSE. It records what processes do to its files.
 //!
 //! A request of the kernel arrives in `requests`. `shared` decides when it is carried out, so that
-//! the events are in order. `trees` finds the recorded directory that it is about, `tree` changes
-//! the files, and `log` has the events. What FUSE does not see is reported by a library that the
+//! the events are in order. `trees` finds the recorded directory that it is about, whose
+//! files and events are in `capture`. What FUSE does not see is reported by a library that the
 //! programs preload (see `codes`), or by `raw_syncs`. `sync_ranges` adds the range of a sync.
 //!
 //! `keeper` is a thread that accesses the mounted files for the recorder; the threads that answer
@@ -11,14 +11,11 @@
 
 mod affinity;
 pub(crate) mod codes;
-mod content;
 mod error;
 mod handover;
 mod inode;
+mod ioctls;
 mod keeper;
-mod log;
-mod node;
-mod notes;
 mod order;
 mod pieces;
 mod point;
@@ -29,7 +26,7 @@ mod session;
 mod shared;
 mod sync_ranges;
 mod syscall;
-mod tree;
+mod transfers;
 mod trees;
 mod turns;
 
@@ -46,7 +43,10 @@ use std::thread::JoinHandle;
 use afterimage_disk::disk::SimFs;
 use fuser::{Config, MountOption, SessionACL};
 
-use crate::recording::{Detail, Event, Existing, FileId, Owner};
+use crate::capture::log::StackReader;
+use crate::capture::tree::{Tree, TreeError};
+use crate::capture::{Changes, Show, owner};
+use crate::recording::{Detail, Existing, FileId, Owner};
 use inode::Inode;
 use keeper::{Job, Keeper};
 use point::MountPoint;
@@ -54,14 +54,9 @@ use raw_syncs::RawSyncs;
 use requests::Requests;
 use session::Session;
 use shared::Shared;
-use tree::Tree;
-use trees::owner;
 
 pub use error::MountError;
-pub use notes::leaves_out;
 pub(crate) use point::LIBRARY;
-pub use tree::TreeError;
-pub use trees::Show;
 
 /// Recorded directories, mounted side by side. The filesystem is unmounted when this is dropped,
 /// and also if the process is killed.
@@ -81,19 +76,6 @@ pub struct Dir {
     number: u64,
     path: PathBuf,
     shared: Arc<Shared>,
-}
-
-/// What was done in a [`Dir`].
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Changes {
-    /// Paths are relative to the directory.
-    pub events: Vec<Event>,
-    /// All written bytes. Events refer to ranges of them.
-    pub data: Vec<u8>,
-    /// See [`Recording::owners`](crate::recording::Recording::owners).
-    pub owners: BTreeMap<String, Owner>,
-    /// What was refused or could not be recorded, and how often.
-    pub notes: BTreeMap<String, u64>,
 }
 
 impl Mount {
@@ -137,7 +119,11 @@ impl Mount {
     /// the requesting thread, which is blocked in its system call, and returns [`Event::stack`]. It
     /// must not use the mount. Call this once, before the first request.
     pub fn set_stack_reader(&self, take: impl Fn(u32) -> Option<u32> + Send + Sync + 'static) {
-        let set = self.shared.stack_reader.set(Box::new(take));
+        self.set_site_reader(Box::new(move |thread| Some((take(thread)?, None))));
+    }
+
+    pub(crate) fn set_site_reader(&self, reader: StackReader) {
+        let set = self.shared.stack_reader.set(reader);
         assert!(set.is_ok(), "the reader of stacks is set once");
     }
 
@@ -235,19 +221,23 @@ impl Dir {
     /// Like [`Dir::take`], with what the events have no fields for.
     pub fn take_with_details(&self) -> (Changes, Vec<Detail>) {
         self.shared.flush_memory_maps();
-        let Some(mut tree) = self.shared.trees().remove(self.number) else {
-            return Default::default();
-        };
-        tree.record_stats();
-        let mut log = tree.log;
-        log.end();
-        let changes = Changes {
-            events: log.events,
-            data: log.bytes.into_written(),
-            owners: log.owners,
-            notes: log.notes,
-        };
-        (changes, log.details)
+        let tree = self.shared.trees().remove(self.number);
+        tree.map(Tree::into_changes).unwrap_or_default()
+    }
+
+    /// Gives access to the files and the log. Stores to memory maps are recorded first.
+    pub(crate) fn with_tree<T>(&self, access: impl FnOnce(&mut Tree) -> T) -> T {
+        self.shared.flush_memory_maps();
+        let mut trees = self.shared.trees();
+        access(trees.get(self.number).expect("the directory is not taken"))
+    }
+
+    /// Whether the fault hook has decided to kill the program.
+    pub(crate) fn is_killed(&self) -> bool {
+        let trees = self.shared.trees();
+        trees
+            .peek(self.number)
+            .is_some_and(|tree| tree.faults.is_killed)
     }
 
     /// Gives the files, which are those of `disk`, its owners and times. `owners` has those that the
@@ -258,28 +248,11 @@ impl Dir {
         }
     }
 
-    /// Takes back the notes about programs without the library: their syncs were seen after all.
-    pub(crate) fn saw_all_syncs(&self) {
-        if let Ok(tree) = self.shared.trees().get(self.number) {
-            tree.log.without_library.clear();
-        }
-    }
-
     /// New files get numbers from this one on, so that the events can continue another recording.
     pub(crate) fn number_files_from(&self, next: FileId) {
         if let Ok(tree) = self.shared.trees().get(self.number) {
             tree.log.number_files_from(next);
         }
-    }
-
-    /// Forgets the events so far, which are those of the setup, and lists the current files.
-    pub(crate) fn restart(&self) -> Vec<Existing> {
-        self.shared.flush_memory_maps();
-        let mut trees = self.shared.trees();
-        trees
-            .get(self.number)
-            .and_then(Tree::restart)
-            .unwrap_or_default()
     }
 
     /// Opens the file that stands for a program's output: each line that is written to it

@@ -21,9 +21,10 @@ use afterimage_disk::explore::Level;
 use afterimage_disk::recording::{FileNames, Outline};
 use afterimage_disk::shard::Shard;
 
+use crate::capture::Changes;
 use crate::check::{CheckRunner, Checker, Trouble, trouble_in};
 use crate::explore::Explore;
-use crate::mount::{Changes, Mount};
+use crate::mount::Mount;
 use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};
 
 /// The result of cutting the power during recoveries.

@@ -47,6 +47,7 @@ pub struct Sampler {
     modules: Modules,
     /// The ID of each distinct stack.
     stacks: Mutex<BTreeMap<Vec<Site>, u32>>,
+    sites: Mutex<BTreeMap<u32, u64>>,
     missed: Mutex<BTreeMap<String, u64>>,
 }
 
@@ -64,6 +65,7 @@ impl Sampler {
             threads: Mutex::default(),
             modules: Modules::new(mount),
             stacks: Mutex::default(),
+            sites: Mutex::default(),
             missed: Mutex::default(),
         }
     }
@@ -78,6 +80,24 @@ impl Sampler {
         self.stack_id(tid)
             .inspect_err(|why| *lock(&self.missed).entry(why.clone()).or_default() += 1)
             .ok()
+    }
+
+    /// A hash of the stack with this ID. Unlike the ID, it is the same in each run of a program.
+    pub fn site(&self, id: u32) -> u64 {
+        use std::hash::{DefaultHasher, Hash, Hasher};
+        *lock(&self.sites).entry(id).or_insert_with(|| {
+            let (paths, stacks) = (self.modules.paths(), lock(&self.stacks));
+            let sites = stacks.iter().find(|(_, of)| **of == id);
+            let mut hasher = DefaultHasher::new();
+            // Generated code is at another address in each run.
+            for site in sites.into_iter().flat_map(|(sites, _)| sites) {
+                if let Site::Module { number, address } = site {
+                    let name = paths.get(*number as usize).map(|path| path.file_name());
+                    (name, address).hash(&mut hasher);
+                }
+            }
+            hasher.finish()
+        })
     }
 
     /// Why [`Sampler::sample`] returned `None`, and how often.

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 
 use fuser::{Errno, INodeNo};
 
-use super::tree::{self, Result};
+use crate::capture::tree::{self, Result};
 
 /// The kernel knows a node by one number. The number of the recorded directory is in the upper
 /// bits, and the number of the node in that directory is in the lower ones.

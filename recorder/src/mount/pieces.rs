@@ -12,6 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Mutex;
 
 use super::syscall::blocked_in;
+use crate::capture::log::Stack;
 use crate::lock;
 
 const PAGE: u64 = 4096;
@@ -45,7 +46,7 @@ struct Piece {
     end: u64,
     finished: FinishedWrites,
     /// The id of the write's call stack, if it was recorded.
-    stack: Option<u32>,
+    stack: Option<Stack>,
 }
 
 /// How many writes the thread had finished when it made the request.
@@ -60,7 +61,7 @@ enum FinishedWrites {
 /// The write call that a request continues.
 #[derive(Clone, Copy)]
 pub struct WriteCall {
-    pub stack: Option<u32>,
+    pub stack: Option<Stack>,
 }
 
 impl Pieces {
@@ -94,7 +95,7 @@ impl Pieces {
     }
 
     /// Sets the call stack of the write that this thread has just begun.
-    pub fn set_stack(&self, thread: u32, stack: Option<u32>) {
+    pub fn set_stack(&self, thread: u32, stack: Option<Stack>) {
         if let Some(piece) = lock(&self.threads).last.get_mut(&thread) {
             piece.stack = stack;
         }

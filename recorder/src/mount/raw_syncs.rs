@@ -21,9 +21,9 @@ use rustix::io::Errno;
 
 use super::codes::REPORTED;
 use super::handover;
-use super::log::Caller;
 use super::shared::Shared;
 use super::turns::Turns;
+use crate::capture::log::Caller;
 use crate::sys;
 
 /// If this variable is set, there is no filter. Without privileges, a filter disables set-user-id.
@@ -184,21 +184,16 @@ fn record(shared: &Shared, device: Device, held: &seccomp_notif) {
             _ => return,
         },
     };
-    let caller = Caller {
-        stack: shared.stack_reader.get().and_then(|read| read(thread)),
-        // This thread answers no requests, so none has to stand in for it.
-        process: shared.processes.name(thread, &Turns::default()),
-    };
+    let stack = shared.stack_reader.get().and_then(|read| read(thread));
+    // This thread answers no requests, so none has to stand in for it.
+    let process = shared.processes.name(thread, &Turns::default());
+    let caller = Caller::new(thread, stack, process);
     shared.flush_memory_maps();
     let mut trees = shared.trees();
     trees.caller = caller;
     match call {
         Call::Sync | Call::Syncfs => trees.sync_all(ino),
         // It is an error only for what is not a regular file, where the call does nothing.
-        Call::SyncFileRange => drop(
-            trees
-                .at(ino)
-                .and_then(|(tree, node)| tree.sync_range(node, offset, len)),
-        ),
+        Call::SyncFileRange => drop(trees.sync_range(ino, offset, len)),
     }
 }

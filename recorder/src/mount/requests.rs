@@ -10,6 +10,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use fuser::{
@@ -19,13 +20,12 @@ use fuser::{
     ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
 
-use super::codes;
 use super::inode::Inode;
-use super::log::{Caller, WriteInfo};
-use super::node::now;
-use super::shared::{Shared, TTL};
-use super::tree::{New, NewAttributes, Result};
-use crate::recording::{By, Owner};
+use super::shared::{Shared, TTL, UNCACHED};
+use super::transfers::Write;
+use crate::capture::node::now;
+use crate::capture::tree::{Intent, New, NewAttributes, Result};
+use crate::recording::Owner;
 
 pub struct Requests {
     pub shared: Arc<Shared>,
@@ -105,7 +105,9 @@ impl Filesystem for Requests {
             | InitFlags::FUSE_CACHE_SYMLINKS
             | InitFlags::FUSE_NO_OPENDIR_SUPPORT
             | InitFlags::FUSE_HAS_IOCTL_DIR;
-        let offered = config.capabilities() & wanted;
+        let bypass = InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
+        let offered = config.capabilities() & (wanted | bypass);
+        (self.shared.can_bypass_cache).store(offered.contains(bypass), Ordering::Relaxed);
         config
             .add_capabilities(offered)
             .map_err(|_| io::ErrorKind::Unsupported)?;
@@ -244,9 +246,10 @@ impl Filesystem for Requests {
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         let name = name.to_owned();
         self.shared.change(request, move |trees| {
-            let removed = trees
-                .at(parent)
-                .and_then(|(tree, dir)| tree.unlink(dir, &name));
+            let removed = trees.at(parent).and_then(|(tree, dir)| {
+                tree.ask(Intent::Unlink((dir, &name)))?;
+                tree.unlink(dir, &name)
+            });
             reply_empty(reply, removed);
         });
     }
@@ -259,9 +262,10 @@ impl Filesystem for Requests {
         }
         let name = name.to_owned();
         self.shared.change(request, move |trees| {
-            let removed = trees
-                .at(parent)
-                .and_then(|(tree, dir)| tree.remove_dir(dir, &name));
+            let removed = trees.at(parent).and_then(|(tree, dir)| {
+                tree.ask(Intent::RemoveDir((dir, &name)))?;
+                tree.remove_dir(dir, &name)
+            });
             reply_empty(reply, removed);
         });
     }
@@ -281,6 +285,7 @@ impl Filesystem for Requests {
         self.shared.change(request, move |trees| {
             let dirs = trees.both(parent, new_parent);
             let renamed = dirs.and_then(|(tree, dir, new_dir)| {
+                tree.ask(Intent::Rename((dir, &name), (new_dir, &new_name), flags))?;
                 tree.rename((dir, &name), (new_dir, &new_name), flags)
             });
             reply_empty(reply, renamed);
@@ -298,7 +303,10 @@ impl Filesystem for Requests {
         let new_name = new_name.to_owned();
         self.shared.change(request, move |trees| {
             let nodes = trees.both(ino, new_parent);
-            let linked = nodes.and_then(|(tree, node, dir)| tree.link(node, dir, &new_name));
+            let linked = nodes.and_then(|(tree, node, dir)| {
+                tree.ask(Intent::Link(node, (dir, &new_name)))?;
+                tree.link(node, dir, &new_name)
+            });
             let attributes = linked.and_then(|()| trees.count_lookup(Inode::of(ino)));
             reply_entry(reply, attributes);
         });
@@ -321,7 +329,9 @@ impl Filesystem for Requests {
         owner: fuser::Owner,
         reply: ReplyCreate,
     ) {
-        let answer = self.shared.answer_created(request, OpenFlags(flags), reply);
+        let answer = self
+            .shared
+            .answer_created(request, parent, OpenFlags(flags), reply);
         let name = name.to_owned();
         self.shared.change(request, move |trees| {
             let created = trees.create(parent, &name, New::File, mode, owner_of(owner));
@@ -340,7 +350,9 @@ impl Filesystem for Requests {
         owner: fuser::Owner,
         reply: ReplyCreate,
     ) {
-        let answer = self.shared.answer_created(request, OpenFlags(flags), reply);
+        let answer = self
+            .shared
+            .answer_created(request, parent, OpenFlags(flags), reply);
         self.shared.change(request, move |trees| {
             let created = trees.create_unnamed(parent, mode, owner_of(owner));
             answer(created.inspect(|file| trees.opened(Inode::of(file.ino))));
@@ -366,25 +378,24 @@ impl Filesystem for Requests {
         &self,
         request: &Request,
         ino: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         offset: u64,
         size: u32,
         _: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        match self.shared.trees().read(ino, offset, size.into()) {
-            Ok(bytes) => reply.data(&bytes),
-            Err(error) => reply.error(error),
-        }
-        self.shared.done(request);
+        // A request that fills the kernel's cache, as for a memory map, has no owner.
+        let is_call = handle.0 & UNCACHED != 0 && owner.is_some();
+        self.shared
+            .read(request, ino, (offset, size.into()), is_call, reply);
     }
 
     fn write(
         &self,
         request: &Request,
         ino: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         offset: u64,
         bytes: &[u8],
         write_flags: WriteFlags,
@@ -392,54 +403,17 @@ impl Filesystem for Requests {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let len = bytes.len() as u32;
-        let answer = move |result: Result<()>| match result {
-            Ok(()) => reply.written(len),
-            Err(error) => reply.error(error),
+        let write = Write {
+            ino,
+            handle,
+            offset,
+            flags: flags.0,
         };
-        // The kernel writes back a page of a memory map. The thread that changed it is not known.
-        // This bypasses `change`, because deferred requests wait for exactly these writes.
         if write_flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
-            let mut trees = self.shared.trees();
-            trees.caller = Caller::default();
-            let file = trees.at(ino);
-            answer(file.and_then(|(tree, node)| tree.write_back(node, offset, bytes)));
-            drop(trees);
-            return self.shared.done(request);
+            self.shared.write_back(request, write, bytes, reply);
+        } else {
+            self.shared.write(request, write, bytes, reply);
         }
-        if let Inode::Output(dir) = Inode::of(ino) {
-            // The program's printed output. An event is recorded only when a line is complete.
-            let caller = self.shared.caller_if(bytes.contains(&b'\n'), request);
-            return self
-                .shared
-                .change_with(request, caller, bytes, move |trees, bytes| {
-                    answer(trees.print(dir, bytes));
-                });
-        }
-        // `RWF_DSYNC` shows in these flags, too, and `O_SYNC` includes `O_DSYNC`.
-        if flags.0 & libc::O_DSYNC != 0 {
-            let piece = offset..offset + u64::from(len);
-            self.shared.sync_ranges.wrote(request.pid(), ino.0, piece);
-        }
-        let is_direct = flags.0 & libc::O_DIRECT != 0;
-        // The kernel may split one system call into several requests. `continues` is true for all
-        // but the first, so that the log can join them. They share the call stack of the first.
-        let (stack, continues) = self.shared.write_call(request, ino, offset, len.into());
-        let info = WriteInfo {
-            by: if is_direct { By::Direct } else { By::Call },
-            continues,
-        };
-        // The program's name if it lacks our `LD_PRELOAD` library: some of its syncs go unseen.
-        let without_library = self.shared.without_library(request);
-        let caller = self.shared.caller(request, stack);
-        self.shared
-            .change_with(request, caller, bytes, move |trees, bytes| {
-                let file = trees.at(ino);
-                answer(file.and_then(|(tree, node)| tree.write(node, offset, bytes, info)));
-                if let Some(name) = without_library {
-                    trees.note_without_library(ino, name);
-                }
-            });
     }
 
     fn fsync(
@@ -461,7 +435,12 @@ impl Filesystem for Requests {
 
     fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         self.shared.change(request, move |trees| {
-            reply_empty(reply, trees.at(ino).map(|(tree, node)| tree.sync_dir(node)));
+            let synced = trees.at(ino).and_then(|(tree, node)| {
+                tree.ask(Intent::Sync(node))?;
+                tree.sync_dir(node);
+                Ok(())
+            });
+            reply_empty(reply, synced);
         });
     }
 
@@ -490,7 +469,7 @@ impl Filesystem for Requests {
     }
 
     fn statfs(&self, request: &Request, _: INodeNo, reply: ReplyStatfs) {
-        // 4 TiB, all of it free: this is not a test of full disks.
+        // 4 TiB, all of it free. A simulated full disk shows only in the calls that fail.
         reply.statfs(1 << 30, 1 << 30, 1 << 30, 1 << 30, 1 << 30, 4096, 255, 4096);
         self.shared.done(request);
     }
@@ -506,9 +485,7 @@ impl Filesystem for Requests {
         reply: ReplyEmpty,
     ) {
         self.shared.change(request, move |trees| {
-            let node = trees.at(ino);
-            let done = node.and_then(|(tree, node)| tree.allocate(node, offset, len, mode as u32));
-            reply_empty(reply, done);
+            reply_empty(reply, trees.allocate(ino, offset, len, mode as u32));
         });
     }
 
@@ -546,25 +523,13 @@ impl Filesystem for Requests {
         _: CopyFileRangeFlags,
         reply: ReplyWrite,
     ) {
-        // The reply's byte count has only 32 bits. After a short copy, the caller asks again.
-        let len = len.min(1 << 30);
-        self.shared.change(request, move |trees| {
-            let nodes = trees.both(from, to);
-            let copied = nodes.and_then(|(tree, from, to)| {
-                let copied = tree.copy((from, offset), (to, to_offset), len)?;
-                // Other filesystems sync a copy like a write, but FUSE sends no request for that.
-                let flags = to_handle.0 as i32;
-                if flags & libc::O_DSYNC != 0 && copied > 0 {
-                    let (data_only, range) = (flags != libc::O_SYNC, to_offset..to_offset + copied);
-                    tree.sync(to, data_only, Some(Vec::from([range])))?;
-                }
-                Ok(copied)
-            });
-            match copied {
-                Ok(copied) => reply.written(copied as u32),
-                Err(error) => reply.error(error),
-            }
-        });
+        let write = Write {
+            ino: to,
+            handle: to_handle,
+            offset: to_offset,
+            flags: to_handle.0 as i32,
+        };
+        self.shared.copy(request, (from, offset), write, len, reply);
     }
 
     fn setxattr(
@@ -593,7 +558,6 @@ impl Filesystem for Requests {
         self.shared.done(request);
     }
 
-    /// All `codes` but `BARRIER` come from our preloaded library, for calls that FUSE does not see.
     fn ioctl(
         &self,
         request: &Request,
@@ -605,46 +569,7 @@ impl Filesystem for Requests {
         _: u32,
         reply: ReplyIoctl,
     ) {
-        let (chunks, _) = data.as_chunks();
-        let words: Vec<u64> = chunks.iter().copied().map(u64::from_ne_bytes).collect();
-        let answer = move |result: Result<()>| match result {
-            Ok(()) => reply.ioctl(0, &[]),
-            Err(error) => reply.error(error),
-        };
-        match (code, &*words) {
-            // Asks whether stdout is recorded. If so, the library makes it line-buffered.
-            (codes::IS_OUTPUT, []) if matches!(Inode::of(ino), Inode::Output(_)) => answer(Ok(())),
-            // A shared, writable `mmap` follows. It may proceed once its stores are tracked.
-            (codes::MAPPED, []) => self.shared.map(ino, move || answer(Ok(()))),
-            // Our own helper thread waits until all earlier requests are carried out.
-            (codes::BARRIER, []) => {
-                self.shared.order.run_all_deferred();
-                answer(Ok(()));
-            }
-            // The program has called `sync` or `syncfs`.
-            (codes::SYNC_ALL, []) => {
-                return self.shared.change(request, move |trees| {
-                    trees.sync_all(ino);
-                    answer(Ok(()));
-                });
-            }
-            // The program has called `sync_file_range`.
-            (codes::SYNC_RANGE, &[offset, len]) => {
-                return self.shared.change(request, move |trees| {
-                    let node = trees.at(ino);
-                    answer(node.and_then(|(tree, node)| tree.sync_range(node, offset, len)));
-                });
-            }
-            // An `fallocate` in a mode that FUSE does not pass on.
-            (codes::ALLOCATE, &[mode, offset, len]) => {
-                return self
-                    .shared
-                    .allocate(request, ino, (mode as u32, offset, len), answer);
-            }
-            // Any other `ioctl`, such as the one from `isatty`.
-            _ => answer(Err(Errno::ENOTTY)),
-        }
-        self.shared.done(request);
+        self.shared.ioctl(request, ino, code, data, reply);
     }
 }
 

@@ -2,6 +2,7 @@
 //! out the kernel's requests in the order in which their events must be recorded.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -13,17 +14,14 @@ use fuser::{
 use super::affinity::Affinity;
 use super::inode::Inode;
 use super::keeper::{Answer, Job, Keeper};
-use super::log::Caller;
 use super::order::Order;
 use super::pieces::Pieces;
 use super::processes::Processes;
 use super::sync_ranges::{Coverage, SyncRanges};
-use super::tree::Result;
 use super::trees::Trees;
 use super::turns::Turns;
-
-/// Samples the call stack of the blocked thread with this ID. Returns the stack's number.
-pub type StackReader = Box<dyn Fn(u32) -> Option<u32> + Send + Sync>;
+use crate::capture::log::{Caller, Stack, StackReader};
+use crate::capture::tree::Result;
 
 pub struct Shared {
     pub trees: Mutex<Trees>,
@@ -40,6 +38,8 @@ pub struct Shared {
     /// A helper thread that accesses the mount's files. An answering thread would deadlock on that.
     pub keeper: Keeper,
     pub stack_reader: OnceLock<StackReader>,
+    /// Whether the kernel can map a file whose reads bypass its cache. Linux 6.6 can.
+    pub can_bypass_cache: AtomicBool,
 }
 
 impl Shared {
@@ -54,6 +54,7 @@ impl Shared {
             processes: Processes::new(preloaded_library),
             keeper: Keeper::default(),
             stack_reader: OnceLock::new(),
+            can_bypass_cache: AtomicBool::new(false),
         }
     }
 
@@ -96,9 +97,9 @@ impl Shared {
     }
 
     /// The process and stack to record with the request's events.
-    pub fn caller(&self, request: &Request, stack: Option<u32>) -> Caller {
+    pub fn caller(&self, request: &Request, stack: Option<Stack>) -> Caller {
         let process = self.processes.name(request.pid(), &self.turns);
-        Caller { stack, process }
+        Caller::new(request.pid(), stack, process)
     }
 
     /// Like `caller`, but skips the costly lookup if the request records no event.
@@ -111,7 +112,7 @@ impl Shared {
     }
 
     /// The stack of the caller, which waits until its request is answered.
-    fn stack_of(&self, request: &Request) -> Option<u32> {
+    fn stack_of(&self, request: &Request) -> Option<Stack> {
         let read_stack = self.stack_reader.get()?;
         self.turns.may_block(|| read_stack(request.pid()))
     }
@@ -136,10 +137,11 @@ impl Shared {
         reply: ReplyOpen,
     ) {
         if self.keeper.is(request.pid()) {
-            return reply.opened(KEEPER, open_flags(ino));
+            return reply.opened(KEEPER, open_flags(ino, KEEPER));
         }
         self.trees().opened(Inode::of(ino));
-        let answer = move || reply.opened(handle(flags), open_flags(ino));
+        let handle = self.handle(ino, flags);
+        let answer = move || reply.opened(handle, open_flags(ino, handle));
         if matches!(Inode::of(ino), Inode::Node(..)) && self.may_map(request, flags) {
             self.map(ino, answer);
         } else {
@@ -151,15 +153,16 @@ impl Shared {
     pub fn answer_created(
         self: &Arc<Self>,
         request: &Request,
+        parent: INodeNo,
         flags: OpenFlags,
         reply: ReplyCreate,
     ) -> impl FnOnce(Result<FileAttr>) + Send + 'static {
         let may_map = self.may_map(request, flags);
-        let (shared, handle) = (self.clone(), handle(flags));
+        let (shared, handle) = (self.clone(), self.handle(parent, flags));
         move |created| match created {
             Ok(attributes) => {
                 let ino = attributes.ino;
-                let flags = open_flags(ino);
+                let flags = open_flags(ino, handle);
                 let answer = move || reply.created(&TTL, &attributes, Generation(0), handle, flags);
                 if may_map {
                     shared.map(ino, answer);
@@ -169,6 +172,15 @@ impl Shared {
             }
             Err(error) => reply.error(error),
         }
+    }
+
+    /// The handle of a program's file has its flags `O_SYNC` and `O_DSYNC`, which can't change
+    /// later, because a request to copy bytes has only the handle. See also [`UNCACHED`].
+    fn handle(&self, ino: INodeNo, flags: OpenFlags) -> FileHandle {
+        let is_uncached = self.can_bypass_cache.load(Ordering::Relaxed)
+            && matches!(Inode::of(ino), Inode::Node(dir, _)
+                if self.trees().peek(dir).is_some_and(|tree| tree.faults.with_reads));
+        FileHandle((flags.0 & libc::O_SYNC) as u64 | if is_uncached { UNCACHED } else { 0 })
     }
 
     /// Whether the caller could store to the file through `mmap` unnoticed: it opens the file
@@ -206,9 +218,7 @@ impl Shared {
     ) {
         let shared = self.clone();
         self.change(request, move |trees| {
-            let allocated = trees
-                .at(ino)
-                .and_then(|(tree, node)| tree.allocate(node, offset, len, mode));
+            let allocated = trees.allocate(ino, offset, len, mode);
             let then: Answer = Box::new(move || answer(allocated));
             shared.keeper.ask(Job::Reload { ino: ino.0, then });
         });
@@ -221,7 +231,7 @@ impl Shared {
         ino: INodeNo,
         offset: u64,
         len: u64,
-    ) -> (Option<u32>, bool) {
+    ) -> (Option<Stack>, bool) {
         let thread = request.pid();
         let continued = || self.pieces.continued(thread, ino.0, offset, len);
         if let Some(call) = self.turns.may_block(continued) {
@@ -278,18 +288,17 @@ impl Shared {
 /// The handle of the files that the keeper thread opens.
 const KEEPER: FileHandle = FileHandle(1);
 
-/// The handle of a program's file is its flags `O_SYNC` and `O_DSYNC`, which can't change later.
-/// A request to copy bytes has only the handle.
-fn handle(flags: OpenFlags) -> FileHandle {
-    FileHandle((flags.0 & libc::O_SYNC) as u64)
-}
+/// Set in the handle of a file whose reads and writes bypass the kernel's cache, so that the fault
+/// hook sees each read.
+pub const UNCACHED: u64 = 2;
 
 /// How long the kernel may cache names and attributes: a year, since all changes go through it.
 pub const TTL: Duration = Duration::from_hours(8760);
 
 /// Program output bypasses the page cache. Other files keep their cache, and need no flush request.
-fn open_flags(ino: INodeNo) -> FopenFlags {
+fn open_flags(ino: INodeNo, handle: FileHandle) -> FopenFlags {
     match Inode::of(ino) {
+        _ if handle.0 & UNCACHED != 0 => FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_NOFLUSH,
         Inode::Output(_) => FopenFlags::FOPEN_DIRECT_IO,
         _ => FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH,
     }

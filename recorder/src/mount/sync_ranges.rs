@@ -6,8 +6,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::Mutex;
 
-use super::notes;
 use super::syscall::blocked_in;
+use crate::capture::notes;
 use crate::lock;
 
 #[derive(Default)]

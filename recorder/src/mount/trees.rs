@@ -7,18 +7,15 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::ops::Range;
-use std::sync::Arc;
 
 use fuser::{Errno, FileAttr, FileType, INodeNo};
 
 use super::inode::{Inode, root_of};
-use super::log::Caller;
-use super::node::{Dir, Kind, Node};
-use super::tree::{New, NewAttributes, Result, Tree};
-use crate::recording::{Detail, Op, Owner};
-
-/// Gets a program's output while it runs, to show it to the user.
-pub type Show = Arc<dyn Fn(&[u8]) + Send + Sync>;
+use crate::capture::log::Caller;
+use crate::capture::node::{Dir, Kind, Node};
+use crate::capture::tree::{Intent, New, NewAttributes, Result, Tree};
+use crate::capture::{Show, owner};
+use crate::recording::Owner;
 
 #[derive(Default)]
 pub struct Trees {
@@ -39,6 +36,10 @@ impl Trees {
 
     pub fn remove(&mut self, dir: u64) -> Option<Tree> {
         self.trees.remove(&dir)
+    }
+
+    pub fn peek(&self, dir: u64) -> Option<&Tree> {
+        self.trees.get(&dir)
     }
 
     /// The tree with this number, set up to attribute its next events to the current caller.
@@ -161,13 +162,15 @@ impl Trees {
         owner: Owner,
     ) -> Result<FileAttr> {
         let (tree, parent_node) = self.at(parent)?;
+        tree.ask(Intent::Create((parent_node, name), &new))?;
         let node = tree.create(parent_node, name, new, mode, owner)?;
         self.count_lookup(Inode::of(parent).sibling(node))
     }
 
     pub fn create_unnamed(&mut self, ino: INodeNo, mode: u32, owner: Owner) -> Result<FileAttr> {
-        let (tree, parent) = self.at(ino)?;
-        let node = tree.create_unnamed(parent, mode, owner);
+        let (tree, dir) = self.at(ino)?;
+        tree.ask(Intent::CreateUnnamed(dir))?;
+        let node = tree.create_unnamed(dir, mode, owner);
         self.count_lookup(Inode::of(ino).sibling(node))
     }
 
@@ -175,6 +178,9 @@ impl Trees {
         // `> /dev/stdout` truncates the output, which does nothing.
         if !matches!(Inode::of(ino), Inode::Output(_)) {
             let (tree, node) = self.at(ino)?;
+            if let Some(len) = change.len {
+                tree.ask(Intent::SetLen(node, len))?;
+            }
             tree.set_attributes(node, change)?;
         }
         self.attributes(Inode::of(ino))
@@ -191,7 +197,11 @@ impl Trees {
 
     /// Records text that a program wrote to the output file of tree `dir`.
     pub fn print(&mut self, dir: u64, text: &[u8]) -> Result<()> {
-        self.get(dir)?.log.print(text);
+        let tree = self.get(dir)?;
+        if tree.faults.is_killed {
+            return Err(Errno::EIO);
+        }
+        tree.log.print(text);
         if let Some(show) = &self.show {
             show(text);
         }
@@ -204,12 +214,29 @@ impl Trees {
         data_only: bool,
         ranges: Option<Vec<Range<u64>>>,
     ) -> Result<()> {
-        match Inode::of(ino) {
-            Inode::Output(_) => Ok(()),
-            _ => self
-                .at(ino)
-                .and_then(|(tree, node)| tree.sync(node, data_only, ranges)),
+        if let Inode::Output(_) = Inode::of(ino) {
+            return Ok(());
         }
+        let (tree, node) = self.at(ino)?;
+        tree.ask(Intent::Sync(node))?;
+        tree.sync(node, data_only, ranges)
+    }
+
+    pub fn sync_range(&mut self, ino: INodeNo, offset: u64, len: u64) -> Result<()> {
+        let (tree, node) = self.at(ino)?;
+        tree.ask(Intent::SyncRange(node))?;
+        tree.sync_range(node, offset, len)
+    }
+
+    pub fn allocate(&mut self, ino: INodeNo, offset: u64, len: u64, mode: u32) -> Result<()> {
+        let (tree, node) = self.at(ino)?;
+        tree.ask(Intent::Allocate {
+            node,
+            offset,
+            len,
+            mode,
+        })?;
+        tree.allocate(node, offset, len, mode)
     }
 
     /// Records `syncfs` in the tree that contains `ino`, or `sync` in all trees if it is the root.
@@ -219,10 +246,11 @@ impl Trees {
             if matches!(inode, Inode::Root) || matches!(inode, Inode::Node(of, _) if of == *dir) {
                 tree.record_stats();
                 tree.log.caller = self.caller.clone();
-                tree.log.push(Op::SyncAll);
-                match inode {
-                    Inode::Node(_, node) => tree.record_place(node),
-                    _ => tree.log.add_detail(|at| Detail::Within { at, path: None }),
+                if tree.ask(Intent::SyncAll).is_ok() {
+                    tree.sync_all(match inode {
+                        Inode::Node(_, node) => Some(node),
+                        _ => None,
+                    });
                 }
             }
         }
@@ -249,14 +277,6 @@ impl Trees {
         tree.list(node, after, &mut |at, node, kind, name| {
             add(at, inode.sibling(node).ino(), kind, name)
         })
-    }
-}
-
-/// The owner of the files that the recorder itself creates.
-pub fn owner() -> Owner {
-    Owner {
-        uid: rustix::process::geteuid().as_raw(),
-        gid: rustix::process::getegid().as_raw(),
     }
 }
 

@@ -8,8 +8,9 @@ use std::process::Command;
 use std::sync::Arc;
 
 use super::interpreter::code_paths;
+use crate::capture::Show;
 use crate::mount::codes::{PERL_SWITCH, PYTHON_SWITCH};
-use crate::mount::{Show, variable};
+use crate::mount::variable;
 
 /// What to run, and where.
 #[derive(Clone)]

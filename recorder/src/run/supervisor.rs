@@ -10,7 +10,6 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{CWD, Mode, OFlags, RawDir, openat};
@@ -46,14 +45,14 @@ impl Supervised {
     }
 
     /// Waits until the program has ended, and everything that it started is killed. This happens at
-    /// once when `stop` becomes true.
-    pub fn wait(mut self, stop: &AtomicBool) -> io::Result<End> {
+    /// once when `stop` returns true.
+    pub fn wait(mut self, stop: &dyn Fn() -> bool) -> io::Result<End> {
         loop {
             let ready = poll(
                 &mut [PollFd::new(&self.socket, PollFlags::IN)],
                 Some(&STOP_INTERVAL),
             );
-            if stop.load(Ordering::Relaxed) {
+            if stop() {
                 self.socket.shutdown(std::net::Shutdown::Write)?;
                 self.supervisor.wait()?;
                 return Ok(End::Stopped);

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods)] // These tests use real files.
 
 mod fidelity;
+mod hook;
 mod operations;
 mod programs;
 mod real_directory;

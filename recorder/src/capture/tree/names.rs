@@ -1,4 +1,4 @@
-//! Handles the FUSE requests that change names: create, link, delete and rename. Each changes the
+//! Carries out the calls that change names: create, link, delete and rename. Each changes the
 //! in-memory tree of a recorded directory, and adds an event to the recording (`self.log`). `ino`
 //! and `parent` are the numbers of *nodes*: files, links or directories.
 
@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use fuser::{Errno, FileType, RenameFlags};
 
 use super::{NAME_LEN_MAX, New, Result, Tree};
-use crate::mount::node::{Dir, File, Kind, Node, now};
+use crate::capture::node::{Dir, File, Kind, Node, now};
 use crate::recording::{Op, Owner};
 
 impl Tree {
@@ -76,6 +76,9 @@ impl Tree {
         };
         let ino = self.add(Node::new(kind, mode, owner));
         self.link_node(ino, parent, &name)?;
+        if matches!(op, Op::CreateDir { .. }) {
+            self.space.take(ino, 0, 1);
+        }
         // `log.owners` lists the paths whose owner is not the default, `self.owner`. A deleted file
         // stays listed, so a new file at its path must replace that entry, even with the default.
         if owner != self.owner || !self.log.owners.is_empty() {
@@ -133,10 +136,12 @@ impl Tree {
 
     fn unlink_node(&mut self, ino: u64, parent: u64, name: &str) -> Result<()> {
         let is_dir = self.node(ino)?.file_type() == FileType::Directory;
+        let path = self.path_in(parent, name).ok();
         let dir = self.dir_mut(parent)?;
         dir.remove(name);
         dir.subdirs -= u32::from(is_dir);
         let node = self.node_mut(ino)?;
+        node.last_path = path;
         node.names
             .retain(|(dir, known)| (*dir, &**known) != (parent, name));
         node.changed = now();

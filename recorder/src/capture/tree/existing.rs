@@ -7,9 +7,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::{ROOT, Result, Tree};
-use crate::mount::content::{Bytes, Content};
-use crate::mount::log::Log;
-use crate::mount::node::{Dir, File, Kind, Node};
+use crate::capture::content::{Bytes, Content};
+use crate::capture::log::Log;
+use crate::capture::node::{Dir, File, Kind, Node};
 use crate::recording::{Existing, FileId, Node as Listed, Op, Owner};
 
 /// The list of files contradicts itself.

@@ -1,4 +1,4 @@
-//! An inode of the recorder's in-memory FUSE filesystem: a file, directory, symlink, FIFO or
+//! An inode of a recorded directory, in memory: a file, directory, symlink, FIFO or
 //! socket. `tree.rs` holds the nodes, and they refer to each other by number.
 
 use std::collections::BTreeMap;
@@ -18,6 +18,8 @@ pub struct Node {
     /// The parent directory and the name, for each hard link. Empty for the root of the tree, and
     /// for a file that was deleted while it was open.
     pub names: Vec<(u64, String)>,
+    /// For messages about a file that is deleted and still open.
+    pub last_path: Option<String>,
     /// The kernel's reference count: FUSE lookups minus forgets.
     pub lookups: u64,
     /// The number of open handles.
@@ -117,6 +119,7 @@ impl Node {
             mode: mode & 0o7777,
             owner,
             names: Vec::new(),
+            last_path: None,
             lookups: 0,
             opens: 0,
             accessed: now,

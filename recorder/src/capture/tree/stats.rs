@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use afterimage_disk::disk::{SimFs, Stat};
 
 use super::{NewAttributes, Result, Tree};
-use crate::mount::node::{Kind, Node, now};
+use crate::capture::node::{Kind, Node, now};
 use crate::recording::{Detail, Op, Owner};
 
 impl Tree {

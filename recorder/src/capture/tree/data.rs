@@ -1,4 +1,4 @@
-//! File data operations in a recorded directory (a `Tree`), called for FUSE requests. Changes are
+//! File data operations in a recorded directory (a `Tree`). Changes are
 //! applied to the file in memory, and recorded as events in `self.log`, which also stores the
 //! written bytes. `ino` is a node's number within this tree.
 
@@ -7,10 +7,10 @@ use std::ops::Range;
 use fuser::Errno;
 use rustix::fs::FallocateFlags;
 
-use super::{Result, Tree};
-use crate::mount::content::Content;
-use crate::mount::log::WriteInfo;
-use crate::mount::node::{File, Kind};
+use super::{Intent, Result, Tree};
+use crate::capture::content::Content;
+use crate::capture::log::WriteInfo;
+use crate::capture::node::{File, Kind};
 use crate::recording::{Allocate, By, Detail, FileId, Op};
 
 /// A disk writes this many bytes completely or not at all.
@@ -45,6 +45,7 @@ impl Tree {
         let position_in_log = self.log.write(file, offset, bytes, info);
         let content = &mut self.file_mut(ino)?.content;
         content.write(offset, bytes.len() as u64, position_in_log);
+        self.space.take(ino, offset, bytes.len() as u64);
         Ok(())
     }
 
@@ -74,8 +75,12 @@ impl Tree {
     pub(super) fn set_len(&mut self, ino: u64, len: u64) -> Result<()> {
         let file = self.touch_file(ino)?;
         if file.content.len() != len {
+            let is_shorter = len < file.content.len();
             file.content.set_len(len);
             let file = file.id;
+            if is_shorter {
+                self.space.free(ino, len..u64::MAX);
+            }
             self.log.push(Op::SetLen { file, len });
         }
         Ok(())
@@ -120,6 +125,12 @@ impl Tree {
             Allocate::Collapse | Allocate::Insert => return Err(Errno::EINVAL),
         }
         let file = file.id;
+        match how {
+            Allocate::PunchHole => drop(self.space.free(ino, offset..end)),
+            Allocate::Collapse => self.space.move_tail(ino, end, offset),
+            Allocate::Insert => self.space.move_tail(ino, offset, end),
+            _ => self.space.take(ino, offset, len),
+        }
         self.log.push(Op::Allocate {
             file,
             offset,
@@ -145,7 +156,16 @@ impl Tree {
     /// `copy_file_range`: `from` and `to` are `(ino, offset)`. Returns the number of bytes copied.
     pub fn copy(&mut self, from: (u64, u64), to: (u64, u64), len: u64) -> Result<u64> {
         let ((from_ino, from_offset), (to_ino, to_offset)) = (from, to);
-        let bytes = self.read(from_ino, from_offset, len)?;
+        let mut bytes = self.read(from_ino, from_offset, len)?;
+        let write = Intent::Write {
+            node: to_ino,
+            offset: to_offset,
+            len: bytes.len() as u64,
+            continues: false,
+        };
+        if let Some(short) = self.ask(write)? {
+            bytes.truncate(short as usize);
+        }
         if !bytes.is_empty() {
             self.write(to_ino, to_offset, &bytes, WriteInfo::default())?;
         }

@@ -1,4 +1,4 @@
-//! The recording in progress. The FUSE mount adds each file operation and each printed line of the
+//! The recording in progress. A back end adds each file operation and each printed line of the
 //! program here, in order, with the bytes that were written.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,15 +27,37 @@ pub struct Log {
     pub caller: Caller,
     printed: Printed,
     next_file: u64,
+    operations: u32,
 }
 
-/// The thread that made the current FUSE request.
+/// The number of a call stack, and its [`Call::site`](super::Call::site).
+pub type Stack = (u32, Option<u64>);
+
+/// Samples the call stack of the blocked thread with this ID.
+pub type StackReader = Box<dyn Fn(u32) -> Option<Stack> + Send + Sync>;
+
+/// The thread that made the current call.
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
+    /// 0 if it is not known.
+    pub thread: u32,
+    /// See [`Call::site`](super::Call::site).
+    pub site: Option<u64>,
     /// An index into the recording's table of stack traces.
     pub stack: Option<u32>,
     /// The name of its program.
     pub process: Option<Arc<str>>,
+}
+
+impl Caller {
+    pub fn new(thread: u32, stack: Option<Stack>, process: Option<Arc<str>>) -> Caller {
+        Caller {
+            thread,
+            site: stack.and_then(|(_, site)| site),
+            stack: stack.map(|(number, _)| number),
+            process,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -77,8 +99,13 @@ impl Log {
     }
 
     pub fn push(&mut self, op: Op) {
-        let event = self.event(op, /* continues */ false);
-        self.events.push(event);
+        self.add(op, /* continues */ false);
+    }
+
+    /// The number of the last operation, as in
+    /// [`Recording::numbers`](crate::recording::Recording::numbers).
+    pub fn operations(&self) -> u32 {
+        self.operations
     }
 
     /// Adds a detail of the last event. `detail` gets the number of events.
@@ -86,18 +113,22 @@ impl Log {
         self.details.push(detail(self.events.len()));
     }
 
-    fn event(&self, op: Op, continues: bool) -> Event {
-        Event {
+    fn add(&mut self, op: Op, continues: bool) {
+        self.operations += u32::from(op.is_numbered() && !continues);
+        tracing::trace!(number = self.operations, thread = self.caller.thread, ?op);
+        self.events.push(Event {
             op,
             stack: self.caller.stack,
             process: self.caller.process.as_deref().map(str::to_owned),
             continues,
-        }
+        });
     }
 
     /// Counts something that was refused, or that can't be recorded.
     pub fn note(&mut self, what: impl Into<String>) {
-        *self.notes.entry(what.into()).or_default() += 1;
+        let what = what.into();
+        tracing::debug!(what, "note");
+        *self.notes.entry(what).or_default() += 1;
     }
 
     /// Records a write. Returns the position of the data in `self.bytes`.
@@ -117,8 +148,7 @@ impl Log {
                 data: data.start + joined..data.end,
                 by: info.by,
             };
-            let event = self.event(op, info.continues);
-            self.events.push(event);
+            self.add(op, info.continues);
         }
         at
     }
@@ -157,11 +187,16 @@ impl Log {
         self.printed.cut_mid_line |= lines > 1 && !text.ends_with(b"\n");
     }
 
-    /// Called when the program has exited. Flushes its last line, and adds warnings.
-    pub fn end(&mut self) {
+    /// Called when the program has exited. Flushes its last line.
+    pub fn end_output(&mut self) {
         if !self.printed.line.is_empty() {
             self.end_line();
         }
+    }
+
+    /// Called when the recording ends. Adds warnings.
+    pub fn end(&mut self) {
+        self.end_output();
         // A printed line promises that earlier work is durable, so buffered output hides losses.
         // `is_numbered` excludes prints, changes of mode, and stores to memory maps.
         let last_operation = self.events.iter().rposition(|event| event.op.is_numbered());

@@ -1,7 +1,8 @@
 //! A recorded directory with everything below it, in memory, and the `log` of operations on it. The
-//! methods carry out FUSE requests. The kernel has already checked the permissions and resolved the
-//! path, so they take node numbers (`ino`), which are local to this tree.
+//! methods carry out a program's calls. The kernel has already checked the permissions and resolved
+//! the path, so they take node numbers (`ino`), which are local to this tree.
 
+mod ask;
 mod data;
 mod existing;
 mod names;
@@ -13,10 +14,13 @@ use std::time::SystemTime;
 
 use fuser::{Errno, FileType};
 
+use super::Changes;
 use super::log::Log;
 use super::node::{Dir, File, Kind, Node};
+use super::space::Space;
 use crate::recording::{Detail, Op, Owner};
 
+pub use ask::Intent;
 pub use existing::TreeError;
 
 /// The number of the recorded directory itself.
@@ -31,6 +35,8 @@ pub struct Tree {
     /// The owner of everything that was not given to another owner.
     owner: Owner,
     pub log: Log,
+    pub faults: ask::Faults,
+    space: Space,
     nodes: BTreeMap<u64, Node>,
     last_node: u64,
     /// The nodes whose owner or times have changed since `record_stats`.
@@ -67,10 +73,26 @@ impl Tree {
         Tree {
             owner,
             log: Log::default(),
+            faults: ask::Faults::default(),
+            space: Space::default(),
             nodes: BTreeMap::from([(ROOT, root)]),
             last_node: ROOT,
             changed_stats: vec![ROOT],
         }
+    }
+
+    /// What was done. Call this when the processes that use the directory have ended.
+    pub fn into_changes(mut self) -> (Changes, Vec<Detail>) {
+        self.record_stats();
+        let mut log = self.log;
+        log.end();
+        let changes = Changes {
+            events: log.events,
+            data: log.bytes.into_written(),
+            owners: log.owners,
+            notes: log.notes,
+        };
+        (changes, log.details)
     }
 
     pub fn node(&self, ino: u64) -> Result<&Node> {
@@ -135,10 +157,12 @@ impl Tree {
 
     /// Counts that the node was closed once. Returns whether it is no longer open.
     pub fn closed(&mut self, ino: u64) -> bool {
-        self.node_mut(ino).is_ok_and(|node| {
+        let is_closed = self.node_mut(ino).is_ok_and(|node| {
             node.opens = node.opens.saturating_sub(1);
             node.opens == 0
-        })
+        });
+        self.drop_unused(ino);
+        is_closed
     }
 
     pub fn read_link(&self, ino: u64) -> Result<&str> {
@@ -179,8 +203,14 @@ impl Tree {
     /// Frees a node that has no name and that the kernel has forgotten. The kernel does not forget
     /// nodes that are open.
     fn drop_unused(&mut self, ino: u64) {
-        let is_unused = |node: &Node| node.names.is_empty() && node.lookups == 0;
-        if self.nodes.get(&ino).is_some_and(is_unused) {
+        let is_deleted = |node: &&Node| ino != ROOT && node.names.is_empty();
+        let Some(node) = self.nodes.get(&ino).filter(is_deleted) else {
+            return;
+        };
+        if node.opens == 0 {
+            self.space.free(ino, 0..u64::MAX);
+        }
+        if node.lookups == 0 {
             self.nodes.remove(&ino);
         }
     }
@@ -258,6 +288,15 @@ impl Tree {
     pub fn record_place(&mut self, ino: u64) {
         if let path @ Some(_) = self.path(ino) {
             self.log.add_detail(|at| Detail::Within { at, path });
+        }
+    }
+
+    /// `syncfs` on a node, or `sync`.
+    pub fn sync_all(&mut self, ino: Option<u64>) {
+        self.log.push(Op::SyncAll);
+        match ino {
+            Some(ino) => self.record_place(ino),
+            None => self.log.add_detail(|at| Detail::Within { at, path: None }),
         }
     }
 

@@ -1,0 +1,45 @@
+//! What the recorder's back ends have in common. A back end tells a `tree::Tree` what a program
+//! does to its directory. The tree keeps the files in memory and adds each operation to its `log`,
+//! which numbers them.
+//!
+//! Before a call takes effect, the back end passes it to `Tree::ask`. That describes it as a
+//! [`Call`] to the [`FaultHook`], if there is one, which may fail it or kill the program.
+
+pub mod content;
+mod hook;
+pub mod log;
+pub mod node;
+pub mod notes;
+mod space;
+pub mod tree;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::recording::{Event, Owner};
+
+pub use hook::{Call, CallKind, Decision, FaultHook};
+
+/// Gets a program's output while it runs, to show it to the user.
+pub type Show = Arc<dyn Fn(&[u8]) + Send + Sync>;
+
+/// What was done in a recorded directory.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Changes {
+    /// Paths are relative to the directory.
+    pub events: Vec<Event>,
+    /// All written bytes. Events refer to ranges of them.
+    pub data: Vec<u8>,
+    /// See [`Recording::owners`](crate::recording::Recording::owners).
+    pub owners: BTreeMap<String, Owner>,
+    /// What was refused or could not be recorded, and how often.
+    pub notes: BTreeMap<String, u64>,
+}
+
+/// The owner of the files that the recorder itself creates.
+pub fn owner() -> Owner {
+    Owner {
+        uid: rustix::process::geteuid().as_raw(),
+        gid: rustix::process::getegid().as_raw(),
+    }
+}

@@ -1,0 +1,256 @@
+//! The steps of a recording: choose a back end, prepare a directory, run programs in it, and
+//! collect the result. [`record`](super::record) takes them all in turn.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use rustix::fs::{MemfdFlags, OFlags, fcntl_setfl, memfd_create};
+
+use super::supervisor::Supervised;
+use super::{Program, RecordError, print_at_once, program};
+use crate::capture::FaultHook;
+use crate::mount::{Dir, Mount};
+use crate::recording::{Detail, Disks, End, Existing, Recording};
+use crate::source::Sampler;
+use crate::sys;
+
+/// How much of a program's standard error is kept, from its end.
+const STDERR_LEN_MAX: u64 = 64 << 10;
+
+/// A back end, and what is known about the code of the programs that ran in it. It serves one
+/// [`Session`] at a time.
+pub struct Recorder {
+    mount: Mount,
+    sampler: Arc<Sampler>,
+    /// What a setup prints is discarded.
+    pub is_setup_quiet: bool,
+}
+
+/// A recording in progress.
+pub struct Session<'a> {
+    recorder: &'a Recorder,
+    dir: Dir,
+    command: Vec<String>,
+    before: Vec<Existing>,
+    disks: Disks,
+    end: End,
+}
+
+#[derive(Debug, Default)]
+pub struct RunOptions {
+    pub time_limit: Option<Duration>,
+    /// Standard error goes to [`Run::stderr`], and the output is not shown.
+    pub quiet: bool,
+    /// `None`: that of this process.
+    pub stdin: Option<File>,
+}
+
+/// How one run of a program went.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Run {
+    pub end: End,
+    /// The program was stopped at its time limit.
+    pub timed_out: bool,
+    /// The program was killed by the fault hook.
+    pub killed: bool,
+    pub stderr: String,
+    /// The indexes of its events in the recording.
+    pub events: Range<usize>,
+}
+
+impl Recorder {
+    pub fn new(_program: &Program) -> Result<Recorder, RecordError> {
+        let mount = Mount::new()?;
+        let sampler = Arc::new(Sampler::new(&mount.path()));
+        let stacks = sampler.clone();
+        mount.set_site_reader(Box::new(move |thread| {
+            let stack = stacks.sample(thread)?;
+            Some((stack, Some(stacks.site(stack))))
+        }));
+        Ok(Recorder {
+            mount,
+            sampler,
+            is_setup_quiet: false,
+        })
+    }
+
+    /// Makes an empty directory, and runs the program's setup in it. `None`: it was stopped.
+    pub fn prepare(
+        &self,
+        program: &Program,
+        stop: &AtomicBool,
+    ) -> Result<Option<Session<'_>>, RecordError> {
+        let disks = Disks::new(&program.disks).map_err(io::Error::from)?;
+        let dir = self.mount.put(&[], Arc::default())?;
+        if let Some(setup) = &program.setup {
+            let mut command = program::shell(setup, &relative_to(program)?);
+            // Printed lines count as promises of durability, so keep the setup's out of the recording.
+            command
+                .current_dir(dir.path())
+                .stdin(Stdio::null())
+                .stdout(io::stderr());
+            if self.is_setup_quiet {
+                command.stdout(Stdio::null()).stderr(Stdio::null());
+            }
+            let failed = match start(command, setup)?.wait(&|| stop.load(Ordering::Relaxed))? {
+                End::Exit(0) => None,
+                End::Exit(status) => Some(format!("exit status {status}")),
+                End::Signal(signal) => Some(format!("signal {signal}")),
+                End::Stopped => return Ok(None),
+            };
+            if let Some(how) = failed {
+                return Err(RecordError::Setup(how));
+            }
+        }
+        // Drops the setup's events. The files that it left are the recording's initial state.
+        let before = dir.with_tree(|tree| tree.restart()).unwrap_or_default();
+        let text = |word: &OsString| word.to_string_lossy().into_owned();
+        Ok(Some(Session {
+            recorder: self,
+            dir,
+            command: program.command.iter().map(text).collect(),
+            before,
+            disks,
+            end: End::Stopped,
+        }))
+    }
+
+    /// An error says that calls were not answered correctly.
+    pub fn close(self) -> io::Result<()> {
+        self.mount.close()
+    }
+}
+
+impl Session<'_> {
+    /// Sets the hook for the runs from now on. `with_reads`: it is also asked about reads.
+    pub fn set_hook(&mut self, hook: FaultHook, with_reads: bool) {
+        self.dir.with_tree(|tree| tree.set_hook(hook, with_reads));
+    }
+
+    /// Runs a program to its end, and kills the processes that it leaves. A further run finds the
+    /// files as they are, as after a restart without a power cut.
+    pub fn run(
+        &mut self,
+        program: &Program,
+        options: RunOptions,
+        stop: &AtomicBool,
+    ) -> Result<Run, RecordError> {
+        let (mount, dir) = (&self.recorder.mount, &self.dir);
+        let command = program::command(&program.command, &relative_to(program)?, dir.path());
+        let mut command = command.ok_or(RecordError::NoProgram)?;
+        command.envs(program.environment.iter().cloned());
+        print_at_once(&mut command); // A buffered line would be recorded after later operations.
+        if let Some(stdin) = options.stdin {
+            command.stdin(stdin);
+        }
+        let stderr = options.quiet.then(|| capture_stderr(&mut command));
+        let stderr = stderr.transpose()?;
+        let first_event = dir.with_tree(|tree| tree.log.events.len());
+        let deadline = options
+            .time_limit
+            .and_then(|limit| sys::now().checked_add(limit));
+        let is_late = || deadline.is_some_and(|deadline| sys::now() >= deadline);
+        let must_stop = || stop.load(Ordering::Relaxed) || is_late();
+
+        command.stdout(dir.output(program.show.clone().filter(|_| !options.quiet))?);
+        let has_library = mount.preload(&mut command);
+        let mut raw_syncs = mount.watch_raw_syncs(&mut command)?;
+        let running = start(command, &program.command[0].to_string_lossy())?;
+        let end = running.wait(&|| must_stop() || dir.is_killed())?;
+        let saw_raw_syncs = raw_syncs.end()?;
+        let (killed, events) = dir.with_tree(|tree| {
+            if saw_raw_syncs {
+                tree.log.without_library.clear(); // Their syncs were seen after all.
+            } else if has_library {
+                tree.log.note("without seccomp, sync_file_range, syncfs and sync are not seen unless libc makes them");
+            } else {
+                tree.log.note("sync_file_range, syncfs and sync are not seen on this machine");
+            }
+            tree.log.end_output();
+            let killed = std::mem::take(&mut tree.faults.is_killed);
+            (killed, first_event..tree.log.events.len())
+        });
+        self.end = if killed {
+            End::Signal(libc::SIGKILL)
+        } else {
+            end
+        };
+        tracing::debug!(end = ?self.end, ?events, "the program has ended");
+        Ok(Run {
+            end: self.end.clone(),
+            timed_out: self.end == End::Stopped && is_late(),
+            killed,
+            stderr: stderr.as_ref().map(tail).transpose()?.unwrap_or_default(),
+            events,
+        })
+    }
+
+    pub fn finish(self) -> Result<Recording, RecordError> {
+        let (mut changes, mut details) = self.dir.take_with_details();
+        details.splice(..0, Detail::directory(self.dir.path()));
+        drop(self.dir);
+        let sampler = &self.recorder.sampler;
+        let stacks = sampler.frames();
+        if stacks.is_empty() {
+            for why in sampler.missed().into_keys() {
+                let note = format!("no lines of the source: {why}");
+                changes.notes.insert(note, /* count */ 1);
+            }
+        }
+        let mut recording = Recording {
+            command: self.command,
+            before: self.before,
+            events: changes.events,
+            data: changes.data,
+            stacks,
+            owners: changes.owners,
+            notes: changes.notes,
+            end: self.end,
+        };
+        recording.set_details(&details);
+        // A program that failed may not have got to its disks, and its failure is the error to report.
+        if let Err(error) = recording.set_disks(&self.disks)
+            && recording.end != End::Stopped
+            && !matches!(
+                crate::succeeded(&recording),
+                Err(crate::TestError::Failed { .. })
+            )
+        {
+            return Err(io::Error::from(error).into());
+        }
+        Ok(recording)
+    }
+}
+
+fn relative_to(program: &Program) -> io::Result<PathBuf> {
+    program.from.clone().map_or_else(std::env::current_dir, Ok)
+}
+
+fn start(command: Command, program: &str) -> Result<Supervised, RecordError> {
+    let program = program.to_owned();
+    Supervised::start(command).map_err(|source| RecordError::Start { program, source })
+}
+
+/// A file in memory, because a pipe would need a thread that reads it.
+fn capture_stderr(command: &mut Command) -> io::Result<File> {
+    let file = File::from(memfd_create("stderr", MemfdFlags::CLOEXEC)?);
+    fcntl_setfl(&file, OFlags::APPEND)?;
+    command.stderr(file.try_clone()?);
+    Ok(file)
+}
+
+fn tail(file: &File) -> io::Result<String> {
+    let len = file.metadata()?.len();
+    let mut bytes = vec![0; len.min(STDERR_LEN_MAX) as usize];
+    file.read_exact_at(&mut bytes, len.saturating_sub(STDERR_LEN_MAX))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
