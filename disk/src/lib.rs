@@ -10,6 +10,7 @@
 //! - [`explain`] finds out which sync is missing in a recorded run of a store or program.
 
 mod choices;
+mod data_file;
 pub mod disk;
 pub mod explain;
 pub mod explore;

@@ -21,6 +21,19 @@ pub fn grouped(n: u64) -> String {
     text
 }
 
+/// `512 MiB`, `1.5 GiB`: rounded down.
+pub fn bytes_in_words(bytes: u64) -> String {
+    let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
+    let Some((shift, unit)) = units.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
+        return plural(bytes, "byte");
+    };
+    let whole = grouped(bytes >> shift);
+    match (bytes % (1 << shift) * 10) >> shift {
+        0 => format!("{whole} {unit}"),
+        tenths => format!("{whole}.{tenths} {unit}"),
+    }
+}
+
 /// `1.25 s`.
 pub fn seconds(time: Duration) -> String {
     format!("{}.{:02} s", time.as_secs(), time.subsec_millis() / 10)

@@ -9,6 +9,8 @@
 //! A printed line is a *promise*: after a later crash, the user's check may expect it to hold.
 //! `Player` replays a recording on a simulated disk, where `explain` searches for missing syncs.
 
+mod backed;
+mod bounds;
 mod details;
 mod disks;
 mod file;
@@ -27,9 +29,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3Default;
 
+use file::Hashed;
+
+#[doc(hidden)]
+pub use crate::data_file::DataFile;
 pub use crate::disk::Allocate;
+#[doc(hidden)]
+pub use backed::{BackedRecording, RESIDENT_MAX};
 pub use details::Detail;
 pub use disks::{DiskError, Disks};
 #[doc(hidden)]
@@ -386,12 +393,16 @@ impl Recording {
     /// A hash of what was done to which files. When, by whom, and where in the source it was done
     /// does not count.
     pub fn fingerprint(&self) -> u64 {
-        let mut hasher = Xxh3Default::new();
-        hasher.update(format!("{:?}", self.before).as_bytes());
+        let whole = self.whole().expect("the recording has its bytes");
+        let mut hashed = Hashed::new(std::io::sink());
+        let hasher = &mut hashed.hasher;
+        hasher.update(format!("{:?}", whole.before()).as_bytes());
         for event in &self.events {
-            hasher.update(format!("{:?}", event.op).as_bytes());
+            hasher.update(format!("{:?}", whole.op(&event.op)).as_bytes());
         }
-        hasher.update(self.written());
+        let copied = whole.copy_to(&mut hashed);
+        copied.expect("the scratch file can be read back");
+        let hasher = &mut hashed.hasher;
         for detail in self.details().filter(|detail| !detail.is_stat()) {
             hasher.update(&serde_json::to_vec(&detail).expect("a detail is plain data"));
         }

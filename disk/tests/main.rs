@@ -5,9 +5,11 @@ mod disks;
 mod explain;
 mod lines;
 mod litmus;
+mod memory;
 mod own_store;
 mod programs;
 mod redb;
+mod script;
 #[cfg(unix)]
 mod std_fs;
 #[cfg(unix)]

@@ -138,6 +138,18 @@ impl State {
         }
     }
 
+    /// Makes a file durable as of the operation `last`, with the part of the log that this needs.
+    pub fn sync_file_until(&mut self, inode: u64, last: OpId) {
+        let volume = self.file(inode).volume;
+        self.touch(inode).sync_until(last);
+        self.after_sync(inode);
+        match (self.profile.log, self.profile.tear) {
+            (MetadataLog::Whole, Tear::Journal) => self.write_log_with_data(volume, last),
+            (MetadataLog::Whole, _) => self.write_log(volume, |op| op <= last),
+            (MetadataLog::None | MetadataLog::File, _) => (),
+        }
+    }
+
     /// Commits a log that also holds data, up to the operation `last`.
     fn write_log_with_data(&mut self, volume: Volume, last: OpId) {
         self.persist_only_names(None, |pending| {

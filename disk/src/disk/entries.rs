@@ -4,6 +4,7 @@
 use std::ops::ControlFlow;
 
 use super::SimFs;
+use super::group::{GROUP, GROUP_BYTES, Group};
 use super::image::{SECTOR, start_of};
 use super::tree::{Node, Special};
 
@@ -82,21 +83,37 @@ impl SimFs {
         };
         let mut extent = Vec::new();
         let mut from = 0;
-        for (sector, data) in image.iter().filter(|(_, data)| !data.is_zero()) {
-            let offset = start_of(sector);
-            if offset >= len {
-                break;
+        let mut stored = [0; GROUP_BYTES];
+        for (number, group) in image.groups() {
+            if let Group::Stored(_) = group {
+                group.read(&mut stored);
             }
-            let bytes = &data.bytes()[..(len - offset).min(SECTOR as u64) as usize];
-            let next = from + extent.len() as u64;
-            if !extent.is_empty() && (next != offset || extent.len() + bytes.len() > max) {
-                visit(from, &extent)?;
-                extent.clear();
+            for index in 0..GROUP as usize {
+                let bytes = match group {
+                    Group::Resident(sectors) => match &sectors[index] {
+                        Some(data) if !data.is_zero() => data.bytes(),
+                        _ => continue,
+                    },
+                    Group::Stored(_) => match &stored.as_chunks().0[index] {
+                        bytes if *bytes != [0; SECTOR] => bytes,
+                        _ => continue,
+                    },
+                };
+                let offset = start_of(number * GROUP + index as u32);
+                if offset >= len {
+                    break;
+                }
+                let bytes = &bytes[..(len - offset).min(SECTOR as u64) as usize];
+                let next = from + extent.len() as u64;
+                if !extent.is_empty() && (next != offset || extent.len() + bytes.len() > max) {
+                    visit(from, &extent)?;
+                    extent.clear();
+                }
+                if extent.is_empty() {
+                    from = offset;
+                }
+                extent.extend_from_slice(bytes);
             }
-            if extent.is_empty() {
-                from = offset;
-            }
-            extent.extend_from_slice(bytes);
         }
         if extent.is_empty() {
             ControlFlow::Continue(())

@@ -62,7 +62,13 @@ impl Freed {
 
     /// Adds the sectors of a file that was deleted.
     pub fn push_all(&mut self, image: &Image) {
-        for (sector, data) in image.iter() {
+        // Only the last ones would stay, and a large file need not be paged in for them.
+        let sectors = image.iter().rev().filter(|(_, data)| !data.is_zero());
+        let first = sectors
+            .take(CAPACITY)
+            .last()
+            .map_or(u32::MAX, |(sector, _)| sector);
+        for (sector, data) in image.range(first..u32::MAX) {
             self.push(sector, data.clone());
         }
     }

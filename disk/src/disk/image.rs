@@ -7,6 +7,8 @@ use std::sync::{Arc, LazyLock};
 use imbl::OrdMap;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::group::{GROUP, Group};
+
 /// The size of a filesystem block in bytes.
 pub(super) const BLOCK: u64 = 4096;
 
@@ -43,14 +45,20 @@ static ZEROS: LazyLock<Arc<SectorData>> = LazyLock::new(|| {
     })
 });
 
+#[inline]
+fn hash_of(bytes: &[u8; SECTOR]) -> u64 {
+    if *bytes == [0; SECTOR] {
+        return 0;
+    }
+    xxh3_64(bytes).max(1)
+}
+
 impl SectorData {
     pub fn new(bytes: [u8; SECTOR]) -> Arc<Self> {
-        if bytes == [0; SECTOR] {
-            return Self::zeros();
+        match hash_of(&bytes) {
+            0 => Self::zeros(),
+            hash => Arc::new(SectorData { hash, bytes }),
         }
-        // 0 is reserved for zeros.
-        let hash = xxh3_64(&bytes).max(1);
-        Arc::new(SectorData { hash, bytes })
     }
 
     /// The sector `old`, or a hole, with `part` written at byte `from`.
@@ -81,6 +89,10 @@ impl SectorData {
         self.hash == 0
     }
 
+    pub fn hash(&self) -> u64 {
+        self.hash
+    }
+
     pub fn bytes(&self) -> &[u8; SECTOR] {
         &self.bytes
     }
@@ -98,11 +110,6 @@ impl SectorData {
     }
 }
 
-/// Sectors are grouped, so that changing a copy of an image copies only one group (16 KiB of the
-/// file) and the tree nodes above it.
-const GROUP: u32 = 32;
-type Group = [Sector; GROUP as usize];
-
 /// The sectors of a file. Holes take no memory.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Image {
@@ -114,7 +121,7 @@ pub(super) struct Image {
 
 impl Image {
     pub fn get(&self, sector: u32) -> Option<&Arc<SectorData>> {
-        self.groups.get(&(sector / GROUP))?[index_in_group(sector)].as_ref()
+        self.groups.get(&(sector / GROUP))?.sectors()[index_in_group(sector)].as_ref()
     }
 
     pub fn set(&mut self, sector: u32, data: Sector) {
@@ -124,7 +131,8 @@ impl Image {
             None if data.is_none() => return,
             None => self.groups.entry(number).or_default(),
         };
-        let old = std::mem::replace(&mut Arc::make_mut(group)[index], data);
+        let group = Arc::make_mut(group).sectors_mut();
+        let old = std::mem::replace(&mut group[index], data);
         let new = &group[index];
         self.hash ^= sector_share(old.as_ref(), sector) ^ sector_share(new.as_ref(), sector);
         self.allocated = self.allocated + u64::from(new.is_some()) - u64::from(old.is_some());
@@ -159,7 +167,7 @@ impl Image {
                 group = self.groups.get(&number);
             }
             let to = &mut buf[done..done + piece.len];
-            match group.and_then(|group| group[index_in_group(piece.sector)].as_ref()) {
+            match group.and_then(|group| group.sectors()[index_in_group(piece.sector)].as_ref()) {
                 Some(data) => to.copy_from_slice(&data.bytes[piece.from..piece.from + piece.len]),
                 None => to.fill(0),
             }
@@ -202,6 +210,46 @@ impl Image {
     }
 }
 
+/// Whole groups, for `paging.rs` and for reading without paging in.
+impl Image {
+    pub fn group(&self, number: u32) -> Option<&Arc<Group>> {
+        self.groups.get(&number)
+    }
+
+    pub fn groups(&self) -> impl Iterator<Item = (u32, &Group)> {
+        self.groups
+            .iter()
+            .map(|(number, group)| (*number, &**group))
+    }
+
+    /// The groups in this range that are not holes.
+    pub fn numbers(&self, range: Range<u32>) -> Vec<u32> {
+        self.groups
+            .range(range)
+            .map(|(number, _)| *number)
+            .collect()
+    }
+
+    /// `group` must have the same content and the same holes as the one that it replaces.
+    pub fn replace_group(&mut self, number: u32, group: Arc<Group>) {
+        self.groups.insert(number, group);
+    }
+
+    /// Fills a hole with a group that begins with `bytes`, and has holes after them.
+    pub fn add_group(&mut self, number: u32, group: Group, bytes: &[u8]) {
+        let (sectors, rest) = bytes.as_chunks();
+        let mut last = [0; SECTOR];
+        last[..rest.len()].copy_from_slice(rest);
+        let sectors = sectors.iter().chain((!rest.is_empty()).then_some(&last));
+        for (index, sector) in (u64::from(number * GROUP)..).zip(sectors) {
+            let hash = hash_of(sector);
+            self.hash ^= if hash == 0 { 0 } else { mix(hash, index) };
+            self.allocated += 1;
+        }
+        self.groups.insert(number, Arc::new(group));
+    }
+}
+
 fn index_in_group(sector: u32) -> usize {
     (sector % GROUP) as usize
 }
@@ -210,7 +258,7 @@ fn sectors_in_group<'a>(
     (number, group): (&'a u32, &'a Arc<Group>),
 ) -> impl DoubleEndedIterator<Item = (u32, &'a Arc<SectorData>)> {
     let first = number * GROUP;
-    let sectors = group.iter().enumerate();
+    let sectors = group.sectors().iter().enumerate();
     sectors.filter_map(move |(index, data)| Some((first + index as u32, data.as_ref()?)))
 }
 

@@ -58,6 +58,8 @@ pub(super) struct State {
     pub power_lost: bool,
     /// An error made the filesystem read-only, until the power is off.
     pub read_only: bool,
+    /// See `write_back.rs`.
+    pub has_written_back: bool,
     /// The faults and the power cut that are scheduled for future operations.
     pub armed: Armed,
     /// The most sectors that may be allocated in total.

@@ -121,7 +121,8 @@ impl Damage<'_> {
                 "shows old bytes of a deleted file"
             }
             Op::Write { offset, data, .. } => {
-                let written = &self.search.recording.data[data.clone()];
+                let written = self.search.recording.bytes(data);
+                let written = &*written.expect("the write was played");
                 let left = bytes(
                     &self.after,
                     entry.id,

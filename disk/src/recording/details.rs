@@ -35,6 +35,9 @@ pub enum Detail {
     Directory { at: usize, path: String },
     /// This directory is a disk of its own. `at` is 0.
     Disk { at: usize, path: String },
+    /// If more than this many bytes are unsynced, the oldest become durable, as by the kernel's
+    /// write-back. `at` is 0.
+    WriteBack { at: usize, bytes: u64 },
     /// The file that a `syncfs` was called on, or the directory of an [`Op::CreateUnnamed`].
     /// `None`: the [`Op::SyncAll`] is a `sync`, of all disks.
     Within { at: usize, path: Option<String> },
@@ -57,6 +60,7 @@ impl Detail {
         | Detail::Path { at, .. }
         | Detail::Directory { at, .. }
         | Detail::Disk { at, .. }
+        | Detail::WriteBack { at, .. }
         | Detail::Within { at, .. }) = self;
         *at
     }
@@ -72,6 +76,7 @@ impl Detail {
         | Detail::Path { at, .. }
         | Detail::Directory { at, .. }
         | Detail::Disk { at, .. }
+        | Detail::WriteBack { at, .. }
         | Detail::Within { at, .. }) = &mut self;
         *at += events;
         self
@@ -143,6 +148,19 @@ impl Recording {
         let [len, events] = [len, events].map(|number| (number as u64).to_le_bytes());
         let footer: Footer = [len, events, MAGIC[0], MAGIC[1]];
         self.data.extend(footer.as_flattened());
+    }
+
+    /// Adds a detail whose `at` is 0, without decoding the others.
+    pub(super) fn add_initial_detail(&mut self, detail: &Detail) {
+        if self.detail_lines().is_none() {
+            self.set_details(&[]);
+        }
+        let lines = self.detail_lines().expect("it has details now");
+        let mut line = serde_json::to_vec(detail).expect("a detail is plain data");
+        line.push(b'\n');
+        let len = (lines.len() + line.len()) as u64;
+        self.data[lines.end..][..8].copy_from_slice(&len.to_le_bytes());
+        self.data.splice(lines.start..lines.start, line);
     }
 
     /// Removes the details and returns them, so that `events` and `data` can be extended.

@@ -10,7 +10,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::{Detail, Disks, End, Event, Existing, Frame, Node, Op, Owner, Recording};
+use super::backed::{BackedRecording, PIECE, RESIDENT_MAX};
+use super::{DataFile, Detail, Disks, End, Event, Existing, Frame, Node, Op, Owner, Recording};
 
 /// A file with a recording begins with these words.
 pub const FORMAT: &str = "afterimage recording";
@@ -50,6 +51,7 @@ impl Recording {
     /// Saves the recording to a file, which is replaced if it exists.
     #[allow(clippy::disallowed_methods)] // The user's file, not the engine's.
     pub fn save(&self, path: &Path) -> io::Result<()> {
+        let whole = self.whole()?;
         let mut out = BufWriter::new(Hashed::new(File::create(path)?));
         let details = self.detail_lines().map(|lines| &self.data[lines]);
         // Without details it stays version 1, which is played by other rules.
@@ -57,23 +59,30 @@ impl Recording {
         writeln!(out, "{FORMAT} {version}")?;
         let head = Head {
             command: self.command.clone(),
-            before: self.before.clone(),
+            before: whole.before(),
             stacks: self.stacks.clone(),
             owners: self.owners.clone(),
             notes: self.notes.clone(),
             end: self.end.clone(),
             events: self.events.len(),
             details: details.map(|lines| lines.iter().filter(|byte| **byte == b'\n').count()),
-            bytes: self.written().len(),
+            bytes: whole.len(),
         };
         serde_json::to_writer(&mut out, &head)?;
         out.write_all(b"\n")?;
         for event in &self.events {
-            serde_json::to_writer(&mut out, event)?;
+            let op = whole.op(&event.op).into_owned();
+            serde_json::to_writer(
+                &mut out,
+                &Event {
+                    op,
+                    ..event.clone()
+                },
+            )?;
             out.write_all(b"\n")?;
         }
         out.write_all(details.unwrap_or_default())?;
-        out.write_all(self.written())?;
+        whole.copy_to(&mut out)?;
         if details.is_some() {
             out.flush()?;
             let checksum = out.get_ref().checksum();
@@ -83,8 +92,16 @@ impl Recording {
     }
 
     /// Reads what [`Recording::save`] wrote.
-    #[allow(clippy::disallowed_methods)] // The user's file, not the engine's.
     pub fn load(path: &Path) -> Result<Recording, ReadError> {
+        Ok(Recording::read(path, &|_| Ok(None))?.0)
+    }
+
+    /// `scratch` gets the number of bytes, and may return a file for them. That is returned, too.
+    #[allow(clippy::disallowed_methods)] // The user's file, not the engine's.
+    fn read(
+        path: &Path,
+        scratch: &dyn Fn(usize) -> io::Result<Option<DataFile>>,
+    ) -> Result<(Recording, Option<DataFile>), ReadError> {
         let mut file = Lines {
             file: BufReader::new(File::open(path)?),
             hashed: Hashed::new(io::sink()),
@@ -97,17 +114,22 @@ impl Recording {
             (_, Some(count)) => Some(file.many(count)?),
             (_, None) => return Err(damaged("its second line lacks the number of details")),
         };
+        let (scratch, mut data) = (scratch(head.bytes)?, Vec::new());
+        file.data(head.bytes, version, &mut |piece| match &scratch {
+            Some(scratch) => scratch.append(piece).map(drop),
+            None => data.write_all(piece),
+        })?;
         let mut recording = Recording {
             command: head.command,
             before: head.before,
             events,
-            data: file.data(head.bytes, version)?,
+            data,
             stacks: head.stacks,
             owners: head.owners,
             notes: head.notes,
             end: head.end,
         };
-        if !recording.references_are_valid() {
+        if !recording.references_are_valid(head.bytes) {
             return Err(damaged(
                 "it refers to bytes or stacks that it does not have",
             ));
@@ -117,6 +139,9 @@ impl Recording {
         }
         if recording.detail_lines().is_some() {
             return Err(damaged("its data ends like the details of a recording"));
+        }
+        if recording.store_key().is_some() {
+            return Err(damaged("its data begins like the name of a scratch file"));
         }
         if let Some(details) = details {
             if !recording.can_have(&details) {
@@ -128,7 +153,7 @@ impl Recording {
                 return Err(damaged("its list of disks is not valid"));
             }
         }
-        Ok(recording)
+        Ok((recording, scratch))
     }
 
     fn can_have(&self, details: &[Detail]) -> bool {
@@ -138,7 +163,12 @@ impl Recording {
                 (Detail::File { at, stat, .. } | Detail::Path { at, stat, .. }, _) => {
                     *at <= self.events.len() && stat.atime.1.max(stat.mtime.1) < 1_000_000_000
                 }
-                (Detail::Directory { at, .. } | Detail::Disk { at, .. }, _) => *at == 0,
+                (
+                    Detail::Directory { at, .. }
+                    | Detail::Disk { at, .. }
+                    | Detail::WriteBack { at, .. },
+                    _,
+                ) => *at == 0,
                 (Detail::Ranges { .. }, Some(Op::Sync { .. }))
                 | (Detail::Within { .. }, Some(Op::SyncAll | Op::CreateUnnamed { .. }))
                 | (Detail::Line { .. }, Some(Op::Print { .. }))
@@ -163,8 +193,8 @@ impl Recording {
         })
     }
 
-    fn references_are_valid(&self) -> bool {
-        let has_bytes = |range: &Range<usize>| self.data.get(range.clone()).is_some();
+    fn references_are_valid(&self, bytes: usize) -> bool {
+        let has_bytes = |range: &Range<usize>| range.start <= range.end && range.end <= bytes;
         let files_are_valid = self.before.iter().all(|existing| match &existing.node {
             Node::File { extents, .. } => extents.iter().all(|(_, range)| has_bytes(range)),
             _ => true,
@@ -180,18 +210,37 @@ impl Recording {
     }
 }
 
+impl BackedRecording {
+    /// Like [`Recording::load`]. The bytes of a large one are copied to the empty file that
+    /// `scratch` makes, which gets their number. So it does not matter what happens to `path` later.
+    pub fn load(
+        path: &Path,
+        memory_max: u64,
+        scratch: impl Fn(u64) -> io::Result<File>,
+    ) -> Result<Self, ReadError> {
+        let scratch = |bytes: usize| {
+            let file = (bytes > RESIDENT_MAX).then(|| scratch(bytes as u64));
+            Ok(file.transpose()?.map(DataFile::new))
+        };
+        Ok(match Recording::read(path, &scratch)? {
+            (recording, Some(file)) => BackedRecording::new(recording, file.into(), memory_max),
+            (recording, None) => recording.into(),
+        })
+    }
+}
+
 fn damaged(why: impl Into<String>) -> ReadError {
     ReadError::Damaged(why.into())
 }
 
 /// Passes bytes on, and keeps their hash.
-struct Hashed<W> {
+pub(super) struct Hashed<W> {
     to: W,
-    hasher: Xxh3Default,
+    pub hasher: Xxh3Default,
 }
 
 impl<W> Hashed<W> {
-    fn new(to: W) -> Self {
+    pub fn new(to: W) -> Self {
         let hasher = Xxh3Default::new();
         Hashed { to, hasher }
     }
@@ -259,21 +308,34 @@ impl Lines {
     }
 
     /// The written bytes. After them, the file must end, or from version 2 on have its checksum.
-    fn data(mut self, bytes: usize, version: u32) -> Result<Vec<u8>, ReadError> {
-        let mut data = Vec::new();
-        self.file.read_to_end(&mut data)?;
+    fn data(
+        mut self,
+        bytes: usize,
+        version: u32,
+        keep: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<(), ReadError> {
         let checksum_len = if version > 1 { CHECKSUM_LEN } else { 0 };
-        let checksum = data.split_off(data.len().saturating_sub(checksum_len));
-        if data.len() != bytes {
-            let found = data.len();
+        let (mut found, mut piece) = (0, Vec::new());
+        while (&mut self.file)
+            .take(PIECE as u64)
+            .read_to_end(&mut piece)?
+            > 0
+        {
+            // The last bytes may turn out to be the checksum.
+            let len = piece.len().saturating_sub(checksum_len);
+            self.hashed.write_all(&piece[..len])?;
+            keep(&piece[..len.min(bytes.saturating_sub(found))])?;
+            found += len;
+            piece.drain(..len);
+        }
+        if found != bytes {
             return Err(damaged(format!(
                 "it has {found} bytes of data instead of {bytes}"
             )));
         }
-        self.hashed.write_all(&data)?;
-        if version > 1 && checksum != self.hashed.checksum().as_bytes() {
+        if version > 1 && piece != self.hashed.checksum().as_bytes() {
             return Err(damaged("its checksum is wrong"));
         }
-        Ok(data)
+        Ok(())
     }
 }

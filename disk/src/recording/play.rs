@@ -8,8 +8,12 @@ use std::sync::Arc;
 
 use afterimage_fs::{File, FileExt, Fs, SyncMode};
 
+use super::backed::stored;
+use super::bounds::Bounds;
 use super::{Detail, Disks, FileId, Node, Op, Recording};
-use crate::disk::{FailTrigger, FaultKind, OpKind, OpenFile, Pattern, Process, Profile, SimFs};
+use crate::disk::{
+    Extents, FailTrigger, FaultKind, OpKind, OpenFile, Pattern, Process, Profile, SimFs,
+};
 
 /// The disk as the program found it: everything on it is durable.
 pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
@@ -19,7 +23,7 @@ pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
         disk.allocate_late();
     }
     let process = disk.process();
-    let mut files = Files::new();
+    let (mut files, store) = (Files::new(), recording.store()?);
     for existing in &recording.before {
         let path = Path::new(&existing.path);
         match &existing.node {
@@ -30,8 +34,18 @@ pub fn prepare(recording: &Recording, profile: Profile) -> io::Result<SimFs> {
             Node::File { file, len, extents } => {
                 let new = process.create_file(path)?;
                 new.set_len(*len)?;
-                for (offset, data) in extents {
-                    new.write_all_at(&recording.data[data.clone()], *offset)?;
+                let in_store = extents.iter().map(|(at, data)| Some((*at, stored(data)?)));
+                if let Some((store, extents)) =
+                    store.as_ref().zip(in_store.collect::<Option<Extents>>())
+                {
+                    let ends = extents.iter().filter(|(_, data)| !data.is_empty());
+                    let ends = ends.map(|(at, data)| at.saturating_add(data.end - data.start));
+                    new.set_len(ends.fold(*len, u64::max))?;
+                    disk.fill(new.id(), &extents, &store.pager)?;
+                } else {
+                    for (offset, data) in extents {
+                        new.write_all_at(&recording.bytes(data)?, *offset)?;
+                    }
                 }
                 files.insert(*file, new);
             }
@@ -90,6 +104,7 @@ pub struct Player<'a> {
     process: Process,
     files: Files,
     disks: Disks,
+    bounds: Bounds,
     /// The next detail to apply, and the position of the one after it.
     next_detail: Option<(Detail, usize)>,
 }
@@ -125,6 +140,7 @@ impl<'a> Player<'a> {
             process,
             files,
             disks: recording.disks(),
+            bounds: Bounds::of(recording)?,
             next_detail: recording.read_details(0).next().transpose()?,
         })
     }
@@ -179,6 +195,9 @@ impl<'a> Player<'a> {
     /// [`Player::play_event`], this sets no owners and times, and each sync is of the whole file or
     /// of all disks.
     pub fn play(&mut self, op: &Op) -> io::Result<()> {
+        if let Some(file) = op.file().and_then(|file| self.files.get(&file)) {
+            self.bounds.before(&self.disk, file.id(), op)?;
+        }
         let process = &self.process;
         match op {
             Op::Create { path, file, .. } => {
@@ -201,8 +220,9 @@ impl<'a> Player<'a> {
             Op::Write {
                 file, offset, data, ..
             } => {
-                let bytes = &self.recording.data[data.clone()];
-                self.file(*file)?.write_all_at(bytes, *offset)?;
+                let bytes = self.recording.bytes(data)?;
+                self.file(*file)?.write_all_at(&bytes, *offset)?;
+                self.bounds.after_write(&self.disk, bytes.len());
             }
             Op::SetLen { file, len } => self.file(*file)?.set_len(*len)?,
             Op::Allocate {

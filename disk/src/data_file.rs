@@ -1,0 +1,47 @@
+//! A scratch file for bytes that would not fit in memory.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Bytes are only appended, so a position stays valid.
+#[derive(Debug)]
+pub struct DataFile {
+    /// With the number of its valid bytes: a failed append may have left more.
+    file: Mutex<(File, u64)>,
+}
+
+impl DataFile {
+    /// `file` must be empty, open for reading and writing, and used by nothing else.
+    pub fn new(file: File) -> Self {
+        let file = Mutex::new((file, 0));
+        DataFile { file }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, (File, u64)> {
+        self.file.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn len(&self) -> u64 {
+        self.lock().1
+    }
+
+    /// Returns the position of the bytes.
+    pub fn append(&self, bytes: &[u8]) -> io::Result<u64> {
+        let (file, len) = &mut *self.lock();
+        file.seek(SeekFrom::Start(*len))?;
+        file.write_all(bytes).map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("cannot write the scratch file: {error}"),
+            )
+        })?;
+        Ok(std::mem::replace(len, *len + bytes.len() as u64))
+    }
+
+    pub fn read(&self, bytes: &mut [u8], position: u64) -> io::Result<()> {
+        let (file, _) = &mut *self.lock();
+        file.seek(SeekFrom::Start(position))?;
+        file.read_exact(bytes)
+    }
+}
