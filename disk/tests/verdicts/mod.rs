@@ -1,6 +1,7 @@
 //! Tests that the search's verdicts are true: on random programs against a naive enumeration
-//! (`properties`), and on programs that once got a wrong one (`examples`).
+//! (`properties`), and on programs that once got a wrong one (`examples`). `cost` counts its checks.
 
+mod cost;
 mod examples;
 mod naive;
 mod program;
