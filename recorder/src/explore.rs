@@ -134,6 +134,8 @@ pub fn search_isolated<'a>(
     let outcome = search_recording(recording, options, &checker);
     trouble_in(outcome.error)?;
     let (explained, mut coverage) = (outcome.explained, outcome.coverage);
+    // The checker has also counted states that were checked ahead, and then not needed.
+    let set_aside_at_first = checker.set_aside();
     // Second crashes get their share of the time even if the first search used up its own.
     budget.raise_limit(explore.time);
     let (mut second, left_out) = crash_recoveries(recording, explore, &checker, &explained)?;
@@ -150,7 +152,7 @@ pub fn search_isolated<'a>(
         second,
         wall: budget.elapsed(),
         as_before: outcome.suppressed,
-        set_aside: checker.set_aside(),
+        set_aside: outcome.suppressed_by_checker + checker.set_aside() - set_aside_at_first,
     };
     let mut report = TestReport {
         search: explore.describe(),

@@ -2,19 +2,18 @@
 //! told to stop. A state without a verdict is neither a pass nor a failure: a caller that concludes
 //! something from the absence of a failure must look at `is_stopped`.
 
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use serde::{Deserialize, Serialize};
 
-use super::checker::{CheckError, CheckRequest, Verdict};
+use super::checker::{CheckError, Verdict};
 use super::crash::Crash;
 use super::outcome::SearchError;
 use super::search::{Failure, Search};
 use super::timeline::ReplayedDisk;
+use super::workers::Task;
 use crate::disk::Keep;
-use crate::parallel;
 
 /// All that the result of a check depends on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct StateKey {
     /// The hash of the disk.
     pub image: u64,
@@ -24,18 +23,22 @@ pub(super) struct StateKey {
     pub context: u64,
 }
 
-/// A state, and how to make it: a power cut at `moment` that keeps `keep`.
-pub(super) type Unchecked<'m> = (StateKey, &'m ReplayedDisk, Keep);
-
 impl Search<'_> {
     pub fn go_on(&mut self) -> bool {
-        self.is_stopped = self.is_stopped || !self.checker.go_on(&self.progress);
+        if !self.is_stopped && !self.checker.go_on(&self.progress) {
+            self.stop();
+        }
         !self.is_stopped
+    }
+
+    fn stop(&mut self) {
+        self.is_stopped = true;
+        self.workers.stop();
     }
 
     /// Ends the search with an error.
     pub fn fail(&mut self, error: SearchError) {
-        self.is_stopped = true;
+        self.stop();
         self.error.get_or_insert(error);
     }
 
@@ -47,36 +50,23 @@ impl Search<'_> {
         }
     }
 
-    /// Puts the verdicts of these states into `results`, as far as the search may go on.
-    pub fn check_all(&mut self, mut states: Vec<Unchecked<'_>>) {
-        states.retain(|(key, ..)| !self.results.contains_key(key));
-        // A batch may have one state twice: during the program's setup, and after it.
-        let mut keys = BTreeSet::new();
-        states.retain(|(key, ..)| keys.insert(*key));
-        let (checker, progress) = (self.checker, self.progress);
-        let is_stopped = AtomicBool::new(self.is_stopped);
-        let answers = parallel::map(self.options.jobs, states, |(key, moment, keep)| {
-            let answer = if is_stopped.load(Ordering::Relaxed) || !checker.go_on(&progress) {
-                Ok(Verdict::Stopped)
-            } else {
-                let disk = moment.crashed_keeping(keep);
-                checker.check(&CheckRequest::new(&disk, key.promised, moment.at))
-            };
-            if matches!(answer, Ok(Verdict::Stopped) | Err(_)) {
-                is_stopped.store(true, Ordering::Relaxed);
-            }
-            (key, answer)
-        });
-        for (key, answer) in answers {
-            if let Some(verdict) = self.accept(answer) {
-                self.results.insert(key, verdict);
-            }
+    /// Puts the verdict of a state into `results`, if the search may go on or its check has begun.
+    pub fn check(&mut self, key: StateKey, task: impl FnOnce() -> Task) {
+        if self.results.contains_key(&key) {
+            return;
+        }
+        let answer = match self.earlier.verdict(&key) {
+            Some(verdict) if self.go_on() => Ok(verdict),
+            _ => self.workers.ask(key, &self.progress, task),
+        };
+        if let Some(verdict) = self.accept(answer) {
+            self.results.insert(key, verdict);
         }
     }
 
     fn accept(&mut self, answer: Result<Verdict, CheckError>) -> Option<Verdict> {
         match answer {
-            Ok(Verdict::Stopped) => self.is_stopped = true,
+            Ok(Verdict::Stopped) => self.stop(),
             Ok(verdict) => {
                 self.progress.checks += 1;
                 return Some(verdict);
@@ -90,7 +80,7 @@ impl Search<'_> {
     pub fn check_crash(&mut self, moment: &ReplayedDisk, crash: &Crash) -> StateKey {
         let mut predictor = moment.predictor();
         let state = self.key(moment, predictor.image(crash));
-        self.check_all(vec![(state, moment, predictor.keep(crash))]);
+        self.check(state, || task(state, moment, predictor.keep(crash)));
         state
     }
 
@@ -121,10 +111,13 @@ impl Search<'_> {
         if !self.go_on() {
             return;
         }
-        let disk = moment.crashed(&failure.crash);
-        let answer = self.checker.check(&CheckRequest {
+        let answer = self.workers.ask(failure.state, &self.progress, || Task {
             is_repeat: true,
-            ..CheckRequest::new(&disk, failure.state.promised, moment.at)
+            ..task(
+                failure.state,
+                moment,
+                moment.predictor().keep(&failure.crash),
+            )
         });
         match self.accept(answer) {
             Some(Verdict::Pass) => self.fail(SearchError::Flaky(failure.message.clone())),
@@ -133,5 +126,15 @@ impl Search<'_> {
             }
             Some(Verdict::Suppressed | Verdict::Stopped) | None => (),
         }
+    }
+}
+
+pub(super) fn task(key: StateKey, moment: &ReplayedDisk, keep: Keep) -> Task {
+    let moment = moment.fork();
+    Task {
+        key,
+        at: moment.at,
+        crash: Box::new(move || moment.crashed_keeping(keep)),
+        is_repeat: false,
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::checker::Verdict;
-use super::checks::StateKey;
+use super::checks::{StateKey, task};
 use super::crash::{Crash, Effect};
 use super::search::{Failure, Search};
 use super::timeline::ReplayedDisk;
@@ -198,7 +198,7 @@ impl Search<'_> {
         };
         // If the state fails only because more was acknowledged since, a sync is missing too.
         let earlier = StateKey { promised, ..*state };
-        self.check_all(vec![(earlier, moment, predictor.keep(crash))]);
+        self.check(earlier, || task(earlier, moment, predictor.keep(crash)));
         matches!(self.results.get(&earlier), Some(Verdict::Fail(_)))
     }
 }

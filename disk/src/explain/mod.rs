@@ -17,7 +17,8 @@
 //! A failure is identified by its crash state. The check's message is only quoted, and used to
 //! choose which examples a report shows.
 //!
-//! `run` is the whole search, `search` finds the next failure, `checks` calls the `checker`, and
+//! `run` is the whole search: first the `probes`, then passes in which `search` finds the next
+//! failure. Both put states in a `lineup`, whose `checks` the `workers` run on the `checker`.
 //! `cause` explains a failure. `refine` drops the syncs that are not needed, and `merge` makes one
 //! `finding` of all causes that are alike, with a crash that `replay` has tried. `coverage` says
 //! what was searched. `text`, `headline` and `data` put a finding into words and into JSON. `pages`
@@ -26,6 +27,7 @@
 
 mod cause;
 mod checker;
+mod checkpoint;
 mod checks;
 mod coverage;
 mod crash;
@@ -36,11 +38,15 @@ mod excused;
 mod file_changes;
 mod finding;
 mod headline;
+mod inert;
+mod lineup;
 mod merge;
 mod missing_sync;
 mod outcome;
 mod pages;
 mod places;
+mod probes;
+mod probing;
 mod refine;
 mod replay;
 mod run;
@@ -51,18 +57,20 @@ mod states;
 mod teller;
 mod text;
 mod timeline;
+mod workers;
 
 use crate::choices::Level;
 use crate::disk::{Profile, SimFs};
 use crate::shard::Shard;
 
 pub use checker::{CheckError, CheckRequest, StateChecker, Verdict};
+pub use checkpoint::Checkpoint;
 pub use coverage::Coverage;
 pub use crash::{Crash, Effect};
 pub use finding::{Finding, Kind, Loss, Missing};
 #[doc(hidden)]
 pub use merge::kind_of;
-pub use outcome::{SearchError, SearchOutcome, explain, search_recording};
+pub use outcome::{SearchError, SearchOutcome, explain, resume_search, search_recording};
 #[doc(hidden)]
 pub use teller::user_frame;
 #[doc(hidden)]

@@ -2,10 +2,12 @@
 
 use std::io;
 
-use super::checker::{CheckError, Infallible, StateChecker};
+use super::checker::{CheckError, Infallible, StateChecker, Verdict};
+use super::checkpoint::Checkpoint;
 use super::coverage::Coverage;
 use super::run::Run;
 use super::search::Search;
+use super::workers::Workers;
 use super::{CrashChecker, Explained, Options};
 use crate::recording::Recording;
 
@@ -19,6 +21,10 @@ pub struct SearchOutcome {
     pub coverage: Coverage,
     /// How many failing states did not count: see [`StateChecker::may_reject_initial_files`].
     pub suppressed: u64,
+    /// How many states got [`Verdict::Suppressed`].
+    pub suppressed_by_checker: u64,
+    /// If the search was stopped: what [`resume_search`] needs to go on.
+    pub checkpoint: Option<Checkpoint>,
     /// What ended the search, unless it finished or was told to stop.
     pub error: Option<SearchError>,
 }
@@ -44,20 +50,41 @@ pub fn search_recording(
     options: Options,
     checker: &dyn StateChecker,
 ) -> SearchOutcome {
-    let mut search = Search::new(recording, options, checker);
+    resume_search(recording, options, checker, &Checkpoint::default())
+}
+
+/// [`search_recording`], without the checks that an earlier search has passed. That search must
+/// have had the same recording and the same checker.
+pub fn resume_search(
+    recording: &Recording,
+    options: Options,
+    checker: &dyn StateChecker,
+    earlier: &Checkpoint,
+) -> SearchOutcome {
+    let (mut outcome, error) = Workers::run(checker, options.jobs, |workers| {
+        outcome_of(Search::new(recording, options, checker, workers, earlier))
+    });
+    outcome.error = outcome.error.or(error.map(SearchError::Check));
+    if outcome.error.is_some() {
+        outcome.coverage.leave_out("all that came after an error");
+        outcome.explained.complete = false;
+    }
+    outcome
+}
+
+fn outcome_of(mut search: Search<'_>) -> SearchOutcome {
     let searched = Run::new(&mut search).and_then(Run::finish);
-    let (findings, passes, proof, mut coverage) = searched.unwrap_or_else(|error| {
+    let (findings, passes, proof, coverage) = searched.unwrap_or_else(|error| {
         search.fail(SearchError::Play(error));
         (Vec::new(), Vec::new(), None, search.coverage())
     });
-    if search.error.is_some() {
-        coverage.leave_out("all that came after an error");
-    }
     let flaky = match &search.error {
         Some(SearchError::Flaky(message)) => Some(message.clone()),
         _ => None,
     };
+    let verdicts = search.results.values();
     SearchOutcome {
+        checkpoint: search.is_stopped.then(|| Checkpoint::of(&search)),
         explained: Explained {
             findings,
             progress: search.progress,
@@ -69,6 +96,7 @@ pub fn search_recording(
         },
         coverage,
         suppressed: search.tally.suppressed.len() as u64,
+        suppressed_by_checker: verdicts.filter(|one| **one == Verdict::Suppressed).count() as u64,
         error: search.error,
     }
 }

@@ -6,8 +6,8 @@
 //!
 //! The *chosen* disk has the filesystem profile that the user asked for. The *unordered* disk
 //! may lose anything that POSIX permits. A *moment* is a crash point between two events. Moment `n`
-//! comes after `n` events, and the search begins at moment `safe_events`. `refine.rs` has more
-//! methods of `Run`.
+//! comes after `n` events, and the search begins at moment `safe_events`. `probing.rs` and
+//! `refine.rs` have more methods of `Run`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -81,7 +81,8 @@ impl<'s, 'a> Run<'s, 'a> {
 
     /// Runs all passes, the most useful first. Once the search is stopped, the rest do nothing.
     pub fn finish(mut self) -> io::Result<Searched> {
-        self.search.find_setup(&self.timelines.chosen)?;
+        self.probe()?;
+        self.search.find_setup(&self.timelines.chosen, u64::MAX)?;
         self.growing_passes()?;
         self.prove()?;
         // For the report, find each sync's *deadline*: the first event at which it would be too late.
@@ -150,7 +151,7 @@ impl Run<'_, '_> {
         self.keys.len() >= self.search.options.findings_max.max(1)
     }
 
-    fn is_over(&self) -> bool {
+    pub fn is_over(&self) -> bool {
         self.search.is_stopped || self.has_enough_findings()
     }
 
@@ -301,7 +302,7 @@ impl Run<'_, '_> {
     }
 
     /// Adds the cause of a failure. Returns the first event after which a sync is added for it.
-    fn explain(&mut self, failure: &Failure) -> io::Result<Option<usize>> {
+    pub fn explain(&mut self, failure: &Failure) -> io::Result<Option<usize>> {
         let needs = self.needs();
         self.search.progress.explaining = true;
         let causes = self.search.explain(failure, &self.timelines, &needs)?;

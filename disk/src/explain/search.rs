@@ -9,26 +9,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::{ControlFlow, Range};
-use std::rc::Rc;
 
 use super::checker::{StateChecker, Verdict};
+use super::checkpoint::Checkpoint;
 use super::checks::StateKey;
 use super::coverage::Coverage;
 use super::crash::{Crash, Effect};
 use super::disks::EventDisks;
 use super::excused::Excused;
+use super::inert::InertWrites;
+use super::lineup::Lineup;
 use super::outcome::SearchError;
-use super::setup::{Setup, Suppression};
+use super::setup::Setup;
 use super::states::{Cap, Choices, Pending, SinceLast};
-use super::timeline::{Predictor, ReplayedDisk, Syncs, Timeline};
+use super::timeline::{ReplayedDisk, Syncs, Timeline};
+use super::workers::Workers;
 use super::{Options, Progress, Strategy};
-use crate::disk::{Keep, Profile};
 use crate::recording::{Event, Op, Outline, Recording};
 use crate::shard::Shard;
-
-/// The number of states that are checked in parallel before their results are examined. It is
-/// fixed, so that the outcome does not depend on the number of jobs.
-const BATCH: usize = 16;
 
 /// The state shared by all stages of explaining a recording. Sibling files add methods to it.
 pub(super) struct Search<'a> {
@@ -36,11 +34,15 @@ pub(super) struct Search<'a> {
     pub outline: Outline,
     pub disks: EventDisks,
     pub checker: &'a dyn StateChecker,
+    pub workers: &'a Workers<'a>,
+    pub earlier: &'a Checkpoint,
     pub options: Options,
     pub results: BTreeMap<StateKey, Verdict>,
     pub progress: Progress,
     pub excused: Excused,
     pub setup: Option<Setup>,
+    /// Until then, `setup` may be missing or last too long.
+    pub is_setup_known: bool,
     pub tally: Tally,
     /// Whether the checker's message varies for the same state. Then all messages read alike.
     pub messages_vary: bool,
@@ -57,13 +59,13 @@ pub(super) struct Search<'a> {
 /// What the walks on the chosen profile have checked.
 #[derive(Default)]
 pub(super) struct Tally {
-    power_cuts: BTreeSet<StateKey>,
+    pub power_cuts: BTreeSet<StateKey>,
     /// The acknowledgements that were followed by one of these, counted from 0.
-    acknowledgements: BTreeSet<usize>,
+    pub acknowledgements: BTreeSet<usize>,
     /// The states that passed, if the caller wants them.
-    sound: BTreeSet<StateKey>,
+    pub sound: BTreeSet<StateKey>,
     pub suppressed: BTreeSet<StateKey>,
-    has_undecided: bool,
+    pub has_undecided: bool,
 }
 
 /// Which states a walk through the recording tries.
@@ -93,25 +95,6 @@ pub(super) struct Failure {
     pub message: String,
 }
 
-/// A state that is queued for the checker.
-struct Candidate {
-    key: StateKey,
-    crash: Crash,
-    /// The disk before the power cut. `keep` is `crash` in the form that the disk takes.
-    moment: Rc<ReplayedDisk>,
-    keep: Keep,
-    /// See [`Coverage::power_cut_states`].
-    is_power_cut: bool,
-}
-
-/// The states of one walk that wait for the checker.
-#[derive(Default)]
-struct Queue {
-    waiting: Vec<Candidate>,
-    /// All that were ever queued, each with whether it is a power cut and touches the setup.
-    seen: BTreeSet<(StateKey, bool, bool)>,
-}
-
 /// The last crash point of a walk.
 #[derive(Default)]
 struct Previous {
@@ -132,17 +115,26 @@ pub(super) struct WalkResult {
 }
 
 impl<'a> Search<'a> {
-    pub fn new(recording: &'a Recording, options: Options, checker: &'a dyn StateChecker) -> Self {
+    pub fn new(
+        recording: &'a Recording,
+        options: Options,
+        checker: &'a dyn StateChecker,
+        workers: &'a Workers<'a>,
+        earlier: &'a Checkpoint,
+    ) -> Self {
         Search {
             recording,
             outline: Outline::of(recording),
             disks: EventDisks::of(recording),
             checker,
+            workers,
+            earlier,
             options,
             results: BTreeMap::new(),
             progress: Progress::default(),
             excused: Excused::default(),
             setup: None,
+            is_setup_known: false,
             tally: Tally::default(),
             messages_vary: false,
             is_wide: false,
@@ -178,23 +170,21 @@ impl<'a> Search<'a> {
         syncs: &Syncs,
         walk: &Walk,
     ) -> io::Result<WalkResult> {
-        let mut result = WalkResult {
-            failure: None,
-            events: walk.range.start,
-            caps: BTreeMap::new(),
-            is_stopped: !self.go_on(),
+        let mut events = walk.range.start;
+        let mut lineup = Lineup::new(timeline.profile, walk.checks_max);
+        lineup.result.is_stopped = !self.go_on();
+        let range = if self.is_stopped {
+            0..0
+        } else {
+            walk.range.clone()
         };
-        if result.is_stopped {
-            return Ok(result);
-        }
-        let (mut queue, mut previous) = (Queue::default(), Previous::default());
+        let (mut previous, mut inert) = (Previous::default(), InertWrites::default());
         let mut is_after_kill_window = false;
-        timeline.walk(syncs, walk.range.clone(), |moment| {
+        timeline.walk(syncs, range, |moment| {
             if self.is_within_write_back(moment.at) {
                 return ControlFlow::Continue(());
             }
-            result.events = moment.at;
-            self.progress.events = moment.at;
+            events = moment.at;
             if self.excused.is_in_kill_window(moment.at) {
                 // `previous` stays behind, so the skipped events count as new after the window.
                 is_after_kill_window = true;
@@ -210,21 +200,19 @@ impl<'a> Search<'a> {
             if walk.strategy == Strategy::Promised && !since_last.has_promise {
                 return ControlFlow::Continue(());
             }
-            let cap = self.enqueue(
-                timeline.profile,
-                moment,
-                walk.strategy,
-                since_last,
-                &mut queue,
-            );
-            result.caps.extend(cap.map(|cap| (moment.at, cap)));
-            self.check_batches(&mut queue.waiting, BATCH, walk, &mut result)
+            self.enqueue(moment, walk.strategy, since_last, &mut inert, &mut lineup);
+            self.advance(&mut lineup)
         })?;
-        if result.failure.is_none() && !result.is_stopped && !queue.waiting.is_empty() {
-            // Check the last, partial batch. The outcome is in `result`.
-            let _ = self.check_batches(&mut queue.waiting, 1, walk, &mut result);
+        let result = self.conclude(lineup);
+        if result.failure.is_none() {
+            self.progress.events = events;
         }
-        Ok(result)
+        Ok(WalkResult {
+            failure: result.failure,
+            events: result.unfinished.map_or(events, |at| at.saturating_sub(1)),
+            caps: result.caps,
+            is_stopped: result.is_stopped,
+        })
     }
 
     /// What has happened since the previous crash point, which this moment then becomes.
@@ -249,43 +237,6 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Checks queued states in batches until fewer than `min` are left. Breaks at a failure, or if
-    /// the search is to stop. That is asked even if no batch is due: thousands of crash points may
-    /// have no new state.
-    fn check_batches(
-        &mut self,
-        queue: &mut Vec<Candidate>,
-        min: usize,
-        walk: &Walk,
-        result: &mut WalkResult,
-    ) -> ControlFlow<()> {
-        let mut left = &queue[..];
-        if left.len() < min {
-            result.is_stopped = !self.go_on();
-        }
-        while left.len() >= min && !result.is_stopped {
-            result.is_stopped = self.progress.checks >= walk.checks_max;
-            if !result.is_stopped {
-                let (batch, rest) = left.split_at(left.len().min(BATCH));
-                result.failure = self.check_batch(batch);
-                if result.failure.is_some() {
-                    return ControlFlow::Break(());
-                }
-                result.is_stopped = self.is_stopped;
-                if !result.is_stopped {
-                    left = rest;
-                }
-            }
-        }
-        if result.is_stopped {
-            let unfinished = left.first().map(|first| first.crash.at.saturating_sub(1));
-            result.events = unfinished.unwrap_or(result.events);
-            return ControlFlow::Break(());
-        }
-        queue.drain(..queue.len() - left.len());
-        ControlFlow::Continue(())
-    }
-
     /// Whether moment `at` lies between two write-backs of memory-mapped pages. Such pages have no
     /// order, so the power is cut only after the last one, where any of them may be lost.
     pub fn is_within_write_back(&self, at: usize) -> bool {
@@ -295,131 +246,34 @@ impl<'a> Search<'a> {
             && at.checked_sub(1).is_some_and(|last| is_page(&events[last]))
     }
 
-    /// Queues the moment's states that are not known to pass, and were not `seen` in this walk.
+    /// Lines up the strategy's states at this moment, unless nothing has changed.
     fn enqueue(
-        &mut self,
-        profile: Profile,
+        &self,
         moment: &ReplayedDisk,
         strategy: Strategy,
         since_last: SinceLast,
-        queue: &mut Queue,
-    ) -> Option<Cap> {
-        // The predictor hashes the image of a choice without building it.
-        let Predictor {
-            disk: mut predictor,
-            effects,
-        } = moment.predictor();
-        let is_new = |effect: &Effect| effect.event >= since_last.first_event;
-        if !since_last.has_promise && !since_last.has_sync && !effects.iter().any(is_new) {
-            return None;
-        }
-        let pending = Pending {
-            recording: self.recording,
-            units: predictor.units(),
-            effects: &effects,
-        };
-        let Choices { choices, cap } =
-            self.disks.choices(&pending, since_last, |pending, since| {
-                Choices::of(pending, strategy, since, self.is_wide)
-            });
-        self.progress.crash_points += 1;
-        self.progress.states += choices.len() as u64;
-        let images: Vec<u64> = choices.iter().map(|kept| predictor.hash(kept)).collect();
-        let all_kept: Vec<bool> = effects.iter().map(|one| !one.part.is_garbage()).collect();
-        let kill = self.key(moment, predictor.hash(&all_kept));
-        let can_lose_nothing = effects.is_empty()
-            || strategy != Strategy::Whole && images.iter().all(|image| *image == kill.image);
-        let mut shared = None;
-        for (kept, image) in choices.iter().zip(images) {
-            let key = StateKey { image, ..kill };
-            let is_power_cut = can_lose_nothing || key != kill;
-            let crash = || {
-                let mut crash = Crash::kill(profile, moment.at);
-                // Garbage, a new sector that shows the old bytes of its block, goes wrong if kept.
-                let wrong = (0..kept.len()).filter(|index| kept[*index] != all_kept[*index]);
-                wrong.for_each(|index| crash.add(effects[index]));
-                crash
-            };
-            if matches!(
-                self.results.get(&key),
-                Some(Verdict::Pass | Verdict::Suppressed)
-            ) {
-                self.count(profile, moment, key, is_power_cut, crash);
-                continue;
-            }
-            let touches_setup = self.setup.is_some() && self.touches_setup(&crash(), key.promised);
-            if queue.seen.insert((key, is_power_cut, touches_setup)) {
-                queue.waiting.push(Candidate {
-                    key,
-                    crash: crash(),
-                    moment: shared.get_or_insert_with(|| Rc::new(moment.fork())).clone(),
-                    keep: predictor.keep(kept),
-                    is_power_cut,
-                });
-            }
-        }
-        cap
-    }
-
-    /// Adds a state whose verdict counts to the tally.
-    fn count(
-        &mut self,
-        profile: Profile,
-        moment: &ReplayedDisk,
-        key: StateKey,
-        is_power_cut: bool,
-        crash: impl FnOnce() -> Crash,
+        inert: &mut InertWrites,
+        lineup: &mut Lineup,
     ) {
-        if profile != self.options.profile {
+        let mut predictor = moment.predictor();
+        let is_new = |effect: &Effect| effect.event >= since_last.first_event;
+        if !since_last.has_promise && !since_last.has_sync && !predictor.effects.iter().any(is_new)
+        {
             return;
         }
-        if is_power_cut {
-            self.tally.power_cuts.insert(key);
-            self.tally
-                .acknowledgements
-                .extend(moment.promised.checked_sub(1));
+        if strategy == Strategy::Likely {
+            inert.follow(self.recording, moment.at, &mut predictor);
         }
-        let is_wanted = self.options.sound_max > 0 && self.results[&key] == Verdict::Pass;
-        if is_wanted && self.tally.sound.insert(key) && self.sound.len() < self.options.sound_max {
-            self.sound.push((crash(), key.promised));
-        }
-    }
-
-    /// Checks the states that have no verdict yet. Returns the first failure that is not excused.
-    fn check_batch(&mut self, batch: &[Candidate]) -> Option<Failure> {
-        let states = batch
-            .iter()
-            .map(|one| (one.key, &*one.moment, one.keep.clone()));
-        self.check_all(states.collect());
-        let mut first = None;
-        for candidate in batch {
-            let Candidate {
-                key, crash, moment, ..
-            } = candidate;
-            let Some(verdict) = self.results.get(key) else {
-                continue;
-            };
-            if let Verdict::Fail(message) = verdict {
-                let failure = Failure {
-                    crash: crash.clone(),
-                    state: *key,
-                    message: message.clone(),
-                };
-                if let Some(why) = self.suppression(moment, &failure) {
-                    if crash.profile == self.options.profile {
-                        self.tally.suppressed.insert(*key);
-                        self.tally.has_undecided |= why == Suppression::Undecided;
-                    }
-                    continue;
-                }
-                if first.is_none() && !self.is_repeat(moment, &failure) {
-                    first = Some(failure);
-                }
-            }
-            self.count(crash.profile, moment, *key, candidate.is_power_cut, || {
-                crash.clone()
-            });
-        }
-        first
+        let pending = Pending::of(self.recording, &predictor);
+        let choices = self.disks.choices(&pending, since_last, |pending, since| {
+            Choices::of(pending, strategy, since, self.is_wide, &inert.events)
+        });
+        self.line_up(
+            lineup,
+            moment,
+            predictor,
+            choices,
+            strategy != Strategy::Whole,
+        );
     }
 }

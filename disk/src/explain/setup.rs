@@ -42,11 +42,19 @@ pub(super) enum Suppression {
 }
 
 impl<'a> Search<'a> {
-    /// Sets `setup` if the check rejects the initial files.
-    pub fn find_setup(&mut self, timeline: &Timeline<'a>) -> io::Result<()> {
-        if !self.checker.may_reject_initial_files() {
+    /// Sets `setup` if the check rejects the initial files. If its end is not found within
+    /// `checks_max` checks, it lasts until the first acknowledgement, and a later call goes on.
+    pub fn find_setup(&mut self, timeline: &Timeline<'a>, checks_max: u64) -> io::Result<()> {
+        let was_known = std::mem::replace(&mut self.is_setup_known, true);
+        if was_known || !self.checker.may_reject_initial_files() {
             return Ok(());
         }
+        // Only the first call may spend a limited number of checks.
+        let is_spent = self.setup.is_some() && checks_max < u64::MAX;
+        let checks_end = self
+            .progress
+            .checks
+            .saturating_add(if is_spent { 0 } else { checks_max });
         let no_syncs = Syncs::new();
         let initial = timeline.moment(&no_syncs, 0)?;
         if self.key(&initial, 0).promised > 0 {
@@ -67,7 +75,8 @@ impl<'a> Search<'a> {
                 setup.end = moment.at;
                 return ControlFlow::Break(());
             }
-            if self.is_within_write_back(moment.at) {
+            self.is_setup_known &= self.progress.checks < checks_end;
+            if !self.is_setup_known || self.is_within_write_back(moment.at) {
                 return ControlFlow::Continue(());
             }
             let state = self.check_crash(moment, &Crash::kill(timeline.profile, moment.at));

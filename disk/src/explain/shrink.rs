@@ -62,7 +62,7 @@ impl<'a> Search<'a> {
             for chunk in Vec::from_iter(failure.crash.damaged_events()).chunks(size) {
                 let less = failure
                     .crash
-                    .keeping(|effect| chunk.contains(&effect.event));
+                    .keeping(|effect| chunk.binary_search(&effect.event).is_ok());
                 if self.go_on()
                     && let Some(smaller) = self.new_failure_of(moment, &less)
                 {
@@ -132,7 +132,7 @@ impl<'a> Search<'a> {
             for size in chunk_sizes(crash) {
                 // The latest first: they are the ones that an earlier loss takes with it.
                 for chunk in Vec::from_iter(loss.damaged_events()).rchunks(size) {
-                    let less = loss.keeping(|effect| chunk.contains(&effect.event));
+                    let less = loss.keeping(|effect| chunk.binary_search(&effect.event).is_ok());
                     if !less.is_kill() && self.go_on() && self.failure_of(&moment, &less).is_some()
                     {
                         loss = less;
@@ -146,6 +146,33 @@ impl<'a> Search<'a> {
         Ok(effects.into_iter().filter(is_needed).collect())
     }
 
+    /// A probe may find a kill that fails far into its window. Moves it back in growing steps while
+    /// it fails. Returns the earliest moment at which the window may begin.
+    fn move_kill_back(
+        &mut self,
+        timeline: &Timeline<'a>,
+        syncs: &Syncs,
+        failure: &mut Failure,
+    ) -> io::Result<usize> {
+        let (at, first) = (failure.crash.at, self.options.safe_events);
+        let known = self.excused.kills.range(..=at).next_back();
+        let first = known.map_or(first, |(known, _)| first.max(known + 1));
+        let steps = std::iter::successors(Some(1usize), |step| step.checked_mul(2));
+        let mut earlier: Vec<usize> = steps
+            .map_while(|step| at.checked_sub(step).filter(|at| *at >= first))
+            .filter_map(|at| (first..=at).rfind(|at| !self.is_within_write_back(*at)))
+            .collect();
+        earlier.dedup();
+        earlier.reverse();
+        for moment in timeline.moments(syncs, &earlier)?.iter().rev() {
+            match self.failure_of(moment, &Crash::kill(timeline.profile, moment.at)) {
+                Some(earlier) => *failure = earlier,
+                None => return Ok(moment.at + 1),
+            }
+        }
+        Ok(first)
+    }
+
     /// Moves the crash to the first moment at which this loss makes the checker fail.
     fn move_to_first_moment(
         &mut self,
@@ -154,14 +181,15 @@ impl<'a> Search<'a> {
         failure: &mut Failure,
         blamed: &[Effect],
     ) -> io::Result<()> {
-        let Some(last) = blamed.last() else {
-            return Ok(());
-        };
         // The check fails at `high`. Before `low` it does not, or not everything in the loss had
         // happened yet, or the options allow no crash (`safe_events`). To lose all of the last
         // event is the same as a crash before it, so that moment is always tried.
+        let mut low = match blamed.last() {
+            Some(last) => (last.event + 1).min(failure.crash.at - 1),
+            None => self.move_kill_back(timeline, syncs, failure)?,
+        };
+        low = low.max(self.options.safe_events);
         let mut high = failure.crash.at;
-        let mut low = (last.event + 1).min(high - 1).max(self.options.safe_events);
         while low < high && self.go_on() {
             // A moment is reached only by a replay from the start. So each round replays once, and
             // bisects over copies of the disk. This assumes that a harmful loss stays harmful.

@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Strategy;
 use super::crash::Effect;
+use super::timeline::Predictor;
 use crate::choices::{EXHAUSTIVE_MAX, Level, Limits, choices, group_count};
 use crate::disk::{Class, Part, Unit};
 use crate::numbers::grouped;
 use crate::recording::{FileId, Op, Recording};
 
 /// If more events are pending than this, only the latest are tried as likely losses.
-const LIKELY_MAX: usize = 200;
+pub(super) const LIKELY_MAX: usize = 200;
 /// A group is the name, the data or the length that one event has changed. If more groups than this
 /// are pending, the first passes of `Strategy::Level` keep or lose the oldest ones together: some
 /// programs leave hundreds of writes unsynced, and trying all pairs of them takes long.
@@ -43,7 +44,7 @@ pub(super) struct Pending<'a> {
 }
 
 /// What is new since the previous crash point, so that states that were tried there can be skipped.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SinceLast {
     /// The program made an acknowledgement: a state that passed before may fail now.
     pub has_promise: bool,
@@ -107,11 +108,12 @@ impl Choices {
         strategy: Strategy,
         since_last: SinceLast,
         is_wide: bool,
+        inert: &BTreeSet<usize>,
     ) -> Self {
         let choices = match strategy {
             Strategy::Whole => vec![pending.losing(|_| false)],
             // These differ in their crash points: `Promised` has only those right after a promise.
-            Strategy::Promised | Strategy::Likely => likely(pending, since_last),
+            Strategy::Promised | Strategy::Likely => likely(pending, since_last, inert),
             Strategy::Pairs => pairs(pending, since_last),
             Strategy::Level(level) => return Self::of_level(pending, level, since_last, is_wide),
         };
@@ -156,7 +158,15 @@ impl Choices {
     }
 }
 
-impl Pending<'_> {
+impl<'a> Pending<'a> {
+    pub fn of(recording: &'a Recording, predictor: &'a Predictor) -> Self {
+        Pending {
+            recording,
+            units: predictor.disk.units(),
+            effects: &predictor.effects,
+        }
+    }
+
     fn op(&self, index: usize) -> &Op {
         &self.recording.events[self.effects[index].event].op
     }
@@ -184,13 +194,13 @@ impl Pending<'_> {
     }
 
     /// The choice that loses each unit whose index `is_lost` accepts. It keeps no garbage unit.
-    fn losing(&self, is_lost: impl Fn(usize) -> bool) -> Vec<bool> {
+    pub fn losing(&self, is_lost: impl Fn(usize) -> bool) -> Vec<bool> {
         let is_kept = |index: usize| !self.units[index].part.is_garbage() && !is_lost(index);
         (0..self.units.len()).map(is_kept).collect()
     }
 
     /// Each event with the indexes of the units that it can lose, the latest event first.
-    fn latest_events(&self) -> impl Iterator<Item = (usize, Vec<usize>)> {
+    pub fn latest_events(&self) -> impl Iterator<Item = (usize, Vec<usize>)> {
         let mut events: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (index, effect) in self.effects.iter().enumerate() {
             if !effect.part.is_garbage() {
@@ -252,7 +262,7 @@ fn losses(units: &[Unit], indexes: &[usize]) -> Vec<Vec<usize>> {
     losses
 }
 
-fn sectors(units: &[Unit], indexes: &[usize]) -> Vec<usize> {
+pub(super) fn sectors(units: &[Unit], indexes: &[usize]) -> Vec<usize> {
     let is_sector = |index: &usize| matches!(units[*index].part, Part::Sector(_));
     indexes.iter().copied().filter(is_sector).collect()
 }
@@ -261,7 +271,7 @@ fn sectors(units: &[Unit], indexes: &[usize]) -> Vec<usize> {
 /// After a promise, each suffix of the events is lost. The latest write is torn, by itself and
 /// together with the loss of all unsynced changes to another file: that file may be the copy that
 /// was to replace the torn one.
-fn likely(pending: &Pending<'_>, since_last: SinceLast) -> Vec<Vec<bool>> {
+fn likely(pending: &Pending<'_>, since_last: SinceLast, inert: &BTreeSet<usize>) -> Vec<Vec<bool>> {
     let Pending { units, effects, .. } = pending;
     let (mut choices, mut seen) = (Vec::new(), BTreeSet::new());
     let mut lose = |is_lost: &dyn Fn(usize) -> bool| {
@@ -282,9 +292,13 @@ fn likely(pending: &Pending<'_>, since_last: SinceLast) -> Vec<Vec<bool>> {
     }
     let is_class = |index: usize, class| units[index].part.class() == class;
     for (event, indexes) in pending.latest_events().take(LIKELY_MAX) {
-        lose(&|index| effects[index].event == event);
-        for class in [Class::Name, Class::Data, Class::Size] {
-            lose(&|index| effects[index].event == event && is_class(index, class));
+        if !inert.contains(&event) {
+            lose(&|index| effects[index].event == event);
+            for class in [Class::Name, Class::Data, Class::Size] {
+                if indexes.iter().any(|index| is_class(*index, class)) {
+                    lose(&|index| effects[index].event == event && is_class(index, class));
+                }
+            }
         }
         if since_last.has_promise {
             lose(&|index| effects[index].event >= event);

@@ -164,8 +164,8 @@ impl<'a> Teller<'a> {
             }
             (Kind::Torn, _) => {
                 "No fsync prevents this. Fix the code that loads the file: drop the unfinished end\n\
-                 and start. Only a checksum shows where that begins: a record of the right\n\
-                 length may still have zeros or old bytes in it."
+                 and start. A record of the right length may still have zeros or old bytes in it,\n\
+                 so the end begins at the first record that fails its checksum."
             }
             (Kind::InPlace, _) => {
                 "No fsync prevents this: the file is changed in place, and for a moment it is\n\

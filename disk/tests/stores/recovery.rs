@@ -58,7 +58,7 @@ fn an_append_after_a_torn_record_is_not_blamed_on_a_buffer() {
 #[test]
 fn a_record_without_a_checksum_is_told_to_get_one() {
     let found = failure(explore(Explore::new(), Variant::NoChecksum));
-    assert_explains(&found, &["Only a checksum"]);
+    assert_explains(&found, &["fails its checksum"]);
 }
 
 /// The recovery acknowledges what it finds, and writes nothing.

@@ -6,7 +6,9 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
 use afterimage_disk::disk::{Profile, SimFs};
-use afterimage_disk::explain::{CrashState, Finding, Kind, Options, SearchOutcome};
+use afterimage_disk::explain::{
+    Checkpoint, CrashState, Finding, Kind, Options, SearchOutcome, resume_search,
+};
 use afterimage_disk::recording::{Op, Outline, Recording};
 use afterimage_disk::rng::{SimRng, hash};
 
@@ -306,5 +308,33 @@ fn a_search_stops_before_any_check_and_claims_no_more_than_it_has_shown() {
             .findings
             .iter()
             .try_for_each(|found| is_true(&recording, found, &passes))
+    });
+}
+
+#[test]
+fn a_resumed_search_ends_like_one_that_was_never_stopped_and_repeats_no_pass() {
+    for_each_case(|seed, profile| {
+        let (recording, passes) = (random(seed, NAMES, false), check_for(seed, NAMES));
+        let whole = Check::new(&passes).search(&recording, on(profile));
+        let passed = Mutex::new(BTreeSet::new());
+        let passes_once = |disk: &SimFs, acks| {
+            let is_pass = passes(disk, acks);
+            assert!(!is_pass || passed.lock().unwrap().insert((disk.image_hash(), acks)));
+            is_pass
+        };
+        let resume = |checks_max, earlier: &Checkpoint| {
+            let check = Check {
+                checks_max,
+                ..Check::new(&passes_once)
+            };
+            resume_search(&recording, on(profile), &check, earlier)
+        };
+        let half = whole.explained.progress.checks / 2;
+        let stopped = resume(half, &Checkpoint::default()).checkpoint.unwrap();
+        let resumed = resume(u64::MAX, &stopped);
+        assert!(stopped.is_reached(&resumed.explained.progress));
+        ensure(format!("{resumed:?}") == format!("{whole:?}"), || {
+            format!("{resumed:?} is not {whole:?}")
+        })
     });
 }

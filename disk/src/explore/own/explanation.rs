@@ -130,7 +130,12 @@ impl<'a> Recorded<'a> {
         let options = Options {
             profile: explore.profile,
             level: explore.bounds.level,
-            jobs: explore.bounds.jobs,
+            // Jobs check ahead, and a search that is stopped takes their verdicts.
+            jobs: if self.checks_max < u64::MAX {
+                1
+            } else {
+                explore.bounds.jobs
+            },
             findings_max: FINDINGS_MAX,
             safe_events: self
                 .last_start()
