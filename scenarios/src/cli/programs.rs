@@ -133,6 +133,9 @@ pub struct SearchArgs {
     /// program]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub time: Option<Duration>,
+    /// End a program's search as soon as N findings are explained [default: 40]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    pub max_findings: Option<u16>,
     /// Exit with status 3 if nothing was found and the search is incomplete
     #[arg(long)]
     pub require_complete: bool,

@@ -47,6 +47,7 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
             ("--private-network", args.checks.private_network),
             ("--disk", !args.storage.disks.is_empty()),
             ("--known", !args.checks.known.is_empty()),
+            ("--max-findings", args.search.max_findings.is_some()),
             ("--html", args.search.html.is_some()),
             ("--trust-recording", args.trust_recording),
         ]);

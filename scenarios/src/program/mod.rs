@@ -42,7 +42,7 @@ use crate::status::Status;
 /// How long a search takes if no time is given.
 const DEFAULT_TIME: Duration = Duration::from_secs(60);
 /// A report has at most this many causes.
-const FINDINGS_MAX: usize = 40;
+const FINDINGS_MAX: u16 = 40;
 /// A saved recording has this many characters of its program's name.
 const NAME_MAX: usize = 60;
 
@@ -221,7 +221,7 @@ fn search_with_progress<'a>(
             };
             format!(", pass {pass}, operation {current} of {total}{found}")
         });
-        !interrupt::requested()
+        !interrupt::requested() && done.findings < explore.options.findings_max
     })
 }
 
@@ -252,7 +252,7 @@ fn search_settings(recording: &Recording, checks: &CrashCheckArgs, args: &Search
             then_posix: profile.is_none(), // a second search, for what only POSIX permits
             level: args.level.unwrap_or(Level::TwoFlips),
             jobs: cli::jobs(args.jobs),
-            findings_max: FINDINGS_MAX,
+            findings_max: args.max_findings.unwrap_or(FINDINGS_MAX).into(),
             shard: args.shard.unwrap_or(Shard::ALL),
             ..Options::default()
         },
