@@ -27,6 +27,7 @@ use std::sync::Arc;
 pub(crate) use budget::Budget;
 pub(crate) use checker::{Checker, trouble_in};
 pub use isolation::Isolation;
+pub(crate) use message::Failure;
 pub(crate) use runner::CheckRunner;
 pub use supervisor::kill_checks_and_exit;
 

@@ -3,12 +3,14 @@
 // Begin with `Test`, in `test`: it does everything from a program to a report. `run` records the
 // program in a `mount`, and `source` finds the line of each operation. `explore` cuts the power in
 // the recording, `layout` writes what is left to real files, and `check` runs the user's check on
-// them. `recovery` cuts the power again during that check. `report` says what was found.
+// them. `recovery` cuts the power again during that check. `faults` runs the program again with
+// I/O errors. `report` says what was found.
 //
 // `kill` stands apart: it kills a real process, to confirm a finding without the simulated disk.
 mod capture;
 mod check;
 mod explore;
+mod faults;
 #[doc(hidden)]
 pub mod kill;
 mod layout;
@@ -35,6 +37,9 @@ pub use check::Trouble;
 pub use check::{Check, Function, Isolation, kill_checks_and_exit};
 #[doc(hidden)]
 pub use explore::{Explore, Found, explore, search, search_isolated};
+#[doc(hidden)]
+pub use faults::FaultSearch;
+pub use faults::{FaultFinding, FaultReport, Faults};
 #[doc(hidden)]
 pub use layout::{lay_out, lay_out_without_set_id};
 pub use mount::MountError;

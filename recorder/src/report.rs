@@ -13,6 +13,7 @@ use afterimage_disk::shard::Shard;
 use serde::{Deserialize, Serialize};
 
 use crate::explore::Found;
+use crate::faults::FaultReport;
 use crate::recording::Recording;
 use cause::Cause;
 
@@ -53,6 +54,9 @@ pub struct TestReport {
     pub recoveries: u64,
     /// The failures after the second power cut.
     pub second_crash: Vec<Cause>,
+    /// The runs with I/O faults, if any were asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub io_faults: Option<FaultReport>,
     /// Failed checks that did not count because `--known` names the failure.
     #[serde(default)]
     pub set_aside: u64,
@@ -141,10 +145,16 @@ impl TestReport {
 
     /// What only POSIX permits does not count.
     fn has_failures(&self) -> bool {
-        !self.causes.is_empty() || !self.second_crash.is_empty()
+        let mut faults = self.io_faults.iter();
+        !self.causes.is_empty()
+            || !self.second_crash.is_empty()
+            || faults.any(|faults| !faults.findings.is_empty())
     }
 
     fn tested_nothing(&self) -> bool {
+        if self.io_faults.iter().any(FaultReport::tested_nothing) {
+            return true;
+        }
         let is_whole = self.shard.is_none_or(|shard| shard.of == 1);
         match &self.coverage {
             // A shard may finish without a power cut to its name. A whole search may not.
@@ -187,6 +197,11 @@ impl TestReport {
                     "unknown: a shard of an earlier version did not record its coverage",
                 );
             }
+        }
+        if let (Some(ours), Some(theirs)) = (&mut self.io_faults, other.io_faults)
+            && !ours.merge(theirs)
+        {
+            self.leave_out("some I/O faults: the program made other calls in each shard");
         }
         self.level = self.level.or(other.level);
         self.depth = self.depth.or(other.depth);

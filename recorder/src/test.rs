@@ -11,6 +11,7 @@ use afterimage_disk::explore::Level;
 
 use crate::check::{Check, Isolation, Trouble};
 use crate::explore::{Explore, search_isolated};
+use crate::faults::{FaultSearch, Faults};
 use crate::recording::{End, Recording};
 use crate::report::{Outcome, TestReport};
 use crate::run::{Program, RecordError, record};
@@ -38,6 +39,7 @@ pub struct Test {
     explore: Explore,
     isolation: Isolation,
     require_complete: bool,
+    faults: Option<Faults>,
 }
 
 impl Test {
@@ -51,6 +53,7 @@ impl Test {
             explore: Explore::new(Check::Restart(program)),
             isolation: Isolation::default(),
             require_complete: false,
+            faults: None,
         }
     }
 
@@ -112,6 +115,13 @@ impl Test {
         self
     }
 
+    /// Also runs the program again for each of its calls, with one I/O fault. These runs get at
+    /// least half of the [time](Test::time).
+    pub fn faults(mut self, faults: Faults) -> Self {
+        self.faults = Some(faults);
+        self
+    }
+
     /// How many checks run at the same time. The result does not depend on it.
     pub fn jobs(mut self, jobs: usize) -> Self {
         self.explore.options.jobs = jobs.max(1);
@@ -142,7 +152,14 @@ impl Test {
     pub fn report(&self) -> Result<(TestReport, String), TestError> {
         let recording = record(&self.program, /* stop */ &AtomicBool::new(false))?;
         succeeded(&recording)?;
-        let result = search_isolated(&recording, &self.explore, self.isolation, &|_| true)?;
+        let faults = self.faults.as_ref();
+        let faults = faults
+            .map(|faults| FaultSearch::new(faults, &self.program, &self.explore, self.isolation));
+        let first = faults.map_or_else(|| self.explore.clone(), |faults| faults.first_search());
+        let mut result = search_isolated(&recording, &first, self.isolation, &|_| true)?;
+        if let Some(faults) = faults {
+            faults.run(&mut result, &AtomicBool::new(false), &mut |_, _| ())?;
+        }
         let text = result.to_string();
         Ok((result.report, text))
     }

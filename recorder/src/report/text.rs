@@ -11,6 +11,7 @@ use afterimage_disk::recording::quoted;
 use super::cause::Cause;
 use super::{TestReport, TestResult, by_profile, operations};
 use crate::explore::Found;
+use crate::faults::FaultReport;
 use crate::recording::Recording;
 
 /// Without the recording, each finding has only a few lines.
@@ -72,6 +73,7 @@ impl TestReport {
                 ),
             }
         }));
+        scope.extend(self.io_faults.as_ref().map(FaultReport::scope));
         Some(format!("{verdict} {}.", scope.join(", ")))
     }
 
@@ -112,6 +114,9 @@ impl TestReport {
             }
             add("Second power cut", &text);
         }
+        for (label, text) in self.io_faults.iter().flat_map(FaultReport::remarks) {
+            add(label, &text);
+        }
         if self.slow_checks > 0 {
             let checks = plural(self.slow_checks, "check");
             let text = format!("{checks} timed out and passed when repeated; see --check-limit");
@@ -139,8 +144,8 @@ impl TestReport {
 
     /// What no search with these settings tries.
     fn not_tried(&self) -> Vec<String> {
-        let always = ["I/O errors", "a full disk", "other thread schedules"];
-        let mut not_tried = Vec::from(always.map(str::to_owned));
+        let mut not_tried = Vec::from_iter(FaultReport::not_tried(self.io_faults.as_ref()));
+        not_tried.push("other thread schedules".to_owned());
         if let Some(level @ ..4) = self.level {
             not_tried.push(format!("all states of --level {}", level + 1));
         }
@@ -217,6 +222,7 @@ impl TestReport {
         recording: Option<&Recording>,
     ) -> fmt::Result {
         let mut text = findings.on_profile.clone() + &findings.second_crash;
+        text.extend(self.io_faults.as_ref().map(FaultReport::findings_text));
         // It is not wrapped, so that `grep` finds any part of it.
         let headline = self.headline().map_or(String::new(), |line| line + "\n");
         if !self.has_failures() {

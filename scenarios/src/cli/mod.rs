@@ -1,6 +1,7 @@
 //! The list of commands, and how a command line is parsed. Names and defaults are a contract:
 //! scripts depend on them. The doc comments of commands and arguments are the texts of `--help`.
 
+mod faults;
 mod help;
 pub mod manual;
 mod options;
@@ -10,6 +11,7 @@ mod simulation;
 mod storage;
 mod tools;
 
+pub use faults::FaultArgs;
 pub use programs::*;
 pub use shell::{
     base_name, command_line, option, program_name, replay_command, shell_path, shell_word,

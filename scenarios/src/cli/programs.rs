@@ -129,6 +129,8 @@ pub struct SearchArgs {
     /// Run shard K of N, counted from 0; combine the reports with `merge`
     #[arg(long, value_name = "K/N")]
     pub shard: Option<Shard>,
+    #[command(flatten)]
+    pub io: super::FaultArgs,
     /// Time limit of the search; checks that are running then may finish [default: 60s for a
     /// program]
     #[arg(long, value_name = "DURATION", value_parser = duration)]

@@ -223,7 +223,8 @@ const filesOf = (f) => `${f.part.replay} --crash ${f.crash} --into DIR`;
 function sound() {
   E = doc.parts[0].events;
   $('main').hidden = $('#fates').hidden = true;
-  $('#title').append(doc.headline);
+  $('#title').append(doc.faults.length ? `${many(doc.faults.length, 'failure')} after an I/O fault.` : doc.headline);
+  if (doc.faults.length && doc.headline) fact('Search', doc.headline);
   remarks();
   fact('Searched', doc.searched); fact('Rerun', commandBox(doc.again));
   sift(); about();
@@ -233,7 +234,7 @@ function fenced(text) {
   const fence = '`'.repeat(Math.max(2, ...(text.match(/`+/g) ?? []).map((run) => run.length)) + 1);
   return `${fence}text\n${text}\n${fence}`;
 }
-const markdown = () => (!found ? [doc.headline, '', ...doc.remarks.map(([label, text]) => `- ${label}: ${text}.`), '', doc.searched] : [`**${found.title}** ${found.why}`, '', ...(found.missing.length ? found.missing.map((m) => `Fix: ${m.text}${m.source ? ` In \`${m.source}\`.` : ''}`) : [`Fix: ${found.advice}`]), '',
+const markdown = () => (!found ? [doc.headline ?? '', '', ...doc.remarks.map(([label, text]) => `- ${label}: ${text}.`), '', doc.searched] : [`**${found.title}** ${found.why}`, '', ...(found.missing.length ? found.missing.map((m) => `Fix: ${m.text}${m.source ? ` In \`${m.source}\`.` : ''}`) : [`Fix: ${found.advice}`]), '',
   ...steps().filter((s) => s.i !== undefined || s.missing || s.cut).map((s) => (s.cut ? `- **${found.kill ? 'The process is killed' : 'The power fails'}**` : s.missing ? `- **Missing here: a sync of ${synced(s.missing)}**` :
     `- ${E[s.i].n ? `(${E[s.i].n}) ` : ''}${told(E[s.i])}${fates[s.i] ? `: ${FATES[fates[s.i]][1]}` : ''}`)), '', 'The check says:', '', fenced(found.says), '', fenced(`${doc.again}\n${filesOf(found)}`)]).join('\n');
 
@@ -265,8 +266,8 @@ function follow() {
   onSearch('Search: rename, journal, 57', (words) => { filter.words = words; sift(); });
   if (doc.notes.length) $('#all').append(...doc.notes.map((n) => make('p', { className: 'note' }, `Note: ${n}`)));
   $('#story').append(make('p', { className: 'gloss' }, HOW));
-  issueText(markdown);
-  findings();
+  issueText(() => markdown() + faultsMarkdown());
+  findings(); faults();
   if (all.length) { follow(); addEventListener('hashchange', follow); } else sound();
   document.documentElement.dataset.ready = 'yes';
 })();

@@ -9,11 +9,12 @@ use afterimage_sim::runner::page::Page;
 use serde_json::{Value, json};
 
 use crate::error::Error;
+use crate::program::files_command;
 
 const PAGE: Page = Page::new(
     include_str!("program.html"),
     include_str!("program.css"),
-    include_str!("program.js"),
+    concat!(include_str!("faults.js"), include_str!("program.js")),
 );
 
 /// Commands that the page shows.
@@ -54,6 +55,14 @@ pub fn of_program(result: &TestResult<'_>, commands: &Commands) -> Result<String
         parts.push(part(&recovery.recording, findings, Some(about), replay)?);
         count += findings.len();
     }
+    let faults = report.io_faults.iter().flat_map(|faults| &faults.findings);
+    let faults = faults.map(|finding| {
+        let mut shown = json!(finding);
+        shown["files"] = json!(files_command(finding));
+        shown
+    });
+    let faults: Vec<Value> = faults.collect();
+    count += faults.len();
     let document = json!({
         "program": program,
         "again": commands.again,
@@ -65,6 +74,7 @@ pub fn of_program(result: &TestResult<'_>, commands: &Commands) -> Result<String
         "searched": report.totals(),
         "notes": report.notes,
         "parts": parts,
+        "faults": faults,
     });
     let title = format!("{program}: {}", plural(count as u64, "finding"));
     Ok(PAGE.render(&title, &result.to_string(), &document))

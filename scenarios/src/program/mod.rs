@@ -2,10 +2,12 @@
 //! simulates power cuts in that recording, and `test` does both. `replay` writes out the files of
 //! one crash, and `kill` kills the real program. `afterimage_recorder` does the work.
 
+mod faults;
 mod kill;
 mod replay;
 mod trust;
 
+pub use faults::files_command;
 pub use kill::kill;
 pub use replay::replay;
 
@@ -22,8 +24,8 @@ use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
 use afterimage_recorder::recording::{Disks, End, ReadError, Recording};
 use afterimage_recorder::{
-    Check, Explore, Isolation, Outcome, Program, TestError, TestReport, TestResult, Trouble,
-    name_of, size, succeeded,
+    Check, Explore, FaultSearch, Isolation, Outcome, Program, TestError, TestReport, TestResult,
+    Trouble, name_of, size, succeeded,
 };
 use afterimage_sim::explore::Level;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -65,21 +67,30 @@ impl Outputs {
 
 pub fn test(args: &TestArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
-    let recording = match record_program(&args.program, args.setup.as_deref(), &args.storage)? {
+    let program = program(&args.program, args.setup.as_deref(), &args.storage);
+    let recording = match record_program(&program)? {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
     };
-    search_and_report(&recording, &args.checks, &args.search, outputs, &|| {
-        files::prepare_dir(Path::new(DEFAULT_DIR))?;
-        let stem = Path::new(DEFAULT_DIR).join(plain_name(&args.program));
-        let file = save_under_own_name(&recording, &stem)?;
-        trust::remember(&file);
-        Ok(file)
-    })
+    search_and_report(
+        &recording,
+        Some(&program),
+        &args.checks,
+        &args.search,
+        outputs,
+        &|| {
+            files::prepare_dir(Path::new(DEFAULT_DIR))?;
+            let stem = Path::new(DEFAULT_DIR).join(plain_name(&args.program));
+            let file = save_under_own_name(&recording, &stem)?;
+            trust::remember(&file);
+            Ok(file)
+        },
+    )
 }
 
 pub fn record(args: &RecordArgs) -> Result<Status, Error> {
-    let recording = match record_program(&args.program, args.setup.as_deref(), &args.storage)? {
+    let program = program(&args.program, args.setup.as_deref(), &args.storage);
+    let recording = match record_program(&program)? {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
     };
@@ -96,18 +107,30 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let mut recording = load(file)?;
     let has_new_disks = change_disks(&mut recording, &args.storage.disks, file)?;
     let runs_stored_command = args.checks.check.is_none() && args.checks.server.is_none();
-    if runs_stored_command && !args.trust_recording {
+    let has_faults = args.search.io.faults.is_some();
+    if (runs_stored_command || has_faults) && !args.trust_recording {
         trust::require_own(file, &recording)?;
     }
-    search_and_report(&recording, &args.checks, &args.search, outputs, &|| {
-        if !has_new_disks {
-            return Ok(file.to_owned());
-        }
-        // A crash ID means a state of these disks, so it needs a recording that has them.
-        files::prepare_dir(Path::new(DEFAULT_DIR))?;
-        let name = plain_name(&[file.with_extension("").into()]);
-        save_under_own_name(&recording, &Path::new(DEFAULT_DIR).join(name))
-    })
+    let stored = has_faults
+        .then(|| faults::program_of(&recording))
+        .transpose()?;
+    let program = stored.as_ref().map(|(program, _files)| program);
+    search_and_report(
+        &recording,
+        program,
+        &args.checks,
+        &args.search,
+        outputs,
+        &|| {
+            if !has_new_disks {
+                return Ok(file.to_owned());
+            }
+            // A crash ID means a state of these disks, so it needs a recording that has them.
+            files::prepare_dir(Path::new(DEFAULT_DIR))?;
+            let name = plain_name(&[file.with_extension("").into()]);
+            save_under_own_name(&recording, &Path::new(DEFAULT_DIR).join(name))
+        },
+    )
 }
 
 /// Applies `--disk`, if it is given. Returns whether the recording had other disks.
@@ -132,6 +155,7 @@ fn load(file: &Path) -> Result<Recording, Error> {
 /// recording if it has no file yet, and returns its path. Only a `replay` command needs that.
 fn search_and_report(
     recording: &Recording,
+    program: Option<&Program>,
     checks: &CrashCheckArgs,
     args: &SearchArgs,
     mut outputs: Outputs,
@@ -143,9 +167,18 @@ fn search_and_report(
     }
     let mut isolation = Isolation::default();
     isolation.private_network = checks.private_network;
-    let mut result = match search_with_progress(recording, &explore, isolation) {
-        Ok(result) => result,
-        Err(trouble @ Trouble::Flaky(_)) => {
+    let faults = args.io.faults.as_ref().zip(program);
+    let faults =
+        faults.map(|(faults, program)| FaultSearch::new(faults, program, &explore, isolation));
+    let first = faults.map_or_else(|| explore.clone(), |faults| faults.first_search());
+    let searched = search_with_progress(recording, &first, isolation).map_err(TestError::from);
+    let searched = searched.and_then(|mut result| {
+        let runs = faults.map(|faults| faults::inject(&faults, &mut result));
+        Ok((result, runs.transpose()?.unwrap_or_default()))
+    });
+    let (mut result, fault_runs) = match searched {
+        Ok(searched) => searched,
+        Err(TestError::Trouble(trouble @ Trouble::Flaky(_))) => {
             crate::error::print(&trouble.to_string());
             return Ok(Status::Unproven);
         }
@@ -186,6 +219,7 @@ fn search_and_report(
         print_replay(&mut outputs.out, what, &replay, &first.crash)?;
         commands.replay_recovery = Some(replay);
     }
+    faults::save(&mut result.report, &fault_runs, &mut outputs.out)?;
     if let (Some(page), Some(path)) = (outputs.page, &args.html) {
         commands.again = cli::command_line();
         page.write(page::of_program(&result, &commands)?.as_bytes())?;
@@ -264,12 +298,7 @@ fn search_settings(recording: &Recording, checks: &CrashCheckArgs, args: &Search
     }
 }
 
-/// Records one run. `Ok(Err(status))`: it was interrupted or changed no file, so exit with that.
-fn record_program(
-    program: &[OsString],
-    setup: Option<&str>,
-    storage: &StorageArgs,
-) -> Result<Result<Recording, Status>, Error> {
+fn program(program: &[OsString], setup: Option<&str>, storage: &StorageArgs) -> Program {
     let mut recorded = storage
         .disks
         .iter()
@@ -277,7 +306,12 @@ fn record_program(
     if let Some(setup) = setup {
         recorded = recorded.setup(setup);
     }
-    let recording = afterimage_recorder::record(&recorded, interrupt::flag())?;
+    recorded
+}
+
+/// Records one run. `Ok(Err(status))`: it was interrupted or changed no file, so exit with that.
+fn record_program(program: &Program) -> Result<Result<Recording, Status>, Error> {
+    let recording = afterimage_recorder::record(program, interrupt::flag())?;
     if recording.end == End::Stopped {
         return Ok(Err(Status::Interrupted));
     }

@@ -45,9 +45,9 @@ pub fn require_own(file: &Path, recording: &Recording) -> Result<(), Error> {
     }
     let words: Vec<String> = recording.command.iter().map(|word| shown(word)).collect();
     let what = format!(
-        "without --check or --server, this would run the command stored in the recording, which \
-         you did not make on this machine; if you trust its command and its files, add \
-         --trust-recording. The command: {}",
+        "without --check or --server, or with --faults, this would run the command stored in the \
+         recording, which you did not make on this machine; if you trust its command and its \
+         files, add --trust-recording. The command: {}",
         words.join(" ")
     );
     Err(Error::in_file(file, what))

@@ -26,7 +26,7 @@ impl Checker<'_> {
         {
             lock(&self.idle).clear();
             *lock(&self.verdicts) = Default::default();
-            self.jobs.give_up_namespaces("the check fails in them");
+            self.give_up_namespaces();
             if self.try_twice(files)?.is_none() {
                 self.failure_in_namespaces.get_or_init(|| message);
                 return Ok(());
@@ -38,6 +38,15 @@ impl Checker<'_> {
             Check::Restart(_) => Trouble::NoRestart(message),
             _ => Trouble::Refused(message),
         })
+    }
+
+    /// Whether `begin` has found that the check works only without namespaces.
+    pub fn fails_in_namespaces(&self) -> bool {
+        self.failure_in_namespaces.get().is_some()
+    }
+
+    pub fn give_up_namespaces(&self) {
+        self.jobs.give_up_namespaces("the check fails in them");
     }
 
     /// The check's message, if it fails each time.

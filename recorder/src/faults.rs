@@ -1,0 +1,244 @@
+//! Tests a program against I/O errors and a full disk. After the search for crash bugs, it is run
+//! again for each target, with one fault.
+//!
+//! `target` chooses the calls that fail. `launch` runs the program with the hook of `inject`, and
+//! restarts it. `states` lists what a power cut may leave then, and `judge` has the user's check
+//! look at that and decides whether the fault is to blame. `describe` makes a finding for `report`.
+
+mod describe;
+mod inject;
+mod judge;
+mod launch;
+mod report;
+mod states;
+mod target;
+mod text;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use afterimage_disk::explain::Progress;
+use afterimage_disk::numbers::{grouped, plural};
+
+use crate::check::{Budget, Isolation, Trouble};
+use crate::explore::Explore;
+use crate::recording::Recording;
+use crate::report::TestResult;
+use crate::run::{Program, RecordError, Recorder};
+use crate::test::TestError;
+use judge::{Failure, Judge};
+use launch::{FaultRun, Launcher};
+use target::{Planned, Site};
+
+pub use report::{FaultFinding, FaultReport};
+pub use target::Faults;
+
+/// What the runs with faults need besides the result of the search without them.
+#[derive(Clone, Copy)]
+pub struct FaultSearch<'a> {
+    faults: &'a Faults,
+    program: &'a Program,
+    explore: &'a Explore,
+    isolation: Isolation,
+}
+
+/// Why the runs end early.
+enum Stop {
+    /// The time is up, or the caller has asked for it.
+    Stopped,
+    /// Without any fault, the program does not do again what it was recorded to do.
+    NotRepeatable(String),
+    Error(TestError),
+}
+
+impl From<Trouble> for Stop {
+    fn from(error: Trouble) -> Self {
+        Stop::Error(error.into())
+    }
+}
+
+impl From<RecordError> for Stop {
+    fn from(error: RecordError) -> Self {
+        Stop::Error(error.into())
+    }
+}
+
+impl<'a> FaultSearch<'a> {
+    pub fn new(
+        faults: &'a Faults,
+        program: &'a Program,
+        explore: &'a Explore,
+        isolation: Isolation,
+    ) -> Self {
+        FaultSearch {
+            faults,
+            program,
+            explore,
+            isolation,
+        }
+    }
+
+    /// The settings of the search without faults, which leaves at least half of the time.
+    pub fn first_search(&self) -> Explore {
+        Explore {
+            time: self.explore.time / 2,
+            ..self.explore.clone()
+        }
+    }
+
+    /// Injects the faults, and adds their report to `result`, which is that of
+    /// [`first_search`](Self::first_search). Returns the recording of each finding. `on_progress`
+    /// gets the number of faults that were tried, and of all.
+    pub fn run(
+        &self,
+        result: &mut TestResult<'_>,
+        stop: &AtomicBool,
+        on_progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<Vec<Recording>, TestError> {
+        let go_on = |_: &Progress| !stop.load(Ordering::Relaxed);
+        let budget = Budget::new(self.explore.time.saturating_sub(result.found.wall), &go_on);
+        let mut tally = Tally::default();
+        let recorder = Recorder::new(self.program)?;
+        let launcher = Launcher::new(self, &recorder, &budget, stop);
+        let ended = self.try_all(result, launcher, &budget, &mut tally, on_progress);
+        recorder.close().map_err(RecordError::Io)?;
+        let untried = tally.report.targets - tally.report.tried - tally.not_reached;
+        let why = if tally.report.findings.len() >= self.explore.options.findings_max {
+            let findings = plural(tally.report.findings.len() as u64, "finding");
+            format!("the search ended after {findings}")
+        } else {
+            "the search was stopped".to_owned()
+        };
+        let all = plural(tally.report.targets, "I/O fault");
+        match ended {
+            Ok(()) => (),
+            Err(Stop::Error(error)) => return Err(error),
+            Err(Stop::NotRepeatable(how)) => tally.leave_out(format!(
+                "all I/O faults: when the program is run again without one, {how}"
+            )),
+            Err(Stop::Stopped) if tally.report.plan.is_empty() => {
+                tally.leave_out(format!("all I/O faults: {why}"));
+            }
+            Err(Stop::Stopped) if untried > 0 => {
+                tally.leave_out(format!("{} of {all}: {why}", grouped(untried)));
+            }
+            Err(Stop::Stopped) => tally.leave_out(format!(
+                "some power cuts while the program handles an I/O error: {why}"
+            )),
+        }
+        if tally.not_reached > 0 {
+            tally.leave_out(format!(
+                "{} of {all}: the program did not make that call when it was run again",
+                grouped(tally.not_reached)
+            ));
+        }
+        let report = &mut result.report;
+        for what in tally.left_out {
+            report.leave_out(what);
+        }
+        report.search += &format!(", faults {}", self.faults);
+        report.set_aside += tally.known;
+        report.slow_checks += tally.slow_checks;
+        report.wall_s += budget.elapsed().as_micros() as f64 / 1e6;
+        tally.report.faults = self.faults.to_string();
+        report.io_faults = Some(tally.report);
+        Ok(tally.recordings)
+    }
+
+    fn try_all(
+        &self,
+        result: &TestResult<'_>,
+        mut launcher: Launcher<'_>,
+        budget: &Budget<'_>,
+        tally: &mut Tally,
+        on_progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), Stop> {
+        let (clean, calls) = launcher.without_fault(result.recording, self.faults.fails_reads())?;
+        let mut targets = self.faults.targets(&calls);
+        let plan = target::fingerprint(&targets);
+        targets.retain(|planned| planned.target.is_in(self.explore.options.shard));
+        let mut judge = Judge::new(self, result, &clean, &launcher, budget, tally)?;
+        tally.report.plan = plan;
+        tally.report.targets = targets.len() as u64;
+        let (mut handlers, mut searched) = (Vec::new(), BTreeSet::new());
+        // Each run that hangs takes the whole time limit, so that is waited for once at each site.
+        let mut hanging: BTreeSet<Site> = BTreeSet::new();
+        for planned in &targets {
+            on_progress(tally.report.tried, tally.report.targets);
+            let is_patient = !hanging.contains(&planned.site);
+            let Some(run) = launcher.with_fault(planned, is_patient)? else {
+                tally.not_reached += 1;
+                continue;
+            };
+            let failure = judge.after_fault(&run, tally)?;
+            tally.report.tried += 1;
+            tally.report.waited_for_space += u64::from(run.has_waited_for_space);
+            if let Some(failure) = failure {
+                if failure.is_hang() {
+                    hanging.insert(planned.site.clone());
+                }
+                self.add(run, &failure, tally)?;
+            } else if run.error_handling().is_some() && searched.insert(&planned.site) {
+                handlers.push(planned);
+            }
+        }
+        self.cut_error_handling(&handlers, &launcher, &mut judge, tally)
+    }
+
+    /// Cuts the power at each step by which the program handles these faults. That takes many more
+    /// checks than the rest, so it comes last.
+    fn cut_error_handling(
+        &self,
+        targets: &[&Planned],
+        launcher: &Launcher<'_>,
+        judge: &mut Judge<'_>,
+        tally: &mut Tally,
+    ) -> Result<(), Stop> {
+        if !judge.may_cut_power() {
+            return Ok(());
+        }
+        for planned in targets {
+            match launcher.with_fault(planned, /* is_patient */ true)? {
+                Some(run) => {
+                    if let Some(failure) = judge.during_error_handling(&run, tally)? {
+                        self.add(run, &failure, tally)?;
+                    }
+                }
+                None => tally.leave_out(
+                    "some power cuts while the program handles an I/O error: it did not make \
+                     that call again",
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&self, run: FaultRun, failure: &Failure, tally: &mut Tally) -> Result<(), Stop> {
+        if tally.report.add(describe::finding(&run, failure)) {
+            tally.recordings.push(run.recording);
+        }
+        if tally.report.findings.len() >= self.explore.options.findings_max {
+            return Err(Stop::Stopped);
+        }
+        Ok(())
+    }
+}
+
+/// What the runs have shown so far.
+#[derive(Default)]
+struct Tally {
+    report: FaultReport,
+    /// One for each finding.
+    recordings: Vec<Recording>,
+    left_out: BTreeSet<String>,
+    not_reached: u64,
+    /// Failures that match a `--known` text.
+    known: u64,
+    slow_checks: u64,
+}
+
+impl Tally {
+    fn leave_out(&mut self, what: impl Into<String>) {
+        self.left_out.insert(what.into());
+    }
+}

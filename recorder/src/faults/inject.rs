@@ -1,0 +1,141 @@
+//! Decides, call by call, what a fault does to a running program.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use afterimage_disk::disk::{Profile, Tear};
+
+use super::target::{Effect, Target, can_fail, is_sync, site_of};
+use crate::capture::{Call, CallKind, Decision};
+use crate::sys::now;
+
+/// A program may wait until somebody makes room, and that is no hang. So a full disk gets space
+/// again once a call was retried this often in a row, each time after a pause. A busy loop gets none.
+const RETRIES: u32 = 8;
+const PAUSE: Duration = Duration::from_millis(1);
+/// After such a pause, one retry is enough.
+const LONG_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) struct Injector {
+    target: Target,
+    profile: Profile,
+    /// Kill the program at the target, to see what fails without the fault.
+    kills: bool,
+    seen: u64,
+    disk: Disk,
+    /// The first call that went wrong, and how.
+    pub struck: Option<(Call, Decision)>,
+    /// How many calls went wrong.
+    pub failed_calls: u64,
+    pub has_waited_for_space: bool,
+    /// By site and offset: when a call was last refused, and its retries after a pause.
+    refused: BTreeMap<(CallKind, Option<u64>, u64), (Instant, u32)>,
+}
+
+#[derive(Clone, Copy)]
+enum Disk {
+    Healthy,
+    /// It holds this many blocks.
+    Limited(u64),
+    ReadOnly,
+}
+
+impl Injector {
+    pub fn new(target: Target, profile: Profile) -> Self {
+        Injector {
+            target,
+            profile,
+            kills: false,
+            seen: 0,
+            disk: Disk::Healthy,
+            struck: None,
+            failed_calls: 0,
+            has_waited_for_space: false,
+            refused: BTreeMap::new(),
+        }
+    }
+
+    pub fn killing(self) -> Self {
+        Injector {
+            kills: true,
+            ..self
+        }
+    }
+
+    pub fn decide(&mut self, call: &Call) -> Decision {
+        if !can_fail(call.kind) {
+            return Decision::Proceed;
+        }
+        let decision = if self.is_target(call) {
+            self.strike(call)
+        } else {
+            self.on_disk(call)
+        };
+        if !matches!(decision, Decision::Proceed) {
+            self.failed_calls += 1;
+            self.struck.get_or_insert_with(|| (call.clone(), decision));
+        }
+        decision
+    }
+
+    fn is_target(&mut self, call: &Call) -> bool {
+        let Target {
+            kind, site, nth, ..
+        } = self.target;
+        let counts = !call.continues && call.kind == kind;
+        if !counts || site.is_some() && site != site_of(call) {
+            return false;
+        }
+        self.seen += 1;
+        self.seen == nth
+    }
+
+    fn strike(&mut self, call: &Call) -> Decision {
+        match self.target.effect {
+            _ if self.kills => Decision::Kill,
+            Effect::Full => {
+                self.disk = Disk::Limited(call.blocks_used + call.blocks_added / 2);
+                self.on_disk(call)
+            }
+            Effect::Eio => {
+                // With the data in the journal, a failed sync is a failed commit, which aborts it.
+                if is_sync(call.kind) && self.profile.tear == Tear::Journal {
+                    self.disk = Disk::ReadOnly;
+                }
+                Decision::Fail(libc::EIO)
+            }
+        }
+    }
+
+    fn on_disk(&mut self, call: &Call) -> Decision {
+        let free = match self.disk {
+            Disk::ReadOnly if call.kind != CallKind::Read => return Decision::Fail(libc::EROFS),
+            Disk::Healthy | Disk::ReadOnly => return Decision::Proceed,
+            Disk::Limited(blocks) => blocks.saturating_sub(call.blocks_used),
+        };
+        if call.blocks_added <= free {
+            return Decision::Proceed;
+        }
+        if call.kind == CallKind::Write
+            && let bytes @ 1.. = call.bytes_within(free)
+        {
+            return Decision::Short(bytes);
+        }
+        if self.is_waiting(call) {
+            (self.disk, self.has_waited_for_space) = (Disk::Healthy, true);
+            return Decision::Proceed;
+        }
+        Decision::Fail(libc::ENOSPC)
+    }
+
+    fn is_waiting(&mut self, call: &Call) -> bool {
+        let (key, time) = ((call.kind, call.site, call.offset), now());
+        let retries = match self.refused.get(&key) {
+            Some((last, _)) if time - *last >= LONG_PAUSE => RETRIES,
+            Some((last, retries)) if time - *last >= PAUSE => retries + 1,
+            _ => 0,
+        };
+        self.refused.insert(key, (time, retries));
+        retries >= RETRIES
+    }
+}

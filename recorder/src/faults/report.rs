@@ -1,0 +1,101 @@
+//! What the runs with I/O faults have shown, as data. The fields are a stable interface.
+
+use afterimage_disk::recording::role;
+use serde::{Deserialize, Serialize};
+
+/// The part of a [`TestReport`](crate::TestReport) that is about I/O faults.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FaultReport {
+    /// The faults that were asked for, as `--faults` takes them.
+    pub faults: String,
+    /// A hash of the targets of all shards. It is empty if they could not be listed.
+    pub plan: String,
+    /// How many faults there are to try, each at one call.
+    pub targets: u64,
+    /// How many of them were injected and checked.
+    pub tried: u64,
+    pub checks: u64,
+    /// After how many faults something failed that also fails without a fault.
+    pub suppressed: u64,
+    /// In how many runs the program waited on a full disk until it got space again.
+    pub waited_for_space: u64,
+    pub findings: Vec<FaultFinding>,
+}
+
+/// A failure that takes an I/O fault.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FaultFinding {
+    /// `wrong-result`, `damaged`, `power-cut`, `error-handling`, `no-restart` or `hang`.
+    pub kind: String,
+    /// The kind as a sentence.
+    pub title: String,
+    /// The value for `--faults` that repeats exactly this fault.
+    pub fault: String,
+    /// The kind of call that failed, and its file.
+    pub call: String,
+    pub path: String,
+    /// The call and its error, as a sentence.
+    pub what: String,
+    /// The place in the program's source that made the call, if it is known.
+    pub source: Option<String>,
+    /// What happened next, step by step.
+    pub then: Vec<String>,
+    /// Each damaged path with its state.
+    pub lost: Vec<String>,
+    /// The check's message. For `hang` and `no-restart`, how the program ended.
+    pub says: String,
+    pub advice: String,
+    /// The state that the check rejects, for `replay --crash` on `recording_file`.
+    pub crash: Option<String>,
+    /// The recording of the run with this fault, if it was saved.
+    pub recording_file: Option<String>,
+    /// How many faults have led to this finding.
+    pub faults: u64,
+}
+
+impl FaultFinding {
+    fn is_like(&self, other: &FaultFinding) -> bool {
+        let key = |one: &FaultFinding| {
+            let effect = one.fault.split('@').next().map(str::to_owned);
+            (effect, one.call.clone(), role(&one.path))
+        };
+        self.kind == other.kind && self.source == other.source && key(self) == key(other)
+    }
+}
+
+impl FaultReport {
+    /// Returns whether the finding is new. Otherwise it is counted with one that is like it.
+    pub(super) fn add(&mut self, finding: FaultFinding) -> bool {
+        let known = self.findings.iter_mut().find(|one| one.is_like(&finding));
+        let Some(known) = known else {
+            self.findings.push(finding);
+            return true;
+        };
+        known.faults = known.faults.saturating_add(finding.faults);
+        false
+    }
+
+    /// Whether faults were asked for and not one was tried, although there may be calls for them.
+    pub(crate) fn tested_nothing(&self) -> bool {
+        self.tried == 0 && (self.targets > 0 || self.plan.is_empty())
+    }
+
+    /// Adds the report of another shard. Returns whether the two have divided the same targets.
+    pub(crate) fn merge(&mut self, other: FaultReport) -> bool {
+        for (sum, more) in [
+            (&mut self.targets, other.targets),
+            (&mut self.tried, other.tried),
+            (&mut self.checks, other.checks),
+            (&mut self.suppressed, other.suppressed),
+            (&mut self.waited_for_space, other.waited_for_space),
+        ] {
+            *sum = sum.saturating_add(more);
+        }
+        for finding in other.findings {
+            self.add(finding);
+        }
+        self.plan == other.plan
+    }
+}

@@ -1,0 +1,258 @@
+//! The few states of the disk that are checked after each fault. They can't be those of a whole
+//! search, because there are hundreds of faults.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::{ControlFlow, Range};
+
+use afterimage_disk::disk::{Entry, Fates, Kind, Part, Profile, SimFs, Tear};
+use afterimage_disk::explain::{Crash, Effect};
+use afterimage_disk::recording::{FileNames, Player, prepare};
+
+use crate::recording::{FileId, Op, Recording};
+
+const SECTOR: u64 = 512;
+pub(super) const PAGE: u64 = 4096;
+/// All subsets of this many pages of a failed sync are lost.
+const ALL_SUBSETS_MAX: usize = 4;
+/// Of more pages, this many are each lost alone and kept alone.
+const SINGLE_PAGES_MAX: usize = 6;
+
+/// What a state lacks of what the program sees.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Loss {
+    /// It is the page cache: no power cut is needed.
+    Nothing,
+    /// Pages that the failed sync did not write. All else has been written back.
+    FailedPages,
+    /// All that is not durable.
+    Unsynced,
+}
+
+/// The disk after `at` events.
+pub(super) struct Moment {
+    pub at: usize,
+    pub acknowledged: usize,
+    pub disk: SimFs,
+    profile: Profile,
+    /// One for each of the disk's pending units.
+    pending: Vec<Effect>,
+}
+
+/// Plays a recording up to each of these moments, which must be in order.
+pub(super) fn moments<'a>(
+    recording: &'a Recording,
+    profile: Profile,
+    wanted: impl IntoIterator<Item = usize> + 'a,
+) -> io::Result<impl Iterator<Item = io::Result<Moment>> + 'a> {
+    let disk = prepare(recording, profile)?.fork();
+    let mut player = Player::new(recording, &disk)?;
+    disk.record_ops(true);
+    // The disk numbers its mutating operations from 1.
+    let mut event_of_op = Vec::new();
+    let (mut played, mut acknowledged) = (0, 0);
+    Ok(wanted.into_iter().map(move |at| {
+        for event in std::mem::replace(&mut played, at)..at {
+            player.play_event(event)?;
+            acknowledged += usize::from(recording.events[event].op.is_print());
+            let ops = disk.take_ops().into_iter();
+            event_of_op.extend(ops.filter(|op| op.kind.mutates()).map(|_| event));
+        }
+        let predictor = disk.predictor();
+        let pending = predictor.units().iter().map(|unit| Effect {
+            event: event_of_op[unit.op.n as usize - 1],
+            part: unit.part,
+        });
+        Ok(Moment {
+            at,
+            acknowledged,
+            disk: disk.fork(),
+            profile,
+            pending: pending.collect(),
+        })
+    }))
+}
+
+pub(super) fn moment(recording: &Recording, profile: Profile, at: usize) -> io::Result<Moment> {
+    let mut moments = moments(recording, profile, [at])?;
+    moments.next().expect("one is wanted")
+}
+
+impl Moment {
+    /// What this crash leaves at this moment. The profile's rules may keep more than it asks for.
+    pub fn after(&self, crash: &Crash) -> SimFs {
+        let kept: Vec<bool> = self.pending.iter().map(|one| crash.keeps(*one)).collect();
+        let disk = self.disk.fork();
+        disk.power_cut_unreported(&Fates::Explicit(self.disk.predictor().keep(&kept)));
+        disk
+    }
+
+    pub fn crashes(&self, recording: &Recording, loss: Loss) -> Vec<Crash> {
+        let mut crash = Crash::kill(self.profile, self.at);
+        match loss {
+            Loss::Nothing => (),
+            Loss::FailedPages => return self.losing_failed_pages(recording),
+            Loss::Unsynced => {
+                crash.lost_events = self.pending.iter().map(|one| one.event).collect()
+            }
+        }
+        vec![crash]
+    }
+
+    fn losing_failed_pages(&self, recording: &Recording) -> Vec<Crash> {
+        let Some((sync, file)) = failed_sync(recording).filter(|(sync, _)| *sync < self.at) else {
+            return Vec::new();
+        };
+        let mut pages: BTreeMap<u64, Vec<Effect>> = BTreeMap::new();
+        let mut lengths = Vec::new();
+        for effect in self.pending.iter().filter(|effect| effect.event < sync) {
+            let op = &recording.events[effect.event].op;
+            match (op, effect.part) {
+                _ if op.file() != Some(file) => (),
+                (Op::Write { offset, .. }, Part::Sector(index)) => {
+                    let page = (offset / SECTOR + u64::from(index)) * SECTOR / PAGE;
+                    pages.entry(page).or_default().push(*effect);
+                }
+                (Op::Write { .. }, Part::Size | Part::PartialSize(_)) => lengths.push(*effect),
+                _ => (),
+            }
+        }
+        let pages: Vec<Vec<Effect>> = pages.into_values().collect();
+        let losing = |subset: Vec<usize>| Crash {
+            lost: subset
+                .into_iter()
+                .flat_map(|page| pages[page].clone())
+                .collect(),
+            ..Crash::kill(self.profile, self.at)
+        };
+        let mut crashes: Vec<Crash> = subsets(pages.len()).into_iter().map(losing).collect();
+        // On xfs and btrfs, appended pages can be lost only together with the length.
+        if let Some(mut all) = crashes.first().cloned() {
+            all.lost.extend(lengths);
+            crashes.insert(1, all);
+        }
+        crashes
+    }
+}
+
+/// Subsets of `0..count` that are not empty, the whole first.
+fn subsets(count: usize) -> Vec<Vec<usize>> {
+    let those = |has: &dyn Fn(usize) -> bool| (0..count).filter(|item| has(*item)).collect();
+    if count <= ALL_SUBSETS_MAX {
+        let masks = (1..1usize << count).rev();
+        return masks
+            .map(|mask| those(&|item| mask >> item & 1 == 1))
+            .collect();
+    }
+    let singles = count.min(SINGLE_PAGES_MAX);
+    let singles = (0..singles).map(|nth| nth * (count - 1) / (singles - 1));
+    let alone = singles.flat_map(|one| [vec![one], those(&|item| item != one)]);
+    std::iter::once(those(&|_| true)).chain(alone).collect()
+}
+
+/// The event of the first failed sync, and its file.
+pub(super) fn failed_sync(recording: &Recording) -> Option<(usize, FileId)> {
+    let mut events = recording.events.iter().enumerate();
+    events.find_map(|(index, event)| match event.op {
+        Op::SyncFailed { file } => Some((index, file)),
+        _ => None,
+    })
+}
+
+/// A write to a page makes all of it dirty again, so the next sync also saves what a failed one had
+/// left out. The simulated disk tracks sectors, and would lose the rest of the page. So such writes
+/// are widened to the page here. btrfs has reverted the page, and has nothing to save.
+pub(super) fn rewrite_whole_pages(recording: &mut Recording, profile: Profile) -> io::Result<()> {
+    let Some((sync, file)) = failed_sync(recording).filter(|_| profile.tear != Tear::Write) else {
+        return Ok(());
+    };
+    let mut failed = BTreeSet::new();
+    let mut writes = Vec::new();
+    for (index, event) in recording.events.iter().enumerate() {
+        let (start, end) = match &event.op {
+            Op::Write { offset, data, .. } if event.op.file() == Some(file) => {
+                (*offset, offset + data.len() as u64)
+            }
+            _ => continue,
+        };
+        let pages = start / PAGE..end.div_ceil(PAGE);
+        if index < sync {
+            // Widening to a page that an earlier sync has written changes nothing on the disk.
+            failed.extend(pages);
+        } else if pages.clone().filter(|page| failed.remove(page)).count() > 0 {
+            writes.push((index, pages.start * PAGE..pages.end * PAGE));
+        }
+    }
+    let mut widened = Vec::new();
+    let after_each = moments(
+        recording,
+        profile,
+        writes.iter().map(|(event, _)| event + 1),
+    )?;
+    for (moment, (event, range)) in after_each.zip(&writes) {
+        let names = FileNames::at(recording, event + 1);
+        let path = names.last(file);
+        if names.get(&path) == Some(file) {
+            let bytes = read(&moment?.disk, &path, range.clone());
+            widened.extend(bytes.map(|bytes| (*event, range.start, bytes)));
+        }
+    }
+    let details = recording.take_details();
+    for (event, start, bytes) in widened {
+        if let Op::Write { offset, data, .. } = &mut recording.events[event].op {
+            (*offset, *data) = (
+                start,
+                recording.data.len()..recording.data.len() + bytes.len(),
+            );
+            recording.data.extend(bytes);
+        }
+    }
+    recording.set_details(&details);
+    Ok(())
+}
+
+/// As much of the range as the file has.
+fn read(disk: &SimFs, path: &str, range: Range<u64>) -> Option<Vec<u8>> {
+    let entry = disk.entries().into_iter().find(|entry| entry.path == path);
+    let Some(Entry {
+        id,
+        kind: Kind::File { len, .. },
+        ..
+    }) = entry
+    else {
+        return None;
+    };
+    let end = range.end.min(len);
+    let mut bytes = vec![0; end.checked_sub(range.start)? as usize];
+    let _: ControlFlow<()> = disk.extents(id, PAGE as usize, |offset, piece| {
+        let (from, to) = (
+            offset.max(range.start),
+            end.min(offset + piece.len() as u64),
+        );
+        if from < to {
+            let shared = &piece[(from - offset) as usize..(to - offset) as usize];
+            bytes[(from - range.start) as usize..][..shared.len()].copy_from_slice(shared);
+        }
+        if offset < end {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    });
+    Some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_pages_are_lost_in_all_subsets_and_many_one_by_one() {
+        assert!(subsets(0).is_empty());
+        assert_eq!(subsets(2), [vec![0, 1], vec![1], vec![0]]);
+        assert_eq!(BTreeSet::from_iter(subsets(4)).len(), 15);
+        let many = subsets(100);
+        assert_eq!((many.len(), many[0].len()), (13, 100));
+        assert!(many.contains(&vec![0]) && many.contains(&vec![99]));
+    }
+}

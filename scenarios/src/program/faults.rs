@@ -1,0 +1,78 @@
+//! `--faults` of `test` and `explore`: shows the progress of the runs with faults, and saves the
+//! recordings of their findings.
+
+use std::io::Write;
+use std::path::Path;
+
+use afterimage_disk::disk::Profile;
+use afterimage_disk::lines::safe_for_logs;
+use afterimage_recorder::recording::{Recording, prepare};
+use afterimage_recorder::{
+    FaultFinding, FaultSearch, Program, TestError, TestReport, TestResult, lay_out_without_set_id,
+};
+use tempfile::TempDir;
+
+use super::{plain_name, replay_command, save_under_own_name};
+use crate::cli::shell_word;
+use crate::error::Error;
+use crate::files::{self, DEFAULT_DIR};
+use crate::interrupt;
+use crate::out::Out;
+use crate::out::progress::Progress;
+
+/// The program of a recording. A recording has no setup command, so its initial files are copied
+/// from the returned directory.
+pub fn program_of(recording: &Recording) -> Result<(Program, TempDir), Error> {
+    let temporary = std::env::temp_dir();
+    let files = tempfile::tempdir().map_err(Error::io("write to", &temporary))?;
+    prepare(recording, Profile::default())
+        .and_then(|disk| lay_out_without_set_id(&disk, &recording.rights(), files.path()))
+        .map_err(Error::io("write to", files.path()))?;
+    let from = shell_word(&files.path().join(".").to_string_lossy());
+    let program = Program::new(&recording.command).setup(format!("cp -a {from} ."));
+    let disks = recording.disks();
+    Ok((disks.paths().iter().fold(program, Program::disk), files))
+}
+
+/// Adds the faults to `result`. Returns the recording of each finding.
+pub fn inject(
+    search: &FaultSearch<'_>,
+    result: &mut TestResult<'_>,
+) -> Result<Vec<Recording>, TestError> {
+    let mut progress = None;
+    search.run(result, interrupt::flag(), &mut |tried, all| {
+        let progress = progress.get_or_insert_with(|| Progress::new("faults", Some(all)));
+        progress.set_done(tried, String::new);
+    })
+}
+
+/// Saves the recordings of the findings that have a state, and says how to write out the first.
+pub fn save(report: &mut TestReport, runs: &[Recording], out: &mut Out) -> Result<(), Error> {
+    let Some(faults) = &mut report.io_faults else {
+        return Ok(());
+    };
+    let findings = faults.findings.iter_mut().zip(runs);
+    for (finding, run) in findings.filter(|(finding, _)| finding.crash.is_some()) {
+        files::prepare_dir(Path::new(DEFAULT_DIR))?;
+        let command: Vec<_> = run.command.iter().map(Into::into).collect();
+        let stem = Path::new(DEFAULT_DIR).join(plain_name(&command) + ".fault");
+        let file = save_under_own_name(run, &stem)?;
+        finding.recording_file = Some(file.display().to_string());
+    }
+    let mut numbered = (1..).zip(&faults.findings);
+    if let Some((number, command)) = numbered.find_map(|(n, one)| Some((n, files_command(one)?))) {
+        let command = safe_for_logs(&command);
+        writeln!(
+            out,
+            "To write out the files of failure {number} after an I/O fault:\n  {command}"
+        )?;
+    }
+    Ok(())
+}
+
+/// The command that writes out the state which the check has rejected.
+pub fn files_command(finding: &FaultFinding) -> Option<String> {
+    let replay = replay_command(Path::new(finding.recording_file.as_ref()?));
+    let crash = finding.crash.as_ref()?;
+    Some(format!("{replay} --crash {crash} --into DIR"))
+}
