@@ -142,3 +142,36 @@ fn the_page_of_a_program_works_in_a_browser() {
     });
     assert_eq!(seen, expected);
 }
+
+#[test]
+fn the_page_shows_failures_after_io_faults() {
+    require!(fuse());
+    let shell = Shell::new();
+    let program = "echo new > '<i>'; sync '<i>'; mv '<i>' data; sync .";
+    let tested = shell
+        .command("test --faults full --html page.html")
+        .args([
+            "--setup",
+            "echo old > data",
+            "--check",
+            "test -s \"$1/data\" && :",
+        ])
+        .args(["--", "sh", "-c", program])
+        .output()
+        .expect("it starts");
+    assert_eq!(tested.status.code(), Some(1), "{tested:?}");
+    let script = include_str!("page/visit_faults.js");
+    let mut seen = visited(&require!(browser()), &shell, script);
+    // The browser escapes the title, in which the observations are.
+    assert_eq!(seen["fault"].take(), "write &lt;i&gt; fails with ENOSPC");
+    let expected = json!({
+        "ready": true,
+        "title": "1 failure after an I/O fault.",
+        "fault": null,
+        "a name stays text": true,
+        "it can be repeated": true,
+        "its files can be written out": true,
+        "errors": [],
+    });
+    assert_eq!(seen, expected);
+}

@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
 mod disks;
+mod faults;
 mod isolation;
 mod verdicts;
 
