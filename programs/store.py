@@ -4,6 +4,9 @@
 each number when the store has promised that the transaction is durable. `DRIVER check MODE`
 answers lines `DIR<TAB>ACKS`: what a crash left must be the state after the last printed
 transaction, or after the one that was under way, and the store must go on working.
+
+`DRIVER resume MODE COUNT` is `run` for `--faults`, which restarts the program: it commits the COUNT
+transactions that follow those in the store. At an error it exits at once, without closing.
 """
 
 import os
@@ -77,6 +80,24 @@ def run(store, mode, count):
     opened.close()
 
 
+def resume(store: type[Store], mode: str, count: int) -> None:
+    try:
+        opened = store(".", mode)
+        found = opened.all()
+        done = next((number for number in range(4 * count) if found == state_after(number)), None)
+        if done is None:
+            raise ValueError("the data is a mixture that never was")
+        for number in range(done + 1, done + count + 1):
+            opened.commit(transaction(number))
+            print(number, flush=True)
+            if number % COMPACT_EVERY == 0:
+                opened.compact()
+        opened.close()
+    except Exception as error:  # Whatever a store raises for an I/O error.
+        print(f"{type(error).__name__}: {error}", file=sys.stderr, flush=True)
+        os._exit(1)
+
+
 def judge(store, mode, directory, promised):
     """None, or what is wrong with the files in `directory`."""
     doing = "opening"
@@ -128,6 +149,8 @@ def main(store):
     match sys.argv[1:]:
         case ["run", mode, count]:
             run(store, mode, int(count))
+        case ["resume", mode, count]:
+            resume(store, mode, int(count))
         case ["check", mode]:
             serve(store, mode)
         case ["check", mode, directory, promised]:
@@ -135,4 +158,5 @@ def main(store):
             print(wrong or "ok")
             sys.exit(wrong is not None)
         case _:
-            sys.exit(f"{os.path.basename(sys.argv[0])} run MODE COUNT | check MODE [DIR PROMISED]")
+            name = os.path.basename(sys.argv[0])
+            sys.exit(f"{name} run|resume MODE COUNT | check MODE [DIR PROMISED]")

@@ -2,6 +2,7 @@
 
 import shutil
 
+from real_disk import ext4
 from reproduce import expect, kill_at, main, python, run, zero
 
 COMMIT = """
@@ -44,4 +45,29 @@ def zero_page():
     expect("The first page in it is zeros:", python(READ), "DatabaseError")
 
 
-main(undone_deletion, zero_page)
+def failed_fsync() -> None:
+    """WAL and FULL: one fsync fails, and the next process builds on its pages."""
+
+    def commits(count: int) -> list[str]:
+        opening = COMMIT.replace("DELETE", "WAL").split('db.execute("INSERT')[0]
+        return python(f"""{opening}
+import os
+try:
+    for _ in range({count}):
+        db.execute("INSERT INTO t VALUES (randomblob(9000))")
+    print("committed", db.execute("SELECT count(*) FROM t").fetchone(), flush=True)
+except sqlite3.Error as error:
+    print(error, flush=True)
+os._exit(0)
+""")
+
+    with ext4() as disk:
+        expect("One row:", commits(1), "committed (1,)")
+        with disk.failing():
+            expect("A commit whose fsync fails:", commits(1), "disk I/O error")
+        expect("The next process sees that row, and commits 4 more:", commits(4), "committed (6,)")
+        disk.drop_page_cache()
+        expect("Without the page cache:", python(READ), "(1,)")
+
+
+main(undone_deletion, zero_page, failed_fsync)

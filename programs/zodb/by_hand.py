@@ -46,4 +46,13 @@ def torn_transaction():
     expect("The second sector of it is missing:", python(READ), "CorruptedTransactionError")
 
 
-main(killed_pack, unsynced_pack, torn_transaction)
+def failed_rename() -> None:
+    """The second rename of a pack returns an error."""
+    run(python(OPEN + "put('a', 1); put('a', 2); db.close()"))
+    failing = ["strace", "-f", "-qq", "-o", os.devnull, "-e", "inject=rename:error=EIO"]
+    failing += ["-P", os.path.abspath("Data.fs.pack")]
+    expect("The pack:", [*failing, *python(OPEN + "db.pack()")], "Input/output error")
+    expect("The next start:", python(READ), "[]")
+
+
+main(killed_pack, unsynced_pack, torn_transaction, failed_rename)
