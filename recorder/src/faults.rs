@@ -98,7 +98,8 @@ impl<'a> FaultSearch<'a> {
         let go_on = |_: &Progress| !stop.load(Ordering::Relaxed);
         let budget = Budget::new(self.explore.time.saturating_sub(result.found.wall), &go_on);
         let mut tally = Tally::default();
-        let recorder = Recorder::new(self.program)?;
+        let mut recorder = Recorder::new(self.program)?;
+        (recorder.is_setup_quiet, recorder.defers_stacks) = (true, true);
         let launcher = Launcher::new(self, &recorder, &budget, stop);
         let ended = self.try_all(result, launcher, &budget, &mut tally, on_progress);
         recorder.close().map_err(RecordError::Io)?;
@@ -177,7 +178,7 @@ impl<'a> FaultSearch<'a> {
                 if failure.is_hang() {
                     hanging.insert(planned.site.clone());
                 }
-                self.add(run, &failure, tally)?;
+                self.add(launcher.with_stacks(run), &failure, tally)?;
             } else if run.error_handling().is_some() && searched.insert(&planned.site) {
                 handlers.push(planned);
             }
@@ -201,7 +202,7 @@ impl<'a> FaultSearch<'a> {
             match launcher.with_fault(planned, /* is_patient */ true)? {
                 Some(run) => {
                     if let Some(failure) = judge.during_error_handling(&run, tally)? {
-                        self.add(run, &failure, tally)?;
+                        self.add(launcher.with_stacks(run), &failure, tally)?;
                     }
                 }
                 None => tally.leave_out(

@@ -1,5 +1,6 @@
 //! Runs the program again, with one fault or none, and then restarts it on the same page cache.
 
+use std::cell::RefCell;
 use std::fs::File;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
@@ -16,7 +17,7 @@ use crate::capture::{Call, CallKind, Decision, FaultHook};
 use crate::check::{Budget, Trouble};
 use crate::explore::Explore;
 use crate::lock;
-use crate::recording::{Op, Recording};
+use crate::recording::{Frame, Op, Recording};
 use crate::run::{Program, RecordError, Recorder, Run, RunOptions, Session};
 use crate::sys::now;
 
@@ -34,6 +35,8 @@ pub(super) struct Launcher<'a> {
     usual: Duration,
     /// False if a restart hangs even without a fault.
     restarts: bool,
+    /// The stacks that have been resolved so far.
+    stacks: RefCell<Vec<Vec<Frame>>>,
 }
 
 /// A run of the program and its restart, in one recording.
@@ -107,6 +110,7 @@ impl<'a> Launcher<'a> {
             recorder,
             usual: Duration::ZERO,
             restarts: true,
+            stacks: RefCell::default(),
         }
     }
 
@@ -191,6 +195,18 @@ impl<'a> Launcher<'a> {
     pub fn with_kill(&self, target: Target) -> Result<FaultRun, Stop> {
         let injector = Injector::new(target, self.explore.options.profile).killing();
         self.run(target, injector, self.time_limits().1)
+    }
+
+    /// Adds the source lines, which only a finding needs.
+    pub fn with_stacks(&self, mut run: FaultRun) -> FaultRun {
+        let used = run.recording.events.iter().map(|event| event.stack);
+        let last = used.chain([run.struck().call.stack]).flatten().max();
+        let mut stacks = self.stacks.borrow_mut();
+        if last.is_some_and(|last| last as usize >= stacks.len()) {
+            *stacks = self.recorder.stacks();
+        }
+        run.recording.stacks.clone_from(&stacks);
+        run
     }
 
     fn time_limits(&self) -> (Duration, Duration) {

@@ -58,6 +58,8 @@ pub(super) fn moments<'a>(
             let ops = disk.take_ops().into_iter();
             event_of_op.extend(ops.filter(|op| op.kind.mutates()).map(|_| event));
         }
+        // A fork has no open files, so it lacks the effects of deleted ones.
+        let disk = disk.fork();
         let predictor = disk.predictor();
         let pending = predictor.units().iter().map(|unit| Effect {
             event: event_of_op[unit.op.n as usize - 1],
@@ -66,7 +68,7 @@ pub(super) fn moments<'a>(
         Ok(Moment {
             at,
             acknowledged,
-            disk: disk.fork(),
+            disk,
             profile,
             pending: pending.collect(),
         })

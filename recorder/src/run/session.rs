@@ -32,6 +32,8 @@ pub struct Recorder {
     sampler: Arc<Sampler>,
     /// What a setup prints is discarded.
     pub is_setup_quiet: bool,
+    /// Recordings get no stacks, which take long to resolve. [`Recorder::stacks`] has them.
+    pub defers_stacks: bool,
 }
 
 /// A recording in progress.
@@ -80,6 +82,7 @@ impl Recorder {
             mount,
             sampler,
             is_setup_quiet: false,
+            defers_stacks: false,
         })
     }
 
@@ -122,6 +125,11 @@ impl Recorder {
             disks,
             end: End::Stopped,
         }))
+    }
+
+    /// The stacks of all recordings so far, by their ID.
+    pub fn stacks(&self) -> Vec<Vec<crate::recording::Frame>> {
+        self.sampler.frames()
     }
 
     /// An error says that calls were not answered correctly.
@@ -199,7 +207,8 @@ impl Session<'_> {
         details.splice(..0, Detail::directory(self.dir.path()));
         drop(self.dir);
         let sampler = &self.recorder.sampler;
-        let stacks = sampler.frames();
+        let stacks = (!self.recorder.defers_stacks).then(|| sampler.frames());
+        let stacks = stacks.unwrap_or_default();
         if stacks.is_empty() {
             for why in sampler.missed().into_keys() {
                 let note = format!("no lines of the source: {why}");

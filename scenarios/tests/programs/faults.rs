@@ -23,7 +23,8 @@ const PUBLISH: &str = "sync t; mv t data; sync .; echo saved";
 /// The log must have no hole, up to the length that was printed last.
 const NO_HOLE: &str = r#"#!/bin/sh
 len=$(tail -n 1 "$2")
-[ "$(head -c "${len:=0}" "$1/log" | tr -d '\0' | wc -c)" = "$len" ] || { echo 'a hole'; exit 1; }
+[ -n "$len" ] || exit 0
+[ "$(head -c "$len" "$1/log" | tr -d '\0' | wc -c)" = "$len" ] || { echo 'a hole'; exit 1; }
 "#;
 const APPENDS: &str = "--setup ': > log' --check ./no-hole";
 
@@ -235,7 +236,7 @@ fn faults_that_were_not_tried_do_not_pass() {
     let program = format!("set -e; echo new > t; {PUBLISH}");
     let report = test(&program, &format!("{REPLACES} --faults eio@rename2"), 3);
     assert!(left_out(&report).contains("1 of 1 I/O fault: the program did not make that call"));
-    let report = test(&program, &format!("{REPLACES} --faults all --time 0s"), 3);
+    let report = test(&program, &format!("{REPLACES} --faults all --time 1ms"), 3);
     assert!(left_out(&report).contains("all I/O faults: the search was stopped"));
     let options = format!("{REPLACES} --faults eio@rename1,eio@rename2");
     test(&program, &options, 0);
