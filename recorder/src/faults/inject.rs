@@ -10,11 +10,9 @@ use crate::capture::{Call, CallKind, Decision};
 use crate::sys::now;
 
 /// A program may wait until somebody makes room, and that is no hang. So a full disk gets space
-/// again once a call was retried this often in a row, each time after a pause. A busy loop gets none.
-const RETRIES: u32 = 8;
+/// again once a call has been retried for this long, each time after a pause. A busy loop gets none.
+const WAIT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(1);
-/// After such a pause, one retry is enough.
-const LONG_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) struct Injector {
     target: Target,
@@ -28,8 +26,8 @@ pub(super) struct Injector {
     /// How many calls went wrong.
     pub failed_calls: u64,
     pub has_waited_for_space: bool,
-    /// By site and offset: when a call was last refused, and its retries after a pause.
-    refused: BTreeMap<(CallKind, Option<u64>, u64), (Instant, u32)>,
+    /// By site and offset: since when a call is retried with pauses, and when it was last refused.
+    refused: BTreeMap<(CallKind, Option<u64>, u64), (Instant, Instant)>,
 }
 
 #[derive(Clone, Copy)]
@@ -130,12 +128,11 @@ impl Injector {
 
     fn is_waiting(&mut self, call: &Call) -> bool {
         let (key, time) = ((call.kind, call.site, call.offset), now());
-        let retries = match self.refused.get(&key) {
-            Some((last, _)) if time - *last >= LONG_PAUSE => RETRIES,
-            Some((last, retries)) if time - *last >= PAUSE => retries + 1,
-            _ => 0,
+        let since = match self.refused.get(&key) {
+            Some((since, last)) if time - *last >= PAUSE => *since,
+            _ => time,
         };
-        self.refused.insert(key, (time, retries));
-        retries >= RETRIES
+        self.refused.insert(key, (since, time));
+        time - since >= WAIT
     }
 }

@@ -358,6 +358,10 @@ impl<'a> Judge<'a> {
         {
             return Ok(None);
         }
+        // A workload that can't be run twice may do anything to the files that it finds.
+        if is_in_restart && !self.restarts_well(self.clean) {
+            return Ok(Some(RESTART));
+        }
         let hides = |failing: &BTreeSet<Loss>| failing.iter().any(|other| *other <= loss);
         let control = usize::from(is_in_restart);
         if self.controls[control].is_none() {
