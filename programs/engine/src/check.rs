@@ -75,6 +75,22 @@ fn check(mode: &str, dir: &Path, promised: u64, also_write: bool) -> Result<()> 
     }
 }
 
+/// The number of the last step, up to `steps_max`, that the store may be in the middle of, and
+/// whether it has that step's snapshot already.
+pub fn position(store: &Store, report: &Report, steps_max: u64) -> Result<(u64, bool)> {
+    let found = read(store, report)?;
+    let (mut model, mut position) = (Model::default(), None);
+    for number in 1..=steps_max {
+        let step = model.next(number);
+        let states = model.during(step);
+        if states.iter().any(|state| is_same(state, &found, report)) {
+            position = Some((number, found.snapshot > model.snapshot));
+        }
+        model = model.after(step);
+    }
+    Ok(position.ok_or("the store is in no state of the workload")?)
+}
+
 /// Reads the store into a model, and verifies its data. The terms of purged entries are 0.
 fn read(store: &Store, report: &Report) -> Result<Model> {
     let mut log = vec![0; report.first_index.0 as usize - 1];

@@ -1,7 +1,7 @@
 //! The engine with its real threads and files, as a program for `afterimage test` to crash-test.
 //!
-//! - `case-engine run MODE COUNT` carries out steps 1 to COUNT of `model.rs` in ./log, and prints
-//!   each step's number once it is durable.
+//! - `case-engine run MODE COUNT` carries out the next COUNT steps of `model.rs` in ./log, and
+//!   prints each step's number once it is durable.
 //! - `case-engine check MODE` reads lines `DIR<TAB>ACKS`: the files after a crash, and a file with
 //!   the output of `run` until then. It checks the store's contents, and that it still takes
 //!   writes.

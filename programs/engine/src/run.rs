@@ -7,17 +7,28 @@ use afterimage_engine::store::Batch;
 use afterimage_engine::threads::Threads;
 use afterimage_engine::{Entry, HardState, Index};
 
+use crate::check::position;
 use crate::model::{Model, Step, machine};
 use crate::{Result, open};
 
-/// Runs the steps 1 to `count`. `mode` chooses the kind of I/O: `direct` or `buffered`.
+/// Runs `count` steps, from the one that an earlier run has not finished: `--faults` restarts the
+/// workload. `mode` chooses the kind of I/O: `direct` or `buffered`.
 pub fn run(mode: &str, count: u64) -> Result<()> {
     let start = || Result::Ok(Threads::start(open(mode, Path::new("log"))?.0)?);
-    let mut threads = start()?;
+    let (store, report) = open(mode, Path::new("log"))?;
+    let (first, has_snapshot) = position(&store, &report, 2 * count + 1)?;
+    let mut threads = Threads::start(store)?;
     let mut model = Model::default();
-    for number in 1..=count {
-        let step = model.next(number);
+    for number in 1..first + count {
+        let mut step = model.next(number);
         model = model.after(step);
+        match step {
+            _ if number < first => continue,
+            Step::SnapshotBeside(entries) if number == first && has_snapshot => {
+                step = Step::Append(entries);
+            }
+            _ => (),
+        }
         if let Step::Reopen = step {
             threads.close()?;
             threads = start()?;
