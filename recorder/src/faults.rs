@@ -97,15 +97,18 @@ impl<'a> FaultSearch<'a> {
     ) -> Result<Vec<Recording>, TestError> {
         let go_on = |_: &Progress| !stop.load(Ordering::Relaxed);
         let budget = Budget::new(self.explore.time.saturating_sub(result.found.wall), &go_on);
-        let mut tally = Tally::default();
+        let mut tally = Tally {
+            findings: result.report.causes.len() + result.report.second_crash.len(),
+            ..Tally::default()
+        };
         let mut recorder = Recorder::new(self.program)?;
         (recorder.is_setup_quiet, recorder.defers_stacks) = (true, true);
         let launcher = Launcher::new(self, &recorder, &budget, stop);
         let ended = self.try_all(result, launcher, &budget, &mut tally, on_progress);
         recorder.close().map_err(RecordError::Io)?;
         let untried = tally.report.targets - tally.report.tried - tally.not_reached;
-        let why = if tally.report.findings.len() >= self.explore.options.findings_max {
-            let findings = plural(tally.report.findings.len() as u64, "finding");
+        let why = if self.has_enough(&tally) {
+            let findings = plural(tally.findings as u64, "finding");
             format!("the search ended after {findings}")
         } else {
             "the search was stopped".to_owned()
@@ -154,6 +157,9 @@ impl<'a> FaultSearch<'a> {
         tally: &mut Tally,
         on_progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(), Stop> {
+        if self.has_enough(tally) {
+            return Err(Stop::Stopped);
+        }
         let (clean, calls) = launcher.without_fault(result.recording, self.faults.fails_reads())?;
         let mut targets = self.faults.targets(&calls);
         let plan = target::fingerprint(&targets);
@@ -217,11 +223,16 @@ impl<'a> FaultSearch<'a> {
     fn add(&self, run: FaultRun, failure: &Failure, tally: &mut Tally) -> Result<(), Stop> {
         if tally.report.add(describe::finding(&run, failure)) {
             tally.recordings.push(run.recording);
+            tally.findings += 1;
         }
-        if tally.report.findings.len() >= self.explore.options.findings_max {
+        if self.has_enough(tally) {
             return Err(Stop::Stopped);
         }
         Ok(())
+    }
+
+    fn has_enough(&self, tally: &Tally) -> bool {
+        tally.findings >= self.explore.options.findings_max
     }
 }
 
@@ -229,7 +240,9 @@ impl<'a> FaultSearch<'a> {
 #[derive(Default)]
 struct Tally {
     report: FaultReport,
-    /// One for each finding.
+    /// With those that need no fault.
+    findings: usize,
+    /// One for each finding of `report`.
     recordings: Vec<Recording>,
     left_out: BTreeSet<String>,
     not_reached: u64,

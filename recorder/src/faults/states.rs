@@ -95,7 +95,7 @@ impl Moment {
             Loss::Nothing => (),
             Loss::FailedPages => return self.losing_failed_pages(recording),
             Loss::Unsynced => {
-                crash.lost_events = self.pending.iter().map(|one| one.event).collect()
+                crash.lost_events = self.pending.iter().map(|one| one.event).collect();
             }
         }
         vec![crash]
