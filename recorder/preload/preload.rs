@@ -19,6 +19,7 @@
 mod codes;
 mod kernel;
 mod libc;
+mod node;
 pub mod output;
 
 use core::ffi::{c_int, c_long, c_void};

@@ -5,12 +5,11 @@
 //! unwinds the stack and returns an ID for it. When the program has ended, [`Sampler::frames`]
 //! resolves the stacks to names and lines.
 //!
+//! The functions of Python, Node and Java are not on that stack. `runtime` finds those.
+//!
 //! Limitations:
 //! - A function that ends by calling another (a tail call) has left the stack.
-//! - Work handed to a thread pool shows the pool's thread, not the code that asked.
-//! - Python has functions and files, without lines, from 3.12 on and only with
-//!   `PYTHONPERFSUPPORT=1`; Node has lines with `--perf-basic-prof
-//!   --interpreted-frames-native-stack`.
+//! - Work handed to a thread pool shows the pool's thread, not the code that asked, except in Node.
 //! - A Go program that was linked with `-s -w` has no names.
 //! - aarch64 is unsupported. The kernel reports neither the frame pointer nor the link register of
 //!   a blocked thread, so the caller of a system call's wrapper is unknown.
@@ -18,22 +17,26 @@
 #![allow(clippy::disallowed_methods)] // It reads real programs, not the engine's files.
 
 mod depth;
+mod exports;
 mod known;
 mod memory;
 mod module;
 mod names;
+mod runtime;
 mod unwind;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::process::Command;
+use std::sync::{Arc, Mutex, OnceLock};
 
 pub use afterimage_disk::explain::user_frame;
 
 use crate::lock;
 use crate::recording::Frame;
-use memory::{Process, Thread};
+use memory::{Process, Registers, Thread};
 use module::Modules;
+use runtime::{Caller, Hook, Line, Reader};
 use unwind::Site;
 
 /// The size of the cache of threads and their open `/proc` files. It is cleared when it is full.
@@ -45,8 +48,13 @@ pub struct Sampler {
     threads: Mutex<BTreeMap<u32, Arc<Thread>>>,
     /// The binaries that the program has loaded.
     modules: Modules,
-    /// The ID of each distinct stack.
-    stacks: Mutex<BTreeMap<Vec<Site>, u32>>,
+    /// The number of each distinct native stack.
+    native_stacks: Mutex<BTreeMap<Vec<Site>, u32>>,
+    /// The ID of each distinct stack: a native one, and the frames of a runtime that led to it.
+    stacks: Mutex<BTreeMap<(u32, Vec<Line>), u32>>,
+    hook: OnceLock<Result<Hook, String>>,
+    /// Why a runtime has no lines, by its process and name.
+    without_lines: Mutex<BTreeMap<(u32, &'static str), String>>,
     sites: Mutex<BTreeMap<u32, u64>>,
     missed: Mutex<BTreeMap<String, u64>>,
 }
@@ -64,10 +72,28 @@ impl Sampler {
         Sampler {
             threads: Mutex::default(),
             modules: Modules::new(mount),
+            native_stacks: Mutex::default(),
             stacks: Mutex::default(),
+            hook: OnceLock::new(),
+            without_lines: Mutex::default(),
             sites: Mutex::default(),
             missed: Mutex::default(),
         }
+    }
+
+    /// Adds to a program's environment what its runtime needs to have lines. Call this when the
+    /// user's own variables are set, and keep the sampler until the program has ended.
+    pub(crate) fn prepare(&self, command: &mut Command) {
+        let new = || Hook::new().map_err(|error| format!("its hook can't be written: {error}"));
+        if let Ok(hook) = self.hook.get_or_init(new) {
+            hook.add_to(command);
+        }
+    }
+
+    /// For the report: which of the program's runtimes have no lines, and why.
+    pub(crate) fn notes(&self) -> BTreeSet<String> {
+        let note = |((_, name), why): (&(u32, &str), _)| format!("no lines of {name}: {why}");
+        lock(&self.without_lines).iter().map(note).collect()
     }
 
     /// Returns the ID of the stack of thread `tid`, which is blocked in a system call. This takes a
@@ -86,15 +112,21 @@ impl Sampler {
     pub fn site(&self, id: u32) -> u64 {
         use std::hash::{DefaultHasher, Hash, Hasher};
         *lock(&self.sites).entry(id).or_insert_with(|| {
-            let (paths, stacks) = (self.modules.paths(), lock(&self.stacks));
-            let sites = stacks.iter().find(|(_, of)| **of == id);
+            let paths = self.modules.paths();
+            let (native, lines) = with_number(&self.stacks, id).unwrap_or_default();
             let mut hasher = DefaultHasher::new();
-            // Generated code is at another address in each run.
-            for site in sites.into_iter().flat_map(|(sites, _)| sites) {
-                if let Site::Module { number, address } = site {
-                    let name = paths.get(*number as usize).map(|path| path.file_name());
-                    (name, address).hash(&mut hasher);
-                }
+            // Generated code is at another address in each run, and so may be what is found above.
+            for site in with_number(&self.native_stacks, native).unwrap_or_default() {
+                let Site::Module { number, address } = site else {
+                    break;
+                };
+                let name = paths.get(number as usize).map(|path| path.file_name());
+                (name, address).hash(&mut hasher);
+            }
+            // Inlining decides how many more of them a provider finds.
+            let own = lines.iter().filter_map(Line::identity);
+            for line in own.take(runtime::OWN_FRAMES_MAX) {
+                line.hash(&mut hasher);
             }
             hasher.finish()
         })
@@ -108,11 +140,22 @@ impl Sampler {
     /// The stacks, indexed by ID, each with its innermost frame first. Inlined functions have
     /// frames of their own.
     pub fn frames(&self) -> Vec<Vec<Frame>> {
-        let stacks = lock(&self.stacks).clone();
-        let mut by_id: Vec<_> = stacks.into_iter().map(|(sites, n)| (n, sites)).collect();
-        by_id.sort_unstable();
-        let sites = by_id.into_iter().map(|(_, sites)| sites).collect();
-        names::of(sites, &self.modules.paths())
+        let stacks = by_number(&self.stacks);
+        let native = names::of(by_number(&self.native_stacks), &self.modules);
+        let dir = std::env::current_dir().unwrap_or_default();
+        let frames = stacks.into_iter().map(|(number, lines)| {
+            let outer: Vec<_> = lines.iter().map(|line| line.to_frame(&dir)).collect();
+            let mut frames = native[number as usize].clone();
+            // Native code that the user's script has called is a library to it.
+            if outer.iter().any(|frame| !frame.library) {
+                for frame in &mut frames {
+                    frame.library = true;
+                }
+            }
+            frames.extend(outer);
+            frames
+        });
+        frames.collect()
     }
 
     fn stack_id(&self, tid: u32) -> Result<u32, String> {
@@ -122,28 +165,55 @@ impl Sampler {
         // Retry once, because the cached thread may be stale: `tid` was reused, or it called exec.
         for _ in 0..2 {
             let thread = self.thread(tid)?;
-            if let Some(at) = thread.blocked_at()? {
-                let process = &*thread.process;
-                // A stack with the same registers and return addresses needs no second unwinding.
-                let known = lock(&process.known_stacks).find(process, at);
-                if let Some(id) = known {
-                    return Ok(id);
-                }
-                if let Some(stack) = unwind::stack(process, &self.modules, at) {
-                    let id = self.id_of(stack.sites);
-                    lock(&process.known_stacks).add(at, stack.returns, id);
-                    return Ok(id);
-                }
+            if let Some((at, call)) = thread.blocked_at()?
+                && let Some(native) = self.native_stack(&thread.process, at)
+            {
+                let caller = Caller {
+                    pid: thread.process.pid,
+                    tid,
+                    call,
+                    hook: self.hook.get(),
+                };
+                let lines = self.lines(&thread.process, &caller);
+                return Ok(number_of(&self.stacks, (native, lines)));
             }
             self.forget(&thread.process);
         }
         Err("a thread's memory could not be read".into())
     }
 
-    fn id_of(&self, sites: Vec<Site>) -> u32 {
-        let mut stacks = lock(&self.stacks);
-        let next = u32::try_from(stacks.len()).expect("fewer stacks than fit in the memory");
-        *stacks.entry(sites).or_insert(next)
+    fn native_stack(&self, process: &Process, at: Registers) -> Option<u32> {
+        // A stack with the same registers and return addresses needs no second unwinding.
+        if let Some(known) = lock(&process.known_stacks).find(process, at) {
+            return Some(known);
+        }
+        let stack = unwind::stack(process, &self.modules, at)?;
+        let number = number_of(&self.native_stacks, stack.sites);
+        lock(&process.known_stacks).add(at, stack.returns, number);
+        Some(number)
+    }
+
+    /// The frames that a runtime of the process has for the calling thread.
+    fn lines(&self, process: &Process, caller: &Caller<'_>) -> Vec<Line> {
+        let maps = process.maps();
+        let mut memory = Reader::new(process, &self.modules);
+        for runtime in runtime::among(|symbol| maps.export(symbol).is_some()) {
+            let provider = lock(&process.providers)
+                .entry(runtime.name)
+                .or_insert_with(|| (runtime.attach)(&mut memory, &maps))
+                .clone();
+            let key = (process.pid, runtime.name);
+            match provider.and_then(|provider| provider.frames(&mut memory, caller)) {
+                Ok(lines) if lines.is_empty() => {}
+                Ok(lines) => {
+                    // It may have been starting when it had none.
+                    lock(&self.without_lines).remove(&key);
+                    return lines;
+                }
+                Err(why) => drop(lock(&self.without_lines).insert(key, why)),
+            }
+        }
+        Vec::new()
     }
 
     fn thread(&self, tid: u32) -> Result<Arc<Thread>, String> {
@@ -171,4 +241,23 @@ impl Sampler {
     fn forget(&self, process: &Arc<Process>) {
         lock(&self.threads).retain(|_, thread| !Arc::ptr_eq(&thread.process, process));
     }
+}
+
+/// Numbers distinct stacks in the order in which they first occur.
+fn number_of<T: Ord>(numbers: &Mutex<BTreeMap<T, u32>>, stack: T) -> u32 {
+    let mut numbers = lock(numbers);
+    let next = u32::try_from(numbers.len()).expect("fewer stacks than fit in the memory");
+    *numbers.entry(stack).or_insert(next)
+}
+
+fn with_number<T: Clone>(numbers: &Mutex<BTreeMap<T, u32>>, number: u32) -> Option<T> {
+    let numbers = lock(numbers);
+    let (stack, _) = numbers.iter().find(|(_, of)| **of == number)?;
+    Some(stack.clone())
+}
+
+fn by_number<T: Clone>(numbers: &Mutex<BTreeMap<T, u32>>) -> Vec<T> {
+    let mut all: Vec<_> = lock(numbers).clone().into_iter().collect();
+    all.sort_unstable_by_key(|(_, number)| *number);
+    all.into_iter().map(|(stack, _)| stack).collect()
 }

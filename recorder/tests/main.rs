@@ -5,3 +5,4 @@ mod kill;
 mod machine;
 mod recorder;
 mod source;
+mod source_languages;

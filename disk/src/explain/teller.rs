@@ -217,10 +217,16 @@ impl<'a> Teller<'a> {
 }
 
 /// The frame to show for an operation: the innermost one of the program itself, or otherwise the
-/// innermost one that names its function, as in `sqlite3_step in libsqlite3.so.0`.
+/// innermost one that names its function, as in `sqlite3_step in libsqlite3.so.0`. A library's
+/// source line is never shown: it would be taken for the place to fix.
 pub fn user_frame(frames: &[Frame]) -> Option<&Frame> {
     let own = frames.iter().find(|frame| !frame.library);
-    own.or_else(|| frames.iter().find(|frame| frame.place.contains(" in ")))
+    let is_name = |place: &str| {
+        place
+            .split_once(" in ")
+            .is_some_and(|(name, _)| !name.contains(':'))
+    };
+    own.or_else(|| frames.iter().find(|frame| is_name(&frame.place)))
 }
 
 /// The [`user_frame`] of an event, if its stack was recorded.

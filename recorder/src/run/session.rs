@@ -157,6 +157,7 @@ impl Session<'_> {
         let mut command = command.ok_or(RecordError::NoProgram)?;
         command.envs(program.environment.iter().cloned());
         print_at_once(&mut command); // A buffered line would be recorded after later operations.
+        self.recorder.sampler.prepare(&mut command);
         if let Some(stdin) = options.stdin {
             command.stdin(stdin);
         }
@@ -207,6 +208,9 @@ impl Session<'_> {
         details.splice(..0, Detail::directory(self.dir.path()));
         drop(self.dir);
         let sampler = &self.recorder.sampler;
+        for note in sampler.notes() {
+            changes.notes.insert(note, /* count */ 1);
+        }
         let stacks = (!self.recorder.defers_stacks).then(|| sampler.frames());
         let stacks = stacks.unwrap_or_default();
         if stacks.is_empty() {

@@ -13,6 +13,8 @@ use rustix::io::Errno;
 use super::known::KnownStacks;
 use super::lock;
 use super::module::{Module, Modules};
+use super::runtime::Attached;
+use crate::sys;
 
 /// How many times to poll until a thread is blocked. It sends its FUSE request before it goes to
 /// sleep, so it may still be running for a moment.
@@ -31,6 +33,12 @@ pub(super) struct Registers {
     pub pc: u64,
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SystemCall {
+    pub number: u64,
+    pub arguments: [u64; 6],
+}
+
 #[derive(Debug)]
 pub(super) struct Process {
     pub pid: u32,
@@ -38,12 +46,16 @@ pub(super) struct Process {
     mem: File,
     maps: Mutex<Arc<Maps>>,
     pub known_stacks: Mutex<KnownStacks>,
+    /// By the name of the runtime.
+    pub providers: Mutex<BTreeMap<&'static str, Attached>>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Maps {
     /// Sorted by address.
     all: Vec<Map>,
+    /// The addresses of the symbols that `runtime.rs` asks for.
+    exports: BTreeMap<&'static str, u64>,
     /// A cache: whether a code address follows a call instruction, as a return address does.
     pub follows_call: Mutex<BTreeMap<u64, bool>>,
 }
@@ -87,7 +99,7 @@ impl Thread {
 
     /// Where the thread is blocked. If it is still running, polls up to `TRIES` times.
     /// `None`: the thread has ended. Its id may have been reused.
-    pub fn blocked_at(&self) -> Result<Option<Registers>, String> {
+    pub fn blocked_at(&self) -> Result<Option<(Registers, SystemCall)>, String> {
         let mut text = [0; 256];
         for _ in 0..TRIES {
             let len = match self.syscall.read_at(&mut text, 0) {
@@ -109,12 +121,15 @@ impl Thread {
 
 /// Parses `/proc/TID/syscall`: `NUMBER ARGUMENT.. SP PC`. `None` outside a system call (number -1):
 /// the thread may be in a page fault, which holds a lock that reading its memory needs.
-fn parse(text: &[u8]) -> Option<Registers> {
-    let text = str::from_utf8(text).ok()?.trim_end();
-    let mut words = text.rsplit(' ').map(|word| word.strip_prefix("0x"));
-    let pc = u64::from_str_radix(words.next()??, 16).ok()?;
-    let sp = u64::from_str_radix(words.next()??, 16).ok()?;
-    (!text.starts_with('-')).then_some(Registers { sp, pc })
+fn parse(text: &[u8]) -> Option<(Registers, SystemCall)> {
+    let mut words = str::from_utf8(text).ok()?.trim_end().split(' ');
+    let number = words.next()?.parse().ok()?;
+    let mut values = [0; 8];
+    for value in &mut values {
+        *value = u64::from_str_radix(words.next()?.strip_prefix("0x")?, 16).ok()?;
+    }
+    let [arguments @ .., sp, pc] = values;
+    Some((Registers { sp, pc }, SystemCall { number, arguments }))
 }
 
 impl Process {
@@ -125,6 +140,7 @@ impl Process {
             mem,
             maps: Mutex::default(),
             known_stacks: Mutex::default(),
+            providers: Mutex::default(),
         })
     }
 
@@ -136,12 +152,28 @@ impl Process {
     pub fn read_maps(&self, modules: &Modules) -> Arc<Maps> {
         let text = fs::read_to_string(format!("/proc/{}/maps", self.pid)).unwrap_or_default();
         let maps = text.lines().filter_map(|line| Map::parse(line, modules));
+        let all: Vec<_> = maps.collect();
+        let mut exports = BTreeMap::new();
+        // The executable comes first, and its copy of a library's variable is the one in use.
+        for map in all.iter().rev() {
+            if let Holds::Code(module, bias) = &map.holds {
+                let symbols = module.exports.iter();
+                exports.extend(symbols.map(|(name, at)| (*name, at.wrapping_add(*bias))));
+            }
+        }
         let maps = Arc::new(Maps {
-            all: maps.collect(),
+            all,
+            exports,
             follows_call: Mutex::default(),
         });
         *lock(&self.maps) = maps.clone();
         maps
+    }
+
+    /// Fills `to`, or returns false. The caller must know that `at` is not in a file of the mount.
+    pub fn read_exact(&self, at: u64, to: &mut [u8]) -> bool {
+        // The direct call is faster, but containers may forbid it.
+        sys::read_memory(self.pid, at, to) || self.mem.read_exact_at(to, at).is_ok()
     }
 
     /// Reads at most up to the end of one map, and never from the mount.
@@ -159,6 +191,14 @@ impl Process {
 }
 
 impl Maps {
+    pub fn export(&self, symbol: &str) -> Option<u64> {
+        self.exports.get(symbol).copied()
+    }
+
+    pub fn holds(&self, address: u64) -> Option<&Holds> {
+        self.at(address).map(|map| &map.holds)
+    }
+
     pub fn at(&self, address: u64) -> Option<&Map> {
         let n = self.all.partition_point(|map| map.to <= address);
         self.all.get(n).filter(|map| map.from <= address)

@@ -19,7 +19,7 @@ use object::read::ReadCache;
 use object::{Object, ObjectSection, ObjectSegment, SegmentFlags, elf};
 
 use super::depth::{self, Depth};
-use super::lock;
+use super::{exports, lock, runtime};
 
 /// At most this many bytes of a function are read to find out how much of the stack it uses.
 const FUNCTION_MAX: u64 = 1 << 20;
@@ -38,6 +38,8 @@ pub(super) struct Modules {
 pub(super) struct Module {
     /// Modules are numbered in the order in which they were opened.
     pub number: u32,
+    /// See `exports.rs`.
+    pub exports: BTreeMap<&'static str, u64>,
     segments: Vec<Segment>,
     /// The table for exceptions, and the linker's index of it. Either may be empty.
     eh_frame: Vec<u8>,
@@ -122,6 +124,14 @@ impl Modules {
         module
     }
 
+    /// Whether the module is a runtime whose frames are found by `runtime.rs`, whatever its name.
+    pub fn is_runtime(&self, path: &Path) -> bool {
+        let open = lock(&self.open);
+        let module = path.to_str().and_then(|path| open.get(path)?.as_ref());
+        let exports = |symbol: &str| module.is_some_and(|it| it.exports.contains_key(symbol));
+        runtime::among(exports).next().is_some()
+    }
+
     /// The paths of the modules, in the order of their numbers.
     pub fn paths(&self) -> Vec<PathBuf> {
         let open = lock(&self.open);
@@ -159,6 +169,7 @@ impl Module {
         let address = |name| file.section_by_name(name).map_or(0, |s| s.address());
         Some(Module {
             number,
+            exports: exports::of(&file),
             segments: segments.collect(),
             eh_frame: section(".eh_frame"),
             eh_frame_hdr: section(".eh_frame_hdr"),

@@ -10,14 +10,15 @@ use gimli::{DwarfSections, EndianSlice, LittleEndian, SectionId};
 use object::read::ReadCache;
 use object::{Object, ObjectSection, ObjectSymbol};
 
+use super::module::Modules;
 use super::unwind::Site;
 use crate::recording::Frame;
 use afterimage_disk::recording::place;
 
-/// The frames of each stack. `modules` has the paths of the executables and shared libraries, by
-/// the number in `Site::Module`.
-pub(super) fn of(stacks: Vec<Vec<Site>>, modules: &[PathBuf]) -> Vec<Vec<Frame>> {
-    let mut in_modules = vec![BTreeSet::new(); modules.len()];
+/// The frames of each stack.
+pub(super) fn of(stacks: Vec<Vec<Site>>, modules: &Modules) -> Vec<Vec<Frame>> {
+    let paths = modules.paths();
+    let mut in_modules = vec![BTreeSet::new(); paths.len()];
     let mut generated = BTreeMap::<u32, BTreeSet<u64>>::new();
     for site in stacks.iter().flatten() {
         match *site {
@@ -26,8 +27,8 @@ pub(super) fn of(stacks: Vec<Vec<Site>>, modules: &[PathBuf]) -> Vec<Vec<Frame>>
         };
     }
     let mut frames = BTreeMap::new();
-    for (number, (path, addresses)) in (0..).zip(modules.iter().zip(in_modules)) {
-        for (address, found) in in_module(path, &addresses) {
+    for (number, (path, addresses)) in (0..).zip(paths.iter().zip(in_modules)) {
+        for (address, found) in in_module(path, modules.is_runtime(path), &addresses) {
             frames.insert(Site::Module { number, address }, found);
         }
     }
@@ -67,14 +68,18 @@ enum NamedBy {
 }
 
 /// The frames at these addresses of one binary. Inlining gives an address several of them.
-fn in_module(path: &Path, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<NamedFrame>> {
+fn in_module(
+    path: &Path,
+    is_runtime: bool,
+    addresses: &BTreeSet<u64>,
+) -> BTreeMap<u64, Vec<NamedFrame>> {
     if addresses.is_empty() {
         return BTreeMap::new();
     }
     let module = path.file_name().unwrap_or_default().to_string_lossy();
     // Skip the debug information of a language runtime: reports hide its frames, and reading it can
     // take longer than the recorded program ran.
-    let wants_lines = !place::is_runtime(&module);
+    let wants_lines = !is_runtime && !place::is_runtime(&module);
     let names = Names::read(path, addresses, wants_lines).unwrap_or_default();
     let dwarf = names
         .lines
@@ -91,8 +96,10 @@ fn in_module(path: &Path, addresses: &BTreeSet<u64>) -> BTreeMap<u64, Vec<NamedF
             .and_then(|lines| with_lines(lines, address, symbol, &module))
             .unwrap_or_default();
         if frames.is_empty() {
+            let mut frame = place::without_line(symbol, &module, address);
+            frame.library |= is_runtime;
             frames.push(NamedFrame {
-                frame: place::without_line(symbol, &module, address),
+                frame,
                 named_by: NamedBy::Symbol,
             });
         }
@@ -173,7 +180,8 @@ impl Names {
         for symbol in file.symbols().chain(file.dynamic_symbols()) {
             let (start, size) = (symbol.address(), symbol.size());
             let end = start.saturating_add(size);
-            let (Ok(name), Some(_)) = (symbol.name(), addresses.range(start..end).next()) else {
+            // Reading a name takes a system call.
+            let Some(Ok(name)) = addresses.range(start..end).next().map(|_| symbol.name()) else {
                 continue;
             };
             // One function may have several names: `fsync` is preferred to `__fsync`.
