@@ -21,6 +21,8 @@ pub const NAME: &str = "openraft-3";
 const PROGRAM: &str = "afterimage-openraft-sim";
 pub const ABOUT: &str = "three members of OpenRaft on this engine, with the same checkers; \
                          built when it is first run";
+const NEEDS_CHECKOUT: &str = "this scenario is built from source, and needs Rust and a checkout \
+                              of Afterimage: run `cargo sim` there, with the same arguments";
 
 /// The scenario's name. `None` in a user's program that tests its own protocol instead of ours.
 pub fn name() -> Option<&'static str> {
@@ -73,15 +75,8 @@ fn scenarios_of_files(args: &[OsString]) -> impl Iterator<Item = String> {
 /// Builds the OpenRaft simulator, and replaces this process with it, so that it gets the signals
 /// and sets the exit status. Returns only if that fails.
 pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(""); // its parent directory
+    let root = checkout().ok_or_else(|| Error::OpenRaft(NEEDS_CHECKOUT.into()))?;
     let manifest = root.join("openraft").join("Cargo.toml");
-    if !manifest.is_file() {
-        let what = format!(
-            "{} is missing: this scenario needs the repository",
-            manifest.display()
-        );
-        return Err(Error::OpenRaft(what));
-    }
     out::note("openraft-3 is a separate program; its first build takes a few minutes");
     let cargo = std::env::var_os("CARGO").map_or_else(|| PathBuf::from("cargo"), PathBuf::from);
     let target = root.join("target").join("openraft");
@@ -106,4 +101,15 @@ pub fn hand_over(args: &[OsString]) -> Result<Status, Error> {
         .env_remove("CARGO")
         .exec();
     Err(Error::io("run", program)(error))
+}
+
+/// The checkout in which this binary runs: through Cargo, or from its `target` directory.
+fn checkout() -> Option<PathBuf> {
+    let package = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
+    let binary = std::env::current_exe().unwrap_or_default();
+    let target = binary.ancestors().find(|dir| dir.ends_with("target"));
+    let roots = [package.as_deref(), target].into_iter().flatten();
+    let mut roots = roots.filter_map(Path::parent);
+    let root = roots.find(|root| root.join("openraft/sim/Cargo.toml").is_file());
+    root.map(PathBuf::from)
 }
