@@ -116,6 +116,10 @@ bench-sim:
 book:
     .ci/book
 
+# The wheel and the release archive, in target/dist: see docs/install.md.
+dist:
+    python/dist
+
 # The crates' API against that of the last release: see docs/compatibility.md.
 api *args:
     .ci/api {{args}}
