@@ -18,9 +18,6 @@ jobs:
       # The tutorial shows the reports of checks that run in namespaces.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: just dist
-      # The oldest Python that the wheel supports.
-      - uses: actions/setup-python@v5
-        with: { python-version: "3.9" }
       - run: .ci/wheel target/dist/*.whl
       - uses: actions/upload-artifact@v4
         with: { name: dist, path: target/dist }

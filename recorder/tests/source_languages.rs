@@ -12,6 +12,7 @@ use std::process::Command;
 use std::sync::atomic::AtomicBool;
 
 use afterimage_prerequisites::{program, require};
+use afterimage_recorder::recording::place::with_line;
 use afterimage_recorder::recording::{End, Event, Frame, Outline, Recording};
 use afterimage_recorder::source::user_frame;
 use afterimage_recorder::{Program, record};
@@ -89,17 +90,36 @@ fn a_node_that_cannot_load_the_hook_runs_and_the_recording_says_why() {
     );
 }
 
-/// With `-trimpath`, the paths of Go's own files no longer tell them from the user's.
 #[test]
 fn lines_of_go() {
     require!(can_record("go"));
     let dir = tempfile::tempdir().unwrap();
     let binary = dir.path().join("lines");
     let mut build = Command::new("go");
-    build.args(["build", "-trimpath", "-o"]).arg(&binary);
+    build.args(["build", "-o"]).arg(&binary);
     build.arg("lines.go").current_dir(SOURCES);
     assert!(build.status().unwrap().success());
     check_marks(&recorded(&Program::new([binary])), "lines.go", "lines.go");
+}
+
+/// These paths are from builds with `-trimpath`, and from a Go in an unusual directory.
+#[test]
+fn gos_own_files_are_known_by_their_functions() {
+    let is_library = |file, name| with_line(file, 1, [Some(name), None], None, "kv").library;
+    assert!(is_library("syscall/asm_linux_amd64.s", "syscall.Syscall6"));
+    assert!(is_library(
+        "/sdk/src/internal/poll/fd_unix.go",
+        "internal/poll.(*FD).Write"
+    ));
+    assert!(is_library(
+        "go.etcd.io/bbolt@v1.3.6/db.go",
+        "go.etcd.io/bbolt.Open"
+    ));
+    assert!(!is_library("kv/main.go", "main.main"));
+    assert!(!is_library(
+        "log.example.com/kv/kv.go",
+        "log.example.com/kv.Save"
+    ));
 }
 
 #[test]

@@ -124,12 +124,16 @@ impl Modules {
         module
     }
 
-    /// Whether the module is a runtime whose frames are found by `runtime.rs`, whatever its name.
+    /// Whether the module is a runtime that `runtime.rs` knows, or the program that starts one which
+    /// is a shared library. The name alone is not enough: many users call their program `node`.
     pub fn is_runtime(&self, path: &Path) -> bool {
-        let open = lock(&self.open);
-        let module = path.to_str().and_then(|path| open.get(path)?.as_ref());
-        let exports = |symbol: &str| module.is_some_and(|it| it.exports.contains_key(symbol));
-        runtime::among(exports).next().is_some()
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let without_version = name.split(|c: char| c.is_ascii_digit()).next();
+        lock(&self.open).iter().any(|(other, module)| {
+            let exports = |symbol: &str| module.iter().any(|it| it.exports.contains_key(symbol));
+            runtime::among(exports)
+                .any(|it| Path::new(other) == path || without_version == Some(it.program))
+        })
     }
 
     /// The paths of the modules, in the order of their numbers.

@@ -50,6 +50,8 @@ pub(super) struct Line {
 #[derive(Debug)]
 pub(super) struct Runtime {
     pub name: &'static str,
+    /// The name of its executable, without a version.
+    pub program: &'static str,
     /// The exported symbols that `attach` needs. The first one identifies the runtime.
     symbols: &'static [&'static str],
     pub attach: fn(&mut Reader<'_>, &Maps) -> Attached,

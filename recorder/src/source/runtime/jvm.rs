@@ -17,6 +17,7 @@ use structs::Structs;
 
 pub(super) const RUNTIME: Runtime = Runtime {
     name: "Java",
+    program: "java",
     symbols: &["gHotSpotVMStructs", "gHotSpotVMTypes"],
     attach,
 };

@@ -19,6 +19,7 @@ use target::Target;
 
 pub(super) const RUNTIME: Runtime = Runtime {
     name: "Node",
+    program: "node",
     symbols: &["node_module_register"],
     attach,
 };

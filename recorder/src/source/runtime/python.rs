@@ -14,6 +14,7 @@ use layout::Layout;
 
 pub(super) const RUNTIME: Runtime = Runtime {
     name: "Python",
+    program: "python",
     symbols: &[
         "PyCode_Type",
         "_PyRuntime",
