@@ -65,6 +65,7 @@ impl Jvm {
     /// Looks a bytecode up in the table of lines, which follows the bytecodes of a `ConstMethod`.
     fn line_number(&self, memory: &mut Reader<'_>, constant: u64, index: u64) -> Option<i64> {
         const HAS_LINES: u64 = 1;
+        const TABLE_LEN_MAX: u64 = 1 << 19; // Seven bytes for each bytecode of the longest method.
         let flags = self
             .number::<1>(memory, constant, "ConstMethod::_flags")
             .or_else(|| self.number::<1>(memory, constant, "ConstMethod::_flags._flags"))?;
@@ -74,7 +75,8 @@ impl Jvm {
         }
         let mut at = constant + self.structs.get("ConstMethod")? + len;
         let (mut start, mut line, mut best) = (0, 0, None);
-        for _ in 0..=u16::MAX {
+        let limit = at + TABLE_LEN_MAX;
+        while at < limit {
             let byte = memory.number::<1>(at)?.cast_signed();
             at += 1;
             let mut signed = || {
