@@ -99,7 +99,9 @@ fn lines_of_go() {
     build.args(["build", "-o"]).arg(&binary);
     build.arg("lines.go").current_dir(SOURCES);
     assert!(build.status().unwrap().success());
-    check_marks(&recorded(&Program::new([binary])), "lines.go", "lines.go");
+    let file = fs::canonicalize(SOURCES).unwrap().join("lines.go");
+    let recording = recorded(&Program::new([binary]));
+    check_marks(&recording, "lines.go", file.to_str().unwrap());
 }
 
 /// These paths are from builds with `-trimpath`, and from a Go in an unusual directory.
