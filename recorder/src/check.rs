@@ -2,13 +2,16 @@
 //!
 //! [`Checker`] writes each state of the simulated disk to real files. [`CheckRunner`] runs the
 //! check on them, under a `supervisor` and in the `isolation` that the system allows. The modules
-//! `verdicts` and `state_dir` avoid redundant work.
+//! `verdicts` and `state_dir` avoid redundant work. `compare` has the checks that nobody has to write.
 
 mod budget;
 mod checker;
+mod compare;
 mod isolation;
 mod listeners;
 mod message;
+mod observe;
+mod old_or_new;
 mod patch;
 mod place;
 mod process;
@@ -26,6 +29,8 @@ use std::sync::Arc;
 
 pub(crate) use budget::Budget;
 pub(crate) use checker::{Checker, trouble_in};
+pub use compare::{Checking, Comparison};
+pub(crate) use compare::{Reference, remark};
 pub use isolation::Isolation;
 pub(crate) use message::Failure;
 pub(crate) use runner::CheckRunner;

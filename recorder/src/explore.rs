@@ -7,7 +7,7 @@ use afterimage_disk::explain::{Explained, Options, Progress, search_recording};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
-use crate::check::{Budget, Check, Checker, Isolation, Trouble, trouble_in};
+use crate::check::{Budget, Check, Checker, Checking, Comparison, Trouble, trouble_in};
 use crate::recording::Recording;
 use crate::recovery::{SecondCrashes, crash_recoveries};
 use crate::report::{TestReport, TestResult};
@@ -50,8 +50,9 @@ impl Explore {
     }
 
     /// The settings on which shards must agree, besides the recording and the profile.
-    fn describe(&self) -> String {
+    fn describe(&self, comparison: Option<&Comparison>) -> String {
         let check = match &self.check {
+            _ if let Some(comparison) = comparison => comparison.to_string(),
             Check::Command(check) => format!("check {check}"),
             Check::Server(server) => format!("server {server}"),
             Check::Restart(_) => "restart".to_owned(),
@@ -105,32 +106,35 @@ pub fn search<'a>(
     explore: &Explore,
     watch: &(dyn Fn(&Progress) -> bool + Sync),
 ) -> Result<TestResult<'a>, Trouble> {
-    search_isolated(recording, explore, Isolation::default(), watch)
+    search_with(recording, explore, &Checking::default(), watch)
 }
 
-/// [`search`], with more than the usual isolation of the checks.
-pub fn search_isolated<'a>(
+/// [`search`], with more settings of the checks.
+pub fn search_with<'a>(
     recording: &'a Recording,
     explore: &Explore,
-    isolation: Isolation,
+    checking: &Checking,
     watch: &(dyn Fn(&Progress) -> bool + Sync),
 ) -> Result<TestResult<'a>, Trouble> {
     let profile = explore.options.profile;
-    let no_scratch = |source| Trouble::LayOut {
-        dir: std::env::temp_dir(),
-        source,
-    };
-    let (sound_max, kept_for_second) = match explore.depth {
+    let comparison = checking.comparison.as_ref();
+    let old_or_new = comparison == Some(&Comparison::OldOrNew);
+    // Old-or-new runs no recovery that a second crash could interrupt.
+    let depth = explore.depth.clamp(1, if old_or_new { 1 } else { 2 });
+    let (sound_max, kept_for_second) = match depth {
         ..=1 => (0, Duration::ZERO),
         _ => (SOUND_MAX, explore.time / 3),
     };
     let budget = Budget::new(explore.time - kept_for_second, watch);
-    let checker = Checker::new(explore, isolation, recording, &budget).map_err(no_scratch)?;
+    let checker = Checker::new(explore, checking, recording, &budget)?;
     checker.begin(&finished(recording, profile).map_err(Trouble::Play)?)?;
-    let options = Options {
+    let mut options = Options {
         sound_max,
         ..explore.options
     };
+    if checker.is_vacuous() {
+        (options.safe_events, options.then_posix) = (recording.events.len(), false);
+    }
     let outcome = search_recording(recording, options, &checker);
     trouble_in(outcome.error)?;
     let (explained, mut coverage) = (outcome.explained, outcome.coverage);
@@ -140,13 +144,16 @@ pub fn search_isolated<'a>(
     budget.raise_limit(explore.time);
     let (mut second, left_out) = crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
-    for what in left_out {
+    for what in left_out.into_iter().chain(checker.left_out()) {
         coverage.leave_out(what);
     }
     if recording.notes.keys().any(|note| crate::leaves_out(note)) {
         coverage.leave_out("crash states that the recording does not show: see its notes");
     }
-    let warnings = checker.warnings()?;
+    if checker.is_vacuous() {
+        (coverage.power_cut_states, coverage.acknowledgements_tested) = (0, 0);
+    }
+    let warnings = checker.warnings(&explained.findings)?;
     let found = Found {
         explained,
         second,
@@ -155,13 +162,14 @@ pub fn search_isolated<'a>(
         set_aside: outcome.suppressed_by_checker + checker.set_aside() - set_aside_at_first,
     };
     let mut report = TestReport {
-        search: explore.describe(),
+        search: explore.describe(comparison),
         complete: coverage.is_complete(),
         coverage: Some(coverage),
         level: Some(options.level.number()),
-        depth: Some(explore.depth.clamp(1, 2)),
+        depth: Some(depth),
         slow_checks: checker.slow_checks(),
-        restarts: matches!(explore.check, Check::Restart(_)),
+        restarts: comparison.is_none() && matches!(explore.check, Check::Restart(_)),
+        comparison: comparison.map(|comparison| comparison.name().to_owned()),
         integrity: explore.integrity,
         warnings,
         shard: Some(options.shard).filter(|shard| *shard != Shard::ALL),

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use afterimage_disk::explain::Progress;
 use afterimage_disk::numbers::{grouped, plural};
 
-use crate::check::{Budget, Isolation, Trouble};
+use crate::check::{Budget, Checking, Trouble};
 use crate::explore::Explore;
 use crate::recording::Recording;
 use crate::report::TestResult;
@@ -39,7 +39,7 @@ pub struct FaultSearch<'a> {
     faults: &'a Faults,
     program: &'a Program,
     explore: &'a Explore,
-    isolation: Isolation,
+    checking: &'a Checking,
 }
 
 /// Why the runs end early.
@@ -68,13 +68,13 @@ impl<'a> FaultSearch<'a> {
         faults: &'a Faults,
         program: &'a Program,
         explore: &'a Explore,
-        isolation: Isolation,
+        checking: &'a Checking,
     ) -> Self {
         FaultSearch {
             faults,
             program,
             explore,
-            isolation,
+            checking,
         }
     }
 
@@ -181,6 +181,7 @@ impl<'a> FaultSearch<'a> {
             tally.report.tried += 1;
             tally.report.waited_for_space += u64::from(run.has_waited_for_space);
             if let Some(failure) = failure {
+                judge.require_same_result(None, tally)?;
                 if failure.is_hang() {
                     hanging.insert(planned.site.clone());
                 }
@@ -208,6 +209,7 @@ impl<'a> FaultSearch<'a> {
             match launcher.with_fault(planned, /* is_patient */ true)? {
                 Some(run) => {
                     if let Some(failure) = judge.during_error_handling(&run, tally)? {
+                        judge.require_same_result(None, tally)?;
                         self.add(launcher.with_stacks(run), &failure, tally)?;
                     }
                 }

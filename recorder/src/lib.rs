@@ -9,6 +9,7 @@
 // `kill` stands apart: it kills a real process, to confirm a finding without the simulated disk.
 mod capture;
 mod check;
+mod copy;
 mod explore;
 mod faults;
 #[doc(hidden)]
@@ -34,9 +35,9 @@ pub use capture::{Call, CallKind, Decision, FaultHook};
 pub use capture::{Changes, notes::leaves_out};
 pub use check::Trouble;
 #[doc(hidden)]
-pub use check::{Check, Function, Isolation, kill_checks_and_exit};
+pub use check::{Check, Checking, Comparison, Function, Isolation, kill_checks_and_exit};
 #[doc(hidden)]
-pub use explore::{Explore, Found, explore, search, search_isolated};
+pub use explore::{Explore, Found, explore, search, search_with};
 #[doc(hidden)]
 pub use faults::FaultSearch;
 pub use faults::{FaultFinding, FaultReport, Faults};

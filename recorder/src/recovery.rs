@@ -202,11 +202,8 @@ impl RecoveryRecorder<'_, '_> {
         acks.write_all(&text).map_err(Trouble::Play)?;
         // This state has already passed. The check is run only to record its file operations.
         let limit = self.check_limit;
-        if self
-            .runner
-            .run(dir.path(), acks.path(), printed, limit)?
-            .is_err()
-        {
+        let verdict = self.runner.run(dir.path(), acks.path(), printed, limit)?;
+        if !self.checker.may_end_with(&verdict, promised) {
             // It may have needed an operation that the recorder refuses, or more time.
             self.leave_out("the rest of some recoveries: the check failed while it was recorded");
         }

@@ -70,6 +70,9 @@ pub struct TestReport {
     /// Whether the only check was that the program starts again.
     #[serde(default)]
     pub restarts: bool,
+    /// What took the place of a check: `observe`, `observe-in-between` or `old-or-new`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<String>,
     /// Whether a state passed if it was right for fewer acknowledgements (`--integrity`).
     #[serde(default)]
     pub integrity: bool,

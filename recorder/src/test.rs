@@ -9,8 +9,8 @@ use std::time::Duration;
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explore::Level;
 
-use crate::check::{Check, Isolation, Trouble};
-use crate::explore::{Explore, search_isolated};
+use crate::check::{Check, Checking, Comparison, Trouble};
+use crate::explore::{Explore, search_with};
 use crate::faults::{FaultSearch, Faults};
 use crate::recording::{End, Recording};
 use crate::report::{Outcome, TestReport};
@@ -37,7 +37,10 @@ use crate::run::{Program, RecordError, record};
 pub struct Test {
     program: Program,
     explore: Explore,
-    isolation: Isolation,
+    checking: Checking,
+    /// Whether the user has chosen how the files are checked.
+    has_check: bool,
+    in_between: bool,
     require_complete: bool,
     faults: Option<Faults>,
 }
@@ -51,7 +54,9 @@ impl Test {
         Test {
             program: Program::new(&program),
             explore: Explore::new(Check::Restart(program)),
-            isolation: Isolation::default(),
+            checking: Checking::default(),
+            has_check: false,
+            in_between: false,
             require_complete: false,
             faults: None,
         }
@@ -60,18 +65,97 @@ impl Test {
     /// Checks the files after each crash: `check` gets their directory, and the lines that the
     /// program had printed by then. The default check is that the program runs again on them.
     pub fn check(
-        mut self,
+        self,
         check: impl Fn(&Path, &[String]) -> Result<(), String> + Send + Sync + 'static,
     ) -> Self {
-        self.explore.check = Check::Function(Arc::new(check));
-        self
+        self.with_check(Check::Function(Arc::new(check)))
     }
 
     /// Like [`Test::check`], with a shell command that runs as `COMMAND DIR ACKS`. Unlike a closure,
     /// it is isolated: it sees the files at the path where the program saw them, it has a timeout,
     /// and what it leaves running is killed.
-    pub fn check_command(mut self, command: impl Into<String>) -> Self {
-        self.explore.check = Check::Command(command.into());
+    pub fn check_command(self, command: impl Into<String>) -> Self {
+        self.with_check(Check::Command(command.into()))
+    }
+
+    fn with_check(mut self, check: Check) -> Self {
+        (self.explore.check, self.checking.comparison) = (check, None);
+        self.has_check = true;
+        self
+    }
+
+    /// Takes the place of a check. The shell command runs in the directory and prints its data, as
+    /// `sqlite3 db .dump` does. After a crash, its output and status must be those at the last
+    /// printed line or the next.
+    pub fn observe(mut self, command: impl Into<String>) -> Self {
+        self.checking.comparison = Some(Comparison::Observe {
+            command: command.into(),
+            in_between: self.in_between,
+        });
+        self.has_check = true;
+        self
+    }
+
+    /// Makes [`Test::observe`] also accept the states that the program passes through between two
+    /// printed lines. This is for programs that make several commits per line.
+    pub fn in_between(mut self) -> Self {
+        self.in_between = true;
+        if let Some(Comparison::Observe { in_between, .. }) = &mut self.checking.comparison {
+            *in_between = true;
+        }
+        self
+    }
+
+    /// Takes the place of a check: each file that was there before the program must survive under
+    /// some name, or what replaces it must be complete.
+    pub fn old_or_new(mut self) -> Self {
+        self.checking.comparison = Some(Comparison::OldOrNew);
+        self.has_check = true;
+        self
+    }
+
+    /// Copies a file or a directory into the program's directory, before the setup. A relative path
+    /// stays the same there. Without a check, this selects [`Test::old_or_new`].
+    pub fn copy(mut self, path: impl AsRef<Path>) -> Self {
+        self.program = self.program.copy(path.as_ref());
+        if !self.has_check {
+            self.checking.comparison = Some(Comparison::OldOrNew);
+        }
+        self
+    }
+
+    /// Sets a variable for the setup, the program, and a check that is not a closure.
+    pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Self {
+        let (name, value) = (name.into(), value.into());
+        self.program = self.program.env(&name, &value);
+        self.checking.environment.push((name, value));
+        self.program.setup_environment = self.checking.environment.clone();
+        self
+    }
+
+    /// Tests consistency but not durability: a state passes if the check accepts it with any prefix
+    /// of the printed lines.
+    pub fn integrity(mut self) -> Self {
+        self.explore.integrity = true;
+        self
+    }
+
+    /// Suppresses and counts the failures whose message contains `text`. May be repeated.
+    pub fn known(mut self, text: impl Into<String>) -> Self {
+        self.explore.known.push(text.into());
+        self
+    }
+
+    /// The timeout of one check, 20 seconds by default. A closure has none.
+    pub fn check_limit(mut self, limit: Duration) -> Self {
+        self.explore.check_limit = limit;
+        self
+    }
+
+    /// Also searches for what only POSIX permits. These findings are in
+    /// [`TestReport::posix_only`], and do not fail the test.
+    pub fn posix_pass(mut self) -> Self {
+        self.explore.options.then_posix = true;
         self
     }
 
@@ -79,7 +163,7 @@ impl Test {
     /// checks can use the same port. Where that is not possible, as for a closure, checks run one
     /// at a time on the host's network, and the report says so.
     pub fn private_network(mut self) -> Self {
-        self.isolation.private_network = true;
+        self.checking.isolation.private_network = true;
         self
     }
 
@@ -154,9 +238,9 @@ impl Test {
         succeeded(&recording)?;
         let faults = self.faults.as_ref();
         let faults = faults
-            .map(|faults| FaultSearch::new(faults, &self.program, &self.explore, self.isolation));
+            .map(|faults| FaultSearch::new(faults, &self.program, &self.explore, &self.checking));
         let first = faults.map_or_else(|| self.explore.clone(), |faults| faults.first_search());
-        let mut result = search_isolated(&recording, &first, self.isolation, &|_| true)?;
+        let mut result = search_with(&recording, &first, &self.checking, &|_| true)?;
         if let Some(faults) = faults {
             faults.run(&mut result, &AtomicBool::new(false), &mut |_, _| ())?;
         }

@@ -6,6 +6,9 @@
 mod disks;
 mod faults;
 mod isolation;
+mod observe;
+mod old_or_new;
+mod servers;
 mod verdicts;
 
 use std::fs;
@@ -397,7 +400,7 @@ fn commands_print_what_the_tutorial_shows() {
             commands += 1;
         }
     }
-    assert_eq!(commands, 2);
+    assert_eq!(commands, 4);
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! `explore.rs` makes the checker and calls `begin`. The search then uses it as a [`StateChecker`].
 //! A [`Trouble`] means that checking itself does not work, not that a state is bad.
 
+mod observing;
 mod trial;
 
 use std::fs::Permissions;
@@ -20,21 +21,30 @@ use std::time::Duration;
 
 use afterimage_disk::disk::{Entry, SimFs};
 use afterimage_disk::explain::{
-    self, CheckError, CheckRequest, Progress, SearchError, StateChecker,
+    self, CheckError, CheckRequest, Finding, Progress, SearchError, StateChecker,
 };
 use tempfile::TempDir;
 
-use super::isolation::{Isolation, Jobs};
+use super::compare::{Checking, Expected};
+use super::isolation::Jobs;
 use super::message::Failure;
+use super::observe::{Observation, Observer};
+use super::runner::Method;
 use super::state_dir::StateDir;
 use super::verdicts::Verdicts;
 use super::{Budget, Check, CheckRunner, Trouble, Verdict};
 use crate::explore::Explore;
 use crate::lock;
 use crate::recording::{Recording, Rights};
+use observing::Halt;
 
 pub(crate) struct Checker<'a> {
     explore: &'a Explore,
+    checking: &'a Checking,
+    /// It takes the place of `explore.check`.
+    expected: Option<Expected<'a>>,
+    /// Whether the observer shows the same at all acknowledgements.
+    is_constant: AtomicBool,
     /// Every line that the program printed.
     printed: Vec<String>,
     printed_bytes: Vec<Vec<u8>>,
@@ -98,17 +108,38 @@ enum Cache {
 impl<'a> Checker<'a> {
     pub fn new(
         explore: &'a Explore,
-        isolation: Isolation,
+        checking: &'a Checking,
         recording: &'a Recording,
         budget: &'a Budget<'a>,
-    ) -> std::io::Result<Self> {
-        let root = scratch()?;
+    ) -> Result<Self, Trouble> {
+        let expected = Expected::of(checking, recording).map_err(Trouble::Play)?;
+        Self::expecting(explore, checking, expected, recording, budget)
+    }
+
+    /// `expected`: the comparison that `checking` asks for, prepared for this recording.
+    pub fn expecting(
+        explore: &'a Explore,
+        checking: &'a Checking,
+        expected: Option<Expected<'a>>,
+        recording: &'a Recording,
+        budget: &'a Budget<'a>,
+    ) -> Result<Self, Trouble> {
+        let no_scratch = |source| Trouble::LayOut {
+            dir: std::env::temp_dir(),
+            source,
+        };
+        let root = scratch().map_err(no_scratch)?;
         if !recording.owners.is_empty() {
             // Some files belong to other users or groups, who must be able to reach them.
-            std::fs::set_permissions(root.path(), Permissions::from_mode(0o711))?;
+            std::fs::set_permissions(root.path(), Permissions::from_mode(0o711))
+                .map_err(no_scratch)?;
         }
+        let is_in_process = expected.is_none() && matches!(explore.check, Check::Function(_));
         Ok(Checker {
             explore,
+            checking,
+            expected,
+            is_constant: AtomicBool::new(false),
             rights: recording.rights(),
             printed: recording.printed().map(str::to_owned).collect(),
             printed_bytes: recording.printed_bytes(),
@@ -118,7 +149,7 @@ impl<'a> Checker<'a> {
             may_use_files: AtomicBool::new(false),
             has_timed_out: AtomicBool::new(false),
             idle: Mutex::default(),
-            jobs: Jobs::new(&explore.check, isolation, recording, root.path()),
+            jobs: Jobs::new(is_in_process, checking.isolation, recording, root.path()),
             root,
             running: RwLock::default(),
             clash: OnceLock::new(),
@@ -130,14 +161,45 @@ impl<'a> Checker<'a> {
     }
 
     /// After the search: reasons to doubt the check.
-    pub fn warnings(&self) -> Result<Vec<String>, Trouble> {
+    pub fn warnings(&self, findings: &[Finding]) -> Result<Vec<String>, Trouble> {
         let not_isolated = self.failure_in_namespaces.get().map(|message| {
             format!(
                 "the check rejects the program's final files when it runs in namespaces \
                  ({message}), and accepts them otherwise. So it ran without namespaces"
             )
         });
-        Ok(not_isolated.into_iter().chain(self.warning()?).collect())
+        let warning = match &self.expected {
+            None => self.warning()?,
+            Some(Expected::Observed(observer)) => self.observer_warning(observer, findings)?,
+            Some(Expected::OldOrNew(_)) => None,
+        };
+        Ok(not_isolated.into_iter().chain(warning).collect())
+    }
+
+    /// What the check can't test, as clauses for the report.
+    pub fn left_out(&self) -> Vec<String> {
+        match &self.expected {
+            Some(Expected::OldOrNew(rules)) => rules.left_out(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Whether every state passes, because there is nothing to compare.
+    pub fn is_vacuous(&self) -> bool {
+        matches!(&self.expected, Some(Expected::OldOrNew(rules)) if rules.changed == 0)
+    }
+
+    /// Whether a run of the check may end like this on a state that passes.
+    pub fn may_end_with(&self, verdict: &Verdict, acknowledged: usize) -> bool {
+        let is_like_mark = |observer: &Observer<'_>| observer.has_ended_like(verdict, acknowledged);
+        verdict.is_ok() || self.observer().is_some_and(is_like_mark)
+    }
+
+    fn observer(&self) -> Option<&Observer<'a>> {
+        match &self.expected {
+            Some(Expected::Observed(observer)) => Some(observer),
+            _ => None,
+        }
     }
 
     /// After the search: where the isolation of the checks fell short.
@@ -212,7 +274,12 @@ impl<'a> Checker<'a> {
             command: "the check's supervisor".to_owned(),
             source,
         })?;
-        Ok(CheckRunner::new(&self.explore.check, job, prepare))
+        let method = match &self.expected {
+            Some(Expected::Observed(observer)) => Method::Observe(observer.clone()),
+            _ => Method::Check(&self.explore.check),
+        };
+        let environment = &self.checking.environment;
+        Ok(CheckRunner::new(method, environment, job, prepare))
     }
 
     fn slot(&self) -> Result<Slot<'a>, Trouble> {
@@ -222,7 +289,8 @@ impl<'a> Checker<'a> {
 
     fn new_slot(&self) -> Result<Slot<'a>, Trouble> {
         let runner = self.runner(&|_command| ())?;
-        let lives_on = matches!(self.explore.check, Check::Server(_) | Check::Function(_));
+        let lives_on = self.expected.is_none()
+            && matches!(self.explore.check, Check::Server(_) | Check::Function(_));
         Ok(Slot {
             acks: self.root.path().join(format!("{}.acks", runner.job.number)),
             runner,
@@ -232,38 +300,61 @@ impl<'a> Checker<'a> {
         })
     }
 
-    /// Runs the check on a state, or returns a cached verdict. A timeout counts only if it recurs:
-    /// the machine may have been busy.
+    /// The verdict of the check, or of the comparison. `None`: the time is up.
     fn ask(
         &self,
         slot: &mut Slot<'_>,
         disk: &SimFs,
         acknowledged: usize,
         cache: Cache,
-    ) -> Result<Verdict, Trouble> {
+    ) -> Result<Option<Verdict>, Trouble> {
+        let Some(observer) = self.observer() else {
+            return Ok(Some(self.observe(slot, disk, acknowledged, cache)?.verdict));
+        };
+        match self.compare(observer, slot, disk, acknowledged, cache) {
+            Ok(verdict) => Ok(Some(verdict)),
+            Err(Halt::Clashed(failure)) => Ok(Some(Err(failure))),
+            Err(Halt::Stopped) => Ok(None),
+            Err(Halt::Trouble(trouble)) => Err(trouble),
+        }
+    }
+
+    /// Runs the check on a state, or returns a cached result. A timeout counts only if it recurs:
+    /// the machine may have been busy.
+    fn observe(
+        &self,
+        slot: &mut Slot<'_>,
+        disk: &SimFs,
+        acknowledged: usize,
+        cache: Cache,
+    ) -> Result<Observation, Trouble> {
         let entries = disk.entries();
         let context = (acknowledged, disk.attributes_hash());
         // A cached timeout has been repeated already, and once more would take long.
-        if let Some(verdict) = lock(&self.verdicts).get(&entries, context)
-            && (cache == Cache::Use || verdict.as_ref().is_err_and(|failure| failure.is_timeout))
+        if let Some(seen) = lock(&self.verdicts).get(&entries, context)
+            && (cache == Cache::Use
+                || seen
+                    .verdict
+                    .as_ref()
+                    .is_err_and(|failure| failure.is_timeout))
         {
-            return Ok(verdict);
+            return Ok(seen);
         }
         let limit = self.explore.check_limit;
-        let (mut verdict, mut opened) = self.run(slot, disk, &entries, acknowledged, limit)?;
+        let (mut seen, mut opened) = self.run(slot, disk, &entries, acknowledged, limit)?;
         if let Err(
             timeout @ Failure {
                 is_timeout: true, ..
             },
-        ) = &verdict
+        ) = &seen.verdict
         {
             self.has_timed_out.store(true, Ordering::Relaxed);
             let unconfirmed = format!("{} (no time was left to confirm it)", timeout.message);
             let left = self.budget.limit_of_repeat(limit);
             if let Some(left) = left {
-                (verdict, opened) = self.run(slot, disk, &entries, acknowledged, left)?;
+                (seen, opened) = self.run(slot, disk, &entries, acknowledged, left)?;
             }
-            match &mut verdict {
+            match &mut seen.verdict {
                 Ok(()) => drop(self.slow_checks.fetch_add(1, Ordering::Relaxed)),
                 Err(again) if again.is_timeout && left != Some(limit) => {
                     again.message = unconfirmed;
@@ -271,16 +362,16 @@ impl<'a> Checker<'a> {
                 Err(_) => (),
             }
         }
-        if verdict.is_err() {
+        if seen.verdict.is_err() {
             self.may_use_files.store(true, Ordering::Relaxed);
         }
         slot.may_have_clashed =
-            !slot.is_alone && verdict.as_ref().is_err_and(Failure::is_address_in_use);
+            !slot.is_alone && seen.verdict.as_ref().is_err_and(Failure::is_address_in_use);
         if let Some(opened) = opened.filter(|_| !slot.may_have_clashed) {
             // The verdict also holds for states that differ only in the bytes of unopened files.
-            lock(&self.verdicts).add(&entries, context, opened, verdict.clone());
+            lock(&self.verdicts).add(&entries, context, opened, seen.clone());
         }
-        Ok(verdict)
+        Ok(seen)
     }
 
     /// Writes a state out and runs the check on it. Also returns the files that the check opened,
@@ -292,7 +383,7 @@ impl<'a> Checker<'a> {
         entries: &[Entry],
         acknowledged: usize,
         limit: Duration,
-    ) -> Result<(Verdict, Option<Vec<u64>>), Trouble> {
+    ) -> Result<(Observation, Option<Vec<u64>>), Trouble> {
         let (printed, acks) = self.acks(acknowledged);
         // Never reuse a directory name: a long-running check (`--server`) may close its files only
         // when it gets the next state, and then delete some of them by name.
@@ -305,7 +396,7 @@ impl<'a> Checker<'a> {
         // Directories are watched only until it is clear that the check uses them.
         let are_dirs_watched =
             !self.may_use_files.load(Ordering::Relaxed) && slot.files.watch_directories(entries);
-        let verdict = slot.runner.run(&dir, &slot.acks, printed, limit)?;
+        let seen = slot.runner.observe(&dir, &slot.acks, printed, limit)?;
         let touched = slot.files.touched();
         // What the check has mounted on a file or directory would move along with it.
         let supervisor = slot.runner.job.supervisor.as_ref();
@@ -322,7 +413,7 @@ impl<'a> Checker<'a> {
         // inotify is trusted only once it has seen this check open a file: one that reads through
         // another filesystem, such as an overlay, may cause no events at all.
         let opened = opened.filter(|_| self.has_opened.load(Ordering::Relaxed));
-        Ok((verdict, opened))
+        Ok((seen, opened))
     }
 
     /// Runs a check beside the others, or alone if they may disturb it. A repeat always runs alone,
@@ -333,6 +424,10 @@ impl<'a> Checker<'a> {
         acknowledged: usize,
         cache: Cache,
     ) -> Result<explain::Verdict, Trouble> {
+        if let Some(Expected::OldOrNew(rules)) = &self.expected {
+            let failure = rules.check(disk).err();
+            return Ok(failure.map_or(explain::Verdict::Pass, |it| self.unless_known(it)));
+        }
         let check = |is_alone| -> Result<_, Trouble> {
             let mut slot = self.slot()?;
             (slot.is_alone, slot.may_have_clashed) = (is_alone, false);
@@ -395,8 +490,10 @@ impl<'a> Checker<'a> {
         acknowledged: usize,
         cache: Cache,
     ) -> Result<explain::Verdict, Trouble> {
-        let Err(failure) = self.ask(slot, disk, acknowledged, cache)? else {
-            return Ok(explain::Verdict::Pass);
+        let failure = match self.ask(slot, disk, acknowledged, cache)? {
+            None => return Ok(explain::Verdict::Stopped),
+            Some(Ok(())) => return Ok(explain::Verdict::Pass),
+            Some(Err(failure)) => failure,
         };
         // Slurm ends a job by signalling all its processes, so the signal may have killed the check.
         if !failure.is_timeout && self.budget.is_cancelled() {
@@ -410,15 +507,21 @@ impl<'a> Checker<'a> {
             if !self.budget.has_time() {
                 return Ok(explain::Verdict::Stopped);
             }
-            if self.ask(slot, disk, earlier, cache)?.is_ok() {
-                return Ok(explain::Verdict::Pass);
+            match self.ask(slot, disk, earlier, cache)? {
+                None => return Ok(explain::Verdict::Stopped),
+                Some(Ok(())) => return Ok(explain::Verdict::Pass),
+                Some(Err(_)) => (),
             }
         }
+        Ok(self.unless_known(failure))
+    }
+
+    fn unless_known(&self, failure: Failure) -> explain::Verdict {
         if self.explore.known.iter().any(|text| failure.mentions(text)) {
             self.set_aside.fetch_add(1, Ordering::Relaxed);
-            return Ok(explain::Verdict::Suppressed);
+            return explain::Verdict::Suppressed;
         }
-        Ok(explain::Verdict::Fail(failure.message))
+        explain::Verdict::Fail(failure.message)
     }
 }
 
@@ -429,7 +532,12 @@ impl StateChecker for Checker<'_> {
         } else {
             Cache::Use
         };
-        Ok(self.verdict(request.disk, request.acknowledged, cache)?)
+        // For an observer, a restart begins a new interval, as an acknowledgement does.
+        let is_in_restart = self
+            .observer()
+            .is_some_and(|it| it.is_in_restart(request.events));
+        let acknowledged = request.acknowledged + usize::from(is_in_restart);
+        Ok(self.verdict(request.disk, acknowledged, cache)?)
     }
 
     fn go_on(&self, progress: &Progress) -> bool {
@@ -437,7 +545,7 @@ impl StateChecker for Checker<'_> {
     }
 
     fn may_reject_initial_files(&self) -> bool {
-        true
+        self.expected.is_none()
     }
 }
 

@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::Check;
 use super::place::Place;
 use super::supervisor::{Namespaces, Supervisor};
 use crate::lock;
@@ -70,8 +69,12 @@ pub(super) struct View {
 }
 
 impl Jobs {
-    pub fn new(check: &Check, isolation: Isolation, recording: &Recording, scratch: &Path) -> Self {
-        let is_in_process = matches!(check, Check::Function(_));
+    pub fn new(
+        is_in_process: bool,
+        isolation: Isolation,
+        recording: &Recording,
+        scratch: &Path,
+    ) -> Self {
         let level = if is_in_process {
             Level::None("a closure runs in the test's process, unlike `check_command`".into())
         } else if std::env::var_os(OPT_OUT).is_some_and(|value| !value.is_empty()) {

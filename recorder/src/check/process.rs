@@ -30,13 +30,38 @@ pub(super) fn run(
     let mut output = tempfile::tempfile()?;
     let processes = start(output.as_fd())?;
     Ok(match processes.finish(deadline_after(limit))? {
-        None => Err(Failure::timeout(&format!(
-            "it does not end within {limit:?}"
-        ))),
+        None => Err(timeout(limit)),
         Some(status) if status.success() => Ok(()),
         Some(status) => {
             Err(failure_in(&mut output)?.unwrap_or_else(|| Failure::new(&ending(status))))
         }
+    })
+}
+
+/// Like `run`, for an observer: `start` gets the file for its errors. The message always has the
+/// status, so that equal failures have ended alike.
+pub(super) fn run_observer(
+    start: impl FnOnce(BorrowedFd<'_>) -> io::Result<Running>,
+    limit: Duration,
+) -> io::Result<Verdict> {
+    let mut errors = tempfile::tempfile()?;
+    let status = start(errors.as_fd())?.finish(deadline_after(limit))?;
+    Ok(match status {
+        None => Err(timeout(limit)),
+        Some(status) if status.success() => Ok(()),
+        Some(status) => Err(failure_with(status, &mut errors)?),
+    })
+}
+
+fn timeout(limit: Duration) -> Failure {
+    Failure::timeout(&format!("it does not end within {limit:?}"))
+}
+
+/// How a process ended, and what it has printed about that.
+pub(super) fn failure_with(status: ExitStatus, errors: &mut File) -> io::Result<Failure> {
+    Ok(match failure_in(errors)? {
+        None => Failure::new(&ending(status)),
+        Some(why) => why.map(|why| format!("{}: {why}", ending(status))),
     })
 }
 
@@ -55,7 +80,7 @@ pub(super) fn is_readable_before(file: impl AsFd, deadline: Instant) -> io::Resu
 }
 
 /// What a failed check has printed about it, if anything.
-pub(super) fn failure_in(output: &mut File) -> io::Result<Option<Failure>> {
+fn failure_in(output: &mut File) -> io::Result<Option<Failure>> {
     let len = output.seek(SeekFrom::End(0))?;
     output.seek(SeekFrom::Start(len.saturating_sub(OUTPUT_MAX)))?;
     let mut text = Vec::new();
@@ -64,7 +89,7 @@ pub(super) fn failure_in(output: &mut File) -> io::Result<Option<Failure>> {
 }
 
 /// How a process ended, in words.
-pub(super) fn ending(status: ExitStatus) -> String {
+fn ending(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("it ends with status {code}"),
         (None, Some(signal)) => format!("it dies of signal {signal}"),

@@ -1,5 +1,5 @@
 //! Runs the user's check on a directory that holds the files of one crash state. The check is a
-//! command, a long-running server, a restart of the program itself, or a Rust function.
+//! command, a long-running server, a restart of the program itself, a Rust function, or an observer.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -14,13 +14,23 @@ use afterimage_disk::panics;
 
 use super::isolation::Job;
 use super::message::Failure;
-use super::process::run;
+use super::observe::{self, Observation, Observer, Output};
+use super::process::{run, run_observer};
+
 use super::server::{Answer, Server};
 use super::supervisor::Supervisor;
 use super::{Check, Trouble, Verdict};
 
+/// What is run on each state.
+#[derive(Clone)]
+pub(super) enum Method<'a> {
+    Check(&'a Check),
+    Observe(Arc<Observer<'a>>),
+}
+
 pub(crate) struct CheckRunner<'a> {
-    check: &'a Check,
+    method: Method<'a>,
+    environment: &'a [(OsString, OsString)],
     /// Changes each command before it is started.
     prepare: &'a (dyn Fn(&mut Command) + Sync),
     /// The process of a `Check::Server`, which is kept running between states.
@@ -30,12 +40,14 @@ pub(crate) struct CheckRunner<'a> {
 
 impl<'a> CheckRunner<'a> {
     pub(super) fn new(
-        check: &'a Check,
+        method: Method<'a>,
+        environment: &'a [(OsString, OsString)],
         job: Job,
         prepare: &'a (dyn Fn(&mut Command) + Sync),
     ) -> Self {
         CheckRunner {
-            check,
+            method,
+            environment,
             prepare,
             server: None,
             job,
@@ -52,6 +64,17 @@ impl<'a> CheckRunner<'a> {
         printed: &[String],
         limit: Duration,
     ) -> Result<Verdict, Trouble> {
+        Ok(self.observe(dir, acks, printed, limit)?.verdict)
+    }
+
+    /// Like `run`, with the output of an observer.
+    pub(super) fn observe(
+        &mut self,
+        dir: &Path,
+        acks: &Path,
+        printed: &[String],
+        limit: Duration,
+    ) -> Result<Observation, Trouble> {
         let cannot_start = |command: &str| {
             let command = command.to_owned();
             move |source| Trouble::Start { command, source }
@@ -60,15 +83,23 @@ impl<'a> CheckRunner<'a> {
         // the next, so it gets a new name each time, and the program's path leads there too.
         let place = self.job.view.as_ref().map(|view| view.place.clone());
         let seen = place.as_ref().map_or(dir, |place| &place.path);
-        let verdict = match self.check {
-            Check::Command(check) => {
+        let mut output = Output::default();
+        let verdict = match self.method.clone() {
+            Method::Observe(observer) => {
+                let verdict;
+                (verdict, output) = self
+                    .observer(&observer, dir, seen, limit)
+                    .map_err(cannot_start(observer.command))?;
+                verdict
+            }
+            Method::Check(Check::Command(check)) => {
                 let mut command = shell(check);
                 command.arg(seen).arg(acks);
                 let verdict =
                     no_input().and_then(|input| self.command(command, &input, dir, limit));
                 verdict.map_err(cannot_start(check))?
             }
-            Check::Server(check) => {
+            Method::Check(Check::Server(check)) => {
                 match self
                     .ask(check, dir, acks, limit)
                     .map_err(cannot_start(check))?
@@ -83,7 +114,7 @@ impl<'a> CheckRunner<'a> {
                     Answer::Surplus(line) => return Err(Trouble::Surplus(line)),
                 }
             }
-            Check::Restart(program) => {
+            Method::Check(Check::Restart(program)) => {
                 let name = program
                     .first()
                     .map_or("".into(), |name| name.to_string_lossy());
@@ -91,7 +122,7 @@ impl<'a> CheckRunner<'a> {
                     .and_then(|(command, input)| self.command(command, &input, dir, limit));
                 verdict.map_err(cannot_start(&name))?
             }
-            Check::Function(check) => {
+            Method::Check(Check::Function(check)) => {
                 let verdict = panics::caught(|| check(dir, printed)).flatten();
                 verdict.map_err(|message| Failure::new(&message))
             }
@@ -108,7 +139,8 @@ impl<'a> CheckRunner<'a> {
             let text = text.replace(&*dir, "DIR").replace(&*seen, "DIR");
             text.replace(&*acks, "ACKS")
         };
-        Ok(verdict.map_err(|failure| failure.map(masked)))
+        let verdict = verdict.map_err(|failure| failure.map(masked));
+        Ok(Observation { verdict, output })
     }
 
     /// The next state starts a new server, if the check is one.
@@ -118,6 +150,7 @@ impl<'a> CheckRunner<'a> {
 
     /// Completes a command, and returns the supervisor that is to start it.
     fn prepare(&self, command: &mut Command) -> &Arc<Supervisor> {
+        command.envs(self.environment.iter().cloned());
         command.env("AFTERIMAGE_JOB", self.job.number.to_string());
         (self.prepare)(command);
         let supervisor = self.job.supervisor.as_ref();
@@ -138,6 +171,39 @@ impl<'a> CheckRunner<'a> {
                 limit,
             )
         };
+        self.in_view(dir, check)
+    }
+
+    /// `seen`: the path at which the observer sees `dir`.
+    fn observer(
+        &self,
+        observer: &Observer<'_>,
+        dir: &Path,
+        seen: &Path,
+        limit: Duration,
+    ) -> io::Result<(Verdict, Output)> {
+        let mut command = observe::command(observer.command, &std::env::current_dir()?, seen);
+        let supervisor = self.prepare(&mut command);
+        let (input, output) = (no_input()?, tempfile::tempfile()?);
+        let verdict = self.in_view(dir, |mount| {
+            run_observer(
+                |errors| supervisor.spawn(&command, [input.as_fd(), output.as_fd(), errors], mount),
+                limit,
+            )
+        })?;
+        let output = match &verdict {
+            // It may have printed without end.
+            Err(failure) if failure.is_timeout => Output::default(),
+            _ => observer.outputs.read(output, seen)?,
+        };
+        Ok((verdict, output))
+    }
+
+    fn in_view(
+        &self,
+        dir: &Path,
+        check: impl FnOnce(Option<&Path>) -> io::Result<Verdict>,
+    ) -> io::Result<Verdict> {
         match &self.job.view {
             Some(view) => view.with(dir, check),
             None => check(None),

@@ -14,7 +14,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::Verdict;
 use super::message::Failure;
-use super::process::{deadline_after, ending, failure_in, is_readable_before};
+use super::process::{deadline_after, failure_with, is_readable_before};
 use super::supervisor::{Running, Supervisor};
 use crate::sys::now;
 
@@ -63,10 +63,9 @@ impl Server {
         let _ = self.questions.write_all(question.as_bytes());
         let Some(answer) = self.next_line(deadline)? else {
             let status = self.processes.finish(deadline)?;
-            let failure = match (status, failure_in(&mut self.errors)?) {
-                (None, _) => Failure::timeout(&format!("it does not answer within {limit:?}")),
-                (Some(status), None) => Failure::new(&ending(status)),
-                (Some(status), Some(why)) => why.map(|why| format!("{}: {why}", ending(status))),
+            let failure = match status {
+                None => Failure::timeout(&format!("it does not answer within {limit:?}")),
+                Some(status) => failure_with(status, &mut self.errors)?,
             };
             return Ok(Answer::Broken(failure));
         };

@@ -2,14 +2,15 @@
 //! the check did not open, it can't tell them apart, so one run is enough for both.
 //!
 //! A *state* is what a crash left: the `entries` of the disk, and a `context`: how many lines the
-//! program had printed by then, and the hash of the modes, owners and times.
+//! program had printed by then, and the hash of the modes, owners and times. An observer is not told
+//! of the lines, so for it they count as none.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use afterimage_disk::disk::{Entry, Kind};
 
-use super::Verdict;
+use super::observe::Observation;
 
 #[derive(Default)]
 pub(super) struct Verdicts {
@@ -20,10 +21,10 @@ pub(super) struct Verdicts {
 /// The sorted `Entry::id`s of the files that a run of the check opened.
 type OpenedFiles = Vec<u64>;
 /// Keyed by `hash_of_contents` of those files.
-type ByContents = BTreeMap<u64, Verdict>;
+type ByContents = BTreeMap<u64, Observation>;
 
 impl Verdicts {
-    pub fn get(&self, entries: &[Entry], context: impl Hash) -> Option<Verdict> {
+    pub fn get(&self, entries: &[Entry], context: impl Hash) -> Option<Observation> {
         let groups = self.states.get(&hash_of_listing(entries, context))?;
         groups
             .iter()
@@ -35,7 +36,7 @@ impl Verdicts {
         entries: &[Entry],
         context: impl Hash,
         files: OpenedFiles,
-        verdict: Verdict,
+        verdict: Observation,
     ) {
         let listing = hash_of_listing(entries, context);
         let contents = hash_of_contents(entries, &files);
@@ -90,7 +91,7 @@ mod tests {
     fn files_that_were_not_opened_do_not_change_the_verdict() {
         let mut verdicts = Verdicts::default();
         let state = |opened_hash, other_hash| [file(1, 10, opened_hash), file(2, 10, other_hash)];
-        let wrong = Err(Failure::new("wrong"));
+        let wrong = Observation::from(Err(Failure::new("wrong")));
         verdicts.add(&state(7, 7), 1, vec![1], wrong.clone());
         assert_eq!(verdicts.get(&state(7, 8), 1), Some(wrong));
         assert_eq!(verdicts.get(&state(8, 7), 1), None, "it was opened");

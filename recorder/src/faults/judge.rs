@@ -18,7 +18,7 @@ use afterimage_disk::shard::Shard;
 use super::launch::{FaultRun, Launcher};
 use super::states::{self, Loss, Moment};
 use super::{FaultSearch, Stop, Tally, describe};
-use crate::check::{Budget, Checker, Isolation, Trouble, trouble_in};
+use crate::check::{Budget, Checker, Checking, Reference, Trouble, trouble_in};
 use crate::explore::Explore;
 use crate::recording::Recording;
 use crate::report::TestResult;
@@ -82,7 +82,9 @@ struct Rejected {
 
 pub(super) struct Judge<'a> {
     explore: Explore,
-    isolation: Isolation,
+    checking: &'a Checking,
+    /// The recorded run, if states are compared with it.
+    reference: Option<Reference<'a>>,
     budget: &'a Budget<'a>,
     launcher: &'a Launcher<'a>,
     clean: &'a FaultRun,
@@ -98,8 +100,8 @@ pub(super) struct Judge<'a> {
 
 impl<'a> Judge<'a> {
     pub fn new(
-        search: &FaultSearch<'_>,
-        result: &TestResult<'_>,
+        search: &FaultSearch<'a>,
+        result: &TestResult<'a>,
         clean: &'a FaultRun,
         launcher: &'a Launcher<'a>,
         budget: &'a Budget<'a>,
@@ -110,7 +112,8 @@ impl<'a> Judge<'a> {
         explore.options.jobs = 1;
         let mut judge = Judge {
             explore,
-            isolation: search.isolation,
+            checking: search.checking,
+            reference: Reference::of(search.checking, result.recording).map_err(Trouble::Play)?,
             budget,
             launcher,
             clean,
@@ -121,7 +124,7 @@ impl<'a> Judge<'a> {
         };
         let first = clean.recording.until(clean.first.events.end);
         (judge.fails_in_namespaces, judge.initial) =
-            judge.with_checker(&first, tally, |checks| {
+            judge.with_checker(&first, None, tally, |checks| {
                 let finished = checks.moment(first.events.len())?;
                 match checks.checker.begin(&finished.disk) {
                     Err(Trouble::Refused(says) | Trouble::NoRestart(says)) => {
@@ -137,16 +140,51 @@ impl<'a> Judge<'a> {
                 };
                 Ok((checks.checker.fails_in_namespaces(), says))
             })?;
+        judge.require_same_result(Some(&first), tally)?;
         if judge.has_crash_bugs {
             tally.leave_out(
                 "the loss of unsynced data after an I/O fault, until the failures without a fault \
                  are fixed",
             );
         }
-        if !launcher.restarts() {
+        if !launcher.restarts() && search.checking.may_restart() {
             tally.leave_out("the restarts after I/O faults: a restart hangs without a fault too");
         }
         Ok(judge)
+    }
+
+    /// A comparison can blame a fault only if the program leaves the same each time without one.
+    /// `control`: such a run. `None` makes a new one, as the time of day may be in the data.
+    pub fn require_same_result(
+        &self,
+        control: Option<&Recording>,
+        tally: &mut Tally,
+    ) -> Result<(), Stop> {
+        let Some(reference) = &self.reference else {
+            return Ok(());
+        };
+        let control = match control {
+            Some(control) => control,
+            None => &self.launcher.again()?,
+        };
+        let varies = |what: &str| {
+            let how = format!("{what}, so there is nothing to compare with; write a --check");
+            Err(Stop::NotRepeatable(how))
+        };
+        if !reference.prints_like(control) {
+            return varies("it prints other lines");
+        }
+        let mut wanted = after_acks(control, 0..control.events.len());
+        wanted.push(control.events.len());
+        self.with_checker(control, None, tally, |checks| {
+            for moment in states::moments(control, checks.profile, wanted).map_err(Trouble::Play)? {
+                let moment = moment.map_err(Trouble::Play)?;
+                if let Verdict::Fail(says) = checks.verdict(&moment, &moment.disk)? {
+                    return varies(&format!("it leaves other data ({says})"));
+                }
+            }
+            Ok(())
+        })
     }
 
     /// With a crash bug, a power cut would find that again after each fault.
@@ -159,14 +197,23 @@ impl<'a> Judge<'a> {
     fn with_checker<T>(
         &self,
         recording: &Recording,
+        restart: Option<&Run>,
         tally: &mut Tally,
         body: impl FnOnce(&mut Checks<'_>) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
-        let checker = Checker::new(&self.explore, self.isolation, recording, self.budget);
-        let checker = checker.map_err(|source| Trouble::LayOut {
-            dir: std::env::temp_dir(),
-            source,
-        })?;
+        let restart = restart.map(|restart| restart.events.start);
+        let expected = self
+            .reference
+            .as_ref()
+            .map(|it| it.expect_of(recording, restart));
+        let expected = expected.transpose().map_err(Trouble::Play)?;
+        let checker = Checker::expecting(
+            &self.explore,
+            self.checking,
+            expected,
+            recording,
+            self.budget,
+        )?;
         if self.fails_in_namespaces {
             checker.give_up_namespaces();
         }
@@ -194,7 +241,9 @@ impl<'a> Judge<'a> {
         if run.first.timed_out {
             return Ok(self.ended_badly(run, &run.first, tally));
         }
-        let mut all = self.with_checker(&run.recording, tally, |checks| self.scan(run, checks))?;
+        let mut all = self.with_checker(&run.recording, run.restart.as_ref(), tally, |checks| {
+            self.scan(run, checks)
+        })?;
         all.sort_by_key(|one| (one.failure.is_in_restart, one.loss, !one.is_at_end));
         let mut killed = None;
         let mut is_suppressed = false;
@@ -403,7 +452,7 @@ impl<'a> Judge<'a> {
         let recording = &control.recording;
         let mut wanted = after_acks(recording, process.events.clone());
         wanted.push(process.events.end);
-        self.with_checker(recording, tally, |checks| {
+        self.with_checker(recording, control.restart.as_ref(), tally, |checks| {
             let mut failing = BTreeSet::new();
             for moment in
                 states::moments(recording, checks.profile, wanted).map_err(Trouble::Play)?
@@ -428,17 +477,14 @@ impl<'a> Judge<'a> {
         let Some(events) = run.error_handling() else {
             return Ok(None);
         };
-        let Some(failure) = self.search(&run.recording, events, tally)? else {
+        let Some(failure) = self.search(run, events, tally)? else {
             return Ok(None);
         };
         // The search without faults may not have got this far.
         let same_step = self
             .clean
             .until_acknowledged(run.struck().call.event.saturating_sub(1));
-        if self
-            .search(&self.clean.recording, same_step, tally)?
-            .is_some()
-        {
+        if self.search(self.clean, same_step, tally)?.is_some() {
             tally.report.suppressed += 1;
             tally.leave_out(WITHOUT_FAULT);
             return Ok(None);
@@ -449,11 +495,11 @@ impl<'a> Judge<'a> {
     /// The first failure of a crash after one of these events.
     fn search(
         &self,
-        recording: &Recording,
+        run: &FaultRun,
         events: Range<usize>,
         tally: &mut Tally,
     ) -> Result<Option<Failure>, Stop> {
-        let recording = recording.until(events.end);
+        let recording = run.recording.until(events.end);
         let options = Options {
             // As for a second crash, the most likely states are enough.
             level: Level::Prefixes,
@@ -465,7 +511,7 @@ impl<'a> Judge<'a> {
             shard: Shard::ALL,
             ..self.explore.options
         };
-        let outcome = self.with_checker(&recording, tally, |checks| {
+        let outcome = self.with_checker(&run.recording, run.restart.as_ref(), tally, |checks| {
             let outcome = search_recording(&recording, options, &checks.checker);
             checks.count += outcome.explained.progress.checks;
             Ok(outcome)

@@ -33,7 +33,7 @@ pub(super) struct Launcher<'a> {
     recorder: &'a Recorder,
     /// How long the program takes without a fault.
     usual: Duration,
-    /// False if a restart hangs even without a fault.
+    /// False if a restart hangs even without a fault, or nothing can judge what it leaves.
     restarts: bool,
     /// The stacks that have been resolved so far.
     stacks: RefCell<Vec<Vec<Frame>>>,
@@ -109,7 +109,7 @@ impl<'a> Launcher<'a> {
             stop,
             recorder,
             usual: Duration::ZERO,
-            restarts: true,
+            restarts: search.checking.may_restart(),
             stacks: RefCell::default(),
         }
     }
@@ -146,7 +146,10 @@ impl<'a> Launcher<'a> {
             return Err(Stop::NotRepeatable(describe::ending(&first, usual)));
         }
         let time_limit = self.explore.check_limit.saturating_add(2 * usual);
-        let restart = self.restart(&mut session, time_limit)?;
+        let restart = self
+            .restarts
+            .then(|| self.restart(&mut session, time_limit));
+        let restart = restart.transpose()?;
         let recording = session.finish()?;
         // Too few calls would make a pass mean little. Some programs vary, so this is lenient.
         let (now, then) = (first.events.len(), recorded.events.len());
@@ -157,16 +160,24 @@ impl<'a> Launcher<'a> {
                 plural(now as u64, "operation")
             )));
         }
-        (self.usual, self.restarts) = (usual, !restart.timed_out);
+        (self.usual, self.restarts) = (usual, restart.as_ref().is_some_and(|run| !run.timed_out));
         let run = FaultRun {
             recording,
             first,
-            restart: Some(restart),
+            restart,
             fault: None,
             has_waited_for_space: false,
             time_limit,
         };
         Ok((run, std::mem::take(&mut lock(&calls))))
+    }
+
+    /// One more run without a fault, and without a restart.
+    pub fn again(&self) -> Result<Recording, Stop> {
+        let mut session =
+            self.prepare(Box::new(|_| Decision::Proceed), /* with_reads */ false)?;
+        self.start(&mut session, self.time_limits().1)?;
+        Ok(session.finish()?)
     }
 
     /// `None` if the program does not make the call. Unless it `is_patient`, a run that takes

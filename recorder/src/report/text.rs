@@ -10,6 +10,7 @@ use afterimage_disk::recording::quoted;
 
 use super::cause::Cause;
 use super::{TestReport, TestResult, by_profile, operations};
+use crate::check::Comparison;
 use crate::explore::Found;
 use crate::faults::FaultReport;
 use crate::recording::Recording;
@@ -99,6 +100,9 @@ impl TestReport {
             let text = "only that the program starts again; --check can verify its data";
             add("Tested", text);
         }
+        if let Some(text) = crate::check::remark(self).filter(|_| !self.tested_nothing()) {
+            add("Tested", text);
+        }
         if self.integrity {
             let text = "consistency only; --integrity permits the loss of acknowledged data";
             add("Tested", text);
@@ -149,7 +153,9 @@ impl TestReport {
         if let Some(level @ ..4) = self.level {
             not_tried.push(format!("all states of --level {}", level + 1));
         }
-        if let Some(..2) = self.depth {
+        if let Some(..2) = self.depth
+            && self.comparison.as_deref() != Some(Comparison::OldOrNew.name())
+        {
             not_tried.push("a crash during recovery (--depth 2)".to_owned());
         }
         not_tried

@@ -17,9 +17,11 @@ use crate::mount::variable;
 pub struct Program {
     pub(super) command: Vec<OsString>,
     pub(super) setup: Option<String>,
+    pub(super) copies: Vec<PathBuf>,
     pub(super) disks: Vec<PathBuf>,
     pub(super) from: Option<PathBuf>,
     pub(super) environment: Vec<(OsString, OsString)>,
+    pub(crate) setup_environment: Vec<(OsString, OsString)>,
     pub(super) show: Option<Show>,
 }
 
@@ -32,9 +34,11 @@ impl Program {
         Program {
             command,
             setup: None,
+            copies: Vec::new(),
             disks: Vec::new(),
             from: None,
             environment: Vec::new(),
+            setup_environment: Vec::new(),
             show: None,
         }
     }
@@ -42,6 +46,13 @@ impl Program {
     /// A shell command that prepares the directory. What it leaves there is durable.
     pub fn setup(mut self, command: impl Into<String>) -> Program {
         self.setup = Some(command.into());
+        self
+    }
+
+    /// Copies a file or a directory into the recorded one, before the setup. The program then runs
+    /// there even if its arguments contain `{}`.
+    pub fn copy(mut self, path: impl Into<PathBuf>) -> Program {
+        self.copies.push(path.into());
         self
     }
 

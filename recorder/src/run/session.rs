@@ -17,6 +17,7 @@ use rustix::fs::{MemfdFlags, OFlags, fcntl_setfl, memfd_create};
 use super::supervisor::Supervised;
 use super::{Program, RecordError, print_at_once, program};
 use crate::capture::FaultHook;
+use crate::copy::Originals;
 use crate::mount::{Dir, Mount};
 use crate::recording::{Detail, Disks, End, Existing, Recording};
 use crate::source::Sampler;
@@ -40,6 +41,7 @@ pub struct Recorder {
 pub struct Session<'a> {
     recorder: &'a Recorder,
     dir: Dir,
+    originals: Originals,
     command: Vec<String>,
     before: Vec<Existing>,
     disks: Disks,
@@ -94,11 +96,15 @@ impl Recorder {
     ) -> Result<Option<Session<'_>>, RecordError> {
         let disks = Disks::new(&program.disks).map_err(io::Error::from)?;
         let dir = self.mount.put(&[], Arc::default())?;
+        let originals = Originals::find(&program.copies, &relative_to(program)?)?;
+        originals.copy_into(dir.path())?;
         if let Some(setup) = &program.setup {
+            originals.refuse_original(setup.as_ref())?;
             let mut command = program::shell(setup, &relative_to(program)?);
             // Printed lines count as promises of durability, so keep the setup's out of the recording.
             command
                 .current_dir(dir.path())
+                .envs(program.setup_environment.iter().cloned())
                 .stdin(Stdio::null())
                 .stdout(io::stderr());
             if self.is_setup_quiet {
@@ -120,6 +126,7 @@ impl Recorder {
         Ok(Some(Session {
             recorder: self,
             dir,
+            originals,
             command: program.command.iter().map(text).collect(),
             before,
             disks,
@@ -154,7 +161,10 @@ impl Session<'_> {
     ) -> Result<Run, RecordError> {
         let (mount, dir) = (&self.recorder.mount, &self.dir);
         let command = program::command(&program.command, &relative_to(program)?, dir.path());
-        let mut command = command.ok_or(RecordError::NoProgram)?;
+        let command = command.ok_or(RecordError::NoProgram)?;
+        let mut command = self
+            .originals
+            .confine(command, &program.command, dir.path())?;
         command.envs(program.environment.iter().cloned());
         print_at_once(&mut command); // A buffered line would be recorded after later operations.
         self.recorder.sampler.prepare(&mut command);

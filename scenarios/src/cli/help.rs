@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
 
 /// A command shows the examples that begin with its name. They name no scenario and no seeded bug,
 /// because a program that calls `main_of` has its own.
-const EXAMPLES: [&str; 31] = [
+const EXAMPLES: [&str; 33] = [
     "run --seeds 1000 --keep-going --json report.json",
     "run --time 10m --first-seed nightly-42 --profile ext4",
     "replay 0x2a --trace --html run.html",
@@ -38,6 +38,8 @@ const EXAMPLES: [&str; 31] = [
     "mutants --profile xfs --seeds 500",
     "check history.jsonl --model kv",
     "merge part-*.json --json all.json",
+    "test --copy notes.txt -- sed -i s/a/b/ notes.txt",
+    "test --observe ./dump.sh -- ./my-program",
     "test --check ./check.sh -- ./my-program",
     "test --setup ./init.sh --server ./checks.py --require-complete -- ./my-db",
     "record --out run.rec -- ./my-program",

@@ -1,6 +1,7 @@
 //! The list of commands, and how a command line is parsed. Names and defaults are a contract:
 //! scripts depend on them. The doc comments of commands and arguments are the texts of `--help`.
 
+mod compare;
 mod faults;
 mod help;
 pub mod manual;
@@ -11,6 +12,7 @@ mod simulation;
 mod storage;
 mod tools;
 
+pub use compare::{CompareArgs, CopyArgs};
 pub use faults::FaultArgs;
 pub use programs::*;
 pub use shell::{

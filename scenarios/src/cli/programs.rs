@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::shard::Shard;
+use afterimage_recorder::{Checking, Comparison};
 use afterimage_sim::explore::Level;
 use clap::Args;
 
-use super::StorageArgs;
 use super::options::{
     JsonOption, MutantOption, duration, job_numbers, profile_names, workload_or_file,
 };
+use super::{CompareArgs, CopyArgs, StorageArgs};
 
 #[derive(Debug, Args)]
 pub struct TestArgs {
@@ -25,6 +26,8 @@ pub struct TestArgs {
     /// Shell command that prepares the directory; its files count as durable
     #[arg(long, value_name = "CMD")]
     pub setup: Option<String>,
+    #[command(flatten)]
+    pub copy: CopyArgs,
     #[command(flatten)]
     pub storage: StorageArgs,
     /// The program and its arguments. It runs in a new, recorded directory. If an argument
@@ -41,6 +44,8 @@ pub struct RecordArgs {
     /// Shell command that prepares the directory; its files count as durable
     #[arg(long, value_name = "CMD")]
     pub setup: Option<String>,
+    #[command(flatten)]
+    pub copy: CopyArgs,
     #[command(flatten)]
     pub storage: StorageArgs,
     /// The program and its arguments, as for `test`
@@ -69,7 +74,7 @@ pub struct ExploreArgs {
     pub search: SearchArgs,
     #[command(flatten)]
     pub storage: StorageArgs,
-    /// Without --check or --server, run the command stored in a recording that you did not make
+    /// Without a check, run the command stored in a recording that you did not make
     /// on this machine
     #[arg(long)]
     pub trust_recording: bool,
@@ -92,6 +97,8 @@ pub struct CrashCheckArgs {
     /// each with `ok` or an error message
     #[arg(long, value_name = "CMD")]
     pub server: Option<String>,
+    #[command(flatten)]
+    pub compare: CompareArgs,
     /// Test consistency but not durability: a state passes if the check accepts it with any
     /// prefix of ACKS
     #[arg(long)]
@@ -106,6 +113,22 @@ pub struct CrashCheckArgs {
     /// Suppress failures whose message contains TEXT; may be repeated
     #[arg(long, value_name = "TEXT")]
     pub known: Vec<String>,
+}
+
+impl CrashCheckArgs {
+    /// Whether the user has chosen how the files are checked.
+    pub fn has_check(&self) -> bool {
+        self.check.is_some() || self.server.is_some() || self.compare.comparison().is_some()
+    }
+
+    /// `has_copies`: whether `--copy` is given.
+    pub fn checking(&self, has_copies: bool) -> Checking {
+        let default = (has_copies && !self.has_check()).then_some(Comparison::OldOrNew);
+        let mut checking = Checking::default();
+        checking.comparison = self.compare.comparison().or(default);
+        checking.isolation.private_network = self.private_network;
+        checking
+    }
 }
 
 /// How far to search the crashes of a program.

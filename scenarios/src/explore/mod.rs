@@ -43,6 +43,8 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
         let misplaced = cli::first_given(&[
             ("--check", args.checks.check.is_some()),
             ("--server", args.checks.server.is_some()),
+            ("--observe", args.checks.compare.observe.is_some()),
+            ("--old-or-new", args.checks.compare.old_or_new),
             ("--integrity", args.checks.integrity),
             ("--private-network", args.checks.private_network),
             ("--disk", !args.storage.disks.is_empty()),

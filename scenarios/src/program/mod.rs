@@ -24,14 +24,14 @@ use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
 use afterimage_recorder::recording::{Disks, End, ReadError, Recording};
 use afterimage_recorder::{
-    Check, Explore, FaultSearch, Isolation, Outcome, Program, TestError, TestReport, TestResult,
-    Trouble, name_of, size, succeeded,
+    Check, Checking, Comparison, Explore, FaultSearch, Outcome, Program, TestError, TestReport,
+    TestResult, Trouble, name_of, size, succeeded,
 };
 use afterimage_sim::explore::Level;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cli::{
-    self, CrashCheckArgs, ExploreArgs, RecordArgs, SearchArgs, StorageArgs, TestArgs,
+    self, CopyArgs, CrashCheckArgs, ExploreArgs, RecordArgs, SearchArgs, StorageArgs, TestArgs,
 };
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
@@ -67,7 +67,12 @@ impl Outputs {
 
 pub fn test(args: &TestArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
-    let program = program(&args.program, args.setup.as_deref(), &args.storage);
+    let program = program(
+        &args.program,
+        args.setup.as_deref(),
+        &args.copy,
+        &args.storage,
+    );
     let recording = match record_program(&program)? {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
@@ -76,6 +81,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         &recording,
         Some(&program),
         &args.checks,
+        &args.checks.checking(!args.copy.paths.is_empty()),
         &args.search,
         outputs,
         &|| {
@@ -89,7 +95,12 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
 }
 
 pub fn record(args: &RecordArgs) -> Result<Status, Error> {
-    let program = program(&args.program, args.setup.as_deref(), &args.storage);
+    let program = program(
+        &args.program,
+        args.setup.as_deref(),
+        &args.copy,
+        &args.storage,
+    );
     let recording = match record_program(&program)? {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
@@ -106,7 +117,7 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
     let mut recording = load(file)?;
     let has_new_disks = change_disks(&mut recording, &args.storage.disks, file)?;
-    let runs_stored_command = args.checks.check.is_none() && args.checks.server.is_none();
+    let runs_stored_command = !args.checks.has_check();
     let has_faults = args.search.io.faults.is_some();
     if (runs_stored_command || has_faults) && !args.trust_recording {
         trust::require_own(file, &recording)?;
@@ -119,6 +130,7 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
         &recording,
         program,
         &args.checks,
+        &args.checks.checking(/* has_copies */ false),
         &args.search,
         outputs,
         &|| {
@@ -157,6 +169,7 @@ fn search_and_report(
     recording: &Recording,
     program: Option<&Program>,
     checks: &CrashCheckArgs,
+    checking: &Checking,
     args: &SearchArgs,
     mut outputs: Outputs,
     ensure_saved: &dyn Fn() -> Result<PathBuf, Error>,
@@ -165,13 +178,14 @@ fn search_and_report(
     if explore.depth > 2 {
         crate::out::note("a program is crashed at most twice in a row, as with --depth 2");
     }
-    let mut isolation = Isolation::default();
-    isolation.private_network = checks.private_network;
+    if explore.depth > 1 && checking.comparison == Some(Comparison::OldOrNew) {
+        crate::out::note("--old-or-new runs no recovery, so there is no second crash");
+    }
     let faults = args.io.faults.as_ref().zip(program);
     let faults =
-        faults.map(|(faults, program)| FaultSearch::new(faults, program, &explore, isolation));
+        faults.map(|(faults, program)| FaultSearch::new(faults, program, &explore, checking));
     let first = faults.map_or_else(|| explore.clone(), |faults| faults.first_search());
-    let searched = search_with_progress(recording, &first, isolation).map_err(TestError::from);
+    let searched = search_with_progress(recording, &first, checking).map_err(TestError::from);
     let searched = searched.and_then(|mut result| {
         let runs = faults.map(|faults| faults::inject(&faults, &mut result));
         Ok((result, runs.transpose()?.unwrap_or_default()))
@@ -241,11 +255,11 @@ pub fn status(report: &TestReport, require_complete: bool) -> Status {
 fn search_with_progress<'a>(
     recording: &'a Recording,
     explore: &Explore,
-    isolation: Isolation,
+    checking: &Checking,
 ) -> Result<TestResult<'a>, Trouble> {
     let progress = Mutex::new(Progress::new("checks", None));
     let total = grouped(recording.events.len() as u64);
-    afterimage_recorder::search_isolated(recording, explore, isolation, &|done| {
+    afterimage_recorder::search_with(recording, explore, checking, &|done| {
         let mut progress = progress.lock().unwrap_or_else(|e| e.into_inner());
         progress.set_done(done.checks, || {
             let (pass, current) = (done.pass, grouped(done.events as u64));
@@ -298,11 +312,17 @@ fn search_settings(recording: &Recording, checks: &CrashCheckArgs, args: &Search
     }
 }
 
-fn program(program: &[OsString], setup: Option<&str>, storage: &StorageArgs) -> Program {
+fn program(
+    program: &[OsString],
+    setup: Option<&str>,
+    copy: &CopyArgs,
+    storage: &StorageArgs,
+) -> Program {
     let mut recorded = storage
         .disks
         .iter()
         .fold(Program::new(program), Program::disk);
+    recorded = copy.paths.iter().fold(recorded, Program::copy);
     if let Some(setup) = setup {
         recorded = recorded.setup(setup);
     }

@@ -7,14 +7,28 @@ use std::sync::atomic::Ordering;
 use afterimage_disk::disk::SimFs;
 use afterimage_disk::explain::Verdict::{self, Fail, Pass, Stopped};
 
+use super::observing::refusal;
 use super::{Cache, Checker, Slot};
+use crate::check::compare::Expected;
 use crate::check::listeners::{self, Address};
 use crate::check::{Check, Trouble};
 use crate::lock;
 
 impl Checker<'_> {
-    /// The check must accept the program's final files, twice.
+    /// `files`: as the program left them.
     pub fn begin(&self, files: &SimFs) -> Result<(), Trouble> {
+        match &self.expected {
+            None => self.try_check(files),
+            Some(Expected::Observed(observer)) => {
+                self.try_check(files)?;
+                self.try_observer(observer)
+            }
+            Some(Expected::OldOrNew(_)) => Ok(()),
+        }
+    }
+
+    /// The check must accept the program's final files, twice.
+    fn try_check(&self, files: &SimFs) -> Result<(), Trouble> {
         let Some(mut message) = self.try_twice(files)? else {
             return Ok(());
         };
@@ -34,8 +48,12 @@ impl Checker<'_> {
         } else if let Some(note) = self.jobs.note_on_links() {
             message += &format!("; note that {note}");
         }
-        Err(match self.explore.check {
-            Check::Restart(_) => Trouble::NoRestart(message),
+        Err(match (self.observer(), &self.explore.check) {
+            (Some(observer), _) => refusal(
+                observer,
+                format!("it fails in the directory as the program left it: {message}"),
+            ),
+            (None, Check::Restart(_)) => Trouble::NoRestart(message),
             _ => Trouble::Refused(message),
         })
     }
@@ -90,7 +108,14 @@ impl Checker<'_> {
         let is_parallel = self.explore.options.jobs > 1 && self.clash.get().is_none();
         let supervisor = slot.runner.job.supervisor.as_ref().filter(|_| is_parallel);
         let ancestor = supervisor.map(|supervisor| supervisor.process());
-        let mut check = || self.verdict_in(slot, files, self.printed.len(), Cache::Bypass);
+        let mut check = || match self.observer() {
+            None => self.verdict_in(slot, files, self.printed.len(), Cache::Bypass),
+            Some(_) => Ok(match self.observe(slot, files, 0, Cache::Bypass)?.verdict {
+                Ok(()) => Pass,
+                Err(_) if self.budget.is_cancelled() => Stopped,
+                Err(failure) => Fail(failure.message),
+            }),
+        };
         let (verdict, mut addresses) = match ancestor {
             Some(ancestor) => listeners::during(ancestor, check),
             None => (check(), BTreeSet::new()),

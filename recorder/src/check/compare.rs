@@ -1,0 +1,165 @@
+//! Checks that nobody has to write: a crash state is compared with what the program itself left
+//! when it ran without a crash. `observe` and `old_or_new` are the two ways to compare.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+
+use afterimage_disk::disk::{Profile, SimFs};
+
+use super::Isolation;
+use super::observe::Observer;
+use super::old_or_new::OldOrNew;
+use crate::TestReport;
+use crate::recording::{Player, Recording, prepare};
+
+/// How crash states are checked, beyond what [`Explore`](crate::Explore) says.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Checking {
+    pub isolation: Isolation,
+    /// Takes the place of [`Explore::check`](crate::Explore::check).
+    pub comparison: Option<Comparison>,
+    /// Variables that a command gets, in addition to those of this process.
+    pub environment: Vec<(OsString, OsString)>,
+}
+
+impl Checking {
+    /// A second run on the program's own result leaves files that are neither old nor new.
+    pub(crate) fn may_restart(&self) -> bool {
+        self.comparison != Some(Comparison::OldOrNew)
+    }
+}
+
+/// What a crash state is compared with.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Comparison {
+    /// The command runs in the directory. Its output and status must be those at the last
+    /// acknowledgement or the next; with `in_between`, or those at a moment between the two.
+    Observe { command: String, in_between: bool },
+    /// Each initial file survives under some name, or what replaces it is complete.
+    OldOrNew,
+}
+
+impl Comparison {
+    /// As in [`TestReport::comparison`](crate::TestReport::comparison).
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Comparison::Observe { in_between, .. } if *in_between => "observe-in-between",
+            Comparison::Observe { .. } => "observe",
+            Comparison::OldOrNew => "old-or-new",
+        }
+    }
+}
+
+/// What a report has to say about the comparison that it names, if any.
+pub(crate) fn remark(report: &TestReport) -> Option<&'static str> {
+    let is_silent = report
+        .coverage
+        .as_ref()
+        .is_some_and(|it| it.acknowledgements == 0);
+    Some(match report.comparison.as_deref()? {
+        "old-or-new" if !report.causes.is_empty() => {
+            "that each file is old or new, with no recovery. If the program repairs its files when \
+             it starts, give --observe a command that prints the data"
+        }
+        "old-or-new" => {
+            "only that each file that was there is old or new; --observe can test new files, a \
+             recovery, and that what was acknowledged is durable"
+        }
+        _ if is_silent => {
+            "consistency only: the program printed nothing, so a crash may undo all that it did. \
+             Print a line whenever something is saved"
+        }
+        "observe-in-between" => {
+            "with --in-between, so a change that is half done passes if the observer succeeds on it"
+        }
+        _ => return None,
+    })
+}
+
+/// As in [`TestReport::search`](crate::TestReport::search).
+impl fmt::Display for Comparison {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())?;
+        match self {
+            Comparison::Observe { command, .. } => write!(f, " {command}"),
+            Comparison::OldOrNew => Ok(()),
+        }
+    }
+}
+
+/// A [`Comparison`], prepared for one recording.
+#[derive(Clone)]
+pub(crate) enum Expected<'a> {
+    Observed(Arc<Observer<'a>>),
+    OldOrNew(Arc<OldOrNew>),
+}
+
+impl<'a> Expected<'a> {
+    pub fn of(checking: &'a Checking, recording: &'a Recording) -> io::Result<Option<Self>> {
+        Ok(match &checking.comparison {
+            None => None,
+            Some(Comparison::Observe {
+                command,
+                in_between,
+            }) => {
+                let observer = Observer::new(command, *in_between, recording, None)?;
+                Some(Expected::Observed(observer.into()))
+            }
+            Some(Comparison::OldOrNew) => Some(Expected::OldOrNew(OldOrNew::of(recording)?.into())),
+        })
+    }
+}
+
+/// The run without a fault, with which the runs with an I/O fault are compared. What those leave
+/// can't be taken as right: it may be a truncated file.
+pub(crate) struct Reference<'a>(Expected<'a>);
+
+impl<'a> Reference<'a> {
+    pub fn of(checking: &'a Checking, recording: &'a Recording) -> io::Result<Option<Self>> {
+        Ok(Expected::of(checking, recording)?.map(Reference))
+    }
+
+    /// `restart`: the number of events after which the program is started again, if it is.
+    pub fn expect_of(
+        &self,
+        run: &'a Recording,
+        restart: Option<usize>,
+    ) -> io::Result<Expected<'a>> {
+        Ok(match &self.0 {
+            Expected::Observed(reference) => {
+                Expected::Observed(Observer::with_reference(reference, run, restart)?.into())
+            }
+            rules @ Expected::OldOrNew(_) => rules.clone(),
+        })
+    }
+
+    /// Whether another run prints the same lines, as far as they matter.
+    pub fn prints_like(&self, run: &Recording) -> bool {
+        match &self.0 {
+            Expected::Observed(reference) => reference.recording.printed().eq(run.printed()),
+            Expected::OldOrNew(_) => true,
+        }
+    }
+}
+
+/// Calls `visit` with the disk of a run without a crash: before the first event, and after each up
+/// to `end`. It also gets the number of events so far.
+pub(super) fn replay(
+    recording: &Recording,
+    end: usize,
+    mut visit: impl FnMut(usize, &SimFs),
+) -> io::Result<()> {
+    // Without a crash, all profiles show the same files.
+    let disk = prepare(recording, Profile::EXT4_ORDERED)?;
+    let mut player = Player::new(recording, &disk)?;
+    visit(0, &disk);
+    for event in 0..end {
+        player.play_event(event)?;
+        visit(event + 1, &disk);
+    }
+    Ok(())
+}

@@ -1,0 +1,267 @@
+//! `--observe`: the states of a run without a crash, with which a crash state is compared.
+//!
+//! The *observer* is the user's command, and an *observation* is what it prints and how it ends.
+//! A *mark* is the state at the start, at an acknowledgement, or at the end. After `n`
+//! acknowledgements, a crash state must be observed like mark `n` or mark `n + 1`.
+//! `checker/observing.rs` runs the observer.
+
+mod command;
+mod diff;
+mod output;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use afterimage_disk::disk::SimFs;
+
+use super::Verdict;
+use super::compare::replay;
+use crate::lock;
+use crate::recording::{Node, Op, Recording};
+
+pub(super) use command::command;
+pub(super) use diff::{closest_difference, difference};
+pub(super) use output::{Output, Outputs};
+
+/// What one run of a command has shown. It does not depend on the acknowledgements, if the command
+/// is an observer. A check has no `output`.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Observation {
+    /// The error has the status and the message. So "no such file" before the program has started
+    /// does not excuse "unexpected end of file" after a crash.
+    pub verdict: Verdict,
+    pub output: Output,
+}
+
+impl From<Verdict> for Observation {
+    fn from(verdict: Verdict) -> Self {
+        let output = Output::default();
+        Observation { verdict, output }
+    }
+}
+
+/// A state of the run without a crash. It is observed when it is first needed.
+pub(super) struct Moment {
+    /// The number of events before it.
+    pub events: usize,
+    pub disk: SimFs,
+    pub seen: OnceLock<Observation>,
+}
+
+impl Moment {
+    fn new(events: usize, disk: &SimFs) -> Self {
+        Moment {
+            events,
+            disk: disk.fork(),
+            seen: OnceLock::new(),
+        }
+    }
+}
+
+pub(crate) struct Observer<'a> {
+    pub(super) command: &'a str,
+    accepts_in_between: bool,
+    pub(super) outputs: Outputs,
+    pub(super) recording: &'a Recording,
+    /// In a run with a restart, the end of the first process is one too.
+    pub(super) marks: Vec<Moment>,
+    restart: Option<usize>,
+    /// In a run with an I/O fault: the run without one, and how far this one is at each mark.
+    reference: Option<(Arc<Observer<'a>>, Vec<Step>)>,
+    /// The observations between two marks, by the first.
+    pub(super) between: Mutex<BTreeMap<usize, Arc<[Observation]>>>,
+}
+
+/// Where a run with an I/O fault is, compared with the run without one.
+#[derive(Clone, Copy, PartialEq)]
+enum Step {
+    /// It has printed the first so many lines of that run. Lines that it lacks, such as error
+    /// messages, acknowledge nothing.
+    Like(usize),
+    /// It has skipped a line, or was restarted. Only its own states show what is right, from the
+    /// mark with this number on.
+    Since(usize),
+}
+
+/// What a state may be observed like.
+#[derive(Default)]
+pub(super) struct Accepted<'o, 'a> {
+    /// Marks of the run without a fault, with their names.
+    pub marks: Vec<(&'static str, &'o Moment)>,
+    /// Marks of a run with a fault. They count only if the observer succeeds on them.
+    pub doubtful: Vec<(&'static str, &'o Moment)>,
+    /// The states between one of these marks and the next.
+    pub between: Vec<(&'o Observer<'a>, usize)>,
+}
+
+const LAST: &str = "at the last acknowledgement";
+const NEXT: &str = "at the next acknowledgement";
+
+impl<'a> Observer<'a> {
+    pub(super) fn new(
+        command: &'a str,
+        accepts_in_between: bool,
+        recording: &'a Recording,
+        restart: Option<usize>,
+    ) -> io::Result<Self> {
+        let events = &recording.events;
+        let mut marks = Vec::new();
+        replay(recording, events.len(), |at, disk| {
+            let is_acknowledged = at == 0 || events[at - 1].op.is_print();
+            let reasons = [is_acknowledged, Some(at) == restart, at == events.len()];
+            marks.extend(
+                reasons
+                    .iter()
+                    .filter(|is| **is)
+                    .map(|_| Moment::new(at, disk)),
+            );
+        })?;
+        Ok(Observer {
+            command,
+            accepts_in_between,
+            outputs: Outputs::default(),
+            recording,
+            marks,
+            restart,
+            reference: None,
+            between: Mutex::default(),
+        })
+    }
+
+    /// For a run with an I/O fault.
+    pub(super) fn with_reference(
+        reference: &Arc<Observer<'a>>,
+        run: &'a Recording,
+        restart: Option<usize>,
+    ) -> io::Result<Self> {
+        let mut observer = Self::new(
+            reference.command,
+            reference.accepts_in_between,
+            run,
+            restart,
+        )?;
+        let lines: Vec<&str> = reference.recording.printed().collect();
+        let known: BTreeSet<&str> = lines.iter().copied().collect();
+        let first = run.events[..restart.unwrap_or(run.events.len())].iter();
+        let first_lines = first.filter(|event| event.op.is_print()).count();
+        let mut printed = run.printed();
+        let mut steps = vec![Step::Like(0)];
+        for mark in 1..observer.marks.len() - 1 {
+            let line = (mark != first_lines + 1).then(|| printed.next()).flatten();
+            steps.push(
+                match (steps[mark - 1], line.filter(|line| known.contains(line))) {
+                    (step, None) => step,
+                    (Step::Like(done), line)
+                        if mark <= first_lines && lines.get(done).copied() == line =>
+                    {
+                        Step::Like(done + 1)
+                    }
+                    _ => Step::Since(mark),
+                },
+            );
+        }
+        observer.reference = Some((reference.clone(), steps));
+        Ok(observer)
+    }
+
+    pub(super) fn has_fault(&self) -> bool {
+        self.reference.is_some()
+    }
+
+    pub(super) fn is_in_restart(&self, events: usize) -> bool {
+        self.restart.is_some_and(|restart| events > restart)
+    }
+
+    /// What is accepted between this mark and the next.
+    pub(super) fn accepted(&self, mark: usize) -> Accepted<'_, 'a> {
+        let Some((reference, steps)) = &self.reference else {
+            let last = if mark == 0 { "at the start" } else { LAST };
+            let is_final = mark + 2 == self.marks.len();
+            let next = if is_final { "at the end" } else { NEXT };
+            return Accepted {
+                marks: vec![(last, &self.marks[mark]), (next, &self.marks[mark + 1])],
+                doubtful: Vec::new(),
+                between: Vec::from_iter(self.accepts_in_between.then_some((self, mark))),
+            };
+        };
+        let end = (mark + 1..steps.len()).find(|later| steps[*later] != steps[mark]);
+        let (mut accepted, start) = match steps[mark] {
+            Step::Like(done) => {
+                let is_restarted = self.is_in_restart(self.marks[mark + 1].events);
+                // Up to a skipped line, the program may have committed without saying so.
+                let skips = end.is_some_and(|end| {
+                    matches!(steps[end], Step::Since(_))
+                        && !self.is_in_restart(self.marks[end].events)
+                });
+                if !is_restarted && !skips {
+                    return reference.accepted(done);
+                }
+                (reference.accepted(done), mark)
+            }
+            Step::Since(start) => {
+                let mut accepted = Accepted::default();
+                accepted.doubtful.push((LAST, &self.marks[start]));
+                (accepted, start)
+            }
+        };
+        for from in start..end.unwrap_or(steps.len()) {
+            accepted.doubtful.push((NEXT, &self.marks[from + 1]));
+            accepted.between.push((self, from));
+        }
+        accepted
+    }
+
+    /// The states between this mark and the next that may be commits.
+    pub(super) fn states_after(&self, mark: usize) -> io::Result<Vec<Moment>> {
+        let (start, end) = (self.marks[mark].events, self.marks[mark + 1].events);
+        let unfinished = unfinished(self.recording, start..end);
+        let mut states = Vec::new();
+        replay(self.recording, end, |at, disk| {
+            if start < at && at < end && !unfinished.contains(&at) {
+                states.push(Moment::new(at, disk));
+            }
+        })?;
+        Ok(states)
+    }
+
+    /// Whether the observer has ended like this on a state that is accepted after `mark`.
+    pub(super) fn has_ended_like(&self, verdict: &Verdict, mark: usize) -> bool {
+        let between = lock(&self.between).get(&mark).cloned().unwrap_or_default();
+        let marks = self.marks[mark..=mark + 1].iter();
+        let mut seen = marks.filter_map(|mark| mark.seen.get()).chain(&*between);
+        seen.any(|seen| seen.verdict == *verdict)
+    }
+}
+
+/// The moments among these events at which a file is half made, so that they are no commits. A file
+/// that is emptied or made again is so until its last write before a sync. A new one may be a log,
+/// and is so only until its first write.
+fn unfinished(recording: &Recording, events: Range<usize>) -> BTreeSet<usize> {
+    let old = recording.before.iter();
+    let old = old.filter(|old| matches!(old.node, Node::File { .. }));
+    let mut used_paths: BTreeSet<&str> = old.map(|old| &*old.path).collect();
+    // By file: the first moment not yet counted, and whether only the first write counts.
+    let mut begun = BTreeMap::new();
+    let mut moments = BTreeSet::new();
+    for (at, event) in recording.events[..events.end].iter().enumerate() {
+        match &event.op {
+            Op::Create { path, file, .. } => {
+                begun.insert(*file, (at + 1, used_paths.insert(path)));
+            }
+            Op::Rename { to: path, .. } | Op::Link { path, .. } => drop(used_paths.insert(path)),
+            Op::SetLen { file, len: 0 } => drop(begun.insert(*file, (at + 1, false))),
+            Op::Write { file, .. } => {
+                if let Some((from, is_new)) = begun.remove(file) {
+                    moments.extend(from.max(events.start)..=at);
+                    begun.extend((!is_new).then_some((*file, (at + 1, false))));
+                }
+            }
+            Op::Sync { file, .. } => drop(begun.remove(file)),
+            Op::Print { .. } => begun.clear(),
+            _ => (),
+        }
+    }
+    moments
+}

@@ -1,0 +1,165 @@
+//! Says in one line how two observations differ. A report shows 200 characters of a message.
+
+use std::collections::BTreeMap;
+
+use afterimage_disk::lines::printable;
+
+use super::Observation;
+use crate::check::message::Failure;
+
+/// At most this many bytes of a line are shown, and this many of them precede the difference.
+const SHOWN_MAX: usize = 46;
+const CONTEXT: usize = 16;
+
+/// The failure of a state that is not accepted. Each of the marks comes with its name.
+pub fn closest_difference(marks: &[(&str, Observation)], seen: &Observation) -> Failure {
+    let has_other_output = |mark: &Observation| mark.verdict == seen.verdict && mark != seen;
+    if let Err(failure) = &seen.verdict
+        && !marks.iter().any(|(_, mark)| has_other_output(mark))
+    {
+        return failure.clone();
+    }
+    let distance = |mark: &Observation| {
+        let lines = Lines::of(mark, seen).map(|lines| lines.removed.len() + lines.added.len());
+        (mark.verdict != seen.verdict, lines)
+    };
+    let others = marks.iter().filter(|(_, mark)| mark != seen);
+    let closest = others.min_by_key(|(_, mark)| distance(mark));
+    let (name, mark) = closest.expect("a state that is like all marks is accepted");
+    let difference = difference(mark, seen);
+    Failure::new(&format!(
+        "the output differs from that {name}: {difference}"
+    ))
+}
+
+pub fn difference(expected: &Observation, seen: &Observation) -> String {
+    if expected.verdict != seen.verdict {
+        let [expected, seen] = [expected, seen].map(|one| match &one.verdict {
+            Ok(()) => "it succeeds",
+            Err(failure) => &failure.message,
+        });
+        return format!("-[{expected}] +[{seen}]");
+    }
+    let Some(lines) = Lines::of(expected, seen) else {
+        return "it is too large to show how".to_owned();
+    };
+    if lines.removed.is_empty() && lines.added.is_empty() {
+        return format!("from line {} on, the order differs", lines.first);
+    }
+    let firsts = [lines.removed.first(), lines.added.first()];
+    let same = match firsts {
+        [Some(a), Some(b)] => a.iter().zip(*b).take_while(|(a, b)| a == b).count(),
+        _ => 0,
+    };
+    let skipped = if same < SHOWN_MAX { 0 } else { same - CONTEXT };
+    let mut text = String::new();
+    // Lines that differ only in how they end would look alike.
+    let with_ends = matches!(firsts, [Some(a), Some(b)] if a.trim_ascii() == b.trim_ascii());
+    for (sign, changed) in [('-', &lines.removed), ('+', &lines.added)] {
+        if let Some((line, more)) = changed.split_first() {
+            let line = if with_ends {
+                line
+            } else {
+                line.trim_ascii_end()
+            };
+            text += &format!(" {sign}[{}]", excerpt(line, skipped));
+            if !more.is_empty() {
+                text += &format!(" and {} more", more.len());
+            }
+        }
+    }
+    text.trim_start().to_owned()
+}
+
+/// The lines that only one of two outputs has.
+struct Lines<'a> {
+    /// The number of the first line that differs.
+    first: usize,
+    removed: Vec<&'a [u8]>,
+    added: Vec<&'a [u8]>,
+}
+
+impl<'a> Lines<'a> {
+    fn of(expected: &'a Observation, seen: &'a Observation) -> Option<Self> {
+        let lines = |of: &'a Observation| -> Option<Vec<&'a [u8]>> {
+            let text = of.output.text.as_deref()?;
+            Some(text.split_inclusive(|byte| *byte == b'\n').collect())
+        };
+        let (old, new) = (lines(expected)?, lines(seen)?);
+        let same = old.iter().zip(&new).take_while(|(a, b)| a == b).count();
+        let only_in = |these: &[&'a [u8]], others: &[&'a [u8]]| {
+            let mut unmatched: BTreeMap<&[u8], isize> = BTreeMap::new();
+            for line in &others[same..] {
+                *unmatched.entry(line).or_default() += 1;
+            }
+            let only = these[same..].iter().copied().filter(|line| {
+                let count = unmatched.entry(line).or_default();
+                *count -= 1;
+                *count < 0
+            });
+            only.collect()
+        };
+        Some(Lines {
+            first: same + 1,
+            removed: only_in(&old, &new),
+            added: only_in(&new, &old),
+        })
+    }
+}
+
+fn excerpt(line: &[u8], skipped: usize) -> String {
+    let starts_character = |at: &usize| line.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
+    let boundary = |at: usize| (at..at + 4).find(starts_character).unwrap_or(at);
+    let start = boundary(skipped).min(line.len());
+    let mut text = if start > 0 { "..." } else { "" }.to_owned();
+    let end = boundary(start + SHOWN_MAX).min(line.len());
+    for chunk in line[start..end].utf8_chunks() {
+        let valid = chunk.valid().replace('\0', "\\0").replace('\n', "\\n");
+        text += &format!("{}{}", printable(&valid), chunk.invalid().escape_ascii());
+    }
+    // Escapes make it longer.
+    let shown: String = text.chars().take(SHOWN_MAX + 3).collect();
+    let is_cut = end < line.len() || shown.len() < text.len();
+    shown + if is_cut { "..." } else { "" }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::super::Outputs;
+    use super::*;
+
+    fn printing(text: &[u8]) -> Observation {
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(text).unwrap();
+        Observation {
+            verdict: Ok(()),
+            output: Outputs::default().read(file, "/state-7".as_ref()).unwrap(),
+        }
+    }
+
+    #[test]
+    fn the_difference_is_short_and_shows_what_differs() {
+        let long = |end: &str| format!("{}{end}", "é".repeat(100)).into_bytes();
+        let cases: [(&[u8], &[u8], &str); 8] = [
+            (b"a\nb\nc\nd\n", b"a\nd\n", "-[b] and 1 more"),
+            (b"a\r\nb\r\n", b"a\r\nx\r\n", "-[b] +[x]"),
+            (b"a\nb\n", b"", "-[a] and 1 more"),
+            (b"a\n", b"a", "-[a\\n] +[a]"),
+            (
+                b"a\nb\nc\n",
+                b"a\nc\nb\n",
+                "from line 2 on, the order differs",
+            ),
+            (b"caf\xe9", b"caf\xe8\0", "-[caf\\xe9] +[caf\\xe8\\0]"),
+            (b"/state-7/a", b"\x1b[2J", "-[DIR/a] +[\\u{1b}[2J]"),
+            (&long("1"), &long("2"), "-[...éééééééé1] +[...éééééééé2]"),
+        ];
+        for (expected, seen, text) in cases {
+            let (expected, seen) = (printing(expected), printing(seen));
+            assert_ne!(expected, seen, "{text}");
+            assert_eq!(difference(&expected, &seen), text);
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! `--copy`: puts copies of the user's files into the recorded directory, and keeps the program
+//! away from the originals.
+
+#![allow(clippy::disallowed_methods)] // This module works on real files.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, FileTimes, Metadata};
+use std::io::{self, Read};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, symlink};
+use std::path::{Component, Path, PathBuf};
+use std::process::Command;
+
+use rustix::fs::{CWD, FileType, Mode, mknodat};
+
+use crate::RecordError;
+
+/// How many bytes are copied at a time. A piece of zeros becomes a hole.
+const PIECE: u64 = 64 << 10;
+
+/// A file or directory that the user has named.
+struct Original {
+    /// As the user wrote it, made absolute.
+    given: PathBuf,
+    /// Without symbolic links.
+    real: PathBuf,
+    /// The path of the copy in the recorded directory.
+    copy: PathBuf,
+}
+
+pub(crate) struct Originals {
+    all: Vec<Original>,
+    from: PathBuf,
+}
+
+impl Originals {
+    /// A path below `from` stays as it is, so that the program's arguments can. Any other is copied
+    /// under its last name.
+    pub fn find(paths: &[PathBuf], from: &Path) -> Result<Self, RecordError> {
+        let mut all: Vec<Original> = Vec::new();
+        for path in paths {
+            let given: PathBuf = from.join(path).components().collect();
+            let real = fs::canonicalize(from.join(path)).map_err(cannot_copy(path))?;
+            let is_name = |part: &Component<'_>| matches!(part, Component::Normal(_));
+            let parts = || path.components().filter(|part| *part != Component::CurDir);
+            let copy: PathBuf = if parts().all(|part| is_name(&part)) {
+                parts().collect()
+            } else {
+                let name = path.file_name().or(real.file_name());
+                name.ok_or_else(|| cannot_copy(path)(io::Error::other("it has no name")))?
+                    .into()
+            };
+            all.push(Original { given, real, copy });
+        }
+        let from = from.to_owned();
+        Ok(Originals { all, from })
+    }
+
+    pub fn copy_into(&self, dir: &Path) -> Result<(), RecordError> {
+        let mut copier = Copier {
+            originals: self,
+            dir,
+            copied: BTreeMap::new(),
+            inodes: BTreeMap::new(),
+        };
+        let mut outer_first: Vec<&Original> = self.all.iter().collect();
+        outer_first.sort_by_key(|original| &original.copy);
+        for Original { real, copy, .. } in outer_first {
+            if dir.starts_with(real) {
+                let why = "the test directory is in it; set TMPDIR to another place";
+                return refuse(format!("cannot copy {}: {why}", real.display()));
+            }
+            let parent = dir.join(copy.parent().unwrap_or(copy));
+            fs::create_dir_all(parent).map_err(cannot_copy(real))?;
+            copier.copy(real, copy)?;
+        }
+        Ok(())
+    }
+
+    /// Makes a command for `words` work on the copies in `dir`. It runs there even with `{}` in its
+    /// arguments, and an argument that was taken for a script stays relative if it has a copy: in
+    /// `perl -i -pe'...' notes.txt`, it is data.
+    pub fn confine(
+        &self,
+        command: Command,
+        words: &[OsString],
+        dir: &Path,
+    ) -> Result<Command, RecordError> {
+        if self.all.is_empty() {
+            return Ok(command);
+        }
+        let mut confined = Command::new(command.get_program());
+        for (word, argument) in words[1..].iter().zip(command.get_args()) {
+            self.refuse_original(word)?;
+            let is_script = argument != word && self.from.join(word) == argument;
+            let copy = || self.copy_of(&fs::canonicalize(argument).ok()?);
+            match is_script.then(copy).flatten() {
+                Some(copy) => confined.arg(Path::new(".").join(copy)),
+                None => confined.arg(argument),
+            };
+        }
+        confined.current_dir(dir).env("PWD", dir);
+        Ok(confined)
+    }
+
+    /// Fails if an argument or a shell command has the full path of an original in it.
+    pub fn refuse_original(&self, text: &OsStr) -> Result<(), RecordError> {
+        let text = text.to_string_lossy();
+        let is_of_name = |c: char| c.is_alphanumeric() || "._-}".contains(c);
+        for Original { given, real, copy } in &self.all {
+            for path in [given, real].map(|path| path.to_string_lossy()) {
+                let is_whole = |(at, _): (usize, &str)| {
+                    !text[..at].ends_with(is_of_name)
+                        && !text[at + path.len()..].starts_with(is_of_name)
+                };
+                if text.match_indices(&*path).any(is_whole) {
+                    return refuse(format!(
+                        "the command names {path}, and could change the original; its copy is {}",
+                        Path::new(".").join(copy).display()
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Where a path without symbolic links is copied to, if it is.
+    fn copy_of(&self, real: &Path) -> Option<PathBuf> {
+        let mut all = self.all.iter();
+        all.find_map(|it| {
+            let path = it.copy.join(real.strip_prefix(&it.real).ok()?);
+            Some(path.components().collect())
+        })
+    }
+}
+
+struct Copier<'a> {
+    originals: &'a Originals,
+    dir: &'a Path,
+    /// The source of each copy.
+    copied: BTreeMap<PathBuf, PathBuf>,
+    /// The first copy of each file with several names, by device and inode.
+    inodes: BTreeMap<(u64, u64), PathBuf>,
+}
+
+impl Copier<'_> {
+    fn copy(&mut self, source: &Path, copy: &Path) -> Result<(), RecordError> {
+        if let Some(other) = self.copied.insert(copy.to_owned(), source.to_owned()) {
+            if fs::canonicalize(&other).is_ok_and(|other| other == source) {
+                return Ok(());
+            }
+            let [other, source, copy] = [&other, source, copy].map(Path::display);
+            return refuse(format!(
+                "both {other} and {source} would be copied to {copy}"
+            ));
+        }
+        if copy.to_str().is_none() {
+            return refuse(format!("cannot copy {source:?}: its name is not UTF-8"));
+        }
+        let status = fs::symlink_metadata(source).map_err(cannot_copy(source))?;
+        if !status.is_dir() {
+            let copied = self.copy_leaf(source, &status, copy);
+            return copied.map_err(cannot_copy(source));
+        }
+        let to = self.dir.join(copy);
+        let names = fs::create_dir_all(&to).and_then(|()| {
+            let entries = fs::read_dir(source)?;
+            entries.map(|entry| Ok(entry?.file_name())).collect()
+        });
+        let mut names: Vec<OsString> = names.map_err(cannot_copy(source))?;
+        names.sort();
+        for name in names {
+            self.copy(&source.join(&name), &copy.join(&name))?;
+        }
+        let done = File::open(&to).and_then(|to| set_attributes(&to, &status));
+        done.map_err(cannot_copy(source))
+    }
+
+    fn copy_leaf(&mut self, source: &Path, status: &Metadata, copy: &Path) -> io::Result<()> {
+        let (to, kind) = (self.dir.join(copy), status.file_type());
+        if kind.is_symlink() {
+            return self.copy_link(source, copy);
+        }
+        if kind.is_fifo() || kind.is_socket() {
+            let (kind, mode) = (FileType::from_raw_mode(status.mode()), status.mode());
+            return Ok(mknodat(CWD, &to, kind, Mode::from_raw_mode(mode), 0)?);
+        }
+        if !kind.is_file() {
+            return Err(io::Error::other("it is a device"));
+        }
+        if status.nlink() > 1 {
+            let first = self.inodes.entry((status.dev(), status.ino()));
+            let first = first.or_insert_with(|| to.clone());
+            if *first != to {
+                return fs::hard_link(first, to);
+            }
+        }
+        let (from, to) = (File::open(source)?, File::create_new(to)?);
+        let (mut piece, mut len) = (Vec::new(), 0);
+        while (&from).take(PIECE).read_to_end(&mut piece)? > 0 {
+            if piece.iter().any(|byte| *byte != 0) {
+                to.write_all_at(&piece, len)?;
+            }
+            len += piece.len() as u64;
+            piece.clear();
+        }
+        to.set_len(len)?;
+        set_attributes(&to, status)
+    }
+
+    /// No link may lead out of the recorded directory: the program could write through it.
+    fn copy_link(&mut self, source: &Path, copy: &Path) -> io::Result<()> {
+        let (target, to) = (fs::read_link(source)?, self.dir.join(copy));
+        let depth = copy.components().count() - 1;
+        let ups = target.components().filter(|it| *it == Component::ParentDir);
+        let stays_inside = target.is_relative() && ups.count() <= depth;
+        let outside = |what| {
+            let target = target.display();
+            io::Error::other(format!("it is a link to {target}, {what}"))
+        };
+        let Ok(real) = fs::canonicalize(source) else {
+            let dangles = || outside("which does not exist, and is outside of the copy");
+            return symlink(stays_inside.then_some(&target).ok_or_else(dangles)?, to);
+        };
+        match self.originals.copy_of(&real) {
+            Some(_) if stays_inside => symlink(target, to),
+            Some(path) => symlink(Path::new(&"../".repeat(depth)).join(".").join(path), to),
+            None if real.is_dir() => Err(outside("a directory that is not copied; copy it too")),
+            None => self.copy_leaf(&real, &fs::metadata(&real)?, copy),
+        }
+    }
+}
+
+fn set_attributes(to: &File, like: &Metadata) -> io::Result<()> {
+    let times = FileTimes::new().set_modified(like.modified()?);
+    // Reading the original may change its time of access, and each copy should be the same.
+    to.set_times(times.set_accessed(like.modified()?))?;
+    // The copy has another owner, so it gets no set-user-id or set-group-id bit.
+    Ok(rustix::fs::fchmod(
+        to,
+        Mode::from_raw_mode(like.mode() & 0o1777),
+    )?)
+}
+
+fn cannot_copy(path: &Path) -> impl Fn(io::Error) -> RecordError {
+    move |error| RecordError::Setup(format!("cannot copy {}: {error}", path.display()))
+}
+
+fn refuse<T>(why: String) -> Result<T, RecordError> {
+    Err(RecordError::Setup(why))
+}
