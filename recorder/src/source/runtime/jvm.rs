@@ -9,9 +9,12 @@ mod compiled;
 mod method;
 mod structs;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use super::{Attached, Caller, FRAMES_MAX, FrameProvider, Line, Reader, Runtime, wants_more};
+use crate::lock;
 use crate::source::memory::Maps;
 use structs::Structs;
 
@@ -34,6 +37,13 @@ const BYTECODE_POINTER: u64 = 64;
 struct Jvm {
     structs: Structs,
     version: u64,
+    // The rest are caches: without them, a recording takes several times as long.
+    interpreter: OnceLock<Range<u64>>,
+    /// The `JavaThread` that last had this thread ID.
+    threads: Mutex<BTreeMap<u32, u64>>,
+    lines: Mutex<BTreeMap<method::Bytecode, Line>>,
+    /// By the return address.
+    compiled_calls: Mutex<BTreeMap<u64, Arc<compiled::Call>>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -55,7 +65,14 @@ fn attach(memory: &mut Reader<'_>, maps: &Maps) -> Attached {
     let version = version
         .and_then(|at| memory.number::<4>(at))
         .ok_or(UNREADABLE)?;
-    Ok(Arc::new(Jvm { structs, version }))
+    Ok(Arc::new(Jvm {
+        structs,
+        version,
+        interpreter: OnceLock::new(),
+        threads: Mutex::default(),
+        lines: Mutex::default(),
+        compiled_calls: Mutex::default(),
+    }))
 }
 
 impl FrameProvider for Jvm {
@@ -108,13 +125,25 @@ impl Jvm {
         indexes.map(|n| memory.pointer(threads + 8 * n)).collect()
     }
 
+    /// The `JavaThread` with this thread ID.
+    fn thread(&self, memory: &mut Reader<'_>, tid: u32) -> Option<u64> {
+        let has_tid = |memory: &mut Reader<'_>, thread| {
+            let os_thread = self.pointer(memory, thread, "JavaThread::_osthread");
+            let id = os_thread.and_then(|it| self.number::<4>(memory, it, "OSThread::_thread_id"));
+            id == Some(tid.into())
+        };
+        let known = lock(&self.threads).get(&tid).copied();
+        if known.is_some_and(|thread| has_tid(memory, thread)) {
+            return known;
+        }
+        let mut all = self.threads(memory)?.into_iter();
+        let thread = all.find(|thread| has_tid(memory, *thread))?;
+        lock(&self.threads).insert(tid, thread);
+        Some(thread)
+    }
+
     fn last_java_frame(&self, memory: &mut Reader<'_>, tid: u32) -> Option<Frame> {
-        let thread = self.threads(memory)?.into_iter().find_map(|thread| {
-            let os_thread = self.pointer(memory, thread, "JavaThread::_osthread")?;
-            let id = self.number::<4>(memory, os_thread, "OSThread::_thread_id")?;
-            (id == u64::from(tid)).then_some(thread)
-        })?;
-        let anchor = thread + self.structs.get("JavaThread::_anchor")?;
+        let anchor = self.thread(memory, tid)? + self.structs.get("JavaThread::_anchor")?;
         let sp = self.pointer(memory, anchor, "JavaFrameAnchor::_last_Java_sp")?;
         let pc = self.pointer(memory, anchor, "JavaFrameAnchor::_last_Java_pc");
         Some(Frame {
@@ -124,12 +153,20 @@ impl Jvm {
         })
     }
 
+    /// The addresses of the interpreter's code.
+    fn interpreter(&self, memory: &mut Reader<'_>) -> Option<&Range<u64>> {
+        if let Some(known) = self.interpreter.get() {
+            return Some(known);
+        }
+        let stubs = self.pointer(memory, 0, "AbstractInterpreter::_code")?;
+        let start = self.pointer(memory, stubs, "StubQueue::_stub_buffer")?;
+        let len = self.number::<4>(memory, stubs, "StubQueue::_buffer_limit")?;
+        Some(self.interpreter.get_or_init(|| start..start + len))
+    }
+
     /// Adds the lines of a frame, and returns the frame that called it.
     fn step(&self, memory: &mut Reader<'_>, frame: Frame, lines: &mut Vec<Line>) -> Option<Frame> {
-        let interpreter = self.pointer(memory, 0, "AbstractInterpreter::_code")?;
-        let start = self.pointer(memory, interpreter, "StubQueue::_stub_buffer")?;
-        let len = self.number::<4>(memory, interpreter, "StubQueue::_buffer_limit")?;
-        if !(start..start + len).contains(&frame.pc) {
+        if !self.interpreter(memory)?.contains(&frame.pc) {
             return self.step_compiled(memory, frame, lines);
         }
         let fp = frame.fp.filter(|fp| *fp >= BYTECODE_POINTER)?;

@@ -6,9 +6,11 @@
 mod layout;
 mod line_table;
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
 use super::{Attached, Caller, FRAMES_MAX, FrameProvider, Line, Reader, Runtime, wants_more};
+use crate::lock;
 use crate::source::memory::Maps;
 use layout::Layout;
 
@@ -35,6 +37,20 @@ struct Python {
     runtime: u64,
     code_type: u64,
     layout: Layout,
+    /// A cache. The user's lines are read each time, because freed objects leave their addresses to
+    /// others, and such a line must be right.
+    library_lines: Mutex<BTreeMap<Position, (String, Line)>>,
+}
+
+/// An instruction of a code object, and the addresses of the objects that describe it.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    code: u64,
+    offset: u64,
+    file: u64,
+    function: u64,
+    table: u64,
+    first_line: u64,
 }
 
 fn attach(memory: &mut Reader<'_>, maps: &Maps) -> Attached {
@@ -54,6 +70,7 @@ fn attach(memory: &mut Reader<'_>, maps: &Maps) -> Attached {
         runtime,
         code_type,
         layout,
+        library_lines: Mutex::default(),
     }))
 }
 
@@ -70,13 +87,12 @@ impl FrameProvider for Python {
             if self.is_entry_frame(memory, frame) {
                 continue;
             }
-            let Some((file, line, function)) = self.place(memory, frame) else {
+            let Some((file, mut line)) = self.line(memory, frame) else {
                 if lines.is_empty() {
                     return Err("the frames of this build of it can't be read".into());
                 }
                 break;
             };
-            let mut line = Line::of_script(&file, line, &function);
             line.library |= is_launcher(&file, &inner_file);
             lines.push(line);
             // Not `<frozen importlib._bootstrap>`, which is between a script and its imports.
@@ -127,8 +143,7 @@ impl Python {
         owner.is_some_and(|owner| memory.number::<1>(frame + owner) >= Some(FIRST_OWNER_IN_C))
     }
 
-    /// The file, line and function of a frame.
-    fn place(&self, memory: &mut Reader<'_>, frame: u64) -> Option<(String, u32, String)> {
+    fn position(&self, memory: &mut Reader<'_>, frame: u64) -> Option<Position> {
         let layout = &self.layout;
         // From 3.14 on, the low bits of the pointer are tags.
         let code = memory.pointer(frame + layout.frame_code)? & !3;
@@ -145,13 +160,32 @@ impl Python {
                 memory.pointer(instruction)?.checked_sub(start)?
             }
         };
-        let table = memory.pointer(code + layout.code_line_table)?;
-        let len = memory.word(table + layout.bytes_len)?;
-        let table = memory.bytes(table + layout.bytes_data, len)?;
-        let first = memory.number::<4>(code + layout.code_first_line)?;
-        let line = line_table::line(layout.minor, &table, first.cast_signed(), offset)?;
-        let file = self.string(memory, code + layout.code_file)?;
-        Some((file, line, self.string(memory, code + layout.code_name)?))
+        Some(Position {
+            code,
+            offset,
+            file: memory.pointer(code + layout.code_file)?,
+            function: memory.pointer(code + layout.code_name)?,
+            table: memory.pointer(code + layout.code_line_table)?,
+            first_line: memory.number::<4>(code + layout.code_first_line)?,
+        })
+    }
+
+    /// The path of a frame's file, and its line.
+    fn line(&self, memory: &mut Reader<'_>, frame: u64) -> Option<(String, Line)> {
+        let at = self.position(memory, frame)?;
+        if let Some(known) = lock(&self.library_lines).get(&at) {
+            return Some(known.clone());
+        }
+        let len = memory.word(at.table + self.layout.bytes_len)?;
+        let table = memory.bytes(at.table + self.layout.bytes_data, len)?;
+        let first = at.first_line.cast_signed();
+        let number = line_table::line(self.layout.minor, &table, first, at.offset)?;
+        let file = self.string(memory, at.file)?;
+        let line = Line::of_script(&file, number, &self.string(memory, at.function)?);
+        if line.library {
+            lock(&self.library_lines).insert(at, (file.clone(), line.clone()));
+        }
+        Some((file, line))
     }
 
     /// Where the frame's bytecode begins. Without the GIL, each thread may have its own copy.
@@ -164,10 +198,9 @@ impl Python {
         memory.pointer(copies + 8 + 8 * index) // After the length of the array.
     }
 
-    /// The `str` that the pointer at `field` leads to.
-    fn string(&self, memory: &mut Reader<'_>, field: u64) -> Option<String> {
+    /// The text of a `str`.
+    fn string(&self, memory: &mut Reader<'_>, object: u64) -> Option<String> {
         let layout = &self.layout;
-        let object = memory.pointer(field)?;
         let len = memory.word(object + layout.string_len)?;
         let state = memory.number::<4>(object + layout.string_state)? >> layout.string_kind_shift;
         let (width, is_compact, is_ascii) = (state & 7, state & 8 != 0, state & 16 != 0);

@@ -35,6 +35,9 @@ impl<'a> Reader<'a> {
         if len > LEN_MAX {
             return None;
         }
+        if len == 0 {
+            return Some(Vec::new());
+        }
         // The cached maps may be older than an `munmap`.
         let is_mounted = |holds: Option<&Holds>| matches!(holds, Some(Holds::Mounted));
         if is_mounted(self.process.maps().holds(at))

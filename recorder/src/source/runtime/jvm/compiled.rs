@@ -1,7 +1,20 @@
 //! Walks the frames that HotSpot's compilers made. The code of each is an `nmethod`, which lists
 //! for each of its calls the *scopes*: the method and bytecode, and those that it is inlined into.
 
+use std::sync::Arc;
+
 use super::{FRAMES_MAX, Frame, Jvm, Line, Reader};
+use crate::lock;
+
+/// A call in compiled code.
+#[derive(Debug)]
+pub(super) struct Call {
+    blob: u64,
+    /// The number of the compilation.
+    id: u64,
+    lines: Vec<Line>,
+    frame_bytes: u64,
+}
 
 /// The addresses of an `nmethod`'s parts.
 struct Parts {
@@ -19,21 +32,44 @@ impl Jvm {
         frame: Frame,
         lines: &mut Vec<Line>,
     ) -> Option<Frame> {
-        let blob = self.blob_at(memory, frame.pc)?;
+        let known = lock(&self.compiled_calls).get(&frame.pc).cloned();
+        // The code may have been replaced by another at the same address.
+        let is_current = |call: &Arc<Call>| self.compile_id(memory, call.blob) == Some(call.id);
+        let call = known.filter(is_current).or_else(|| {
+            let call = Arc::new(self.read_call(memory, frame.pc)?);
+            lock(&self.compiled_calls).insert(frame.pc, call.clone());
+            Some(call)
+        })?;
+        lines.extend_from_slice(&call.lines);
+        let sp = frame.sp + call.frame_bytes;
+        Some(Frame {
+            pc: memory.pointer(sp.checked_sub(8)?)?,
+            sp,
+            fp: memory.pointer(sp.checked_sub(16)?),
+        })
+    }
+
+    fn compile_id(&self, memory: &mut Reader<'_>, blob: u64) -> Option<u64> {
+        self.number::<4>(memory, blob, "nmethod::_compile_id")
+    }
+
+    fn read_call(&self, memory: &mut Reader<'_>, pc: u64) -> Option<Call> {
+        let blob = self.blob_at(memory, pc)?;
         let kind = self.pointer(memory, blob, "nmethod::_name")?;
+        let mut lines = Vec::new();
         match &*memory.c_string(kind)? {
-            "nmethod" => self.add_scopes(memory, blob, frame.pc, lines)?,
+            "nmethod" => self.add_scopes(memory, blob, pc, &mut lines)?,
             "native nmethod" => {
                 let method = self.pointer(memory, blob, "nmethod::_method")?;
                 lines.push(self.line(memory, method, None)?);
             }
             _ => return None,
         }
-        let sp = frame.sp + 8 * self.number::<4>(memory, blob, "nmethod::_frame_size")?;
-        Some(Frame {
-            pc: memory.pointer(sp.checked_sub(8)?)?,
-            sp,
-            fp: memory.pointer(sp.checked_sub(16)?),
+        Some(Call {
+            blob,
+            id: self.compile_id(memory, blob)?,
+            lines,
+            frame_bytes: 8 * self.number::<4>(memory, blob, "nmethod::_frame_size")?,
         })
     }
 

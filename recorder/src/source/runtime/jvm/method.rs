@@ -1,6 +1,7 @@
 //! Turns a HotSpot `Method` and the index of a bytecode into a source line.
 
 use super::{Jvm, Line, Reader};
+use crate::lock;
 
 /// The packages of the JDK and of the runtimes of other JVM languages.
 const RUNTIME_PACKAGES: [&str; 11] = [
@@ -17,6 +18,15 @@ const RUNTIME_PACKAGES: [&str; 11] = [
     "org/codehaus/groovy/",
 ];
 
+/// Identifies one bytecode of a method.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Bytecode {
+    const_method: u64,
+    index: Option<u64>,
+    /// That of the `ConstMethod`, since an unloaded class leaves its addresses to another.
+    header: Vec<u8>,
+}
+
 impl Jvm {
     /// The address of a method's first bytecode.
     pub(super) fn bytecodes(&self, memory: &mut Reader<'_>, method: u64) -> Option<u64> {
@@ -31,7 +41,27 @@ impl Jvm {
         method: u64,
         index: Option<u64>,
     ) -> Option<Line> {
-        let constant = self.pointer(memory, method, "Method::_constMethod")?;
+        let const_method = self.pointer(memory, method, "Method::_constMethod")?;
+        let header = memory.bytes(const_method, self.structs.get("ConstMethod")?)?;
+        let bytecode = Bytecode {
+            const_method,
+            index,
+            header,
+        };
+        if let Some(known) = lock(&self.lines).get(&bytecode) {
+            return Some(known.clone());
+        }
+        let line = self.read_line(memory, const_method, index)?;
+        lock(&self.lines).insert(bytecode, line.clone());
+        Some(line)
+    }
+
+    fn read_line(
+        &self,
+        memory: &mut Reader<'_>,
+        constant: u64,
+        index: Option<u64>,
+    ) -> Option<Line> {
         let pool = self.pointer(memory, constant, "ConstMethod::_constants")?;
         let holder = self.pointer(memory, pool, "ConstantPool::_pool_holder")?;
         let class = self.symbol(memory, holder + self.structs.get("Klass::_name")?)?;
