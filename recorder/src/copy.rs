@@ -82,22 +82,16 @@ impl Originals {
     /// `perl -i -pe'...' notes.txt`, it is data.
     pub fn confine(
         &self,
-        command: Command,
+        command: &Command,
         words: &[OsString],
         dir: &Path,
     ) -> Result<Command, RecordError> {
-        if self.all.is_empty() {
-            return Ok(command);
-        }
         let mut confined = Command::new(command.get_program());
         for (word, argument) in words[1..].iter().zip(command.get_args()) {
             self.refuse_original(word)?;
             let is_script = argument != word && self.from.join(word) == argument;
-            let copy = || self.copy_of(&fs::canonicalize(argument).ok()?);
-            match is_script.then(copy).flatten() {
-                Some(copy) => confined.arg(Path::new(".").join(copy)),
-                None => confined.arg(argument),
-            };
+            let is_copied = is_script && dir.join(word).exists();
+            confined.arg(if is_copied { word } else { argument });
         }
         confined.current_dir(dir).env("PWD", dir);
         Ok(confined)

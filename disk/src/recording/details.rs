@@ -33,6 +33,9 @@ pub enum Detail {
     Path { at: usize, path: String, stat: Stat },
     /// The absolute path at which the program saw the recorded directory. `at` is 0.
     Directory { at: usize, path: String },
+    /// Initial files are copies of the user's, so the program must not run beside the originals.
+    /// `at` is 0.
+    Copies { at: usize },
     /// This directory is a disk of its own. `at` is 0.
     Disk { at: usize, path: String },
     /// If more than this many bytes are unsynced, the oldest become durable, as by the kernel's
@@ -59,6 +62,7 @@ impl Detail {
         | Detail::File { at, .. }
         | Detail::Path { at, .. }
         | Detail::Directory { at, .. }
+        | Detail::Copies { at }
         | Detail::Disk { at, .. }
         | Detail::WriteBack { at, .. }
         | Detail::Within { at, .. }) = self;
@@ -75,6 +79,7 @@ impl Detail {
         | Detail::File { at, .. }
         | Detail::Path { at, .. }
         | Detail::Directory { at, .. }
+        | Detail::Copies { at }
         | Detail::Disk { at, .. }
         | Detail::WriteBack { at, .. }
         | Detail::Within { at, .. }) = &mut self;
@@ -177,6 +182,12 @@ impl Recording {
             Detail::Directory { path, .. } => Some(path.into()),
             _ => None,
         })
+    }
+
+    /// See [`Detail::Copies`].
+    pub fn has_copies(&self) -> bool {
+        let mut initial = self.details().take_while(|detail| detail.at() == 0);
+        initial.any(|detail| matches!(detail, Detail::Copies { .. }))
     }
 
     /// The printed lines, byte for byte, without their line ends.

@@ -165,6 +165,7 @@ impl Recording {
                 }
                 (
                     Detail::Directory { at, .. }
+                    | Detail::Copies { at }
                     | Detail::Disk { at, .. }
                     | Detail::WriteBack { at, .. },
                     _,

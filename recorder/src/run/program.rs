@@ -18,6 +18,7 @@ pub struct Program {
     pub(super) command: Vec<OsString>,
     pub(super) setup: Option<String>,
     pub(super) copies: Vec<PathBuf>,
+    pub(super) has_copies: bool,
     pub(super) disks: Vec<PathBuf>,
     pub(super) from: Option<PathBuf>,
     pub(super) environment: Vec<(OsString, OsString)>,
@@ -35,6 +36,7 @@ impl Program {
             command,
             setup: None,
             copies: Vec::new(),
+            has_copies: false,
             disks: Vec::new(),
             from: None,
             environment: Vec::new(),
@@ -53,6 +55,12 @@ impl Program {
     /// there even if its arguments contain `{}`.
     pub fn copy(mut self, path: impl Into<PathBuf>) -> Program {
         self.copies.push(path.into());
+        self.among_copies()
+    }
+
+    /// Runs the program as with [`Program::copy`], on copies that the setup makes.
+    pub fn among_copies(mut self) -> Program {
+        self.has_copies = true;
         self
     }
 

@@ -41,7 +41,8 @@ pub struct Recorder {
 pub struct Session<'a> {
     recorder: &'a Recorder,
     dir: Dir,
-    originals: Originals,
+    /// `None` without `--copy`.
+    originals: Option<Originals>,
     command: Vec<String>,
     before: Vec<Existing>,
     disks: Disks,
@@ -126,7 +127,7 @@ impl Recorder {
         Ok(Some(Session {
             recorder: self,
             dir,
-            originals,
+            originals: program.has_copies.then_some(originals),
             command: program.command.iter().map(text).collect(),
             before,
             disks,
@@ -161,10 +162,10 @@ impl Session<'_> {
     ) -> Result<Run, RecordError> {
         let (mount, dir) = (&self.recorder.mount, &self.dir);
         let command = program::command(&program.command, &relative_to(program)?, dir.path());
-        let command = command.ok_or(RecordError::NoProgram)?;
-        let mut command = self
-            .originals
-            .confine(command, &program.command, dir.path())?;
+        let mut command = command.ok_or(RecordError::NoProgram)?;
+        if let Some(originals) = &self.originals {
+            command = originals.confine(&command, &program.command, dir.path())?;
+        }
         command.envs(program.environment.iter().cloned());
         print_at_once(&mut command); // A buffered line would be recorded after later operations.
         self.recorder.sampler.prepare(&mut command);
@@ -215,6 +216,7 @@ impl Session<'_> {
 
     pub fn finish(self) -> Result<Recording, RecordError> {
         let (mut changes, mut details) = self.dir.take_with_details();
+        details.splice(..0, self.originals.map(|_| Detail::Copies { at: 0 }));
         details.splice(..0, Detail::directory(self.dir.path()));
         drop(self.dir);
         let sampler = &self.recorder.sampler;

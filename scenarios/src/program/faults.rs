@@ -29,7 +29,10 @@ pub fn program_of(recording: &Recording) -> Result<(Program, TempDir), Error> {
         .and_then(|disk| lay_out_without_set_id(&disk, &recording.rights(), files.path()))
         .map_err(Error::io("write to", files.path()))?;
     let from = shell_word(&files.path().join(".").to_string_lossy());
-    let program = Program::new(&recording.command).setup(format!("cp -a {from} ."));
+    let mut program = Program::new(&recording.command).setup(format!("cp -a {from} ."));
+    if recording.has_copies() {
+        program = program.among_copies();
+    }
     let disks = recording.disks();
     Ok((disks.paths().iter().fold(program, Program::disk), files))
 }

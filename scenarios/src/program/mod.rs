@@ -81,7 +81,6 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         &recording,
         Some(&program),
         &args.checks,
-        &args.checks.checking(!args.copy.paths.is_empty()),
         &args.search,
         outputs,
         &|| {
@@ -117,7 +116,7 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
     let mut recording = load(file)?;
     let has_new_disks = change_disks(&mut recording, &args.storage.disks, file)?;
-    let runs_stored_command = !args.checks.has_check();
+    let runs_stored_command = !args.checks.has_check() && !recording.has_copies();
     let has_faults = args.search.io.faults.is_some();
     if (runs_stored_command || has_faults) && !args.trust_recording {
         trust::require_own(file, &recording)?;
@@ -130,7 +129,6 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
         &recording,
         program,
         &args.checks,
-        &args.checks.checking(/* has_copies */ false),
         &args.search,
         outputs,
         &|| {
@@ -169,7 +167,6 @@ fn search_and_report(
     recording: &Recording,
     program: Option<&Program>,
     checks: &CrashCheckArgs,
-    checking: &Checking,
     args: &SearchArgs,
     mut outputs: Outputs,
     ensure_saved: &dyn Fn() -> Result<PathBuf, Error>,
@@ -178,6 +175,7 @@ fn search_and_report(
     if explore.depth > 2 {
         crate::out::note("a program is crashed at most twice in a row, as with --depth 2");
     }
+    let checking = &checks.checking(recording.has_copies());
     if explore.depth > 1 && checking.comparison == Some(Comparison::OldOrNew) {
         crate::out::note("--old-or-new runs no recovery, so there is no second crash");
     }

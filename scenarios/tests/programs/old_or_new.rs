@@ -166,7 +166,14 @@ fn data_that_looks_like_a_script_is_not_the_original() {
     require!(program("perl"));
     let shell = Shell::new();
     shell.script("notes", "1\n");
-    shell.test("--copy notes", "perl -i -pes/1/2/ notes", 1);
+    shell.run_expecting(
+        "afterimage record -o a.rec --copy notes -- perl -i -pes/1/2/ notes",
+        0,
+    );
+    // That runs the stored command again.
+    let report = shell.json("afterimage explore a.rec --faults full --json -", 1);
+    assert_eq!(report["comparison"], "old-or-new");
+    assert_ne!(report["io_faults"]["tried"], 0);
     assert_eq!(fs::read(shell.path().join("notes")).unwrap(), b"1\n");
 }
 
@@ -240,7 +247,7 @@ fn a_formatter_that_truncates_its_file_on_a_full_disk_is_found() {
     assert_eq!(report["complete"], true, "{report}");
     assert_ne!(report["io_faults"]["tried"], 0);
     test(&safe.replace("set -e; ", ""), 1);
-    let varies = test("set -e; date +%N > n; sync n; mv n f", 0);
+    let varies = test("set -e; date +%N > n; sync n; mv n f", 3);
     assert!(
         varies["coverage"]
             .to_string()
