@@ -140,6 +140,13 @@ impl<'a> FaultSearch<'a> {
         for what in tally.left_out {
             report.leave_out(what);
         }
+        if tally.has_unseen_stores {
+            report.notes.push(
+                "mapped pages of a failed sync count as saved by the next one, because a store of \
+                 the same bytes can't be seen"
+                    .to_owned(),
+            );
+        }
         report.search += &format!(", faults {}", self.faults);
         report.set_aside += tally.known;
         report.slow_checks += tally.slow_checks;
@@ -251,6 +258,8 @@ struct Tally {
     /// Failures that match a `--known` text.
     known: u64,
     slow_checks: u64,
+    /// See `states::maybe_stored_again`.
+    has_unseen_stores: bool,
 }
 
 impl Tally {

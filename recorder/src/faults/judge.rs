@@ -241,6 +241,8 @@ impl<'a> Judge<'a> {
         if run.first.timed_out {
             return Ok(self.ended_badly(run, &run.first, tally));
         }
+        let stored = states::maybe_stored_again(&run.recording, run.recording.events.len());
+        tally.has_unseen_stores |= !stored.is_empty();
         let mut all = self.with_checker(&run.recording, run.restart.as_ref(), tally, |checks| {
             self.scan(run, checks)
         })?;
@@ -477,6 +479,10 @@ impl<'a> Judge<'a> {
         let Some(events) = run.error_handling() else {
             return Ok(None);
         };
+        // The search would take those pages for lost.
+        if !states::maybe_stored_again(&run.recording, events.end).is_empty() {
+            return Ok(None);
+        }
         let Some(failure) = self.search(run, events, tally)? else {
             return Ok(None);
         };

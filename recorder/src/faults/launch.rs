@@ -230,7 +230,7 @@ impl<'a> Launcher<'a> {
         let shared = injector.clone();
         let hook = move |call: &Call| lock(&shared).decide(call);
         let mut session = self.prepare(Box::new(hook), target.kind == CallKind::Read)?;
-        let first = self.start(&mut session, limit)?;
+        let mut first = self.start(&mut session, limit)?;
         let struck = lock(&injector).struck.take();
         let may_restart = struck.is_some() && !first.timed_out && self.restarts;
         // After a failed sync, btrfs reverts the pages and ext4 with data=journal is read-only. So
@@ -242,8 +242,14 @@ impl<'a> Launcher<'a> {
                 Tear::Sector | Tear::Block
             );
         let restart = (may_restart && keeps_cache).then(|| self.restart(&mut session, limit));
-        let restart = restart.transpose()?;
+        let mut restart = restart.transpose()?;
         let recording = session.finish()?;
+        // As in the messages of checks: the path differs from run to run.
+        if let Some(dir) = recording.directory() {
+            for process in std::iter::once(&mut first).chain(&mut restart) {
+                process.stderr = process.stderr.replace(&*dir.to_string_lossy(), "DIR");
+            }
+        }
         let injector = lock(&injector);
         Ok(FaultRun {
             recording,

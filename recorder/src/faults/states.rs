@@ -90,24 +90,25 @@ impl Moment {
     }
 
     pub fn crashes(&self, recording: &Recording, loss: Loss) -> Vec<Crash> {
+        let saved = maybe_stored_again(recording, self.at);
+        let mut pending = self.pending.clone();
+        pending.retain(|effect| !saved.contains(&effect.event));
         let mut crash = Crash::kill(self.profile, self.at);
         match loss {
             Loss::Nothing => (),
-            Loss::FailedPages => return self.losing_failed_pages(recording),
-            Loss::Unsynced => {
-                crash.lost_events = self.pending.iter().map(|one| one.event).collect();
-            }
+            Loss::FailedPages => return self.losing_failed_pages(recording, &pending),
+            Loss::Unsynced => crash.lost_events = pending.iter().map(|one| one.event).collect(),
         }
         vec![crash]
     }
 
-    fn losing_failed_pages(&self, recording: &Recording) -> Vec<Crash> {
+    fn losing_failed_pages(&self, recording: &Recording, pending: &[Effect]) -> Vec<Crash> {
         let Some((sync, file)) = failed_sync(recording).filter(|(sync, _)| *sync < self.at) else {
             return Vec::new();
         };
         let mut pages: BTreeMap<u64, Vec<Effect>> = BTreeMap::new();
         let mut lengths = Vec::new();
-        for effect in self.pending.iter().filter(|effect| effect.event < sync) {
+        for effect in pending.iter().filter(|effect| effect.event < sync) {
             let op = &recording.events[effect.event].op;
             match (op, effect.part) {
                 _ if op.file() != Some(file) => (),
@@ -159,6 +160,23 @@ pub(super) fn failed_sync(recording: &Recording) -> Option<(usize, FileId)> {
         Op::SyncFailed { file } => Some((index, file)),
         _ => None,
     })
+}
+
+/// The stores to a memory map that a failed sync has left out, if a later sync among the first `at`
+/// events has succeeded. The program may have stored the same bytes again, which makes the page
+/// dirty and leaves no event. LMDB does that when it repeats a transaction.
+pub(super) fn maybe_stored_again(recording: &Recording, at: usize) -> BTreeSet<usize> {
+    let Some((sync, file)) = failed_sync(recording) else {
+        return BTreeSet::new();
+    };
+    let op = |event: usize| &recording.events[event].op;
+    let is_sync = |event| match op(event) {
+        Op::Sync { file: synced, .. } => *synced == file,
+        other => *other == Op::SyncAll,
+    };
+    let is_store = |event: &usize| op(*event).page().is_some_and(|(of, _)| of == file);
+    let end = if (sync..at).any(is_sync) { sync } else { 0 };
+    (0..end).filter(is_store).collect()
 }
 
 /// A write to a page makes all of it dirty again, so the next sync also saves what a failed one had

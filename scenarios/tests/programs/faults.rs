@@ -295,3 +295,27 @@ fn the_library_injects_faults_too() {
         "write t fails with ENOSPC"
     );
 }
+
+#[test]
+fn a_mapped_page_may_have_been_stored_again_unseen() {
+    require!(fuse());
+    require!(afterimage_prerequisites::program("python3"));
+    let program = |on_error| {
+        format!(
+            "exec python3 -c \"
+import mmap, os
+map = mmap.mmap(os.open('data', os.O_RDWR), 0)
+def save(): map[:3] = b'new'; map.flush()
+try: save()
+except OSError: {on_error}
+print('saved')\""
+        )
+    };
+    let options = format!("{REPLACES} --faults fsync");
+    let report = test(&program("save()"), &options, 0);
+    assert!(report["notes"].to_string().contains("mapped pages"));
+    assert_eq!(
+        findings(&test(&program("pass"), &options, 1)),
+        ["power-cut: fsync data"]
+    );
+}
