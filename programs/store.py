@@ -84,7 +84,8 @@ def resume(store: type[Store], mode: str, count: int) -> None:
     try:
         opened = store(".", mode)
         found = opened.all()
-        done = next((number for number in range(4 * count) if found == state_after(number)), None)
+        # The last that fits: a transaction that changes nothing would not sync the one before it.
+        done = max((n for n in range(4 * count) if found == state_after(n)), default=None)
         if done is None:
             raise ValueError("the data is a mixture that never was")
         for number in range(done + 1, done + count + 1):
