@@ -1,19 +1,10 @@
 //! Runs a program on a real directory under ptrace, and kills it at its N-th file operation. This
 //! reproduces a failure that was found in a recording, without a simulated disk.
 //!
-//! Operations are counted as [`Recording::numbers`](crate::recording::Recording::numbers) counts
-//! them: calls that changed something below the directory, or synced it. A call that can be seen to
-//! fail, or to change nothing, does not count.
-//!
-//! Calls that are unsupported while recording are refused here too, so that the program behaves the
-//! same: `io_uring` and `io_setup`, file clones, and moving a file into or out of the directory.
+//! It is a recording with a fault hook, so operations have the numbers that they have in reports,
+//! and the same calls are refused.
 
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
-
-mod caller;
-mod calls;
-mod ptrace;
-mod tracer;
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -21,14 +12,15 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::process::Command;
+use std::sync::{Arc, Mutex};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 
+use crate::capture::{Call, Decision};
 use crate::recording::End;
-use crate::{mount, run};
-use caller::Watched;
+use crate::{lock, mount, run, trace};
 
 /// How a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,24 +58,46 @@ pub fn kill_at(
     let dir = &std::path::absolute(dir)?;
     let mut program = run::command(command, dir, dir).ok_or(KillError::NoProgram)?;
     let (mut output, terminal) = terminal()?;
-    let watched = Watched::new(dir, &terminal)?;
+    let traced = trace::Dir::of_user(
+        dir,
+        rustix::fs::fstat(&terminal)
+            .map_err(io::Error::from)?
+            .st_rdev,
+    )?;
+    let killed_before = Arc::new(Mutex::new(None));
+    let before = killed_before.clone();
+    let hook = move |call: &Call| {
+        if call.number != at {
+            return Decision::Proceed;
+        }
+        *lock(&before) = Some(call.what.clone());
+        Decision::Kill
+    };
+    traced.with_tree(|tree| tree.set_hook(Box::new(hook), /* with_reads */ false));
     program.stdout(terminal);
     run::print_at_once(&mut program);
     let _library = preload(&mut program)?;
-    std::thread::scope(|scope| {
-        // The tracer has a thread of its own: only the thread that started a process may follow it,
-        // and it must not wait for other children of this process.
-        let tracer = scope.spawn(move || tracer::run(program, &command[0], &watched, at));
+    let name = command[0].to_string_lossy();
+    let end = std::thread::scope(|scope| {
+        let running = scope.spawn(|| run::traced(&traced, program, &name, &|| false));
         let mut bytes = [0; 4096];
         // An error means the end: all processes have closed the terminal.
         while let Ok(len @ 1..) = output.read(&mut bytes) {
             print(&bytes[..len]);
         }
-        match tracer.join() {
-            Ok(killed) => killed,
-            Err(panic) => std::panic::resume_unwind(panic),
-        }
-    })
+        running
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    });
+    let end = end.map_err(|error| match error {
+        run::RecordError::Start { program, source } => KillError::Start { program, source },
+        run::RecordError::Io(error) if trace::is_foreign(&error) => KillError::Foreign,
+        run::RecordError::Io(error) => KillError::Trace(error),
+        other => KillError::Trace(io::Error::other(other)),
+    })?;
+    let operations = traced.with_tree(|tree| tree.log.operations());
+    let before = lock(&killed_before).take();
+    Ok(before.map_or(Killed::Ended { operations, end }, Killed::Before))
 }
 
 /// Preloads the recorder's library from a file in memory, which must stay open. It has no mount to
@@ -102,7 +116,7 @@ fn preload(program: &mut Command) -> io::Result<Option<File>> {
 /// Opens a pseudo-terminal in raw mode. Returns the end to read from, and the program's end.
 ///
 /// C libraries buffer by line if the device is a terminal, but in large blocks for a pipe. To keep
-/// colours off, `calls.rs` still makes `isatty` return false.
+/// colours off, the tracer still makes `isatty` return false.
 fn terminal() -> io::Result<(File, OwnedFd)> {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let output = openpt(flags)?;

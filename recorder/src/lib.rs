@@ -1,7 +1,8 @@
 #![doc = include_str!("../README.md")]
 
 // Begin with `Test`, in `test`: it does everything from a program to a report. `run` records the
-// program in a `mount`, and `source` finds the line of each operation. `explore` cuts the power in
+// program, in a `mount` or by a `trace`. Both report to `capture`, and `source` finds the line of
+// each operation. `explore` cuts the power in
 // the recording, `layout` writes what is left to real files, and `check` runs the user's check on
 // them. `recovery` cuts the power again during that check. `faults` runs the program again with
 // I/O errors. `report` says what was found.
@@ -23,6 +24,7 @@ mod run;
 pub mod source;
 mod sys;
 mod test;
+mod trace;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -51,7 +53,7 @@ pub use recovery::{Recovery, SecondCrashes};
 pub use report::{Outcome, TestReport, cause};
 #[doc(hidden)]
 pub use report::{ProgramReport, TestResult, set_aside, size, sound_headline};
-pub use run::RecordError;
+pub use run::{Backend, RecordError};
 #[doc(hidden)]
 pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record};
 #[doc(hidden)]

@@ -30,7 +30,6 @@ mod transfers;
 mod trees;
 mod turns;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
@@ -40,23 +39,24 @@ use std::process::Command;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use afterimage_disk::disk::SimFs;
 use fuser::{Config, MountOption, SessionACL};
 
 use crate::capture::log::StackReader;
 use crate::capture::tree::{Tree, TreeError};
 use crate::capture::{Changes, Show, owner};
-use crate::recording::{Detail, Existing, FileId, Owner};
+use crate::recording::{Detail, Existing};
 use inode::Inode;
 use keeper::{Job, Keeper};
-use point::MountPoint;
 use raw_syncs::RawSyncs;
 use requests::Requests;
 use session::Session;
 use shared::Shared;
 
 pub use error::MountError;
-pub(crate) use point::LIBRARY;
+pub(crate) use point::{LIBRARY, MountPoint};
+
+/// If this variable is set, there is no filter. Without privileges, a filter disables set-user-id.
+pub(crate) const NO_SECCOMP: &str = "AFTERIMAGE_NO_SECCOMP";
 
 /// Recorded directories, mounted side by side. The filesystem is unmounted when this is dropped,
 /// and also if the process is killed.
@@ -238,21 +238,6 @@ impl Dir {
         trees
             .peek(self.number)
             .is_some_and(|tree| tree.faults.is_killed)
-    }
-
-    /// Gives the files, which are those of `disk`, its owners and times. `owners` has those that the
-    /// disk lacks. This leaves no event.
-    pub(crate) fn set_stats(&self, disk: &SimFs, owners: &BTreeMap<String, Owner>) {
-        if let Ok(tree) = self.shared.trees().get(self.number) {
-            tree.set_stats(disk, owners);
-        }
-    }
-
-    /// New files get numbers from this one on, so that the events can continue another recording.
-    pub(crate) fn number_files_from(&self, next: FileId) {
-        if let Ok(tree) = self.shared.trees().get(self.number) {
-            tree.log.number_files_from(next);
-        }
     }
 
     /// Opens the file that stands for a program's output: each line that is written to it

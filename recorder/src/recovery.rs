@@ -2,7 +2,7 @@
 //! search of first crashes.
 //!
 //! The user's check usually opens the program's files, which runs the program's recovery. So the
-//! check is run in a recording mount, and the power is cut at each point of that recording.
+//! check is run in a recorded directory, and the power is cut at each point of that recording.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -24,8 +24,9 @@ use afterimage_disk::shard::Shard;
 use crate::capture::Changes;
 use crate::check::{CheckRunner, Checker, Trouble, trouble_in};
 use crate::explore::Explore;
-use crate::mount::Mount;
+use crate::layout::lay_out;
 use crate::recording::{Detail, Existing, FileId, Node, Op, Recording};
+use crate::run::{Backend, Capture, Dir, RecordError};
 
 /// The result of cutting the power during recoveries.
 #[derive(Debug)]
@@ -87,16 +88,26 @@ pub(crate) fn crash_recoveries(
     // findings, because a missing sync would be reported again after each kill.
     let mut profiles = first.findings.iter().map(|found| found.profile);
     let with_kills = profiles.all(|profile| profile != explore.options.profile);
-    let mount = Mount::new()?;
+    let backend = Some(Backend::of(recording)).filter(|of| *of == Backend::Ptrace);
+    let capture = Capture::new(backend, |_| None).map_err(trouble)?;
     let lacks_library = AtomicBool::new(false);
     let preload = |command: &mut Command| {
-        lacks_library.fetch_or(!mount.preload(command), Ordering::Relaxed);
+        lacks_library.fetch_or(!capture.preload(command), Ordering::Relaxed);
     };
+    let runner = checker.runner(&preload)?;
+    let mut tracing = None;
+    if let Capture::Ptrace(scratch, _) = &capture {
+        let Some(parent) = runner.parent().map_err(Trouble::Play)? else {
+            second.is_complete = false;
+            return Ok((second, BTreeSet::from([IN_PROCESS.to_owned()])));
+        };
+        tracing = Some(scratch.attach(parent).map_err(Trouble::Play)?);
+    }
     let mut recorder = RecoveryRecorder {
         program: recording,
         checker,
-        mount: &mount,
-        runner: checker.runner(&preload)?,
+        capture: &capture,
+        runner,
         check_limit: explore.check_limit,
         left_out: BTreeSet::new(),
     };
@@ -160,8 +171,24 @@ pub(crate) fn crash_recoveries(
         recorder.leave_out("the sync_file_range, syncfs and sync calls of recoveries: not seen");
     }
     second.is_complete = recorder.left_out.is_empty();
+    // The tracer ends with the processes of the check.
+    drop(recorder.runner);
+    tracing
+        .map_or(Ok(()), |tracing| tracing.end())
+        .map_err(Trouble::Play)?;
     Ok((second, recorder.left_out))
 }
+
+fn trouble(error: RecordError) -> Trouble {
+    match error {
+        RecordError::Mount(error) => error.into(),
+        RecordError::Tree(error) => error.into(),
+        other => Trouble::Play(std::io::Error::other(other)),
+    }
+}
+
+const IN_PROCESS: &str =
+    "second power cuts: ptrace can't record a check that is a closure; use FUSE or a command";
 
 const STOPPED: &str = "second power cuts in some recoveries: the search was stopped";
 
@@ -169,7 +196,7 @@ const STOPPED: &str = "second power cuts in some recoveries: the search was stop
 struct RecoveryRecorder<'a, 'c> {
     program: &'a Recording,
     checker: &'a Checker<'c>,
-    mount: &'a Mount,
+    capture: &'a Capture,
     runner: CheckRunner<'a>,
     check_limit: Duration,
     left_out: BTreeSet<String>,
@@ -192,11 +219,19 @@ impl RecoveryRecorder<'_, '_> {
         // After a kill, both sets of events share one recording, so their file IDs must agree.
         let names = is_kill.then(|| FileNames::at(self.program, crash.at));
         let (before, data) = files(&state.disk, names.as_ref());
-        let dir = self.mount.put(&before, data.clone())?;
-        dir.set_stats(&state.disk, &self.program.owners);
-        if is_kill {
-            dir.number_files_from(self.program.next_file());
+        let dir = self.capture.put(&before, data.clone()).map_err(trouble)?;
+        if let Dir::Ptrace(..) = dir {
+            let laid_out = lay_out(&state.disk, &self.program.rights(), dir.path());
+            laid_out
+                .and_then(|()| dir.import())
+                .map_err(Trouble::Play)?;
         }
+        dir.with_tree(|tree| {
+            tree.set_stats(&state.disk, &self.program.owners);
+            if is_kill {
+                tree.log.number_files_from(self.program.next_file());
+            }
+        });
         let (printed, text) = self.checker.acks(promised);
         let mut acks = tempfile::NamedTempFile::new().map_err(Trouble::Play)?;
         acks.write_all(&text).map_err(Trouble::Play)?;
@@ -206,6 +241,13 @@ impl RecoveryRecorder<'_, '_> {
         if !self.checker.may_end_with(&verdict, promised) {
             // It may have needed an operation that the recorder refuses, or more time.
             self.leave_out("the rest of some recoveries: the check failed while it was recorded");
+        }
+        if let Dir::Ptrace(traced, ..) = &dir
+            && let Err(error) = traced.verify()
+        {
+            tracing::warn!(%error, "a recovery is left out");
+            self.leave_out("some recoveries: ptrace did not see all that the check did");
+            return Ok(None);
         }
         let (changes, mut details) = dir.take_with_details();
         if changes.events.iter().all(|event| event.op.is_print()) {

@@ -82,6 +82,9 @@ pub struct TestReport {
     /// Reasons to doubt the check.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The back end that recorded the program: `fuse` or `ptrace`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recorder: Option<String>,
     /// What the recorder refused or could not see.
     pub notes: Vec<String>,
     pub wall_s: f64,
@@ -128,6 +131,8 @@ impl TestReport {
             set_aside: found.set_aside,
             suppressed_initial: found.as_before,
             not_exercised: not_exercised.map(str::to_owned).collect(),
+            recorder: (!recording.is_of_library())
+                .then(|| crate::Backend::of(recording).to_string()),
             notes: recording.notes.keys().cloned().collect(),
             wall_s: found.wall.as_micros() as f64 / 1e6,
             ..TestReport::default()

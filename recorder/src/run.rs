@@ -1,12 +1,14 @@
 //! Runs a program in a recorded directory. The result is a [`Recording`] of what it did to its
 //! files and what it printed. `explore.rs` then simulates crashes in that recording.
 
+mod backend;
+pub(crate) use backend::{Capture, Dir, traced};
 mod interpreter;
 mod program;
 pub(crate) use program::{command, print_at_once};
 mod session;
 mod supervisor;
-pub(crate) use supervisor::kill_all;
+pub(crate) use supervisor::{child_of, kill_all};
 
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -15,6 +17,7 @@ use crate::capture::tree::TreeError;
 use crate::mount::MountError;
 use crate::recording::Recording;
 
+pub use backend::Backend;
 pub use program::{Program, name_of};
 pub use session::{Recorder, Run, RunOptions, Session};
 

@@ -146,33 +146,22 @@ pub fn child_signals() -> io::Result<OwnedFd> {
     }
 }
 
-/// Installs a seccomp filter in this process, and returns the descriptor that receives the calls
-/// which it holds. A process without privileges first gives up gaining any. Does not allocate.
-pub fn listen_to_calls(filter: &[libc::sock_filter]) -> io::Result<OwnedFd> {
+/// Installs a seccomp filter in this process, and returns the call's result. A process without
+/// privileges first gives up gaining any. Does not allocate.
+fn install_filter(filter: &[libc::sock_filter], flags: libc::c_ulong) -> io::Result<libc::c_long> {
     let program = libc::sock_fprog {
         len: filter.len() as u16,
         filter: filter.as_ptr().cast_mut(),
     };
-    let install = |flag: libc::c_ulong| {
-        // `SPEC_ALLOW`: older kernels otherwise slow the program down with mitigations.
-        let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
-        let mode = libc::SECCOMP_SET_MODE_FILTER;
-        // SAFETY: the kernel only reads `program` and `filter`, and the new descriptor is ours.
-        unsafe {
-            match libc::syscall(libc::SYS_seccomp, mode, flags | flag, &raw const program) {
-                -1 => Err(io::Error::last_os_error()),
-                listener => Ok(OwnedFd::from_raw_fd(listener as RawFd)),
-            }
-        }
-    };
-    // The first flag, of Linux 5.19, keeps signals from a call that is being recorded. The second
-    // has no effect here, but shows that the kernel is 5.7 or later, and can continue a call.
-    let install = || match install(libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV) {
-        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-            install(libc::SECCOMP_FILTER_FLAG_TSYNC_ESRCH)
-        }
-        installed => installed,
-    };
+    // `SPEC_ALLOW`: older kernels otherwise slow the program down with mitigations.
+    let flags = flags | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
+    let mode = libc::SECCOMP_SET_MODE_FILTER;
+    // SAFETY: the kernel only reads `program` and `filter`.
+    let install =
+        || match unsafe { libc::syscall(libc::SYS_seccomp, mode, flags, &raw const program) } {
+            -1 => Err(io::Error::last_os_error()),
+            result => Ok(result),
+        };
     match install() {
         Err(error) if error.raw_os_error() == Some(libc::EACCES) => {
             rustix::thread::set_no_new_privs(true)?;
@@ -180,6 +169,27 @@ pub fn listen_to_calls(filter: &[libc::sock_filter]) -> io::Result<OwnedFd> {
         }
         installed => installed,
     }
+}
+
+/// Installs a seccomp filter that stops calls for a tracer. Does not allocate.
+pub fn filter_calls(filter: &[libc::sock_filter]) -> io::Result<()> {
+    install_filter(filter, 0).map(drop)
+}
+
+/// Installs a seccomp filter, and returns the descriptor that receives the calls which it holds.
+/// Does not allocate.
+pub fn listen_to_calls(filter: &[libc::sock_filter]) -> io::Result<OwnedFd> {
+    let install = |flag| install_filter(filter, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | flag);
+    // The first flag, of Linux 5.19, keeps signals from a call that is being recorded. The second
+    // has no effect here, but shows that the kernel is 5.7 or later, and can continue a call.
+    let listener = match install(libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV) {
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+            install(libc::SECCOMP_FILTER_FLAG_TSYNC_ESRCH)
+        }
+        installed => installed,
+    }?;
+    // SAFETY: the new descriptor has no other owner.
+    Ok(unsafe { OwnedFd::from_raw_fd(listener as RawFd) })
 }
 
 /// The next call that the filter of `listener` holds.

@@ -180,6 +180,13 @@ impl Test {
         self
     }
 
+    /// How the program is recorded. The default is `AFTERIMAGE_RECORDER`, or else FUSE where it
+    /// can be mounted and ptrace elsewhere.
+    pub fn recorder(mut self, backend: crate::Backend) -> Self {
+        self.program = self.program.recorder(backend);
+        self
+    }
+
     /// The kind of filesystem on the disk. The default is ext4.
     pub fn profile(mut self, profile: Profile) -> Self {
         self.explore.options.profile = profile;

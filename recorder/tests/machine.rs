@@ -3,14 +3,32 @@
 
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
+use std::sync::atomic::AtomicBool;
 
 use afterimage_recorder::kill::kill_at;
-use afterimage_recorder::{Mount, MountError};
+use afterimage_recorder::{Backend, Mount, MountError, Program, record};
 
 /// The FUSE mount that all tests share. They run in parallel, each in its own directory.
 pub fn fuse() -> Result<&'static Mount, &'static MountError> {
     static MOUNT: LazyLock<Result<Mount, MountError>> = LazyLock::new(Mount::new);
     MOUNT.as_ref()
+}
+
+/// Set in a test process that another one records.
+pub const TRACED: &str = "AFTERIMAGE_TEST_TRACED";
+
+/// The back end that `record` chooses here. `AFTERIMAGE_RECORDER=ptrace` runs the tests with that.
+pub fn recorder() -> Result<Backend, &'static String> {
+    static CHOSEN: LazyLock<Result<Backend, String>> = LazyLock::new(|| {
+        if std::env::var_os(TRACED).is_some() {
+            return Ok(Backend::Ptrace);
+        }
+        let recording = record(&Program::new(["true"]), &AtomicBool::new(false));
+        recording
+            .map(|recording| Backend::of(&recording))
+            .map_err(|error| error.to_string())
+    });
+    CHOSEN.as_ref().copied()
 }
 
 /// The right to trace a child process.

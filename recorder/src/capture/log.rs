@@ -10,7 +10,7 @@ use super::notes;
 use crate::recording::{By, Detail, Event, FileId, Op, Owner};
 
 /// The longest write that the kernel passes on in one piece.
-const WHOLE_WRITE: usize = 1 << 20;
+pub const WHOLE_WRITE: usize = 1 << 20;
 
 #[derive(Debug, Default)]
 pub struct Log {

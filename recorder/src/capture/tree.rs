@@ -36,7 +36,7 @@ pub struct Tree {
     owner: Owner,
     pub log: Log,
     pub faults: ask::Faults,
-    space: Space,
+    pub space: Space,
     nodes: BTreeMap<u64, Node>,
     last_node: u64,
     /// The nodes whose owner or times have changed since `record_stats`.

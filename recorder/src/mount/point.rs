@@ -1,4 +1,4 @@
-//! Creates the temporary directory for the recorder's FUSE mount, and removes it at the end.
+//! Creates the temporary directory for the recorded ones, and removes it at the end.
 
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -29,8 +29,24 @@ rm -f "$2"
 rmdir "$1" "$3"
 "#;
 
+/// The same where nothing is mounted, and the files are real.
+const WATCH_ORDINARY: &str = r#"
+read -r _ && exit
+chmod -R u+rwX "$3"
+rm -rf "$3"
+"#;
+
 impl MountPoint {
     pub fn new() -> io::Result<MountPoint> {
+        MountPoint::watched_by(WATCH)
+    }
+
+    /// For ptrace, which mounts nothing.
+    pub fn ordinary() -> io::Result<MountPoint> {
+        MountPoint::watched_by(WATCH_ORDINARY)
+    }
+
+    fn watched_by(script: &str) -> io::Result<MountPoint> {
         let dir = tempfile::Builder::new()
             .prefix("afterimage-")
             // The program may run as another user.
@@ -39,7 +55,7 @@ impl MountPoint {
         let base = dir.path().to_owned();
         std::fs::create_dir(files(&base))?;
         let watcher = Command::new("sh")
-            .args(["-c", WATCH, "afterimage-watcher"])
+            .args(["-c", script, "afterimage-watcher"])
             .args([files(&base), library_path(&base), base.clone()])
             .current_dir("/")
             // Signals from the terminal must not reach the shell.

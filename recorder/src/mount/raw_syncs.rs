@@ -26,9 +26,6 @@ use super::turns::Turns;
 use crate::capture::log::Caller;
 use crate::sys;
 
-/// If this variable is set, there is no filter. Without privileges, a filter disables set-user-id.
-const OPT_OUT: &str = "AFTERIMAGE_NO_SECCOMP";
-
 #[derive(Clone, Copy)]
 enum Call {
     Sync,
@@ -93,7 +90,7 @@ impl RawSyncs {
     pub fn start(shared: Arc<Shared>, mount: &Path, command: &mut Command) -> io::Result<Self> {
         let (socket, ours) = UnixStream::pair()?;
         let device = identify(mount)?.0;
-        if IS_KNOWN_PROCESSOR && super::variable(command, OPT_OUT).is_none() {
+        if IS_KNOWN_PROCESSOR && super::variable(command, super::NO_SECCOMP).is_none() {
             let (filter, socket) = (filter(), socket.try_clone()?);
             let install = move || match sys::listen_to_calls(&filter) {
                 Ok(listener) => handover::send(&socket, 0, listener),

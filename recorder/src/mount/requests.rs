@@ -24,6 +24,7 @@ use super::inode::Inode;
 use super::shared::{Shared, TTL, UNCACHED};
 use super::transfers::Write;
 use crate::capture::node::now;
+use crate::capture::notes;
 use crate::capture::tree::{Intent, New, NewAttributes, Result};
 use crate::recording::Owner;
 
@@ -207,7 +208,7 @@ impl Filesystem for Requests {
             rustix::fs::FileType::Socket => New::Socket,
             _ => {
                 let answer = || reply.error(Errno::EPERM);
-                return self.refuse(request, parent, "refused: a device file".into(), answer);
+                return self.refuse(request, parent, notes::DEVICE.into(), answer);
             }
         };
         self.create_node(request, (parent, name), (new, mode), owner, reply);
@@ -236,7 +237,7 @@ impl Filesystem for Requests {
         reply: ReplyEntry,
     ) {
         let Some(target) = target.to_str() else {
-            let note = "refused: a symbolic link whose target is not UTF-8".into();
+            let note = notes::TARGET_NOT_UTF8.into();
             return self.refuse(request, parent, note, || reply.error(Errno::EILSEQ));
         };
         let new = New::Symlink(target.to_owned());
@@ -542,7 +543,7 @@ impl Filesystem for Requests {
         _: u32,
         reply: ReplyEmpty,
     ) {
-        let note = format!("refused: the extended attribute {}", name.to_string_lossy());
+        let note = format!("{} {}", notes::EXTENDED_ATTRIBUTE, name.to_string_lossy());
         self.refuse(request, ino, note, || reply.error(Errno::EOPNOTSUPP));
     }
 

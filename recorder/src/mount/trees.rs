@@ -14,7 +14,7 @@ use super::inode::{Inode, root_of};
 use crate::capture::log::Caller;
 use crate::capture::node::{Dir, Kind, Node};
 use crate::capture::tree::{Intent, New, NewAttributes, Result, Tree};
-use crate::capture::{Show, owner};
+use crate::capture::{Show, notes, owner};
 use crate::recording::Owner;
 
 #[derive(Default)]
@@ -57,8 +57,7 @@ impl Trees {
             Inode::Root => {
                 // With several trees, it is unknown which recording should get the note.
                 if let (1, Some(tree)) = (self.trees.len(), self.trees.values_mut().next()) {
-                    tree.log
-                        .note("refused: a change outside of the recorded directory");
+                    tree.log.note(notes::OUTSIDE);
                 }
                 Err(Errno::EACCES)
             }

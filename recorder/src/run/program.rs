@@ -1,5 +1,5 @@
 //! Describes a program to be recorded, and makes the command that starts it. The *recorded
-//! directory* is the FUSE mount in which its file operations are recorded.
+//! directory* is the one in which its file operations are recorded.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
+use super::Backend;
 use super::interpreter::code_paths;
 use crate::capture::Show;
 use crate::mount::codes::{PERL_SWITCH, PYTHON_SWITCH};
@@ -24,6 +25,7 @@ pub struct Program {
     pub(super) environment: Vec<(OsString, OsString)>,
     pub(crate) setup_environment: Vec<(OsString, OsString)>,
     pub(super) show: Option<Show>,
+    pub(super) backend: Option<Backend>,
 }
 
 impl Program {
@@ -42,6 +44,7 @@ impl Program {
             environment: Vec::new(),
             setup_environment: Vec::new(),
             show: None,
+            backend: None,
         }
     }
 
@@ -80,6 +83,12 @@ impl Program {
     /// Sets a variable in the program's environment, in addition to those of this process.
     pub fn env(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> Program {
         self.environment.push((name.into(), value.into()));
+        self
+    }
+
+    /// How the program is recorded. The default is `AFTERIMAGE_RECORDER`, or else [`Backend::Auto`].
+    pub fn recorder(mut self, backend: Backend) -> Program {
+        self.backend = Some(backend);
         self
     }
 

@@ -14,11 +14,10 @@ use std::time::Duration;
 
 use rustix::fs::{MemfdFlags, OFlags, fcntl_setfl, memfd_create};
 
-use super::supervisor::Supervised;
+use super::backend::{Capture, Dir, start};
 use super::{Program, RecordError, print_at_once, program};
 use crate::capture::FaultHook;
 use crate::copy::Originals;
-use crate::mount::{Dir, Mount};
 use crate::recording::{Detail, Disks, End, Existing, Recording};
 use crate::source::Sampler;
 use crate::sys;
@@ -29,7 +28,7 @@ const STDERR_LEN_MAX: u64 = 64 << 10;
 /// A back end, and what is known about the code of the programs that ran in it. It serves one
 /// [`Session`] at a time.
 pub struct Recorder {
-    mount: Mount,
+    capture: Capture,
     sampler: Arc<Sampler>,
     /// What a setup prints is discarded.
     pub is_setup_quiet: bool,
@@ -40,7 +39,7 @@ pub struct Recorder {
 /// A recording in progress.
 pub struct Session<'a> {
     recorder: &'a Recorder,
-    dir: Dir,
+    dir: Dir<'a>,
     /// `None` without `--copy`.
     originals: Option<Originals>,
     command: Vec<String>,
@@ -73,17 +72,18 @@ pub struct Run {
 }
 
 impl Recorder {
-    pub fn new(_program: &Program) -> Result<Recorder, RecordError> {
-        let mount = Mount::new()?;
-        let sampler = Arc::new(Sampler::new(&mount.path()));
-        let stacks = sampler.clone();
-        mount.set_site_reader(Box::new(move |thread| {
-            let stack = stacks.sample(thread)?;
-            Some((stack, Some(stacks.site(stack))))
-        }));
+    pub fn new(program: &Program) -> Result<Recorder, RecordError> {
+        let mut sampler = None;
+        let capture = Capture::new(program.backend, |path| {
+            let stacks = sampler.insert(Arc::new(Sampler::new(path))).clone();
+            Some(Box::new(move |thread| {
+                let stack = stacks.sample(thread)?;
+                Some((stack, Some(stacks.site(stack))))
+            }))
+        })?;
         Ok(Recorder {
-            mount,
-            sampler,
+            capture,
+            sampler: sampler.expect("each back end asks for it"),
             is_setup_quiet: false,
             defers_stacks: false,
         })
@@ -96,7 +96,7 @@ impl Recorder {
         stop: &AtomicBool,
     ) -> Result<Option<Session<'_>>, RecordError> {
         let disks = Disks::new(&program.disks).map_err(io::Error::from)?;
-        let dir = self.mount.put(&[], Arc::default())?;
+        let dir = self.capture.put(&[], Arc::default())?;
         let originals = Originals::find(&program.copies, &relative_to(program)?)?;
         originals.copy_into(dir.path())?;
         if let Some(setup) = &program.setup {
@@ -121,6 +121,7 @@ impl Recorder {
                 return Err(RecordError::Setup(how));
             }
         }
+        dir.import()?;
         // Drops the setup's events. The files that it left are the recording's initial state.
         let before = dir.with_tree(|tree| tree.restart()).unwrap_or_default();
         let text = |word: &OsString| word.to_string_lossy().into_owned();
@@ -142,7 +143,7 @@ impl Recorder {
 
     /// An error says that calls were not answered correctly.
     pub fn close(self) -> io::Result<()> {
-        self.mount.close()
+        self.capture.close()
     }
 }
 
@@ -160,7 +161,7 @@ impl Session<'_> {
         options: RunOptions,
         stop: &AtomicBool,
     ) -> Result<Run, RecordError> {
-        let (mount, dir) = (&self.recorder.mount, &self.dir);
+        let dir = &self.dir;
         let command = program::command(&program.command, &relative_to(program)?, dir.path());
         let mut command = command.ok_or(RecordError::NoProgram)?;
         if let Some(originals) = &self.originals {
@@ -181,20 +182,10 @@ impl Session<'_> {
         let is_late = || deadline.is_some_and(|deadline| sys::now() >= deadline);
         let must_stop = || stop.load(Ordering::Relaxed) || is_late();
 
-        command.stdout(dir.output(program.show.clone().filter(|_| !options.quiet))?);
-        let has_library = mount.preload(&mut command);
-        let mut raw_syncs = mount.watch_raw_syncs(&mut command)?;
-        let running = start(command, &program.command[0].to_string_lossy())?;
-        let end = running.wait(&|| must_stop() || dir.is_killed())?;
-        let saw_raw_syncs = raw_syncs.end()?;
+        let show = program.show.clone().filter(|_| !options.quiet);
+        let name = program.command[0].to_string_lossy();
+        let end = dir.run(command, &name, show, &must_stop)?;
         let (killed, events) = dir.with_tree(|tree| {
-            if saw_raw_syncs {
-                tree.log.without_library.clear(); // Their syncs were seen after all.
-            } else if has_library {
-                tree.log.note("without seccomp, sync_file_range, syncfs and sync are not seen unless libc makes them");
-            } else {
-                tree.log.note("sync_file_range, syncfs and sync are not seen on this machine");
-            }
             tree.log.end_output();
             let killed = std::mem::take(&mut tree.faults.is_killed);
             (killed, first_event..tree.log.events.len())
@@ -258,11 +249,6 @@ impl Session<'_> {
 
 fn relative_to(program: &Program) -> io::Result<PathBuf> {
     program.from.clone().map_or_else(std::env::current_dir, Ok)
-}
-
-fn start(command: Command, program: &str) -> Result<Supervised, RecordError> {
-    let program = program.to_owned();
-    Supervised::start(command).map_err(|source| RecordError::Start { program, source })
 }
 
 /// A file in memory, because a pipe would need a thread that reads it.

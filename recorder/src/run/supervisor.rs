@@ -34,12 +34,17 @@ pub struct Supervised {
 
 impl Supervised {
     #[allow(unsafe_code)] // The supervisor is forked without an exec.
-    pub fn start(mut command: Command) -> io::Result<Supervised> {
+    /// `prepare` can add what only the program's process does before its `exec`.
+    pub fn start(
+        mut command: Command,
+        prepare: impl FnOnce(&mut Command) -> io::Result<()>,
+    ) -> io::Result<Supervised> {
         let (socket, theirs) = UnixStream::pair()?;
         let theirs = OwnedFd::from(theirs);
         // SAFETY: `supervise` only makes system calls, with buffers on its stack. It runs in a
         // process of its own, which exits right after it without dropping anything.
         unsafe { sys::run_supervised(&mut command, move |program| supervise(program, &theirs)) };
+        prepare(&mut command)?;
         let supervisor = command.spawn()?;
         Ok(Supervised { supervisor, socket })
     }
@@ -148,6 +153,21 @@ fn kill_children() -> Option<bool> {
         }
     }
     Some(has_killed)
+}
+
+/// A child of the process, if it has any.
+pub(crate) fn child_of(process: Pid) -> io::Result<Option<Pid>> {
+    let proc = openat(
+        CWD,
+        c"/proc",
+        OFlags::DIRECTORY | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?;
+    let mut names = std::fs::read_dir("/proc")?.filter_map(|entry| Some(entry.ok()?.file_name()));
+    Ok(names.find_map(|name| {
+        let number = name.as_encoded_bytes();
+        Pid::from_raw(parse(number)?).filter(|_| parent(&proc, number) == Some(process))
+    }))
 }
 
 /// The parent of a process, from its `stat`: `12 (name) S 11 ...`.

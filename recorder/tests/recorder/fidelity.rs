@@ -11,9 +11,9 @@ use afterimage_disk::disk::{Fates, Profile};
 use afterimage_disk::explain::{Crash, CrashState};
 use afterimage_prerequisites::{program, require};
 use afterimage_recorder::recording::{End, Recording, finished};
-use afterimage_recorder::{Check, Explore, Program, explore, lay_out, leaves_out, record};
+use afterimage_recorder::{Backend, Check, Explore, Program, explore, lay_out, leaves_out, record};
 
-use crate::machine::{fuse, stacks};
+use crate::machine::{recorder, stacks};
 
 fn run(program: &Program) -> Recording {
     let recording = record(program, &AtomicBool::new(false)).unwrap();
@@ -25,7 +25,7 @@ fn shell(script: &str) -> Program {
     Program::new(["sh", "-c", script])
 }
 
-fn compile(name: &str, flags: &[&str]) -> PathBuf {
+pub fn compile(name: &str, flags: &[&str]) -> PathBuf {
     let source = format!("{}/tests/recorder/c/{name}.c", env!("CARGO_MANIFEST_DIR"));
     let binary = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("fidelity-{name}"));
     let mut cc = Command::new("cc");
@@ -55,7 +55,7 @@ fn findings(recording: &Recording, check: Check) -> usize {
 
 #[test]
 fn a_sync_of_a_range_makes_that_range_durable_and_no_other() {
-    require!(fuse());
+    let has_aio = require!(recorder()) == Backend::Fuse;
     require!(stacks());
     for call in [
         "RWF_DSYNC",
@@ -64,6 +64,9 @@ fn a_sync_of_a_range_makes_that_range_durable_and_no_other() {
         "io_submit",
         "copy_file_range",
     ] {
+        if call == "io_submit" && !has_aio {
+            continue;
+        }
         let recording = run(&calls(call));
         assert_eq!(durable_pages(&recording), [true, false], "{call}");
         assert!(
@@ -72,19 +75,25 @@ fn a_sync_of_a_range_makes_that_range_durable_and_no_other() {
         );
     }
     assert_eq!(durable_pages(&run(&calls("fdatasync"))), [true, true]);
-    let batch = run(&calls("batch"));
-    assert!(batch.notes.keys().any(|note| leaves_out(note)));
+    if has_aio {
+        let batch = run(&calls("batch"));
+        assert!(batch.notes.keys().any(|note| leaves_out(note)));
+    }
 }
 
 #[test]
 fn a_raw_syncfs_is_seen_or_noted() {
-    require!(fuse());
+    let backend = require!(recorder());
     let is_noted = |recording: &Recording| {
         let mut notes = recording.notes.keys();
         notes.any(|note| note.starts_with("without seccomp"))
     };
     let unseen = run(&calls("syncfs").env("AFTERIMAGE_NO_SECCOMP", "1"));
-    assert!(is_noted(&unseen));
+    if backend == Backend::Fuse {
+        assert!(is_noted(&unseen));
+    } else {
+        assert_eq!(durable_pages(&unseen), [true, true]);
+    }
     let seen = run(&calls("syncfs"));
     require!(if is_noted(&seen) {
         Err("seccomp")
@@ -98,7 +107,7 @@ fn a_raw_syncfs_is_seen_or_noted() {
 #[test]
 #[cfg(target_arch = "x86_64")]
 fn a_dynamic_program_without_libc_is_recorded() {
-    require!(fuse());
+    require!(recorder());
     let binary = compile(
         "no_libc",
         &["-nostdlib", "-fno-stack-protector", "-fPIE", "-pie"],
@@ -108,7 +117,7 @@ fn a_dynamic_program_without_libc_is_recorded() {
 
 #[test]
 fn output_that_is_redirected_to_a_file_keeps_its_buffering() {
-    require!(fuse());
+    require!(recorder());
     let writes = |program: Program| {
         let kinds = run(&program).kinds();
         kinds.into_iter().filter(|kind| *kind == "write").count()
@@ -124,7 +133,7 @@ fn output_that_is_redirected_to_a_file_keeps_its_buffering() {
 
 #[test]
 fn a_crash_state_has_the_modes_owners_and_times_of_its_moment() {
-    require!(fuse());
+    require!(recorder());
     let is_root = rustix::process::geteuid().is_root();
     let script = "umask 077; : > t; chmod 640 t; touch -d @2000 t; chown 12:34 t 2> /dev/null
                   mv t f; touch -d @-5 .";
@@ -152,7 +161,7 @@ fn a_crash_state_has_the_modes_owners_and_times_of_its_moment() {
 
 #[test]
 fn a_crash_comes_before_and_after_a_change_of_mode() {
-    require!(fuse());
+    require!(recorder());
     let check = Check::Function(Arc::new(|dir, _| match fs::metadata(dir.join("f")) {
         Ok(of) if of.mode() & 0o100 != 0 && of.len() == 0 => Err("executable and empty".into()),
         _ => Ok(()),
@@ -165,7 +174,7 @@ fn a_crash_comes_before_and_after_a_change_of_mode() {
 
 #[test]
 fn printed_bytes_reach_the_check_unchanged() {
-    require!(fuse());
+    require!(recorder());
     let recording = run(&shell("printf 'caf\\351\\n' > f; sync f .; cat f"));
     let check = Check::Command("[ ! -s \"$2\" ] || cmp \"$1/f\" \"$2\" #".into());
     assert_eq!(findings(&recording, check), 0);

@@ -9,7 +9,7 @@ use afterimage_recorder::recording::{End, Recording};
 use afterimage_recorder::{Call, CallKind, Decision, Program, Recorder, Run, RunOptions};
 
 use super::support::text;
-use crate::machine::fuse;
+use crate::machine::recorder;
 
 struct Outcome {
     calls: Vec<Call>,
@@ -60,7 +60,7 @@ fn run(scripts: &[&str], time_limit: Option<Duration>, decide: fn(&Call) -> Deci
 
 #[test]
 fn the_hook_is_told_each_call_with_its_number_and_its_blocks() {
-    require!(fuse());
+    require!(recorder());
     let script = "mkdir d; fallocate -l 8192 d/a; echo x 1<> d/a; echo y >> d/a; sync d/a d; \
         dd if=old of=/dev/null status=none; mv d/a old; rmdir old; : > old; rm old; sync -f .";
     let Outcome {
@@ -94,7 +94,7 @@ fn the_hook_is_told_each_call_with_its_number_and_its_blocks() {
 
 #[test]
 fn calls_fail_and_only_a_failed_sync_leaves_an_event() {
-    require!(fuse());
+    require!(recorder());
     let script = "dd if=old || echo 1; sync old || echo 2; mv old new || echo 3; \
         echo x >> old || echo 4; mkdir d || echo 5; exit 6";
     let outcome = run(&[script], None, |_| Decision::Fail(libc::EIO));
@@ -112,7 +112,7 @@ fn calls_fail_and_only_a_failed_sync_leaves_an_event() {
 
 #[test]
 fn the_write_that_fills_the_disk_is_short() {
-    require!(fuse());
+    require!(recorder());
     let full = |call: &Call| match call.bytes_within(3 - call.blocks_used) {
         0 if call.kind == CallKind::Write => Decision::Fail(libc::ENOSPC),
         fits => Decision::Short(fits),
@@ -129,7 +129,7 @@ fn the_write_that_fills_the_disk_is_short() {
 
 #[test]
 fn a_killed_program_is_restarted_on_the_same_files() {
-    require!(fuse());
+    require!(recorder());
     let kill = |call: &Call| match call.kind {
         CallKind::Unlink => Decision::Kill,
         _ => Decision::Proceed,
@@ -154,7 +154,7 @@ fn a_killed_program_is_restarted_on_the_same_files() {
 
 #[test]
 fn a_program_that_hangs_is_stopped() {
-    require!(fuse());
+    require!(recorder());
     let limit = Some(Duration::from_millis(1));
     let outcome = run(&["sleep 1000"], limit, |_| Decision::Proceed);
     assert!(outcome.runs[0].timed_out);

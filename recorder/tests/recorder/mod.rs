@@ -1,4 +1,4 @@
-//! Tests of the recorder. They do file operations on a real FUSE mount, and check the recording.
+//! Tests of the recorder. They do file operations in a recorded directory, and check the recording.
 #![allow(clippy::disallowed_methods)] // These tests use real files.
 
 mod fidelity;
@@ -7,3 +7,4 @@ mod operations;
 mod programs;
 mod real_directory;
 pub mod support;
+mod traced;

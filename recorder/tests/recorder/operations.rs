@@ -1,5 +1,5 @@
 //! Tests how each kind of file operation is recorded. `recorded` runs a closure in an empty
-//! directory of the FUSE mount, and returns text: a line for each event, then the recorder's notes,
+//! recorded directory, and returns text: a line for each event, then the recorder's notes,
 //! such as `1 x refused: ...`. `..` marks a later piece of one call. `changes` gives the raw data.
 
 use std::collections::BTreeMap;
@@ -10,12 +10,12 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
-use crate::machine::fuse;
+use crate::machine::{fuse, recorder};
 use crate::recorder::support::process::in_child_process;
 use crate::recorder::support::{self, changes, recorded};
 use afterimage_prerequisites::require;
-use afterimage_recorder::Mount;
 use afterimage_recorder::recording::{Existing, FileId, Node, Owner};
+use afterimage_recorder::{Backend, Mount};
 use insta::assert_snapshot;
 use rustix::fs::{
     AtFlags, CWD, FallocateFlags, FileType, Mode, OFlags, RenameFlags, fallocate, linkat, mkdirat,
@@ -34,7 +34,7 @@ fn open(path: &Path) -> File {
 
 #[test]
 fn files_are_created_written_cut_and_synced() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         let mut file = open(&dir.join("a"));
         file.write_all(b"hello ").unwrap();
@@ -64,7 +64,7 @@ fn files_are_created_written_cut_and_synced() {
 
 #[test]
 fn names_come_change_and_go() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         fs::create_dir_all(dir.join("d/e")).unwrap();
         fs::write(dir.join("a"), "1").unwrap();
@@ -98,7 +98,7 @@ fn names_come_change_and_go() {
 
 #[test]
 fn renames_exchange_or_refuse_to_replace() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         let (a, b) = (dir.join("a"), dir.join("b"));
         fs::write(&a, "a").unwrap();
@@ -126,7 +126,7 @@ fn renames_exchange_or_refuse_to_replace() {
 
 #[test]
 fn a_file_without_a_name_gets_one() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         let flags = OFlags::TMPFILE | OFlags::WRONLY;
         let file = File::from(openat(CWD, dir, flags, Mode::from_raw_mode(0o600)).unwrap());
@@ -150,7 +150,7 @@ fn a_file_without_a_name_gets_one() {
 
 #[test]
 fn space_is_reserved_punched_and_zeroed() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         let file = open(&dir.join("a"));
         let allocate = |mode, offset, len| fallocate(&file, mode, offset, len).unwrap();
@@ -185,7 +185,7 @@ fn space_is_reserved_punched_and_zeroed() {
 
 #[test]
 fn other_kinds_of_files_are_made() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         let _socket = std::os::unix::net::UnixListener::bind(dir.join("socket")).unwrap();
         std::os::unix::net::UnixStream::connect(dir.join("socket")).unwrap();
@@ -204,7 +204,7 @@ fn other_kinds_of_files_are_made() {
 
 #[test]
 fn permissions_are_told_and_owners_are_kept() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         let path = dir.join("a");
         mkdirat(CWD, &path, Mode::from_raw_mode(0o700)).unwrap();
@@ -224,7 +224,7 @@ fn permissions_are_told_and_owners_are_kept() {
 
 #[test]
 fn each_write_is_one_event_however_the_kernel_cuts_it() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         let mut file = OpenOptions::new()
             .append(true)
@@ -260,7 +260,7 @@ fn each_write_is_one_event_however_the_kernel_cuts_it() {
 
 #[test]
 fn stores_to_a_memory_map_come_before_the_next_operation() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| drop(in_child_process("stores", dir, "")));
     assert_snapshot!(text, @r"
     create file=0 mode=644 path=a
@@ -296,7 +296,7 @@ pub fn store(dir: &Path) {
 
 #[test]
 fn writes_past_the_cache_say_so() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         let direct = OFlags::DIRECT.bits() as i32;
         let path = dir.join("a");
@@ -328,11 +328,14 @@ struct Page([u8; 4096]);
 
 #[test]
 fn a_sparse_terabyte_costs_nothing() {
-    require!(fuse());
+    let backend = require!(recorder());
     let text = recorded(|dir| {
         let file = open(&dir.join("a"));
         file.set_len(1 << 40).unwrap();
         file.write_all_at(b"x", 1 << 39).unwrap();
+        if backend == Backend::Ptrace {
+            return; // The rest is up to the real filesystem.
+        }
         assert_eq!(
             rustix::fs::seek(&file, rustix::fs::SeekFrom::Data(0)),
             Ok(1 << 39)
@@ -353,7 +356,7 @@ fn a_sparse_terabyte_costs_nothing() {
 
 #[test]
 fn a_copy_within_the_filesystem_is_a_write() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         fs::write(dir.join("a"), "copy me").unwrap();
         fs::copy(dir.join("a"), dir.join("b")).unwrap();
@@ -369,7 +372,7 @@ fn a_copy_within_the_filesystem_is_a_write() {
 
 #[test]
 fn what_is_deleted_but_open_goes_on() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         let file = open(&dir.join("a"));
         fs::remove_file(dir.join("a")).unwrap();
@@ -388,7 +391,7 @@ fn what_is_deleted_but_open_goes_on() {
 
 #[test]
 fn what_is_refused_is_noted() {
-    require!(fuse());
+    require!(recorder());
     let text = recorded(|dir| {
         let name = <std::ffi::OsStr as std::os::unix::ffi::OsStrExt>::from_bytes(b"\xff");
         assert!(File::create(dir.join(name)).is_err());
@@ -409,7 +412,7 @@ fn what_is_refused_is_noted() {
 
 #[test]
 fn a_listing_goes_on_while_files_are_deleted() {
-    require!(fuse());
+    require!(recorder());
     let changes = changes(|dir| {
         for n in 0..3000 {
             File::create(dir.join(format!("{n:04}"))).unwrap();
@@ -442,7 +445,7 @@ fn events_have_the_stack_of_their_thread() {
 
 #[test]
 fn a_changed_owner_is_recorded_for_each_path_of_the_file() {
-    require!(fuse());
+    require!(recorder());
     let is_root = rustix::process::geteuid().is_root();
     let changes = support::changes(|dir| {
         fs::create_dir(dir.join("new")).unwrap();
@@ -464,7 +467,7 @@ fn a_changed_owner_is_recorded_for_each_path_of_the_file() {
 
 #[test]
 fn the_last_owner_of_a_path_counts() {
-    require!(fuse());
+    require!(recorder());
     let is_root = rustix::process::geteuid().is_root();
     let changes = support::changes(|dir| {
         for name in ["swapped", "deleted", "replaced", "linked"] {

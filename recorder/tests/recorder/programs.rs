@@ -1,4 +1,4 @@
-//! Tests of `record`, which runs a whole program on the FUSE mount. Most programs here are shell
+//! Tests of `record`, which runs a whole program in a recorded directory. Most programs here are shell
 //! scripts. The others are the `pub fn`s of this file, which `support/process.rs` runs in a child
 //! process: "prints" is `print`, "syncs" is `sync`, and "records" is `record_until_killed`.
 
@@ -10,10 +10,12 @@ use std::time::{Duration, Instant};
 
 use afterimage_prerequisites::require;
 use afterimage_recorder::recording::{End, Recording};
-use afterimage_recorder::{Check, Explore, Program, ProgramReport, RecordError, Test, record};
+use afterimage_recorder::{
+    Backend, Check, Explore, Program, ProgramReport, RecordError, Test, record,
+};
 use insta::assert_snapshot;
 
-use crate::machine::fuse;
+use crate::machine::{fuse, recorder};
 use crate::recorder::support::process::program;
 use crate::recorder::support::text;
 
@@ -31,13 +33,14 @@ fn as_text(recording: &Recording) -> String {
     let notes = recording
         .notes
         .iter()
+        .filter(|(note, _)| !note.starts_with("recorded with"))
         .map(|(note, count)| format!("{count} x {note}\n"));
     text(&recording.events, &recording.data) + &notes.collect::<String>()
 }
 
 #[test]
 fn lines_are_in_order_with_the_operations() {
-    require!(fuse());
+    require!(recorder());
     let shown = Arc::new(Mutex::new(Vec::new()));
     let show = shown.clone();
     let program = shell("echo 1 > a; echo one; mv a b; echo two; printf three")
@@ -57,7 +60,7 @@ fn lines_are_in_order_with_the_operations() {
 
 #[test]
 fn each_event_has_the_name_of_its_program() {
-    require!(fuse());
+    require!(recorder());
     let name = |command: &str| {
         let path = std::fs::canonicalize(format!("/bin/{command}")).unwrap();
         Some(path.file_name().unwrap().to_str().unwrap().to_owned())
@@ -70,7 +73,7 @@ fn each_event_has_the_name_of_its_program() {
 
 #[test]
 fn libc_prints_by_the_line_though_it_prints_to_a_file() {
-    require!(fuse());
+    require!(recorder());
     assert_snapshot!(as_text(&run(&program("prints"))), @r"
     print line=one
     create file=0 mode=644 path=a
@@ -92,7 +95,7 @@ pub fn print(dir: &Path) {
 
 #[test]
 fn output_that_comes_late_is_noted() {
-    require!(fuse());
+    require!(recorder());
     let late = run(&shell("echo 1 > a; printf '1\\n2\\n3\\n'"));
     assert_snapshot!(as_text(&late), @r#"
     create file=0 mode=644 path=a
@@ -103,12 +106,12 @@ fn output_that_comes_late_is_noted() {
     1 x the program collects what it prints, so its promises count too late: have it flush each line
     "#);
     let in_time = run(&shell("echo 1 > a; echo 1; echo 2"));
-    assert_eq!(in_time.notes.len(), 0);
+    assert!(!as_text(&in_time).contains(" x "));
 }
 
 #[test]
 fn syncs_that_fuse_does_not_see_are_recorded() {
-    require!(fuse());
+    require!(recorder());
     assert_snapshot!(as_text(&run(&program("syncs"))), @r"
     create file=0 mode=644 path=a
     sync-range file=0 len=8192 offset=4096
@@ -148,7 +151,9 @@ pub fn sync(dir: &Path) {
 fn a_program_without_the_library_is_named() {
     require!(fuse());
     let script = "env -u LD_PRELOAD sh -c 'echo 1 > a; echo 2 > b'; echo 3 > c";
-    let recording = run(&shell(script).env("AFTERIMAGE_NO_SECCOMP", "1"));
+    let recording = run(&shell(script)
+        .env("AFTERIMAGE_NO_SECCOMP", "1")
+        .recorder(Backend::Fuse));
     let notes: Vec<_> = recording.notes.keys().collect();
     assert_eq!(notes.len(), 2);
     assert!(notes[0].ends_with("sh: its sync_file_range, syncfs and sync are not seen"));
@@ -156,7 +161,7 @@ fn a_program_without_the_library_is_named() {
 
 #[test]
 fn what_the_setup_leaves_is_there_before() {
-    require!(fuse());
+    require!(recorder());
     let setup = "mkdir d; echo old > d/a; ln d/a b; ln -s d s; touch gone; rm gone; echo said";
     let recording = run(&shell("cat d/a; echo new >> b").setup(setup));
     let before: Vec<_> = recording
@@ -178,7 +183,7 @@ fn what_the_setup_leaves_is_there_before() {
 
 #[test]
 fn the_placeholder_is_replaced_by_the_recorded_directory() {
-    require!(fuse());
+    require!(recorder());
     let here = std::env::current_dir().unwrap();
     let recording = run(&Program::new(["sh", "-c", "pwd; echo 1 > $0/a", "{}"]));
     assert_eq!(recording.printed().next(), here.to_str());
@@ -187,7 +192,7 @@ fn the_placeholder_is_replaced_by_the_recorded_directory() {
 
 #[test]
 fn a_relative_program_is_found_from_where_it_was_named() {
-    require!(fuse());
+    require!(recorder());
     let dir = tempfile::tempdir().unwrap();
     let script = dir.path().join("mine.sh");
     std::fs::write(&script, "#!/bin/sh\necho $1 > made").unwrap();
@@ -206,7 +211,7 @@ fn a_relative_program_is_found_from_where_it_was_named() {
 
 #[test]
 fn exit_statuses_and_start_errors_are_reported() {
-    require!(fuse());
+    require!(recorder());
     assert_eq!(run(&shell("exit 7")).end, End::Exit(7));
     assert_eq!(run(&shell("kill -TERM $$")).end, End::Signal(15));
     let never_stop = AtomicBool::new(false);
@@ -222,7 +227,7 @@ fn exit_statuses_and_start_errors_are_reported() {
 
 #[test]
 fn what_still_runs_at_the_end_is_killed() {
-    require!(fuse());
+    require!(recorder());
     let forever = "setsid sh -c 'echo $$ > pid; while :; do echo 1 >> log; sleep 0.01; done' &";
     let script = format!("{forever} while [ ! -s log ]; do sleep 0.01; done; cat pid");
     let recording = run(&shell(&script));
@@ -233,7 +238,7 @@ fn what_still_runs_at_the_end_is_killed() {
 
 #[test]
 fn a_program_can_be_stopped() {
-    require!(fuse());
+    require!(recorder());
     let stop = Arc::new(AtomicBool::new(false));
     let seen = stop.clone();
     let program = shell("echo 1 > a; echo ready; sleep 60; echo 2 > b");
@@ -247,7 +252,7 @@ fn a_program_can_be_stopped() {
 
 #[test]
 fn changes_elsewhere_are_refused_next_to_the_directory() {
-    require!(fuse());
+    require!(recorder());
     let recording = run(&shell("echo 1 > ../a; exec 3>&-; true"));
     assert_snapshot!(as_text(&recording), @r"
     1 x refused: a change outside of the recorded directory
@@ -256,7 +261,7 @@ fn changes_elsewhere_are_refused_next_to_the_directory() {
 
 #[test]
 fn programs_run_from_the_mount_and_lock_its_files() {
-    require!(fuse());
+    require!(recorder());
     let script = "cp $(command -v env) t; ./t echo ran; \
         flock -n a sh -c 'flock -n a true || echo locked'";
     let recording = run(&shell(script));
@@ -265,7 +270,7 @@ fn programs_run_from_the_mount_and_lock_its_files() {
 
 #[test]
 fn nothing_stays_when_the_recorder_is_killed() {
-    require!(fuse());
+    require!(recorder());
     let mut recorder = crate::recorder::support::process::start("records");
     let mut said = String::new();
     std::io::BufReader::new(recorder.stdout.take().unwrap())
@@ -292,7 +297,7 @@ fn is_running(process: &str) -> bool {
 
 #[test]
 fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
-    require!(fuse());
+    require!(recorder());
     let recording = run(&shell("echo 1 > a; echo 2 > b"));
     // The check writes, so a second crash could hit it. `#` hides the arguments appended to it.
     let check = Check::Command("touch \"$1/opened\" #".into());
@@ -311,7 +316,7 @@ fn a_search_that_was_told_once_to_stop_tries_no_second_crash() {
 
 #[test]
 fn without_a_check_only_the_restart_is_called_sound() {
-    require!(fuse());
+    require!(recorder());
     let (sound, output) = Test::new(["sh", "-c", "echo 1 > a"]).run().unwrap();
     assert!(sound && output.starts_with("NOTHING FOUND: "), "{output}");
     let scope = "\nTested: only that the program starts again";
@@ -320,7 +325,7 @@ fn without_a_check_only_the_restart_is_called_sound() {
 
 #[test]
 fn a_test_that_checked_no_power_cut_does_not_pass() {
-    require!(fuse());
+    require!(recorder());
     let test = Test::new(["sh", "-c", "echo 1 > a; echo saved"]).time(Duration::ZERO);
     let (passed, output) = test.run().unwrap();
     assert!(!passed && output.contains("NOTHING TESTED"), "{output}");
@@ -330,10 +335,13 @@ fn a_test_that_checked_no_power_cut_does_not_pass() {
 #[test]
 fn an_incomplete_test_passes_unless_it_requires_to_be_complete() {
     require!(fuse());
-    let test = Test::new(["touch", "a"]).depth(2).check(|dir, _| {
-        let is_recorded = dir.iter().any(|part| part == "files");
-        (!is_recorded).then_some(()).ok_or("refused".to_owned())
-    });
+    let test = Test::new(["touch", "a"])
+        .recorder(Backend::Fuse)
+        .depth(2)
+        .check(|dir, _| {
+            let is_recorded = dir.iter().any(|part| part == "files");
+            (!is_recorded).then_some(()).ok_or("refused".to_owned())
+        });
     let (passed, output) = test.run().unwrap();
     assert!(passed && output.starts_with("INCOMPLETE: "), "{output}");
     assert!(!test.require_complete().run().unwrap().0);
@@ -341,7 +349,7 @@ fn an_incomplete_test_passes_unless_it_requires_to_be_complete() {
 
 #[test]
 fn a_test_runs_a_command_as_its_check() {
-    require!(fuse());
+    require!(recorder());
     let test = |script| Test::new(["sh", "-c", script]).private_network();
     let check = r#"[ ! -s "$2" ] || grep -qs 1 "$1/a" #"#;
     let passes = |script| test(script).check_command(check).run().unwrap().0;
@@ -351,7 +359,7 @@ fn a_test_runs_a_command_as_its_check() {
 
 #[test]
 fn closures_that_want_a_private_network_take_turns() {
-    require!(fuse());
+    require!(recorder());
     let test = Test::new(["touch", "a", "b", "c"])
         .jobs(4)
         .private_network();
@@ -368,7 +376,7 @@ fn closures_that_want_a_private_network_take_turns() {
 
 #[test]
 fn files_with_known_failures_are_not_called_sound() {
-    require!(fuse());
+    require!(recorder());
     let recording = run(&shell("echo 1 > a; echo saved"));
     let check = |dir: &Path, printed: &[String]| match std::fs::read(dir.join("a")) {
         Ok(found) if found == b"1\n" => Ok(()),

@@ -7,12 +7,14 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::Path;
 
-use crate::machine::fuse;
-use crate::recorder::support::process::in_child_process;
+use crate::machine::{fuse, ptrace};
+use crate::recorder::support::process::{INPUT, in_child_process, program};
 use crate::recorder::support::replay::replay;
 use crate::recorder::support::tree::tree;
-use crate::recorder::support::{changes, map};
+use crate::recorder::support::{map, mount, recorded_program};
 use afterimage_prerequisites::require;
+use afterimage_recorder::Backend;
+use afterimage_recorder::recording::Op;
 use proptest::prelude::*;
 use rustix::fs::{Advice, AtFlags, CWD, FallocateFlags, OFlags, RenameFlags, fadvise};
 use serde::{Deserialize, Serialize};
@@ -232,11 +234,10 @@ fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
     let expected = act_all(real.path(), steps);
     let steps: Vec<_> = expected.iter().map(|(step, _)| step).collect();
     let steps = serde_json::to_string(&steps).unwrap();
-    let (mut got, mut mounted_tree) = (String::new(), String::new());
-    let recorded = changes(|mounted| {
-        got = in_child_process("steps", mounted, &steps);
-        mounted_tree = tree(mounted);
-    });
+    let mounted = mount().put(&[], Default::default()).unwrap();
+    let got = in_child_process("steps", mounted.path(), &steps);
+    let mounted_tree = tree(mounted.path());
+    let recorded = mounted.take();
     let got: Vec<(Step, Result<String, String>)> = serde_json::from_str(&got).unwrap();
     for ((step, got), (_, expected)) in got.iter().zip(&expected) {
         prop_assert_eq!(
@@ -251,6 +252,31 @@ fn check(steps: Vec<Step>) -> Result<(), TestCaseError> {
     replay(&recorded.events, &recorded.data, replayed.path());
     prop_assert_eq!(&mounted_tree, &tree(replayed.path()));
     Ok(())
+}
+
+/// With ptrace the directory is real, and `record` compares it with the recording.
+fn check_traced(steps: Vec<Step>, has_filter: bool) -> Result<(), TestCaseError> {
+    let (real, replayed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let expected = act_all(real.path(), steps);
+    let steps: Vec<_> = expected.iter().map(|(step, _)| step).collect();
+    let program = program("steps")
+        .recorder(Backend::Ptrace)
+        .env(INPUT, serde_json::to_string(&steps).unwrap());
+    let recorded =
+        recorded_program(&program.env("AFTERIMAGE_NO_SECCOMP", if has_filter { "" } else { "1" }));
+    let line = serde_json::to_string(&expected).unwrap();
+    prop_assert_eq!(&recorded.events.last().unwrap().op, &Op::Print { line });
+    replay(&recorded.events, &recorded.data, replayed.path());
+    prop_assert_eq!(&tree(real.path()), &tree(replayed.path()));
+    Ok(())
+}
+
+#[test]
+fn a_traced_program_behaves_as_usual_and_its_recording_gives_its_files() {
+    require!(ptrace());
+    let cases = std::env::var("PROPTEST_CASES").map_or(12, |cases| cases.parse().unwrap());
+    let config = ProptestConfig::with_cases(cases);
+    proptest!(config, |(steps in steps(), has_filter: bool)| check_traced(steps, has_filter)?);
 }
 
 #[test]

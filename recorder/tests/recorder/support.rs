@@ -7,21 +7,50 @@ pub mod tree;
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use afterimage_recorder::recording::{Event, Op};
-use afterimage_recorder::{Changes, Mount};
+use afterimage_recorder::recording::{End, Event, Op};
+use afterimage_recorder::{Backend, Changes, Mount, Program, record};
 use memmap2::MmapMut;
+
+use crate::machine::{TRACED, recorder};
 
 /// The shared mount, for tests that have required it.
 pub fn mount() -> &'static Mount {
     crate::machine::fuse().unwrap()
 }
 
-/// Runs `act` in a new, empty directory of the mount, and returns the recorded changes.
+/// Runs `act` in a new, empty directory, and returns the recorded changes. A process can't trace
+/// itself, so with ptrace the test runs again in a child, up to the end of its first `act`.
 pub fn changes(act: impl FnOnce(&Path)) -> Changes {
+    if let Some(dir) = std::env::var_os(TRACED).and_then(|_| std::env::current_dir().ok()) {
+        act(&dir);
+        std::process::exit(0);
+    }
+    if recorder() == Ok(Backend::Ptrace) {
+        let test = std::thread::current().name().unwrap().to_owned();
+        let this = std::env::current_exe().unwrap();
+        let program = Program::new([this.to_str().unwrap(), "--exact", "--nocapture", &test]);
+        let mut changes = recorded_program(&program.env(TRACED, "1"));
+        changes.events.retain(|event| !event.op.is_print());
+        changes.notes.retain(|note, _| note.starts_with("refused"));
+        return changes;
+    }
     let dir = mount().put(&[], Arc::default()).unwrap();
     act(dir.path());
     dir.take()
+}
+
+/// What a program did. It must succeed.
+pub fn recorded_program(program: &Program) -> Changes {
+    let recording = record(program, &AtomicBool::new(false)).unwrap();
+    assert_eq!(recording.end, End::Exit(0));
+    Changes {
+        events: recording.events,
+        data: recording.data,
+        owners: recording.owners,
+        notes: recording.notes,
+    }
 }
 
 /// Like `changes`, as text: one line per event, then the recorder's notes with their counts.

@@ -8,6 +8,7 @@ use fuser::{Errno, FileType, RenameFlags};
 
 use super::{NAME_LEN_MAX, New, Result, Tree};
 use crate::capture::node::{Dir, File, Kind, Node, now};
+use crate::capture::notes;
 use crate::recording::{Op, Owner};
 
 impl Tree {
@@ -25,7 +26,7 @@ impl Tree {
         }
         let text = name.to_str().map(str::to_owned);
         text.ok_or_else(|| {
-            self.log.note("refused: a name that is not UTF-8");
+            self.log.note(notes::NAME_NOT_UTF8);
             Errno::EILSEQ
         })
     }
@@ -89,6 +90,22 @@ impl Tree {
         Ok(ino)
     }
 
+    /// Adds a node for a file that exists already, without a name and without an event. A regular
+    /// file has `len` zeros.
+    pub fn add_existing(&mut self, new: New, mode: u32, owner: Owner, len: u64) -> u64 {
+        let mut kind = match new {
+            New::File => Kind::empty_file(self.log.new_file(), mode & 0o7777),
+            New::Dir => Kind::Dir(Dir::default()),
+            New::Symlink(target) => Kind::Symlink(target),
+            New::Fifo => Kind::Fifo,
+            New::Socket => Kind::Socket,
+        };
+        if let Kind::File(file) = &mut kind {
+            file.content.set_len(len);
+        }
+        self.add(Node::new(kind, mode, owner))
+    }
+
     /// Creates a file without a name (`O_TMPFILE`).
     pub fn create_unnamed(&mut self, parent: u64, mode: u32, owner: Owner) -> u64 {
         let (file, mode) = (self.log.new_file(), mode & 0o7777);
@@ -104,8 +121,7 @@ impl Tree {
             id, recorded_mode, ..
         }) = self.node(ino)?.kind
         else {
-            self.log
-                .note("refused: a hard link to what is not a regular file");
+            self.log.note(notes::LINK_TO_SPECIAL);
             return Err(Errno::EPERM);
         };
         self.link_node(ino, parent, &name)?;
@@ -123,7 +139,8 @@ impl Tree {
         Ok(())
     }
 
-    pub(super) fn link_node(&mut self, ino: u64, parent: u64, name: &str) -> Result<()> {
+    /// Adds a name, without an event.
+    pub fn link_node(&mut self, ino: u64, parent: u64, name: &str) -> Result<()> {
         let is_dir = self.node(ino)?.file_type() == FileType::Directory;
         let dir = self.dir_mut(parent)?;
         dir.insert(name, ino);
@@ -207,7 +224,7 @@ impl Tree {
             return Ok(());
         }
         if flags.contains(RenameFlags::RENAME_WHITEOUT) {
-            self.log.note("refused: a rename that leaves a whiteout");
+            self.log.note(notes::WHITEOUT);
             return Err(Errno::EINVAL);
         }
         if let Some(replaced) = replaced {

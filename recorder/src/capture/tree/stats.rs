@@ -66,6 +66,14 @@ impl Tree {
         Ok(())
     }
 
+    /// Corrects the times of the last change to those that a real file got.
+    pub fn set_times(&mut self, ino: u64, accessed: SystemTime, modified: SystemTime) {
+        if let Some(node) = self.nodes.get_mut(&ino) {
+            (node.accessed, node.modified) = (accessed, modified);
+            self.changed_stats.push(ino);
+        }
+    }
+
     fn is_just_created(&self, ino: u64) -> bool {
         let last = self.log.events.last().map(|event| &event.op);
         matches!(last, Some(Op::Create { file, .. }) if self.file_id(ino) == Ok(*file))

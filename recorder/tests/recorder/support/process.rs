@@ -8,6 +8,7 @@ use afterimage_recorder::Program;
 
 const WORK: &str = "AFTERIMAGE_TEST_WORK";
 const DIR: &str = "AFTERIMAGE_TEST_DIR";
+pub const INPUT: &str = "AFTERIMAGE_TEST_INPUT";
 
 /// Runs `work` on `dir`, with `input` as its standard input. Returns its standard output.
 pub fn in_child_process(work: &str, dir: &Path, input: &str) -> String {
@@ -47,11 +48,13 @@ extern "C" fn run_requested_work() {
         return;
     };
     let dir = std::env::var_os(DIR).unwrap();
-    let input = std::io::read_to_string(std::io::stdin()).unwrap();
+    let input = || {
+        std::env::var(INPUT).unwrap_or_else(|_| std::io::read_to_string(std::io::stdin()).unwrap())
+    };
     match work.to_str().unwrap() {
         "steps" => print!(
             "{}",
-            crate::recorder::real_directory::act_in(dir.as_ref(), &input)
+            crate::recorder::real_directory::act_in(dir.as_ref(), &input())
         ),
         "stores" => crate::recorder::operations::store(dir.as_ref()),
         "prints" => crate::recorder::programs::print(dir.as_ref()),

@@ -1,0 +1,200 @@
+//! Looks at a thread that the tracer has stopped in a system call, the [`Caller`]: `/proc` shows its
+//! open files, its memory and its working directory.
+
+use std::cell::Cell;
+use std::ffi::OsString;
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read};
+use std::ops::Range;
+use std::os::unix::ffi::OsStringExt;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use libc::c_int;
+
+use crate::sys;
+
+const PAGE: u64 = 4096;
+
+pub struct Caller {
+    pub thread: u32,
+    /// The kernel has refused access to the process, so that the call may be misunderstood.
+    pub is_hidden: Cell<bool>,
+}
+
+/// The state of a descriptor.
+#[derive(Clone, Copy)]
+pub struct Opened {
+    pub flags: c_int,
+    pub position: u64,
+}
+
+/// A memory map.
+pub struct Map {
+    pub addresses: Range<u64>,
+    pub offset: u64,
+    pub is_shared: bool,
+    pub is_writable: bool,
+    /// Its device and inode. On overlayfs they may differ from those of `stat`.
+    pub file: String,
+}
+
+impl Caller {
+    pub fn new(thread: u32) -> Caller {
+        let is_hidden = Cell::new(false);
+        Caller { thread, is_hidden }
+    }
+
+    fn proc(&self, what: &str) -> PathBuf {
+        format!("/proc/{}/{what}", self.thread).into()
+    }
+
+    /// For the result of an access to the caller's directory in `/proc`.
+    fn seen<T>(&self, result: io::Result<T>) -> Option<T> {
+        if matches!(&result, Err(error) if error.kind() == io::ErrorKind::PermissionDenied) {
+            self.is_hidden.set(true);
+        }
+        result.ok()
+    }
+
+    /// The path under which this process finds what a descriptor, or `AT_FDCWD`, refers to.
+    pub fn descriptor(&self, file: u64) -> PathBuf {
+        match file as c_int {
+            libc::AT_FDCWD => self.proc("cwd"),
+            number => self.proc(&format!("fd/{number}")),
+        }
+    }
+
+    pub fn metadata(&self, file: u64) -> Option<Metadata> {
+        self.seen(fs::metadata(self.descriptor(file)))
+    }
+
+    pub fn opened(&self, file: u64) -> Option<Opened> {
+        let mut text = [0; 128];
+        let path = self.proc(&format!("fdinfo/{}", file as c_int));
+        let len = self.seen(File::open(path).and_then(|mut info| info.read(&mut text)))?;
+        let text = String::from_utf8_lossy(&text[..len]);
+        let field = |name| text.lines().find_map(|line: &str| line.strip_prefix(name));
+        Some(Opened {
+            flags: c_int::from_str_radix(field("flags:")?.trim(), 8).ok()?,
+            position: field("pos:")?.trim().parse().ok()?,
+        })
+    }
+
+    /// Resolves the arguments of a call like `openat`: `dir` is a descriptor or `AT_FDCWD`, and
+    /// `name` is the address of the path. An empty one stands for `dir` itself.
+    pub fn path(&self, dir: u64, name: u64) -> Option<PathBuf> {
+        Some(self.resolve(self.descriptor(dir), &self.string(name)?))
+    }
+
+    /// The path under which this process finds what the caller calls `name`, in `dir`.
+    pub fn resolve(&self, dir: PathBuf, name: &Path) -> PathBuf {
+        // These would lead to the tracer's own files.
+        const OWN: [(&str, &str); 7] = [
+            ("/proc/self", ""),
+            ("/proc/thread-self", ""),
+            ("/dev/fd", "fd"),
+            ("/dev/stdin", "fd/0"),
+            ("/dev/stdout", "fd/1"),
+            ("/dev/stderr", "fd/2"),
+            ("/", "root"),
+        ];
+        let own =
+            |(start, is): &(&str, &str)| Some((self.proc(is), name.strip_prefix(start).ok()?));
+        match OWN.iter().find_map(own).unwrap_or((dir, name)) {
+            (dir, rest) if rest.as_os_str().is_empty() => dir,
+            (dir, rest) => dir.join(rest),
+        }
+    }
+
+    /// The name of the caller's program.
+    pub fn program(&self) -> Option<String> {
+        let program = fs::read_link(self.proc("exe")).ok()?;
+        Some(program.file_name()?.to_string_lossy().into_owned())
+    }
+
+    pub fn read(&self, at: u64, to: &mut [u8]) -> Option<()> {
+        if sys::read_memory(self.thread, at, to) {
+            return Some(());
+        }
+        // Some sandboxes refuse the faster call.
+        let memory = self.seen(File::open(self.proc("mem")))?;
+        memory.read_exact_at(to, at).ok()
+    }
+
+    pub fn set_word(&self, at: u64, word: u64) -> io::Result<()> {
+        let memory = File::options().write(true).open(self.proc("mem"))?;
+        memory.write_all_at(&word.to_ne_bytes(), at)
+    }
+
+    pub fn words(&self, at: u64, count: usize) -> Option<Vec<u64>> {
+        let mut words = vec![[0; 8]; count];
+        self.read(at, words.as_flattened_mut())?;
+        Some(words.into_iter().map(u64::from_ne_bytes).collect())
+    }
+
+    pub fn word(&self, at: u64) -> Option<u64> {
+        self.words(at, 1)?.pop()
+    }
+
+    pub fn string(&self, mut at: u64) -> Option<PathBuf> {
+        let mut bytes = Vec::new();
+        while bytes.len() < libc::PATH_MAX as usize {
+            // The next page may not be mapped.
+            let mut piece = vec![0; (PAGE - at % PAGE).min(256) as usize];
+            self.read(at, &mut piece)?;
+            at += piece.len() as u64;
+            let end = piece.iter().position(|byte| *byte == 0);
+            bytes.extend_from_slice(&piece[..end.unwrap_or(piece.len())]);
+            if end.is_some() {
+                return Some(OsString::from_vec(bytes).into());
+            }
+        }
+        None
+    }
+
+    /// The shared maps that have some of these addresses, cut to them.
+    pub fn shared_maps(&self, at: u64, len: u64) -> Option<Vec<Map>> {
+        let within = at..at.saturating_add(len);
+        let maps = self.maps_in("maps", &within)?;
+        // A shared map of a file that was opened read-only is private to the kernel, and `msync`
+        // does nothing for it. Only the slower file shows that.
+        if maps.iter().all(|map| map.is_writable) {
+            return Some(maps);
+        }
+        self.maps_in("smaps", &within)
+    }
+
+    fn maps_in(&self, file: &str, within: &Range<u64>) -> Option<Vec<Map>> {
+        let text = self.seen(fs::read(self.proc(file)))?;
+        let mut maps: Vec<Map> = Vec::new();
+        for line in String::from_utf8_lossy(&text).lines() {
+            match (line.strip_prefix("VmFlags:"), maps.last_mut()) {
+                (Some(flags), Some(map)) => map.is_shared = flags.contains(" sh"),
+                _ => maps.extend(parse_map(line)),
+            }
+        }
+        for map in &mut maps {
+            let start = map.addresses.start.max(within.start);
+            map.offset = map.offset.wrapping_add(start - map.addresses.start);
+            map.addresses = start..map.addresses.end.min(within.end);
+        }
+        maps.retain(|map| map.is_shared && !map.addresses.is_empty());
+        Some(maps)
+    }
+}
+
+/// A line is `START-END MODE OFFSET DEVICE INODE PATH`.
+fn parse_map(line: &str) -> Option<Map> {
+    let hex = |word| u64::from_str_radix(word, 16).ok();
+    let mut words = line.split(' ');
+    let (start, end) = words.next()?.split_once('-')?;
+    let mode = words.next()?;
+    Some(Map {
+        addresses: hex(start)?..hex(end)?,
+        offset: hex(words.next()?)?,
+        is_shared: mode.ends_with('s'),
+        is_writable: mode.contains('w'),
+        file: format!("{} {}", words.next()?, words.next()?),
+    })
+}
