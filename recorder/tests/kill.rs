@@ -131,7 +131,7 @@ fn a_killed_program_has_done_what_it_did_before() {
     write a file without a name
     link t
     delete t
-    write a file without a name
+    write t
     sync a
     ");
 }

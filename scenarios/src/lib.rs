@@ -6,6 +6,7 @@ mod campaign;
 mod check;
 mod cli;
 mod clock;
+mod diagnostics;
 mod error;
 mod explore;
 mod files;
@@ -65,7 +66,7 @@ pub fn main() -> ExitCode {
     let done = match openraft::is_requested(&args) {
         Ok(true) => openraft::hand_over(&args[1..]),
         Ok(false) => match cli::parse(args) {
-            Ok(command) => dispatch(command),
+            Ok(command) => diagnostics::install().and_then(|()| dispatch(command)),
             Err(stop) => return stop.exit(),
         },
         Err(error) => Err(error),

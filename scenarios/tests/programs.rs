@@ -9,6 +9,7 @@ mod isolation;
 mod observe;
 mod old_or_new;
 mod servers;
+mod recorders;
 mod verdicts;
 
 use std::fs;

@@ -259,9 +259,11 @@ fn check_traced(steps: Vec<Step>, has_filter: bool) -> Result<(), TestCaseError>
     let (real, replayed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let expected = act_all(real.path(), steps);
     let steps: Vec<_> = expected.iter().map(|(step, _)| step).collect();
+    let input = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&input, serde_json::to_string(&steps).unwrap()).unwrap();
     let program = program("steps")
         .recorder(Backend::Ptrace)
-        .env(INPUT, serde_json::to_string(&steps).unwrap());
+        .env(INPUT, input.path());
     let recorded =
         recorded_program(&program.env("AFTERIMAGE_NO_SECCOMP", if has_filter { "" } else { "1" }));
     let line = serde_json::to_string(&expected).unwrap();

@@ -7,6 +7,7 @@ mod help;
 pub mod manual;
 mod options;
 mod programs;
+mod recorder;
 mod shell;
 mod simulation;
 mod storage;
@@ -15,6 +16,7 @@ mod tools;
 pub use compare::{CompareArgs, CopyArgs};
 pub use faults::FaultArgs;
 pub use programs::*;
+pub use recorder::RecorderArgs;
 pub use shell::{
     base_name, command_line, option, program_name, replay_command, shell_path, shell_word,
 };

@@ -30,6 +30,8 @@ pub struct TestArgs {
     pub copy: CopyArgs,
     #[command(flatten)]
     pub storage: StorageArgs,
+    #[command(flatten)]
+    pub recorder: super::RecorderArgs,
     /// The program and its arguments. It runs in a new, recorded directory. If an argument
     /// contains {}, it runs in the current directory and {} is replaced by the recorded one
     #[arg(trailing_var_arg = true, required = true, value_name = "PROGRAM")]
@@ -48,6 +50,8 @@ pub struct RecordArgs {
     pub copy: CopyArgs,
     #[command(flatten)]
     pub storage: StorageArgs,
+    #[command(flatten)]
+    pub recorder: super::RecorderArgs,
     /// The program and its arguments, as for `test`
     #[arg(trailing_var_arg = true, required = true, value_name = "PROGRAM")]
     pub program: Vec<OsString>,

@@ -73,6 +73,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         &args.copy,
         &args.storage,
     );
+    let program = args.recorder.apply(program);
     let recording = match record_program(&program)? {
         Ok(recording) => recording,
         Err(status) => return Ok(status),
@@ -100,6 +101,7 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
         &args.copy,
         &args.storage,
     );
+    let program = args.recorder.apply(program);
     let recording = match record_program(&program)? {
         Ok(recording) => recording,
         Err(status) => return Ok(status),

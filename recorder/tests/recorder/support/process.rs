@@ -8,6 +8,7 @@ use afterimage_recorder::Program;
 
 const WORK: &str = "AFTERIMAGE_TEST_WORK";
 const DIR: &str = "AFTERIMAGE_TEST_DIR";
+/// Names a file that stands for the standard input.
 pub const INPUT: &str = "AFTERIMAGE_TEST_INPUT";
 
 /// Runs `work` on `dir`, with `input` as its standard input. Returns its standard output.
@@ -48,8 +49,9 @@ extern "C" fn run_requested_work() {
         return;
     };
     let dir = std::env::var_os(DIR).unwrap();
-    let input = || {
-        std::env::var(INPUT).unwrap_or_else(|_| std::io::read_to_string(std::io::stdin()).unwrap())
+    let input = || match std::env::var_os(INPUT) {
+        Some(file) => std::fs::read_to_string(file).unwrap(),
+        None => std::io::read_to_string(std::io::stdin()).unwrap(),
     };
     match work.to_str().unwrap() {
         "steps" => print!(
