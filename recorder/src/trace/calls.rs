@@ -198,7 +198,7 @@ impl Decoder<'_> {
 
     fn place(&mut self, path: PathBuf) -> Option<Place> {
         let (parent, name) = (path.parent()?, path.file_name()?.to_owned());
-        let metadata = parent.metadata().ok()?;
+        let metadata = parent.metadata().ok().filter(Metadata::is_dir)?;
         let Some(dir) = self.mirror.node(parent, &metadata) else {
             let is_around = self.mirror.around == Some(identity(&metadata));
             return Some(if is_around {
@@ -347,6 +347,10 @@ impl Decoder<'_> {
                 let source = self.at(from_dir, from, if follows { 0 } else { NO_FOLLOW });
                 match (source, self.place_at(to_dir, to)?) {
                     (None, Place::Outside) => None,
+                    // The kernel has the exact error.
+                    (None, _) if !is_there(&caller.path(from_dir, from)?, follows) => {
+                        Some(Action::Run(Operation::Nothing))
+                    }
                     (_, Place::Inside(to)) if to.path.symlink_metadata().is_ok() => {
                         refuse(libc::EEXIST)
                     }
@@ -355,10 +359,6 @@ impl Decoder<'_> {
                             Ok(_) => self.change(to, |to| Operation::Link(from.node, to)),
                             Err(_) => self.noted(notes::LINK_TO_SPECIAL, libc::EPERM),
                         }
-                    }
-                    // The kernel has the exact error.
-                    (None, _) if !is_there(&caller.path(from_dir, from)?, follows) => {
-                        Some(Action::Run(Operation::Nothing))
                     }
                     _ => refuse(libc::EXDEV),
                 }

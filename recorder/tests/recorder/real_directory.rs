@@ -266,8 +266,14 @@ fn check_traced(steps: Vec<Step>, has_filter: bool) -> Result<(), TestCaseError>
         .env(INPUT, input.path());
     let recorded =
         recorded_program(&program.env("AFTERIMAGE_NO_SECCOMP", if has_filter { "" } else { "1" }));
-    let line = serde_json::to_string(&expected).unwrap();
-    prop_assert_eq!(&recorded.events.last().unwrap().op, &Op::Print { line });
+    let Op::Print { line } = &recorded.events.last().unwrap().op else {
+        panic!("the results are printed last");
+    };
+    let got: Vec<(Step, Result<String, String>)> = serde_json::from_str(line).unwrap();
+    for ((step, got), (_, expected)) in got.iter().zip(&expected) {
+        prop_assert_eq!(got, expected, "of {:?}, traced and not", step);
+    }
+    prop_assert_eq!(got.len(), expected.len());
     replay(&recorded.events, &recorded.data, replayed.path());
     prop_assert_eq!(&tree(real.path()), &tree(replayed.path()));
     Ok(())
