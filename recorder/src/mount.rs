@@ -6,10 +6,9 @@
 //! programs preload (see `codes`), or by `raw_syncs`. `sync_ranges` adds the range of a sync.
 //!
 //! `keeper` is a thread that accesses the mounted files for the recorder; the threads that answer
-//! requests would deadlock if they did. `turns` lets one thread answer at a time, and `affinity`
-//! keeps it on the caller's processor. `pieces` joins the requests of one large write.
+//! requests would deadlock if they did. `turns` lets one thread answer at a time, and `pieces`
+//! joins the requests of one large write.
 
-mod affinity;
 pub(crate) mod codes;
 mod error;
 mod handover;

@@ -30,6 +30,7 @@ use std::thread::{Builder, JoinHandle};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::Pid;
 
+use crate::capture::affinity::Affinity;
 use crate::capture::log::StackReader;
 use crate::capture::tree::{ROOT, Tree};
 use crate::capture::{Changes, Show, owner};
@@ -69,6 +70,7 @@ pub struct Tracing {
     thread: JoinHandle<io::Result<()>>,
     /// On which the process announces itself.
     socket: Option<UnixStream>,
+    affinity: Option<Arc<Affinity>>,
 }
 
 impl Scratch {
@@ -125,8 +127,11 @@ impl Scratch {
             .follow()
         })?;
         result.recv().map_err(io::Error::other)??;
-        let socket = None;
-        Ok(Tracing { thread, socket })
+        Ok(Tracing {
+            thread,
+            socket: None,
+            affinity: None,
+        })
     }
 }
 
@@ -193,7 +198,8 @@ impl Dir {
             theirs,
             wants_filter.then(|| filter::program(with_reads)),
         );
-        let shared = self.shared.clone();
+        let affinity: Option<Arc<Affinity>> = self.is_temporary.then(Arc::default);
+        let (shared, pinning) = (self.shared.clone(), affinity.clone());
         let thread = spawn(move || {
             let mut hello = ptrace::Hello::default();
             if ours.read_exact(hello.as_flattened_mut()).is_err() {
@@ -203,9 +209,15 @@ impl Dir {
             tracing::debug!(process, has_filter, "tracing");
             let seized = Pid::from_raw(process).map_or(Ok(()), seize);
             ours.write_all(&[seized.is_ok().into()]).and(seized)?;
-            Tracer::new(shared, has_filter != 0, with_reads).follow()
+            let mut tracer = Tracer::new(shared, has_filter != 0, with_reads);
+            tracer.affinity = pinning;
+            tracer.follow()
         })?;
-        Ok(Tracing { thread, socket })
+        Ok(Tracing {
+            thread,
+            socket,
+            affinity,
+        })
     }
 
     /// Compares the recording with the directory. Call this when the program has ended.
@@ -231,6 +243,13 @@ impl Drop for Dir {
 }
 
 impl Tracing {
+    /// To be called at regular intervals while the program runs.
+    pub fn tick(&self) {
+        if let Some(affinity) = &self.affinity {
+            affinity.tick();
+        }
+    }
+
     /// Waits until all traced processes have ended.
     pub fn end(self) -> io::Result<()> {
         if let Some(socket) = self.socket {

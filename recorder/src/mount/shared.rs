@@ -11,7 +11,6 @@ use fuser::{
     ReplyOpen, Request,
 };
 
-use super::affinity::Affinity;
 use super::inode::Inode;
 use super::keeper::{Answer, Job, Keeper};
 use super::order::Order;
@@ -20,6 +19,7 @@ use super::processes::Processes;
 use super::sync_ranges::{Coverage, SyncRanges};
 use super::trees::Trees;
 use super::turns::Turns;
+use crate::capture::affinity::Affinity;
 use crate::capture::log::{Caller, Stack, StackReader};
 use crate::capture::tree::Result;
 

@@ -237,7 +237,11 @@ pub fn traced(
         tracing = Some(dir.trace(command)?);
         Ok(())
     });
-    let end = running.map(|running| running.wait(stop));
+    let tick = || {
+        tracing.iter().for_each(trace::Tracing::tick);
+        stop()
+    };
+    let end = running.map(|running| running.wait(&tick));
     // The tracer's error comes first: it may have killed the program.
     tracing.map_or(Ok(()), trace::Tracing::end)?;
     Ok(end.map_err(cannot_start(name))??)

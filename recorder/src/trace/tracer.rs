@@ -12,6 +12,7 @@ use super::calls::{Action, Decoder, Operation};
 use super::effects::Start;
 use super::ptrace::{self, Call, Registers, Stop};
 use super::{Shared, filter};
+use crate::capture::affinity::Affinity;
 use crate::capture::log;
 use crate::lock;
 
@@ -32,6 +33,7 @@ pub struct Tracer {
     /// Threads that wait for `in_operation`, stopped before their own call.
     held: VecDeque<(Pid, Call)>,
     is_killing: bool,
+    pub affinity: Option<Arc<Affinity>>,
 }
 
 #[derive(Default)]
@@ -66,6 +68,7 @@ impl Tracer {
             in_operation: None,
             held: VecDeque::new(),
             is_killing: false,
+            affinity: None,
         }
     }
 
@@ -103,6 +106,9 @@ impl Tracer {
             return Ok(());
         };
         self.thread(thread);
+        if let Some(affinity) = &self.affinity {
+            affinity.count_request(thread.as_raw_pid() as u32);
+        }
         if self.is_killing {
             kill(thread);
             return ptrace::resume(thread, 0, /* stops_at_call */ false);

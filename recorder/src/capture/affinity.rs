@@ -1,5 +1,7 @@
-//! Speeds up recording: pins the program's thread that makes FUSE requests (the *caller*) and our
+//! Speeds up recording: pins the program's thread that makes requests (the *caller*) and our
 //! thread that answers them to one processor.
+//!
+//! A request is one of FUSE, or a stop for the tracer.
 //!
 //! Each request wakes one of the threads, and each answer wakes the other. Between two processors,
 //! this costs several times what a request takes otherwise, most of all in virtual machines. So
