@@ -8,8 +8,8 @@ mod faults;
 mod isolation;
 mod observe;
 mod old_or_new;
-mod servers;
 mod recorders;
+mod servers;
 mod verdicts;
 
 use std::fs;
