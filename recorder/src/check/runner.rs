@@ -146,10 +146,7 @@ impl<'a> CheckRunner<'a> {
     /// The process that starts the check. `None` for a function.
     pub fn parent(&self) -> io::Result<Option<rustix::process::Pid>> {
         let supervisor = self.job.supervisor.as_ref();
-        let in_process = matches!(self.check, Check::Function(_));
-        supervisor
-            .filter(|_| !in_process)
-            .map_or(Ok(None), |outer| crate::run::child_of(outer.process()))
+        supervisor.map_or(Ok(None), |outer| crate::run::child_of(outer.process()))
     }
 
     /// The next state starts a new server, if the check is one.
