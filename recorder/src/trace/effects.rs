@@ -271,7 +271,9 @@ impl Mirror {
             if let Output::Recorded { file, show, .. } = &self.output {
                 file.set_len(0)?;
                 self.tree.log.print(&bytes);
-                show.iter().for_each(|show| show(&bytes));
+                if let Some(show) = show {
+                    show(&bytes);
+                }
             }
             return Ok(Ok(()));
         };

@@ -2,6 +2,7 @@
 //! does not matter under which path, or in which mount namespace, a program finds them.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -198,7 +199,7 @@ impl Mirror {
     }
 
     pub fn pin(&mut self, node: u64, path: &Path) -> io::Result<&mut Pin> {
-        if !self.pins.contains_key(&node) {
+        if let Entry::Vacant(entry) = self.pins.entry(node) {
             let flags = OFlags::CLOEXEC | OFlags::NONBLOCK;
             let open = || Ok(rustix::fs::open(path, flags, Mode::empty())?);
             let file = File::from(with_access(path, open)?);
@@ -208,7 +209,7 @@ impl Mirror {
                 is_writable: false,
                 is_behind: false,
             };
-            self.pins.insert(node, pin);
+            entry.insert(pin);
             // It fails only for an unknown node.
             let _ = self.tree.count_lookup(node);
             self.tree.opened(node);

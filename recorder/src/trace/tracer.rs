@@ -254,7 +254,7 @@ impl Tracer {
         match self.thread(thread).call.take() {
             None => (),
             Some(Running::Answered(registers, result)) => {
-                registers.with_result(result).set(thread)?
+                registers.with_result(result).set(thread)?;
             }
             Some(Running::Operation {
                 operation,

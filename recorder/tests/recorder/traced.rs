@@ -90,8 +90,8 @@ fn both_back_ends_make_the_same_recording() {
 
 #[test]
 fn a_change_that_was_not_seen_is_an_error() {
-    require!(ptrace());
     type Change = fn(&Path) -> std::io::Result<()>;
+    require!(ptrace());
     let changes: [(Change, &str); 4] = [
         (
             |dir| std::fs::write(dir.join("a"), "2\n"),
