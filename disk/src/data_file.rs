@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Bytes are only appended, so a position stays valid.
@@ -37,6 +38,13 @@ impl DataFile {
             )
         })?;
         Ok(std::mem::replace(len, *len + bytes.len() as u64))
+    }
+
+    /// Overwrites bytes that nothing refers to any more with zeros.
+    pub fn erase(&self, range: Range<u64>) -> io::Result<()> {
+        let (file, _) = &mut *self.lock();
+        file.seek(SeekFrom::Start(range.start))?;
+        io::copy(&mut io::repeat(0).take(range.end - range.start), file).map(drop)
     }
 
     pub fn read(&self, bytes: &mut [u8], position: u64) -> io::Result<()> {

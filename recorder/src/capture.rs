@@ -7,6 +7,7 @@
 
 pub mod affinity;
 pub mod content;
+pub mod guard;
 mod hook;
 pub mod log;
 pub mod node;

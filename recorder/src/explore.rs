@@ -8,6 +8,7 @@ use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
 use crate::check::{Budget, Check, Checker, Checking, Comparison, Trouble, trouble_in};
+use crate::limits::{self, MemoryWatch};
 use crate::recording::Recording;
 use crate::recovery::{SecondCrashes, crash_recoveries};
 use crate::report::{TestReport, TestResult};
@@ -125,9 +126,11 @@ pub fn search_with<'a>(
         ..=1 => (0, Duration::ZERO),
         _ => (SOUND_MAX, explore.time / 3),
     };
-    let budget = Budget::new(explore.time - kept_for_second, watch);
+    let mut budget = Budget::new(explore.time - kept_for_second, watch);
+    budget.memory = Some(MemoryWatch::new(checking.limits));
     let checker = Checker::new(explore, checking, recording, &budget)?;
-    checker.begin(&finished(recording, profile).map_err(Trouble::Play)?)?;
+    let end = finished(recording, profile).map_err(Trouble::Play)?;
+    checker.begin(&end)?;
     let mut options = Options {
         sound_max,
         ..explore.options
@@ -145,6 +148,9 @@ pub fn search_with<'a>(
     let (mut second, left_out) = crash_recoveries(recording, explore, &checker, &explained)?;
     second.is_complete &= explained.sound.len() < SOUND_MAX;
     for what in left_out.into_iter().chain(checker.left_out()) {
+        coverage.leave_out(what);
+    }
+    for what in limits::left_out(recording, &end, budget.memory.as_ref()) {
         coverage.leave_out(what);
     }
     if recording.notes.keys().any(|note| crate::leaves_out(note)) {

@@ -16,6 +16,7 @@ mod faults;
 #[doc(hidden)]
 pub mod kill;
 mod layout;
+mod limits;
 mod mount;
 mod recovery;
 mod report;
@@ -45,6 +46,7 @@ pub use faults::FaultSearch;
 pub use faults::{FaultFinding, FaultReport, Faults};
 #[doc(hidden)]
 pub use layout::{lay_out, lay_out_without_set_id};
+pub use limits::Limits;
 pub use mount::MountError;
 #[doc(hidden)]
 pub use mount::{Dir, Mount};
@@ -55,7 +57,7 @@ pub use report::{Outcome, TestReport, cause};
 pub use report::{ProgramReport, TestResult, set_aside, size, sound_headline};
 pub use run::{Backend, RecordError};
 #[doc(hidden)]
-pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record};
+pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record, record_backed};
 #[doc(hidden)]
 pub use test::succeeded;
 pub use test::{Test, TestError};

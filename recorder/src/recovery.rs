@@ -83,6 +83,14 @@ pub(crate) fn crash_recoveries(
     if crashes.peek().is_none() {
         return Ok((second, BTreeSet::new()));
     }
+    // The files that a recovery starts from are kept in memory.
+    if let Some(Err(why)) = checker
+        .memory()
+        .map(|it| it.allow_whole(recording.byte_count()))
+    {
+        second.is_complete = false;
+        return Ok((second, [format!("second power cuts: {why}")].into()));
+    }
     // A crash that loses nothing is treated as a kill: the program's unsynced data is still cached
     // during the recovery, and the second crash may lose it. This is off if the first search had
     // findings, because a missing sync would be reported again after each kill.

@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicBool;
 
 use crate::capture::tree::TreeError;
 use crate::mount::MountError;
-use crate::recording::Recording;
+use crate::recording::{BackedRecording, Recording};
 
 pub use backend::Backend;
 pub use program::{Program, name_of};
@@ -42,12 +42,17 @@ pub enum RecordError {
 /// did. Processes that still run when the program ends are killed. When `stop` becomes true, all
 /// processes are killed, and the recording ends there.
 pub fn record(program: &Program, stop: &AtomicBool) -> Result<Recording, RecordError> {
+    Ok(record_backed(program, stop)?.into_whole()?)
+}
+
+/// Like [`record`]. If the program has limits and writes much, the bytes stay in a scratch file.
+pub fn record_backed(program: &Program, stop: &AtomicBool) -> Result<BackedRecording, RecordError> {
     let recorder = Recorder::new(program)?;
     let Some(mut session) = recorder.prepare(program, stop)? else {
-        return Ok(Recording::default());
+        return Ok(Recording::default().into());
     };
     session.run(program, RunOptions::default(), stop)?;
-    let recording = session.finish()?;
+    let recording = session.finish_backed()?;
     recorder.close()?;
     Ok(recording)
 }

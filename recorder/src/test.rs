@@ -12,9 +12,10 @@ use afterimage_disk::explore::Level;
 use crate::check::{Check, Checking, Comparison, Trouble};
 use crate::explore::{Explore, search_with};
 use crate::faults::{FaultSearch, Faults};
+use crate::limits::Limits;
 use crate::recording::{End, Recording};
 use crate::report::{Outcome, TestReport};
-use crate::run::{Program, RecordError, record};
+use crate::run::{Program, RecordError, record_backed};
 
 /// Records a program, simulates a power cut at each file operation, and explains what fails.
 ///
@@ -52,7 +53,7 @@ impl Test {
     pub fn new(command: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         let program: Vec<OsString> = command.into_iter().map(Into::into).collect();
         Test {
-            program: Program::new(&program),
+            program: Program::new(&program).limits(Limits::default()),
             explore: Explore::new(Check::Restart(program)),
             checking: Checking::default(),
             has_check: false,
@@ -187,6 +188,13 @@ impl Test {
         self
     }
 
+    /// Replaces the default limits of memory, written data and unsynced data.
+    pub fn limits(mut self, limits: Limits) -> Self {
+        self.program = self.program.limits(limits);
+        self.checking.limits = limits;
+        self
+    }
+
     /// The kind of filesystem on the disk. The default is ext4.
     pub fn profile(mut self, profile: Profile) -> Self {
         self.explore.options.profile = profile;
@@ -241,7 +249,7 @@ impl Test {
 
     /// Runs the test. Returns the report as data, and as text with each finding explained.
     pub fn report(&self) -> Result<(TestReport, String), TestError> {
-        let recording = record(&self.program, /* stop */ &AtomicBool::new(false))?;
+        let recording = record_backed(&self.program, /* stop */ &AtomicBool::new(false))?;
         succeeded(&recording)?;
         let faults = self.faults.as_ref();
         let faults = faults

@@ -6,6 +6,7 @@
 mod disks;
 mod faults;
 mod isolation;
+mod memory;
 mod observe;
 mod old_or_new;
 mod recorders;

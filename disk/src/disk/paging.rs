@@ -5,6 +5,7 @@
 //! groups are found by their content, so all replays of a recording share them.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -98,7 +99,7 @@ impl Pager {
         };
         let (key, allocated) = identify(sectors);
         let mut known = (self.by_content.lock()).unwrap_or_else(PoisonError::into_inner);
-        if !known.contains_key(&key) {
+        if let Entry::Vacant(vacant) = known.entry(key) {
             let (mut bytes, mut there) = ([0; GROUP_BYTES], [0; GROUP_BYTES]);
             group.read(&mut bytes);
             let len = bytes
@@ -114,7 +115,7 @@ impl Pager {
                 _ => self.file.append(&bytes[..len])?,
             };
             let stored = Group::stored(self.file.clone(), position, len, allocated);
-            known.insert(key, Arc::new(stored));
+            vacant.insert(Arc::new(stored));
         }
         image.replace_group(number, known[&key].clone());
         Ok(())
@@ -206,5 +207,52 @@ impl SimFs {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::Profile;
+    use crate::recording::{BackedRecording, By, Event, FileId, Op, Recording, finished};
+
+    #[test]
+    fn a_replay_keeps_little_in_memory_and_stores_no_byte_twice() {
+        const LEN: usize = 40_000;
+        let data = Arc::new(DataFile::new(tempfile::tempfile().unwrap()));
+        let (path, file, mode) = ("f".to_owned(), FileId(0), 0o644);
+        let writes = (0..100).map(|number| {
+            let offset = data.append(&[number + 1; LEN]).unwrap();
+            let (data, by) = (offset as usize..offset as usize + LEN, By::Call);
+            Op::Write {
+                file,
+                offset,
+                data,
+                by,
+            }
+        });
+        let ops = std::iter::once(Op::Create { path, file, mode }).chain(writes);
+        let events = ops.map(|op| Event {
+            op,
+            stack: None,
+            process: None,
+            continues: false,
+        });
+        let mut recording = Recording {
+            events: events.collect(),
+            ..Recording::default()
+        };
+        recording.limit_unsynced(100_000);
+        let recording = BackedRecording::new(recording, data.clone(), u64::MAX);
+
+        let disk = finished(&recording, Profile::EXT4_ORDERED).unwrap();
+        let state = disk.disk.state();
+        let file = state.inodes.values().next().unwrap();
+        for image in [&file.cache, &file.disk] {
+            let is_resident = |(_, group): &(u32, &Group)| matches!(group, Group::Resident(_));
+            let resident = image.groups().filter(is_resident).count();
+            assert!(resident * GROUP_BYTES < 1_200_000, "{resident} groups");
+        }
+        assert_eq!(data.len(), 100 * LEN as u64);
     }
 }

@@ -33,13 +33,14 @@ impl Recording {
         })
     }
 
-    /// Adds a [`Detail::WriteBack`], unless the program writes too little for it to matter.
+    /// Adds a [`Detail::WriteBack`], unless the program writes too little for it to matter. It comes
+    /// before any earlier one, and the first counts.
     pub fn limit_unsynced(&mut self, bytes: u64) {
         let lens = self.events.iter().map(|event| match &event.op {
             Op::Write { data, .. } => data.len() as u64,
             _ => 0,
         });
-        if lens.sum::<u64>() > bytes {
+        if lens.sum::<u64>() > bytes || self.unsynced_max().is_some() {
             self.add_initial_detail(&Detail::WriteBack { at: 0, bytes });
         }
     }

@@ -1,11 +1,19 @@
-//! Stores the files of the recorder's FUSE mount in memory. `Bytes` is an append-only buffer. The
+//! Stores the files of a recorded directory. `Bytes` is an append-only buffer. The
 //! `Content` of a file is a list of extents that point into it. A range without an extent is a
 //! hole: it reads as zeros, and takes no memory.
 
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
 use rangemap::RangeMap;
+
+use super::guard::Guard;
+use crate::limits::scratch_file;
+use crate::recording::{DataFile, RESIDENT_MAX};
+
+/// At least this many bytes are moved to the scratch file at a time.
+pub const SPILL_STEP: usize = 1 << 20;
 
 /// The bytes of all files of a recorded directory. An overwrite appends here, too, and points the
 /// file's extents to the new bytes.
@@ -16,38 +24,117 @@ pub struct Bytes {
     /// The bytes that were written since. One position is left unused between `shared` and these.
     /// Otherwise `RangeMap` could merge two adjacent extents into one that is in both.
     written: Vec<u8>,
+    /// With a guard, `written` is moved to `file` as it grows. `spilled` bytes are there.
+    pub guard: Option<Arc<Guard>>,
+    file: Option<Arc<DataFile>>,
+    spilled: usize,
 }
 
 impl Bytes {
     pub fn new(shared: Arc<Vec<u8>>) -> Bytes {
-        let written = Vec::new();
-        Bytes { shared, written }
+        Bytes {
+            shared,
+            ..Bytes::default()
+        }
     }
 
     /// Adds bytes; returns their position.
     pub fn push(&mut self, bytes: &[u8]) -> usize {
-        let at = self.base() + self.written.len();
+        let at = self.base() + self.spilled + self.written.len();
         if self.written.capacity() - self.written.len() < bytes.len() {
             self.written.reserve(bytes.len());
             crate::sys::use_huge_pages(self.written.spare_capacity_mut());
         }
         self.written.extend_from_slice(bytes);
+        if let Err(error) = self.spill() {
+            self.fail(error);
+        }
         at
+    }
+
+    /// After an error the bytes stay in memory.
+    fn spill(&mut self) -> io::Result<()> {
+        let Some(guard) = &self.guard else {
+            return Ok(());
+        };
+        let len = self.spilled + self.written.len();
+        guard.limits.allow_data(len as u64)?;
+        if len <= RESIDENT_MAX || self.written.len() < SPILL_STEP {
+            return Ok(());
+        }
+        let file = match &self.file {
+            Some(file) => file,
+            None => self.file.insert(Arc::new(DataFile::new(scratch_file()?))),
+        };
+        file.append(&self.written)?;
+        self.spilled = len;
+        self.written.clear();
+        self.written.shrink_to(2 * SPILL_STEP);
+        Ok(())
+    }
+
+    /// Erases all but these files, so that the store can serve a new recording as it is. Returns
+    /// false, and does nothing, if copying them is better: they are small, scattered, or a minority.
+    pub fn keep_only(&mut self, files: &[&Content]) -> bool {
+        let parts = files.iter().flat_map(|file| file.parts(0, file.len()));
+        let mut live = Vec::from_iter(parts.map(|(_, range)| range));
+        let (len, used) = (
+            self.spilled + self.written.len(),
+            live.iter().map(Range::len),
+        );
+        let is_worth_it = self.shared.is_empty()
+            && used.sum::<usize>() >= len / 8 * 7
+            && live.len() <= files.len() + len / SPILL_STEP;
+        let Some(file) = self.file.clone().filter(|_| is_worth_it) else {
+            return false;
+        };
+        live.sort_by_key(|range| range.start);
+        let live = Vec::from_iter(live.into_iter().map(|range| self.written_range(range)));
+        let mut erase = || {
+            file.append(&self.written)?;
+            self.spilled = len;
+            self.written.clear();
+            // What the setup has deleted must not end up in a recording that is passed on.
+            let gap_starts = std::iter::once(0).chain(live.iter().map(|range| range.end));
+            let gap_ends = live.iter().map(|range| range.start).chain([len]);
+            let mut gaps = gap_starts.zip(gap_ends);
+            gaps.try_for_each(|(start, end)| file.erase(start as u64..end as u64))
+        };
+        if let Err(error) = erase() {
+            self.fail(error);
+        }
+        true
+    }
+
+    fn fail(&self, error: io::Error) {
+        let guard = self.guard.as_ref();
+        guard.expect("without it, all is in memory").fail(error);
+    }
+
+    /// The file that has the bytes before those of [`Bytes::into_written`], if there are any.
+    pub fn file(&self) -> Option<Arc<DataFile>> {
+        self.file.clone()
     }
 
     fn base(&self) -> usize {
         self.shared.len() + 1
     }
 
-    /// The bytes of a range, which must be completely in `shared` or in `written`.
-    pub fn get(&self, range: Range<usize>) -> &[u8] {
-        match range.start.checked_sub(self.base()) {
-            Some(start) => &self.written[start..range.end - self.base()],
-            None => &self.shared[range],
+    /// Copies the bytes from `at` on, which must be completely in `shared` or after it.
+    pub fn read(&self, to: &mut [u8], at: usize) {
+        let Some(start) = at.checked_sub(self.base()) else {
+            return to.copy_from_slice(&self.shared[at..][..to.len()]);
+        };
+        let (old, new) = to.split_at_mut(to.len().min(self.spilled.saturating_sub(start)));
+        if let Some(file) = self.file.as_ref().filter(|_| !old.is_empty())
+            && let Err(error) = file.read(old, start as u64)
+        {
+            self.fail(error);
         }
+        new.copy_from_slice(&self.written[start.saturating_sub(self.spilled)..][..new.len()]);
     }
 
-    /// The position of a range in [`Bytes::into_written`].
+    /// The position of a range among the written bytes.
     pub fn written_range(&self, range: Range<usize>) -> Range<usize> {
         range.start - self.base()..range.end - self.base()
     }
@@ -133,7 +220,7 @@ impl Content {
         let mut read = vec![0; end.saturating_sub(offset) as usize];
         for (start, range) in self.parts(offset, end) {
             let to = (start - offset) as usize;
-            read[to..to + range.len()].copy_from_slice(bytes.get(range));
+            bytes.read(&mut read[to..to + range.len()], range.start);
         }
         read
     }

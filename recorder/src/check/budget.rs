@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use afterimage_disk::explain::Progress;
 
+use crate::limits::MemoryWatch;
 use crate::lock;
 use crate::sys::now;
 
@@ -19,6 +20,8 @@ pub(crate) struct Budget<'a> {
     latest: Mutex<Progress>,
     /// `watch` has returned false once.
     is_cancelled: AtomicBool,
+    /// Too much memory cancels the search, too.
+    pub memory: Option<MemoryWatch>,
 }
 
 impl<'a> Budget<'a> {
@@ -32,6 +35,7 @@ impl<'a> Budget<'a> {
                 ..Progress::default()
             }),
             is_cancelled: AtomicBool::new(false),
+            memory: None,
         }
     }
 
@@ -64,7 +68,7 @@ impl<'a> Budget<'a> {
 
     pub fn is_cancelled(&self) -> bool {
         let progress = *lock(&self.latest);
-        if !(self.watch)(&progress) {
+        if !(self.watch)(&progress) || self.memory.as_ref().is_some_and(|it| it.look().is_some()) {
             self.is_cancelled.store(true, Ordering::Relaxed);
         }
         self.is_cancelled.load(Ordering::Relaxed)

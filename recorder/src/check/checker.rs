@@ -128,7 +128,7 @@ impl<'a> Checker<'a> {
             dir: std::env::temp_dir(),
             source,
         };
-        let root = scratch().map_err(no_scratch)?;
+        let root = scratch(recording).map_err(no_scratch)?;
         if !recording.owners.is_empty() {
             // Some files belong to other users or groups, who must be able to reach them.
             std::fs::set_permissions(root.path(), Permissions::from_mode(0o711))
@@ -240,6 +240,10 @@ impl<'a> Checker<'a> {
             "the check never opened anything in DIR and never failed, so this pass may mean \
              nothing. {advice}"
         )))
+    }
+
+    pub fn memory(&self) -> Option<&crate::limits::MemoryWatch> {
+        self.budget.memory.as_ref()
     }
 
     pub fn set_aside(&self) -> u64 {
@@ -558,9 +562,12 @@ fn replace(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
 }
 
 /// A temporary directory. It is in memory, if possible: thousands of states are written there.
-fn scratch() -> std::io::Result<TempDir> {
+fn scratch(recording: &Recording) -> std::io::Result<TempDir> {
     let mut new = tempfile::Builder::new();
     new.prefix("afterimage-");
+    if let Some(dir) = crate::limits::dir_for_large_states(recording.byte_count()) {
+        return new.tempdir_in(dir);
+    }
     match std::env::var_os("TMPDIR") {
         None => new.tempdir_in("/dev/shm").or_else(|_| new.tempdir()),
         Some(_) => new.tempdir(),

@@ -19,6 +19,8 @@ use crate::recording::{Player, Recording, prepare};
 #[non_exhaustive]
 pub struct Checking {
     pub isolation: Isolation,
+    /// The search ends when it takes more memory than these permit.
+    pub limits: crate::Limits,
     /// Takes the place of [`Explore::check`](crate::Explore::check).
     pub comparison: Option<Comparison>,
     /// Variables that a command gets, in addition to those of this process.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use super::Backend;
 use super::interpreter::code_paths;
 use crate::capture::Show;
+use crate::limits::Limits;
 use crate::mount::codes::{PERL_SWITCH, PYTHON_SWITCH};
 use crate::mount::variable;
 
@@ -21,6 +22,7 @@ pub struct Program {
     pub(super) copies: Vec<PathBuf>,
     pub(super) has_copies: bool,
     pub(super) disks: Vec<PathBuf>,
+    pub(super) limits: Option<Limits>,
     pub(super) from: Option<PathBuf>,
     pub(super) environment: Vec<(OsString, OsString)>,
     pub(crate) setup_environment: Vec<(OsString, OsString)>,
@@ -40,6 +42,7 @@ impl Program {
             copies: Vec::new(),
             has_copies: false,
             disks: Vec::new(),
+            limits: None,
             from: None,
             environment: Vec::new(),
             setup_environment: Vec::new(),
@@ -70,6 +73,12 @@ impl Program {
     /// Makes a directory inside the recorded one a disk of its own.
     pub fn disk(mut self, dir: impl Into<PathBuf>) -> Program {
         self.disks.push(dir.into());
+        self
+    }
+
+    /// Without limits, all that is written is kept in memory.
+    pub fn limits(mut self, limits: Limits) -> Program {
+        self.limits = Some(limits);
         self
     }
 

@@ -17,8 +17,9 @@ use rustix::fs::{MemfdFlags, OFlags, fcntl_setfl, memfd_create};
 use super::backend::{Capture, Dir, start};
 use super::{Program, RecordError, print_at_once, program};
 use crate::capture::FaultHook;
+use crate::capture::guard::{self, Guard};
 use crate::copy::Originals;
-use crate::recording::{Detail, Disks, End, Existing, Recording};
+use crate::recording::{BackedRecording, Detail, Disks, End, Existing, Recording};
 use crate::source::Sampler;
 use crate::sys;
 
@@ -45,6 +46,7 @@ pub struct Session<'a> {
     command: Vec<String>,
     before: Vec<Existing>,
     disks: Disks,
+    guard: Option<Arc<Guard>>,
     end: End,
 }
 
@@ -98,7 +100,11 @@ impl Recorder {
         let disks = Disks::new(&program.disks).map_err(io::Error::from)?;
         let dir = self.capture.put(&[], Arc::default())?;
         let originals = Originals::find(&program.copies, &relative_to(program)?)?;
-        originals.copy_into(dir.path())?;
+        let guard = program.limits.map(Guard::new);
+        dir.with_tree(|tree| tree.log.bytes.guard.clone_from(&guard));
+        let copied = originals.copy_into(dir.path());
+        guard::result(&guard)?;
+        copied?;
         if let Some(setup) = &program.setup {
             originals.refuse_original(setup.as_ref())?;
             let mut command = program::shell(setup, &relative_to(program)?);
@@ -111,7 +117,10 @@ impl Recorder {
             if self.is_setup_quiet {
                 command.stdout(Stdio::null()).stderr(Stdio::null());
             }
-            let failed = match start(command, setup)?.wait(&|| stop.load(Ordering::Relaxed))? {
+            let must_stop = || stop.load(Ordering::Relaxed) || guard::result(&guard).is_err();
+            let end = start(command, setup)?.wait(&must_stop)?;
+            guard::result(&guard)?;
+            let failed = match end {
                 End::Exit(0) => None,
                 End::Exit(status) => Some(format!("exit status {status}")),
                 End::Signal(signal) => Some(format!("signal {signal}")),
@@ -132,6 +141,7 @@ impl Recorder {
             command: program.command.iter().map(text).collect(),
             before,
             disks,
+            guard,
             end: End::Stopped,
         }))
     }
@@ -180,11 +190,15 @@ impl Session<'_> {
             .time_limit
             .and_then(|limit| sys::now().checked_add(limit));
         let is_late = || deadline.is_some_and(|deadline| sys::now() >= deadline);
-        let must_stop = || stop.load(Ordering::Relaxed) || is_late();
+        let is_refused = || guard::result(&self.guard).is_err();
+        let must_stop = || stop.load(Ordering::Relaxed) || is_late() || is_refused();
 
         let show = program.show.clone().filter(|_| !options.quiet);
         let name = program.command[0].to_string_lossy();
-        let end = dir.run(command, &name, show, &must_stop)?;
+        let end = dir.run(command, &name, show, &must_stop);
+        // A refused write also makes the tracer's copy differ, so the limit is the cause.
+        guard::result(&self.guard)?;
+        let end = end?;
         let (killed, events) = dir.with_tree(|tree| {
             tree.log.end_output();
             let killed = std::mem::take(&mut tree.faults.is_killed);
@@ -206,8 +220,22 @@ impl Session<'_> {
     }
 
     pub fn finish(self) -> Result<Recording, RecordError> {
+        let guard = self.guard.clone();
+        let recording = self.finish_backed()?;
+        if let Some(guard) = guard {
+            guard.memory.allow_whole(recording.byte_count())?;
+        }
+        Ok(recording.into_whole()?)
+    }
+
+    pub fn finish_backed(self) -> Result<BackedRecording, RecordError> {
+        let file = self.dir.with_tree(|tree| tree.log.bytes.file());
         let (mut changes, mut details) = self.dir.take_with_details();
         details.splice(..0, self.originals.map(|_| Detail::Copies { at: 0 }));
+        guard::result(&self.guard)?;
+        if let Some(file) = &file {
+            file.append(&std::mem::take(&mut changes.data))?;
+        }
         details.splice(..0, Detail::directory(self.dir.path()));
         drop(self.dir);
         let sampler = &self.recorder.sampler;
@@ -243,7 +271,10 @@ impl Session<'_> {
         {
             return Err(io::Error::from(error).into());
         }
-        Ok(recording)
+        Ok(match self.guard {
+            Some(guard) => guard.finish(recording, file),
+            None => recording.into(),
+        })
     }
 }
 

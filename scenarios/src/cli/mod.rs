@@ -21,7 +21,7 @@ pub use shell::{
     base_name, command_line, option, program_name, replay_command, shell_path, shell_word,
 };
 pub use simulation::*;
-pub use storage::StorageArgs;
+pub use storage::{LimitArgs, StorageArgs};
 pub use tools::*;
 
 use std::ffi::OsString;

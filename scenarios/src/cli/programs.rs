@@ -126,11 +126,12 @@ impl CrashCheckArgs {
     }
 
     /// `has_copies`: whether `--copy` is given.
-    pub fn checking(&self, has_copies: bool) -> Checking {
+    pub fn checking(&self, storage: &StorageArgs, has_copies: bool) -> Checking {
         let default = (has_copies && !self.has_check()).then_some(Comparison::OldOrNew);
         let mut checking = Checking::default();
         checking.comparison = self.compare.comparison().or(default);
         checking.isolation.private_network = self.private_network;
+        checking.limits = storage.limits();
         checking
     }
 }

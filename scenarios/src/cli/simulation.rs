@@ -82,6 +82,8 @@ pub struct ReplayArgs {
     /// For a recording: the directories that are disks of their own [default: the recording's]
     #[arg(long = "disk", value_name = "DIR", requires = "crash")]
     pub disks: Vec<PathBuf>,
+    #[command(flatten)]
+    pub limits: super::LimitArgs,
     /// Scenario of the seed; a file specifies its own [default: raft-3]
     #[arg(long, value_name = "NAME", value_parser = runnable_names(), hide_possible_values = true)]
     pub scenario: Option<String>,

@@ -22,10 +22,10 @@ use afterimage_disk::explain::{Crash, Finding, Kind, Options};
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_disk::numbers::grouped;
 use afterimage_disk::shard::Shard;
-use afterimage_recorder::recording::{Disks, End, ReadError, Recording};
+use afterimage_recorder::recording::{BackedRecording, Disks, End, ReadError, Recording};
 use afterimage_recorder::{
-    Check, Checking, Comparison, Explore, FaultSearch, Outcome, Program, TestError, TestReport,
-    TestResult, Trouble, name_of, size, succeeded,
+    Check, Checking, Comparison, Explore, FaultSearch, Limits, Outcome, Program, TestError,
+    TestReport, TestResult, Trouble, name_of, size, succeeded,
 };
 use afterimage_sim::explore::Level;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -82,6 +82,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         &recording,
         Some(&program),
         &args.checks,
+        &args.storage,
         &args.search,
         outputs,
         &|| {
@@ -116,8 +117,9 @@ pub fn record(args: &RecordArgs) -> Result<Status, Error> {
 /// `explore` of a recording.
 pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let outputs = Outputs::open(&args.search)?;
-    let mut recording = load(file)?;
-    let has_new_disks = change_disks(&mut recording, &args.storage.disks, file)?;
+    let mut recording = load(file, args.storage.limits())?;
+    let has_new_disks = change_unsynced_max(&mut recording, args.storage.max_unsynced)
+        | change_disks(&mut recording, &args.storage.disks, file)?;
     let runs_stored_command = !args.checks.has_check() && !recording.has_copies();
     let has_faults = args.search.io.faults.is_some();
     if (runs_stored_command || has_faults) && !args.trust_recording {
@@ -131,6 +133,7 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
         &recording,
         program,
         &args.checks,
+        &args.storage,
         &args.search,
         outputs,
         &|| {
@@ -145,6 +148,15 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     )
 }
 
+/// Applies `--max-unsynced`, if it is given. Returns whether that changed the recording.
+fn change_unsynced_max(recording: &mut Recording, max: Option<u64>) -> bool {
+    let old = recording.unsynced_max();
+    if let Some(max) = max.filter(|_| max != old) {
+        recording.limit_unsynced(max);
+    }
+    recording.unsynced_max() != old
+}
+
 /// Applies `--disk`, if it is given. Returns whether the recording had other disks.
 fn change_disks(recording: &mut Recording, dirs: &[PathBuf], file: &Path) -> Result<bool, Error> {
     let disks = Disks::new(dirs).map_err(|error| Error::Other(error.to_string()))?;
@@ -156,8 +168,8 @@ fn change_disks(recording: &mut Recording, dirs: &[PathBuf], file: &Path) -> Res
         .map_err(|error| Error::in_file(file, error))
 }
 
-fn load(file: &Path) -> Result<Recording, Error> {
-    Recording::load(file).map_err(|source| match source {
+fn load(file: &Path, limits: Limits) -> Result<BackedRecording, Error> {
+    limits.load(file).map_err(|source| match source {
         ReadError::Io(source) => Error::io("read", file)(source),
         source => Error::in_file(file, source),
     })
@@ -169,6 +181,7 @@ fn search_and_report(
     recording: &Recording,
     program: Option<&Program>,
     checks: &CrashCheckArgs,
+    storage: &StorageArgs,
     args: &SearchArgs,
     mut outputs: Outputs,
     ensure_saved: &dyn Fn() -> Result<PathBuf, Error>,
@@ -177,7 +190,7 @@ fn search_and_report(
     if explore.depth > 2 {
         crate::out::note("a program is crashed at most twice in a row, as with --depth 2");
     }
-    let checking = &checks.checking(recording.has_copies());
+    let checking = &checks.checking(storage, recording.has_copies());
     if explore.depth > 1 && checking.comparison == Some(Comparison::OldOrNew) {
         crate::out::note("--old-or-new runs no recovery, so there is no second crash");
     }
@@ -318,10 +331,10 @@ fn program(
     copy: &CopyArgs,
     storage: &StorageArgs,
 ) -> Program {
-    let mut recorded = storage
-        .disks
-        .iter()
-        .fold(Program::new(program), Program::disk);
+    let mut recorded = storage.disks.iter().fold(
+        Program::new(program).limits(storage.limits()),
+        Program::disk,
+    );
     recorded = copy.paths.iter().fold(recorded, Program::copy);
     if let Some(setup) = setup {
         recorded = recorded.setup(setup);
@@ -330,8 +343,8 @@ fn program(
 }
 
 /// Records one run. `Ok(Err(status))`: it was interrupted or changed no file, so exit with that.
-fn record_program(program: &Program) -> Result<Result<Recording, Status>, Error> {
-    let recording = afterimage_recorder::record(program, interrupt::flag())?;
+fn record_program(program: &Program) -> Result<Result<BackedRecording, Status>, Error> {
+    let recording = afterimage_recorder::record_backed(program, interrupt::flag())?;
     if recording.end == End::Stopped {
         return Ok(Err(Status::Interrupted));
     }

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use afterimage_disk::disk::Profile;
 use afterimage_disk::explain::{Crash, CrashState, Effect};
 use afterimage_disk::lines::printable;
-use afterimage_recorder::lay_out_without_set_id;
 use afterimage_recorder::recording::{Player, Recording, named, prepare};
+use afterimage_recorder::{Limits, lay_out_without_set_id};
 
 use super::{change_disks, load};
 use crate::error::Error;
@@ -24,6 +24,7 @@ use crate::status::Status;
 pub fn replay(
     file: &SeedOrFile,
     disks: &[PathBuf],
+    limits: Limits,
     crash: &Crash,
     into: &Path,
 ) -> Result<Status, Error> {
@@ -32,7 +33,7 @@ pub fn replay(
             "--crash is for a recording, so give its file".to_owned(),
         ));
     };
-    let mut recording = load(file)?;
+    let mut recording = load(file, limits)?;
     change_disks(&mut recording, disks, file)?;
     let state = CrashState::of(&recording, crash).map_err(Error::io("play", file))?;
     if let Some(why) = misfit(&recording, crash).map_err(Error::io("play", file))? {

@@ -32,7 +32,13 @@ use crate::status::Status;
 
 pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     if let (Some(crash), Some(into)) = (&args.crash, &args.into) {
-        return program::replay(&args.seed_or_file, &args.disks, crash, into);
+        return program::replay(
+            &args.seed_or_file,
+            &args.disks,
+            args.limits.get(),
+            crash,
+            into,
+        );
     }
     let mutant = args.planted.mutant;
     let mutant_name = mutant.map(|mutant| mutant.name);

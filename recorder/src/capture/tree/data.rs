@@ -41,6 +41,15 @@ impl Tree {
     }
 
     pub fn write(&mut self, ino: u64, offset: u64, bytes: &[u8], info: WriteInfo) -> Result<()> {
+        if self
+            .log
+            .bytes
+            .guard
+            .as_ref()
+            .is_some_and(|it| it.has_failed())
+        {
+            return Err(Errno::ENOSPC);
+        }
         let file = self.touch_file(ino)?.id;
         let position_in_log = self.log.write(file, offset, bytes, info);
         let content = &mut self.file_mut(ino)?.content;

@@ -3,11 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::ops::Range;
 use std::sync::Arc;
 
 use super::{ROOT, Result, Tree};
-use crate::capture::content::{Bytes, Content};
+use crate::capture::content::{Bytes, Content, SPILL_STEP};
 use crate::capture::log::Log;
 use crate::capture::node::{Dir, File, Kind, Node};
 use crate::recording::{Existing, FileId, Node as Listed, Op, Owner};
@@ -74,10 +73,18 @@ impl Tree {
     /// Starts the recording anew, after a program's setup: drops the events so far, and returns the
     /// current files as the initial state.
     pub fn restart(&mut self) -> Result<Vec<Existing>> {
-        let old = std::mem::take(&mut self.log);
+        let mut old = std::mem::take(&mut self.log);
+        self.log.bytes.guard.clone_from(&old.bytes.guard);
         self.log.notes = old.notes; // warnings about the setup still reach the user
         self.nodes
             .retain(|&ino, node| ino == ROOT || !node.names.is_empty());
+        let files = self.nodes.keys().filter_map(|ino| self.content(*ino).ok());
+        let old_bytes = if old.bytes.keep_only(&Vec::from_iter(files)) {
+            self.log.bytes = old.bytes;
+            None
+        } else {
+            Some(&old.bytes)
+        };
         let mut listed = Vec::new();
         let mut seen = BTreeSet::new();
         let mut dirs = vec![(ROOT, String::new())];
@@ -85,7 +92,7 @@ impl Tree {
             let with_path = |(name, ino)| (format!("{prefix}{name}"), ino);
             let names: Vec<_> = self.dir(dir)?.iter().map(with_path).collect();
             for (path, ino) in names {
-                let node = self.move_to_log(ino, &old.bytes, seen.insert(ino))?;
+                let node = self.move_to_log(ino, old_bytes, seen.insert(ino))?;
                 if node == Listed::Dir {
                     dirs.push((ino, format!("{path}/")));
                 }
@@ -108,9 +115,10 @@ impl Tree {
         Ok(listed)
     }
 
-    /// Moves a file's bytes to the new log, and describes the node. `is_first`: the file was not
+    /// Moves a file's bytes to the new log, if they are in an `old` one, and describes the node.
+    /// `is_first`: the file was not
     /// listed under another name yet. Further hard links have the same id, and no extents.
-    fn move_to_log(&mut self, ino: u64, old: &Bytes, is_first: bool) -> Result<Listed> {
+    fn move_to_log(&mut self, ino: u64, old: Option<&Bytes>, is_first: bool) -> Result<Listed> {
         let node = self.nodes.get_mut(&ino).ok_or(fuser::Errno::ENOENT)?;
         Ok(match &mut node.kind {
             Kind::File(file) => {
@@ -118,7 +126,13 @@ impl Tree {
                 if is_first {
                     file.id = self.log.new_file();
                     file.recorded_mode = node.mode;
-                    extents = move_content(&mut file.content, old, &mut self.log.bytes);
+                    let bytes = &mut self.log.bytes;
+                    if let Some(old) = old {
+                        file.content = copy_content(&file.content, old, bytes);
+                    }
+                    // In `Bytes`, pushed bytes do not begin at position 0. In the recording they do.
+                    let parts = file.content.parts(0, file.content.len());
+                    extents.extend(parts.map(|(at, range)| (at, bytes.written_range(range))));
                 }
                 let (file, len) = (file.id, file.content.len());
                 Listed::File { file, len, extents }
@@ -157,23 +171,21 @@ fn kind_of(node: &Listed, mode: u32, data_len: usize) -> std::result::Result<Kin
     })
 }
 
-/// Copies the bytes that a file still uses from `old` to `new`. Returns its extents: each is an
-/// offset in the file, and a range in `new`.
-fn move_content(content: &mut Content, old: &Bytes, new: &mut Bytes) -> Vec<(u64, Range<usize>)> {
+/// Copies the bytes that a file still uses from `old` to `new`. Adjacent extents become one.
+fn copy_content(content: &Content, old: &Bytes, new: &mut Bytes) -> Content {
     let mut moved = Content::default();
-    let mut extents: Vec<(u64, Range<usize>)> = Vec::new();
-    for (offset, range) in content.parts(0, content.len()) {
-        let len = range.len();
-        let at = new.push(old.get(range));
+    let pieces = content.parts(0, content.len()).flat_map(|(offset, range)| {
+        let skipped = (0..range.len()).step_by(SPILL_STEP);
+        skipped.map(move |skipped| (offset + skipped as u64, range.start + skipped..range.end))
+    });
+    let mut piece = Vec::new();
+    for (offset, rest) in pieces {
+        let len = rest.len().min(SPILL_STEP);
+        piece.resize(len, 0);
+        old.read(&mut piece, rest.start);
+        let at = new.push(&piece);
         moved.write(offset, len as u64, at);
-        // In `Bytes`, pushed bytes do not begin at position 0. In the recording they do.
-        let range = new.written_range(at..at + len);
-        match extents.last_mut() {
-            Some((start, last)) if *start + last.len() as u64 == offset => last.end = range.end,
-            _ => extents.push((offset, range)),
-        }
     }
     moved.set_len(content.len());
-    *content = moved;
-    extents
+    moved
 }
