@@ -57,7 +57,7 @@ def zero(path, start, end):
         file.write(bytes(end - start))
 
 
-def expect(state, command, text):
+def expect(state: str, command: list[str], text: str) -> None:
     """The command says this in that state, or the finding is gone."""
     lines = run(command).stdout.decode(errors="replace").strip().splitlines()
     said = next((line for line in reversed(lines) if text in line), None)

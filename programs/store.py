@@ -94,7 +94,7 @@ def resume(store: type[Store], mode: str, count: int) -> None:
             if number % COMPACT_EVERY == 0:
                 opened.compact()
         opened.close()
-    except Exception as error:  # Whatever a store raises for an I/O error.
+    except Exception as error:  # noqa: BLE001 - Each store has its own type for I/O errors.
         print(f"{type(error).__name__}: {error}", file=sys.stderr, flush=True)
         os._exit(1)
 
