@@ -30,6 +30,9 @@ const FALLIBLE: [CallKind; 13] = [
     CallKind::Symlink,
 ];
 
+/// Failed syncs of files cause the worst losses, so they get a larger share of a short search.
+const SYNCS_PER_TURN: usize = 4;
+
 pub(super) fn can_fail(kind: CallKind) -> bool {
     FALLIBLE.contains(&kind)
 }
@@ -151,19 +154,27 @@ impl Faults {
 }
 
 /// The first and the last call of each site, then the second of each, and so on. The kinds of call
-/// take turns, so that a short search tries the one rename before the hundredth write.
+/// take turns, so that a short search tries the one rename before the hundredth write. Busy sites
+/// come first: they do the acknowledged work, and the others mostly create the files.
 fn in_order(sites: impl Iterator<Item = Vec<Planned>>) -> Vec<Planned> {
     let mut turns: BTreeMap<(usize, Effect, CallKind), usize> = BTreeMap::new();
     let mut ranked = Vec::new();
+    let mut sites: Vec<_> = sites.collect();
+    sites.sort_by_key(|calls| std::cmp::Reverse(calls.len()));
     for calls in sites {
         let last = calls.len() - 1;
         for (index, planned) in calls.into_iter().enumerate() {
             let round = if index == last { 0 } else { index };
             let Target { effect, kind, .. } = planned.target;
             let turn = turns.entry((round, effect, kind)).or_default();
-            *turn += 1;
+            let per_turn = if kind == CallKind::Sync {
+                SYNCS_PER_TURN
+            } else {
+                1
+            };
+            let turn = std::mem::replace(turn, *turn + 1) / per_turn;
             let kind_rank = FALLIBLE.iter().position(|other| *other == kind);
-            ranked.push(((round, *turn, kind_rank), planned));
+            ranked.push(((round, turn, kind_rank), planned));
         }
     }
     ranked.sort_by_key(|(rank, _)| *rank);
@@ -314,15 +325,16 @@ mod tests {
             (1..=calls).map(planned).collect()
         };
         let sites = [
-            site(CallKind::Write, Some(1), 4),
             site(CallKind::Write, Some(2), 3),
+            site(CallKind::Write, Some(1), 4),
+            site(CallKind::Sync, None, 2),
             site(CallKind::Rename, None, 1),
         ];
         let ordered = in_order(sites.into_iter());
         let texts: Vec<_> = ordered.iter().map(|one| one.target.to_string()).collect();
         assert_eq!(
             texts.join(" ").replace("eio@", "").replace("0000000", ""),
-            "write1:1 rename1 write4:1 write1:2 write3:2 write2:1 write2:2 write3:1"
+            "fsync1 fsync2 write1:1 rename1 write4:1 write1:2 write3:2 write2:1 write2:2 write3:1"
         );
     }
 }
