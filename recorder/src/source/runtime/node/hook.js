@@ -13,7 +13,10 @@ const { join, resolve } = require("path");
 const MAGIC = 0x61667465;
 const HEADER = 16;
 const SIZE = 4 << 20;
+// Each frame takes microseconds. More are taken only if the first few have none of the user's.
+const FRAMES_FIRST = 2;
 const FRAMES_MAX = 24;
+const OWN_FRAME = /^(?!.*\/node_modules\/) +at .*[( ](file:)?\//m;
 // `rm` calls other functions of `fs` after an `await`, where `nested` is lost.
 const STEP_OF_RM = /^.*\n.*node:internal\/fs\/rimraf/;
 
@@ -72,10 +75,10 @@ function log(line) {
 }
 
 // The text of a stack trace, because only that has source maps applied.
-function stackAbove(wrapper) {
+function stackAbove(wrapper, frames) {
   const limit = Error.stackTraceLimit;
   const error = {};
-  Error.stackTraceLimit = FRAMES_MAX;
+  Error.stackTraceLimit = frames;
   try {
     captureStackTrace(error, wrapper);
     return typeof error.stack === "string" ? error.stack : "";
@@ -92,8 +95,9 @@ function begin(kinds, target, sync, wrapper) {
     if (typeof target === "string" || Buffer.isBuffer(target)) call.path = resolve(`${target}`);
     const fd = typeof target === "number" ? target : target.fd;
     if (fd >>> 0 === fd) call.fd = fd;
-    call.stack = stackAbove(wrapper);
+    call.stack = stackAbove(wrapper, FRAMES_FIRST);
     if (STEP_OF_RM.test(call.stack)) return 0;
+    if (!OWN_FRAME.test(call.stack)) call.stack = stackAbove(wrapper, FRAMES_MAX);
   } catch (_) {
     // The call gets no line. If its argument is invalid, the real function says so.
   }
@@ -164,7 +168,9 @@ function wrap(object, suffix, style, targetIsThis) {
       apply: function wrapper(real, self, args) {
         const onlyReads = name === "open" && args[1] === "r";
         const target = targetIsThis ? self : args[index];
-        // A call that is not logged must not make the user's callback count as nested.
+        // The stack of `console.log` is deep, and its line of little use.
+        if (target === 1 || target === 2) return apply(real, self, args);
+        // `promises.open` goes on, to have its `FileHandle` wrapped.
         if (onlyReads && style !== "promise") return apply(real, self, args);
         const id = nested ? 0 : begin(kinds, target, style === "sync", wrapper);
         return STYLES[style](id, real, self, args);
