@@ -39,6 +39,13 @@ jobs:
       - uses: actions/checkout@v4
       - run: cargo test --locked --release --manifest-path openraft/Cargo.toml --package afterimage-openraft-sim
 
+  # The oracle, the fuzzers and the benchmarks. They do not fit into the half hour of .ci/run.
+  tools:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - run: .ci/others tools
+
   # Seeds that only this commit has.
   seeds:
     runs-on: ubuntu-latest
