@@ -10,7 +10,7 @@ use afterimage_disk::fs::FsExt;
 use afterimage_disk::shard::Shard;
 
 use super::program::Program;
-use super::{Check, Passes, on};
+use super::{Check, Passes, files, on};
 
 fn read(disk: &SimFs, path: &str) -> Vec<u8> {
     disk.fork().boot().read(path.as_ref()).unwrap_or_default()
@@ -289,4 +289,34 @@ fn the_coverage_of_shards_adds_up_through_json() {
         (merged.acknowledgements, merged.acknowledgements_tested),
         (3, 3)
     );
+}
+
+#[test]
+fn a_failure_whose_smallest_form_is_intermittent_is_still_reported() {
+    let mut program = Program::default();
+    program.existing("a", 10).existing("b", 10);
+    let before = files(&super::naive::moments(&program.recording, Profile::EXT4_ORDERED)[0].0);
+    program.write("a", 0, 1, 10).write("b", 0, 1, 10).ack();
+    // Two replicas. If one has lost the write, the outcome depends on which is elected.
+    let elections = std::sync::Mutex::new(std::collections::BTreeSet::new());
+    let passes = |disk: &SimFs, acks: usize| {
+        let found = files(disk);
+        match before
+            .iter()
+            .filter(|(name, old)| found[*name] == **old)
+            .count()
+        {
+            _ if acks == 0 => true,
+            1 => !elections.lock().unwrap().insert(disk.image_hash()),
+            lost => lost == 0,
+        }
+    };
+    let outcome = Check::new(&passes).search(&program.recording, on(Profile::EXT4_ORDERED));
+    let found = &outcome.explained.findings[0];
+    assert_eq!(found.lost.len(), 2);
+    assert_eq!(
+        (found.kind_name(), found.missing.len()),
+        ("missing-sync", 2)
+    );
+    assert!(outcome.explained.proof.is_none() && !outcome.coverage.is_complete());
 }
