@@ -21,6 +21,8 @@ use crate::recording::{Op, Scope};
 
 /// At most this many examples of one kill window are shown.
 const EXAMPLES_MAX: usize = 4;
+/// After so many shrunk states that fail only sometimes, the check counts as flaky.
+const INTERMITTENT_MAX: usize = 4;
 
 #[derive(Debug, Clone)]
 pub(super) struct Cause {
@@ -116,8 +118,20 @@ impl<'a> Search<'a> {
             self.excuse(found, &smallest);
             return Ok(Vec::new());
         }
-        self.detect_flaky(&timeline.moment(&syncs, smallest.crash.at)?, &smallest);
-        if matches!(self.error, Some(SearchError::Flaky(_))) {
+        if self.fails_again(&timeline.moment(&syncs, smallest.crash.at)?, &smallest) == Some(false)
+        {
+            // A recovery with elections or threads is not deterministic, and shrinking ends at the
+            // border of what it survives. The larger loss may fail reliably.
+            let moment = timeline.moment(&syncs, found.crash.at)?;
+            if found.state != smallest.state
+                && self.intermittent.len() < INTERMITTENT_MAX
+                && (0..2).all(|_| self.fails_again(&moment, found) == Some(true))
+            {
+                self.intermittent.insert(smallest.state);
+                self.excused.states.insert(smallest.state);
+                return self.explain(found, timelines, known);
+            }
+            self.fail(SearchError::Flaky(smallest.message));
             return Ok(Vec::new());
         }
         if smallest.crash.is_kill() {

@@ -95,9 +95,9 @@ impl Search<'_> {
             state,
             message: message.clone(),
         };
-        self.suppression(moment, &failure)
-            .is_none()
-            .then_some(failure)
+        let counts =
+            !self.intermittent.contains(&state) && self.suppression(moment, &failure).is_none();
+        counts.then_some(failure)
     }
 
     /// The same, unless the crash has a loss that is already known to fail by itself.
@@ -106,25 +106,23 @@ impl Search<'_> {
         (!self.has_harmful_loss(moment, &failure)).then_some(failure)
     }
 
-    /// Checks a failing state again, and ends the search if it passes now.
-    pub fn detect_flaky(&mut self, moment: &ReplayedDisk, failure: &Failure) {
+    /// Checks a failing state again. `None` if there is no answer.
+    pub fn fails_again(&mut self, moment: &ReplayedDisk, failure: &Failure) -> Option<bool> {
         if !self.go_on() {
-            return;
+            return None;
         }
+        let keep = || moment.predictor().keep(&failure.crash);
         let answer = self.workers.ask(failure.state, &self.progress, || Task {
             is_repeat: true,
-            ..task(
-                failure.state,
-                moment,
-                moment.predictor().keep(&failure.crash),
-            )
+            ..task(failure.state, moment, keep())
         });
-        match self.accept(answer) {
-            Some(Verdict::Pass) => self.fail(SearchError::Flaky(failure.message.clone())),
-            Some(Verdict::Fail(message)) => {
+        match self.accept(answer)? {
+            Verdict::Pass => Some(false),
+            Verdict::Fail(message) => {
                 self.messages_vary |= !self.read_alike(&message, &failure.message);
+                Some(true)
             }
-            Some(Verdict::Suppressed | Verdict::Stopped) | None => (),
+            Verdict::Suppressed | Verdict::Stopped => None,
         }
     }
 }

@@ -125,7 +125,10 @@ impl<'a> Search<'a> {
         }
         let moment = trial.timeline.moment(&syncs, crashes[0].at)?;
         let mut crashes = crashes.iter();
-        let fails = crashes.any(|crash| self.new_failure_of(&moment, crash).is_some());
+        let fails = crashes.any(|crash| {
+            let state = self.check_crash(&moment, crash);
+            self.intermittent.contains(&state) || self.new_failure_of(&moment, crash).is_some()
+        });
         Ok(!fails && !self.is_stopped)
     }
 }

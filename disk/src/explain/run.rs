@@ -364,10 +364,12 @@ impl Run<'_, '_> {
         let (syncs, states) = self.proved.as_ref()?;
         let mut causes = self.causes.iter().filter(|cause| self.is_on_chosen(cause));
         let is_explained = causes.all(|cause| cause.reason != Reason::Unknown);
-        (is_explained && !self.needs_proof()).then_some(Proof {
-            syncs: syncs.len(),
-            states: *states,
-        })
+        (is_explained && self.search.intermittent.is_empty() && !self.needs_proof()).then_some(
+            Proof {
+                syncs: syncs.len(),
+                states: *states,
+            },
+        )
     }
 
     fn coverage(&self) -> Coverage {

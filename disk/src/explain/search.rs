@@ -40,6 +40,8 @@ pub(super) struct Search<'a> {
     pub results: BTreeMap<StateKey, Verdict>,
     pub progress: Progress,
     pub excused: Excused,
+    /// The states that failed and then passed. They prove neither a failure nor its cure.
+    pub intermittent: BTreeSet<StateKey>,
     pub setup: Option<Setup>,
     /// Until then, `setup` may be missing or last too long.
     pub is_setup_known: bool,
@@ -133,6 +135,7 @@ impl<'a> Search<'a> {
             results: BTreeMap::new(),
             progress: Progress::default(),
             excused: Excused::default(),
+            intermittent: BTreeSet::new(),
             setup: None,
             is_setup_known: false,
             tally: Tally::default(),
@@ -154,6 +157,9 @@ impl<'a> Search<'a> {
                 "crashes while the files are first written: the check fails on them, but also on \
                  the files from before the start; make it accept those",
             );
+        }
+        if !self.intermittent.is_empty() {
+            coverage.leave_out("smaller losses after which the check failed only sometimes");
         }
         if self.tally.sound.len() > self.sound.len() {
             let max = self.options.sound_max;
