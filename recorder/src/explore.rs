@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use afterimage_disk::explain::{Explained, Options, Progress, search_recording};
+use afterimage_disk::explain::{Explained, Options, Progress, resume_search};
 use afterimage_disk::recording::finished;
 use afterimage_disk::shard::Shard;
 
@@ -12,6 +12,7 @@ use crate::limits::{self, MemoryWatch};
 use crate::recording::Recording;
 use crate::recovery::{SecondCrashes, crash_recoveries};
 use crate::report::{TestReport, TestResult};
+use crate::resume::Resume;
 
 /// At most this many *sound* states (which passed the check) are kept for a second crash.
 const SOUND_MAX: usize = 10_000;
@@ -117,6 +118,17 @@ pub fn search_with<'a>(
     checking: &Checking,
     watch: &(dyn Fn(&Progress) -> bool + Sync),
 ) -> Result<TestResult<'a>, Trouble> {
+    search_from(recording, explore, checking, &Resume::default(), watch)
+}
+
+/// [`search_with`], from where an `earlier` search of this recording with this check was stopped.
+pub fn search_from<'a>(
+    recording: &'a Recording,
+    explore: &Explore,
+    checking: &Checking,
+    earlier: &Resume,
+    watch: &(dyn Fn(&Progress) -> bool + Sync),
+) -> Result<TestResult<'a>, Trouble> {
     let profile = explore.options.profile;
     let comparison = checking.comparison.as_ref();
     let old_or_new = comparison == Some(&Comparison::OldOrNew);
@@ -127,6 +139,7 @@ pub fn search_with<'a>(
         _ => (SOUND_MAX, explore.time / 3),
     };
     let mut budget = Budget::new(explore.time - kept_for_second, watch);
+    budget.earlier = Some(earlier);
     budget.memory = Some(MemoryWatch::new(checking.limits));
     let checker = Checker::new(explore, checking, recording, &budget)?;
     let end = finished(recording, profile).map_err(Trouble::Play)?;
@@ -138,7 +151,8 @@ pub fn search_with<'a>(
     if checker.is_vacuous() {
         (options.safe_events, options.then_posix) = (recording.events.len(), false);
     }
-    let outcome = search_recording(recording, options, &checker);
+    let outcome = resume_search(recording, options, &checker, &earlier.checkpoint);
+    let wall = budget.elapsed();
     trouble_in(outcome.error)?;
     let (explained, mut coverage) = (outcome.explained, outcome.coverage);
     // The checker has also counted states that were checked ahead, and then not needed.
@@ -163,7 +177,7 @@ pub fn search_with<'a>(
     let found = Found {
         explained,
         second,
-        wall: budget.elapsed(),
+        wall: budget.spent(),
         as_before: outcome.suppressed,
         set_aside: outcome.suppressed_by_checker + checker.set_aside() - set_aside_at_first,
     };
@@ -183,7 +197,11 @@ pub fn search_with<'a>(
     };
     report.notes.extend(recording.notes_on_disks());
     report.notes.extend(checker.notes());
+    report.notes.extend(earlier.note());
     Ok(TestResult {
+        resume: outcome
+            .checkpoint
+            .map(|checkpoint| Resume { checkpoint, wall }),
         recording,
         found,
         report,

@@ -20,6 +20,7 @@ mod limits;
 mod mount;
 mod recovery;
 mod report;
+mod resume;
 mod run;
 #[doc(hidden)]
 pub mod source;
@@ -40,7 +41,7 @@ pub use check::Trouble;
 #[doc(hidden)]
 pub use check::{Check, Checking, Comparison, Function, Isolation, kill_checks_and_exit};
 #[doc(hidden)]
-pub use explore::{Explore, Found, explore, search, search_with};
+pub use explore::{Explore, Found, explore, search, search_from, search_with};
 #[doc(hidden)]
 pub use faults::FaultSearch;
 pub use faults::{FaultFinding, FaultReport, Faults};
@@ -55,6 +56,8 @@ pub use recovery::{Recovery, SecondCrashes};
 pub use report::{Outcome, TestReport, cause};
 #[doc(hidden)]
 pub use report::{ProgramReport, TestResult, set_aside, size, sound_headline};
+#[doc(hidden)]
+pub use resume::Resume;
 pub use run::{Backend, RecordError};
 #[doc(hidden)]
 pub use run::{Program, Recorder, Run, RunOptions, Session, name_of, record, record_backed};

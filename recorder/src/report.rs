@@ -88,9 +88,12 @@ pub struct TestReport {
     /// What the recorder refused or could not see.
     pub notes: Vec<String>,
     pub wall_s: f64,
-    /// The file in which the recording is, if a finding refers to it.
+    /// The file in which the recording is, if a finding refers to it or the search is incomplete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recording_file: Option<String>,
+    /// The file for `--resume`, if the search was stopped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resume_file: Option<String>,
     /// The part of the search that was made, if it was divided.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard: Option<Shard>,
@@ -215,7 +218,7 @@ impl TestReport {
         self.depth = self.depth.or(other.depth);
         self.integrity |= other.integrity;
         self.wall_s = self.wall_s.max(other.wall_s);
-        self.recording_file = None;
+        (self.recording_file, self.resume_file) = (None, None);
         for (texts, more) in [
             (&mut self.not_exercised, other.not_exercised),
             (&mut self.warnings, other.warnings),
@@ -237,6 +240,8 @@ pub struct TestResult<'a> {
     pub recording: &'a Recording,
     pub found: Found,
     pub report: TestReport,
+    /// If the search of first crashes was stopped: what the next one needs to go on.
+    pub resume: Option<crate::Resume>,
 }
 
 impl TestResult<'_> {

@@ -1,13 +1,14 @@
 //! The time limit of a search, and the caller's right to cancel it.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use afterimage_disk::explain::Progress;
 
 use crate::limits::MemoryWatch;
 use crate::lock;
+use crate::resume::Resume;
 use crate::sys::now;
 
 /// Called with the progress. Returns whether to go on.
@@ -22,6 +23,9 @@ pub(crate) struct Budget<'a> {
     is_cancelled: AtomicBool,
     /// Too much memory cancels the search, too.
     pub memory: Option<MemoryWatch>,
+    /// The search that this one resumes, and how long it took to get to where that one stopped.
+    pub earlier: Option<&'a Resume>,
+    caught_up: OnceLock<Duration>,
 }
 
 impl<'a> Budget<'a> {
@@ -36,6 +40,8 @@ impl<'a> Budget<'a> {
             }),
             is_cancelled: AtomicBool::new(false),
             memory: None,
+            earlier: None,
+            caught_up: OnceLock::new(),
         }
     }
 
@@ -48,20 +54,34 @@ impl<'a> Budget<'a> {
         self.began.elapsed()
     }
 
+    /// The time that counts against the limit.
+    pub fn spent(&self) -> Duration {
+        let elapsed = self.elapsed();
+        let catching_up = self.caught_up.get().copied().unwrap_or(elapsed);
+        let free = self.earlier.map(|earlier| earlier.wall.min(catching_up));
+        elapsed.saturating_sub(free.unwrap_or_default())
+    }
+
     /// Reports the progress. Returns whether another check may start.
     pub fn go_on(&self, progress: &Progress) -> bool {
         *lock(&self.latest) = *progress;
+        if self
+            .earlier
+            .is_some_and(|earlier| earlier.checkpoint.is_reached(progress))
+        {
+            self.caught_up.get_or_init(|| self.elapsed());
+        }
         self.has_time()
     }
 
     pub fn has_time(&self) -> bool {
-        !self.is_cancelled() && self.elapsed() < *lock(&self.limit)
+        !self.is_cancelled() && self.spent() < *lock(&self.limit)
     }
 
     /// The time limit for repeating a check that has timed out. A search may overrun by one
     /// `check_limit`, and the first attempt has used a part of that. `None`: nothing is left.
     pub fn limit_of_repeat(&self, check_limit: Duration) -> Option<Duration> {
-        let overrun = self.elapsed().saturating_sub(*lock(&self.limit));
+        let overrun = self.spent().saturating_sub(*lock(&self.limit));
         let left = check_limit.checked_sub(overrun)?;
         (!self.is_cancelled()).then_some(left)
     }
@@ -78,6 +98,24 @@ impl<'a> Budget<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_way_back_to_a_checkpoint_is_free_for_as_long_as_the_earlier_search_took() {
+        let has_time = |wall| {
+            let earlier = Resume {
+                wall,
+                ..Resume::default()
+            };
+            let budget = Budget {
+                began: now() - Duration::from_mins(20),
+                earlier: Some(&earlier),
+                ..Budget::new(Duration::from_mins(10), &|_| true)
+            };
+            budget.go_on(&Progress::default())
+        };
+        assert!(has_time(Duration::from_mins(20)));
+        assert!(!has_time(Duration::from_mins(5)));
+    }
 
     #[test]
     fn a_repeat_ends_one_check_limit_after_the_time_limit() {

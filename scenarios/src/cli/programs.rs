@@ -163,6 +163,9 @@ pub struct SearchArgs {
     /// program]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub time: Option<Duration>,
+    /// Go on with the stopped search that has left this file, on its recording
+    #[arg(long, value_name = "FILE")]
+    pub resume: Option<PathBuf>,
     /// End a program's search as soon as N findings are explained [default: 40]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub max_findings: Option<u16>,

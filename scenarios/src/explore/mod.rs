@@ -54,6 +54,7 @@ fn recording_in(args: &ExploreArgs) -> Result<Option<&Path>, String> {
             ("--known", !args.checks.known.is_empty()),
             ("--max-findings", args.search.max_findings.is_some()),
             ("--faults", args.search.io.faults.is_some()),
+            ("--resume", args.search.resume.is_some()),
             ("--html", args.search.html.is_some()),
             ("--trust-recording", args.trust_recording),
         ]);

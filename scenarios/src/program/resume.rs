@@ -1,0 +1,141 @@
+//! `--resume`: the file in which a stopped search leaves its passed checks for the next one.
+//!
+//! A verdict holds only for the check that gave it. So the file has a hash of the options that
+//! define the check and the program, and of each file that they name.
+#![allow(clippy::disallowed_methods)] // The command line's own files are real.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use afterimage_recorder::Resume;
+use afterimage_recorder::recording::Recording;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::cli::SearchArgs;
+use crate::error::Error;
+use crate::files::{self, DEFAULT_DIR};
+use crate::json::hex;
+
+const FORMAT: u32 = 1;
+
+#[derive(Serialize, Deserialize)]
+pub struct ResumeFile {
+    resume: u32,
+    pub recording_file: PathBuf,
+    recording: String,
+    options: String,
+    files: BTreeMap<String, String>,
+    search: Resume,
+}
+
+impl ResumeFile {
+    /// `options`: those that define the check and the program, as text.
+    pub fn given(args: &SearchArgs, options: &str) -> Result<Option<Self>, Error> {
+        let Some(path) = &args.resume else {
+            return Ok(None);
+        };
+        let file =
+            Self::parse(&files::read_text(path)?).map_err(|what| Error::in_file(path, what))?;
+        let refuse = |what: &str| {
+            let advice = "so its verdicts may not hold; start again without --resume";
+            Err(Error::in_file(path, format!("{what}, {advice}")))
+        };
+        if file.options != hex(xxh3_64(options.as_bytes())) {
+            return refuse("that search had another program or other options for the check");
+        }
+        let now = named_files(options)?;
+        let mut names = now.keys().chain(file.files.keys());
+        match names.find(|name| now.get(*name) != file.files.get(*name)) {
+            Some(name) => refuse(&format!("{name} has changed since that search")),
+            None => Ok(Some(file)),
+        }
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Version {
+            resume: u32,
+        }
+        let bad = |error| format!("not a file for --resume: {error}");
+        match serde_json::from_str::<Version>(text).map_err(bad)?.resume {
+            FORMAT => serde_json::from_str(text).map_err(bad),
+            other => Err(format!(
+                "it has format {other}, and this version reads {FORMAT}"
+            )),
+        }
+    }
+
+    pub fn search_of(&self, recording: &Recording) -> Result<Resume, Error> {
+        if self.recording != hex(recording.fingerprint()) {
+            let what = "--resume: that search was of another recording";
+            return Err(Error::Other(what.to_owned()));
+        }
+        Ok(self.search.clone())
+    }
+
+    /// Returns the path of the new file.
+    pub fn save(
+        search: Resume,
+        recording: &Recording,
+        recording_file: &Path,
+        options: &str,
+    ) -> Result<PathBuf, Error> {
+        let file = ResumeFile {
+            resume: FORMAT,
+            recording_file: recording_file.to_owned(),
+            recording: hex(recording.fingerprint()),
+            options: hex(xxh3_64(options.as_bytes())),
+            files: named_files(options)?,
+            search,
+        };
+        let text =
+            serde_json::to_vec(&file).map_err(|error| Error::in_file(recording_file, error))?;
+        // Named by its contents: shards and other checks of one recording each have their own.
+        let dir = Path::new(DEFAULT_DIR);
+        let path = dir.join(format!("{:016x}.resume", xxh3_64(&text)));
+        files::prepare_dir(dir)?;
+        let write = || -> io::Result<()> {
+            let mut partial = tempfile::NamedTempFile::new_in(dir)?;
+            partial.write_all(&text)?;
+            partial.persist(&path)?;
+            Ok(())
+        };
+        write().map_err(Error::io("write", &path))?;
+        Ok(path)
+    }
+}
+
+/// The hash of each regular file that a word of the text names.
+fn named_files(text: &str) -> Result<BTreeMap<String, String>, Error> {
+    let words = text.split(|c: char| c.is_whitespace() || "\"'\\;,=&|<>()[]".contains(c));
+    let is_file = |word: &&str| fs::metadata(word).is_ok_and(|found| found.is_file());
+    let hash = |word: &str| -> io::Result<String> {
+        let mut hasher = blake2b_simd::Params::new().hash_length(16).to_state();
+        io::copy(&mut File::open(word)?, &mut hasher)?;
+        Ok(hasher.finalize().to_hex().to_string())
+    };
+    let hashed = |word| {
+        Ok((
+            String::from(word),
+            hash(word).map_err(Error::io("read", Path::new(word)))?,
+        ))
+    };
+    words.filter(is_file).map(hashed).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read_and_written() {
+        let text = include_str!("../../tests/golden/resume-1.json").trim_end();
+        let file = ResumeFile::parse(text).unwrap();
+        assert_eq!(serde_json::to_string(&file).unwrap(), text);
+        let newer = ResumeFile::parse(r#"{"resume":2}"#).err().unwrap();
+        assert!(newer.contains("format 2"), "{newer}");
+    }
+}

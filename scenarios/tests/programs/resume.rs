@@ -1,0 +1,81 @@
+//! `--max-findings` and `--resume`.
+
+use std::fs;
+
+use afterimage_prerequisites::require;
+
+use super::Shell;
+use crate::machine::fuse;
+
+/// Counts its runs, and interrupts the command at the fifth. The file `pid` tells it whom.
+const INTERRUPTS: &str = "#!/bin/sh
+echo >> \"$RUNS\"
+[ \"$(wc -l < \"$RUNS\")\" != 5 ] || kill -INT \"$(cat pid)\"
+exec ./check \"$@\"
+";
+
+#[test]
+fn a_stopped_search_is_resumed_without_its_passed_checks() {
+    require!(fuse());
+    let shell = Shell::new();
+    shell.script("interrupts", INTERRUPTS);
+    let command = |options: &str, program: &str| {
+        format!(
+            "echo $$ > pid; export RUNS=$PWD/runs AFTERIMAGE_NO_NAMESPACES=1; exec afterimage test \
+             --jobs 1 --check ./interrupts --json - {options} -- {program}"
+        )
+    };
+    let runs = || fs::read(shell.path().join("runs")).unwrap().len();
+    let stopped = shell.json(&command("", "./save sync sync"), 130);
+    assert_eq!(stopped["complete"], false);
+    assert!(
+        shell
+            .path()
+            .join(stopped["recording_file"].as_str().unwrap())
+            .exists()
+    );
+    let resume = format!("--resume {}", stopped["resume_file"].as_str().unwrap());
+
+    let before = runs();
+    let resumed = shell.json(&command(&resume, "./save sync sync"), 0);
+    let (resumed_runs, before) = (runs() - before, runs());
+    let whole = shell.json(&command("", "./save sync sync"), 0);
+    assert_eq!(resumed["recording"], stopped["recording"]);
+    assert_eq!(resumed["coverage"], whole["coverage"]);
+    assert_eq!(
+        (&resumed["complete"], &resumed["checks"]),
+        (&true.into(), &whole["checks"])
+    );
+    assert!(resumed_runs < runs() - before);
+    assert!(whole.get("resume_file").is_none());
+
+    let refuses = |options: &str, program: &str, why: &str| {
+        let said = shell.run_expecting(&command(options, program), 2).stderr;
+        assert!(String::from_utf8_lossy(&said).contains(why), "{said:?}");
+    };
+    refuses(&resume, "./save : :", "another program");
+    refuses(
+        &format!("{resume} --integrity"),
+        "./save sync sync",
+        "other options",
+    );
+    refuses(
+        "--resume check",
+        "./save sync sync",
+        "not a file for --resume",
+    );
+    shell.script("interrupts", "#!/bin/sh\nexit 1\n");
+    refuses(&resume, "./save sync sync", "./interrupts has changed");
+}
+
+#[test]
+fn a_search_ends_after_max_findings() {
+    require!(fuse());
+    let shell = Shell::new();
+    let all = shell.test("--check ./check", "./save : :", 1);
+    let first = shell.test("--check ./check --max-findings 1", "./save : :", 1);
+    assert_eq!(all["causes"].as_array().unwrap().len(), 2);
+    assert_eq!(first["causes"].as_array().unwrap().len(), 1);
+    assert_eq!(first["causes"][0]["kind"], "missing-sync");
+    assert_eq!(first["complete"], false);
+}
