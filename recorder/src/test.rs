@@ -287,8 +287,8 @@ pub enum TestError {
     Trouble(#[from] Trouble),
     #[error(
         "{program} {how} by itself, so nothing was tested; it runs in an empty directory of its \
-         own, where files from here have their full paths; with {{}} in its arguments it runs \
-         here, and gets that directory's path instead"
+         own, where files from here have their full paths, or are put by --copy; without --copy \
+         and with {{}} in its arguments it runs here, and gets that directory's path instead"
     )]
     Failed { program: String, how: String },
     #[error(

@@ -213,15 +213,19 @@ impl<'a> Observer<'a> {
         accepted
     }
 
-    /// The states between this mark and the next that may be commits.
-    pub(super) fn states_after(&self, mark: usize) -> io::Result<Vec<Moment>> {
+    /// The moments between this mark and the next that may be commits, in order.
+    pub(super) fn commits_after(&self, mark: usize) -> impl Iterator<Item = usize> {
         let (start, end) = (self.marks[mark].events, self.marks[mark + 1].events);
         let unfinished = unfinished(self.recording, start..end);
+        (start + 1..end).filter(move |at| !unfinished.contains(at))
+    }
+
+    /// The states at those moments.
+    pub(super) fn states_after(&self, mark: usize) -> io::Result<Vec<Moment>> {
+        let mut commits = self.commits_after(mark).peekable();
         let mut states = Vec::new();
-        replay(self.recording, end, |at, disk| {
-            if start < at && at < end && !unfinished.contains(&at) {
-                states.push(Moment::new(at, disk));
-            }
+        replay(self.recording, self.marks[mark + 1].events, |at, disk| {
+            states.extend(commits.next_if_eq(&at).map(|at| Moment::new(at, disk)));
         })?;
         Ok(states)
     }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use afterimage_disk::disk::{Entry, Kind, SimFs};
+use afterimage_disk::lines::printable;
 use afterimage_disk::numbers::plural;
 
 use super::Verdict;
@@ -119,7 +120,9 @@ impl OldOrNew {
             let is_spare = |file: &Version| spare.get(&file.content).is_some_and(|left| *left > 0);
             let is_there = |file: &Version| is_in_place(file) || is_spare(file);
             let Some(set) = rule.choices().find(|set| set.iter().all(is_there)) else {
-                return Err(Failure::new(&rule.loss(&files)));
+                // A report shows only the last line of a message, and a name may have several.
+                let loss = printable(&rule.loss(&files)).replace('\n', "\\n");
+                return Err(Failure::new(&loss));
             };
             for file in set.iter().filter(|file| !is_in_place(file)) {
                 let left = spare.entry(file.content).or_default();

@@ -17,7 +17,7 @@ fn test(script: &str, status: i32) -> Value {
     for (name, text) in files {
         shell.script(name, text);
     }
-    let options = "--jobs 1 --profile ext4-ordered --copy a --copy twin --copy b";
+    let options = "--jobs 1 --profile ext4 --max-findings 1 --copy a --copy twin --copy b";
     let report = shell.test(options, &format!("sh -c '{script}'"), status);
     for (name, text) in files {
         assert_eq!(fs::read_to_string(shell.path().join(name)).unwrap(), text);
@@ -30,6 +30,7 @@ fn test(script: &str, status: i32) -> Value {
 fn a_file_that_can_be_lost_is_found() {
     require!(fuse());
     for (script, kind, says) in [
+        // Its twin is no stand-in.
         ("sed -i s/o/x/ a", "missing-sync", "the old a is lost"),
         ("echo {} > b", "in-place", "the new one has 0 of"),
         // A line is no sign that the file is complete.
@@ -158,6 +159,16 @@ fn a_copy_is_faithful_and_does_not_lead_back_to_the_originals() {
     assert!(printed.starts_with(&*expected), "{printed}\n{expected}");
     assert_eq!(shell.run_expecting(list, 0).stdout, before);
     shell.run_expecting("chmod 755 'my files/ro'", 0);
+}
+
+#[test]
+fn a_line_break_in_a_name_does_not_cut_the_message() {
+    require!(fuse());
+    let shell = Shell::new();
+    shell.script("a\nb", "1\n");
+    let report = shell.test("--copy a?b --max-findings 1", "sh -c 'echo 2 | tee a?b'", 1);
+    let says = report["causes"][0]["says"].as_str().expect("a finding");
+    assert!(says.starts_with(r"the old a\nb is lost"), "{says}");
 }
 
 #[test]

@@ -218,9 +218,14 @@ impl Checker<'_> {
         for finding in findings.iter().filter(|finding| finding.kill) {
             let state = CrashState::of(observer.recording, &finding.crash);
             let CrashState { disk, promised } = state.map_err(Trouble::Play)?;
+            let is_commit = observer
+                .commits_after(promised)
+                .any(|at| at == finding.crash.at);
             let is_in_between = self.with_slot(|slot| {
                 let seen = self.observe_in_time(slot, &disk, Cache::Use)?;
-                Ok(self.between(observer, slot, promised)?.contains(&seen))
+                // The first needs no further look, for which there may be no time.
+                Ok(is_commit && seen.verdict.is_ok()
+                    || self.between(observer, slot, promised)?.contains(&seen))
             });
             if unless_halted(is_in_between)? == Some(true) {
                 return Ok(true);
