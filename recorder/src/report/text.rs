@@ -97,7 +97,8 @@ impl TestReport {
             add("Coverage", text);
         }
         if self.restarts {
-            let text = "only that the program starts again; --check can verify its data";
+            let text =
+                "only that the program starts again; --observe or --check can verify its data";
             add("Tested", text);
         }
         if let Some(text) = crate::check::remark(self).filter(|_| !self.tested_nothing()) {

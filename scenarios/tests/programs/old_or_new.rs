@@ -89,6 +89,7 @@ fn what_cannot_be_compared_neither_passes_nor_fails() {
     for (script, why) in [
         ("cp a new", "changes no file that was there"),
         ("rm b", "b: deleted or emptied"),
+        ("echo 2 > t; sync t .; echo hi > LOG; rm b", "b: deleted"),
         ("echo 3 >> b; echo 4 >> b", "b: only appended"),
         ("echo undo > j; sync j .; echo 2 > b; rm j", "a recovery"),
         ("printf x 1<> b; sync b; printf yy 1<> b", "a recovery"),

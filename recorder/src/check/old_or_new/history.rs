@@ -240,7 +240,7 @@ impl History {
     }
 
     /// The files that take the place of one that is deleted or emptied: a copy of it, or else those
-    /// named like it, or else all that were written before, if they were finished by then.
+    /// named like it, or else all that were written before, if they were finished and treated alike.
     fn successors(&self, old: &Version, file: FileId) -> Vec<Version> {
         let departure = self.departures.get(&old.path).and_then(|all| all.last());
         let changes = self.changes.get(&file);
@@ -268,9 +268,10 @@ impl History {
             |new: &Version| stems(&new.path)[1] == whole || stem == Path::new(&new.path);
         let is_alike = |new: &Version| stems(&new.path).iter().any(|it| old_stems.contains(it));
         let is_same_name = |new: &Version| Path::new(&new.path).file_name() == whole.file_name();
-        let is_unfinished = written
-            .iter()
-            .any(|(_, how)| how.first < gone && gone < how.last);
+        let earlier = written.iter().filter(|(_, how)| how.first < gone);
+        let synced: BTreeSet<bool> = earlier.clone().map(|(_, how)| how.is_synced).collect();
+        // A store syncs its tables but not its log of messages, and only it knows which it needs.
+        let is_unclear = synced.len() > 1 || earlier.clone().any(|(_, how)| gone < how.last);
         let mut copies = select(&|new, _| new.content == old.content);
         copies.sort_by_key(|copy| !is_same_name(copy));
         copies.truncate(1);
@@ -278,7 +279,7 @@ impl History {
             copies,
             select(&|new, _| is_extended(new)),
             select(&|new, how| is_alike(new) && how.first < gone),
-            select(&|_, how| how.first < gone && !is_unfinished),
+            select(&|_, how| how.first < gone && !is_unclear),
             select(&|new, _| is_alike(new)),
         ];
         let mut choices = choices.into_iter();
