@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, FileTimes, Metadata};
+use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, symlink};
+use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
-use rustix::fs::{CWD, FileType, Mode, mknodat};
+use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
 use crate::RecordError;
 
@@ -166,8 +166,7 @@ impl Copier<'_> {
         for name in names {
             self.copy(&source.join(&name), &copy.join(&name))?;
         }
-        let done = File::open(&to).and_then(|to| set_attributes(&to, &status));
-        done.map_err(cannot_copy(source))
+        set_attributes(&to, &status).map_err(cannot_copy(source))
     }
 
     fn copy_leaf(&mut self, source: &Path, status: &Metadata, copy: &Path) -> io::Result<()> {
@@ -176,8 +175,14 @@ impl Copier<'_> {
             return self.copy_link(source, copy);
         }
         if kind.is_fifo() || kind.is_socket() {
-            let (kind, mode) = (FileType::from_raw_mode(status.mode()), status.mode());
-            return Ok(mknodat(CWD, &to, kind, Mode::from_raw_mode(mode), 0)?);
+            mknodat(
+                CWD,
+                &to,
+                FileType::from_raw_mode(status.mode()),
+                Mode::empty(),
+                0,
+            )?;
+            return set_attributes(&to, status);
         }
         if !kind.is_file() {
             return Err(io::Error::other("it is a device"));
@@ -189,16 +194,16 @@ impl Copier<'_> {
                 return fs::hard_link(first, to);
             }
         }
-        let (from, to) = (File::open(source)?, File::create_new(to)?);
+        let (from, file) = (File::open(source)?, File::create_new(&to)?);
         let (mut piece, mut len) = (Vec::new(), 0);
         while (&from).take(PIECE).read_to_end(&mut piece)? > 0 {
             if piece.iter().any(|byte| *byte != 0) {
-                to.write_all_at(&piece, len)?;
+                file.write_all_at(&piece, len)?;
             }
             len += piece.len() as u64;
             piece.clear();
         }
-        to.set_len(len)?;
+        file.set_len(len)?;
         set_attributes(&to, status)
     }
 
@@ -225,15 +230,19 @@ impl Copier<'_> {
     }
 }
 
-fn set_attributes(to: &File, like: &Metadata) -> io::Result<()> {
-    let times = FileTimes::new().set_modified(like.modified()?);
+fn set_attributes(to: &Path, like: &Metadata) -> io::Result<()> {
+    let modified = Timespec {
+        tv_sec: like.mtime(),
+        tv_nsec: like.mtime_nsec() as _,
+    };
     // Reading the original may change its time of access, and each copy should be the same.
-    to.set_times(times.set_accessed(like.modified()?))?;
+    let times = Timestamps {
+        last_access: modified,
+        last_modification: modified,
+    };
+    utimensat(CWD, to, &times, AtFlags::empty())?;
     // The copy has another owner, so it gets no set-user-id or set-group-id bit.
-    Ok(rustix::fs::fchmod(
-        to,
-        Mode::from_raw_mode(like.mode() & 0o1777),
-    )?)
+    fs::set_permissions(to, Permissions::from_mode(like.mode() & 0o1777))
 }
 
 fn cannot_copy(path: &Path) -> impl Fn(io::Error) -> RecordError {

@@ -143,7 +143,7 @@ fn a_copy_is_faithful_and_does_not_lead_back_to_the_originals() {
     let make = r#"mkdir -p 'my files/ro' && cd 'my files' && printf '\357\273\277é\r\n' > ' ü.txt'
         echo 1 > ./-n; ln ./-n hard; ln -s ./-n soft; ln -s "$PWD/hard" full; ln -s ../check out
         ln -s gone dangling; mkfifo fifo; truncate -s 1M sparse; echo end >> sparse; : > ro/.empty
-        chmod 640 hard; touch -d 2001-02-03 hard ro; chmod 555 ro"#;
+        chmod 640 hard; touch -d 2001-02-03 hard ro fifo; chmod 555 ro"#;
     shell.run_expecting(make, 0);
     let list = r#"cd 'my files'; stat -c '%n %F %a %Y' ./-n ro ro/.empty fifo
         stat -c %h hard; readlink soft dangling; cksum ' ü.txt' sparse full out"#;
