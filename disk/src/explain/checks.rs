@@ -80,6 +80,7 @@ impl Search<'_> {
     pub fn check_crash(&mut self, moment: &ReplayedDisk, crash: &Crash) -> StateKey {
         let mut predictor = moment.predictor();
         let state = self.key(moment, predictor.image(crash));
+        self.progress.states += u64::from(!self.results.contains_key(&state));
         self.check(state, || task(state, moment, predictor.keep(crash)));
         state
     }
@@ -111,6 +112,7 @@ impl Search<'_> {
         if !self.go_on() {
             return None;
         }
+        self.progress.states += 1;
         let keep = || moment.predictor().keep(&failure.crash);
         let answer = self.workers.ask(failure.state, &self.progress, || Task {
             is_repeat: true,
