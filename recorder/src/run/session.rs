@@ -117,7 +117,14 @@ impl Recorder {
             if self.is_setup_quiet {
                 command.stdout(Stdio::null()).stderr(Stdio::null());
             }
-            let must_stop = || stop.load(Ordering::Relaxed) || guard::result(&guard).is_err();
+            // With ptrace, the setup writes to a real directory that nothing follows yet.
+            let is_real = matches!(self.capture, Capture::Ptrace(..));
+            let real = guard.as_ref().filter(|_| is_real);
+            let real = real.map(|guard| guard.watch_directory(dir.path()));
+            let must_stop = || {
+                real.iter().for_each(|look| look());
+                stop.load(Ordering::Relaxed) || guard::result(&guard).is_err()
+            };
             let end = start(command, setup)?.wait(&must_stop)?;
             guard::result(&guard)?;
             let failed = match end {
@@ -130,7 +137,9 @@ impl Recorder {
                 return Err(RecordError::Setup(how));
             }
         }
-        dir.import()?;
+        let imported = dir.import();
+        guard::result(&guard)?;
+        imported?;
         // Drops the setup's events. The files that it left are the recording's initial state.
         let before = dir.with_tree(|tree| tree.restart()).unwrap_or_default();
         let text = |word: &OsString| word.to_string_lossy().into_owned();

@@ -266,8 +266,8 @@ impl Mirror {
         if len == 0 {
             return Ok(Ok(()));
         }
-        let bytes = write.bytes(caller, len)?;
         let Some(node) = write.node else {
+            let bytes = write.bytes(caller, 0, len)?;
             if let Output::Recorded { file, show, .. } = &self.output {
                 file.set_len(0)?;
                 self.tree.log.print(&bytes);
@@ -278,15 +278,15 @@ impl Mirror {
             return Ok(Ok(()));
         };
         let is_direct = write.flags & libc::O_DIRECT != 0;
-        for (index, piece) in bytes.chunks(WHOLE_WRITE).enumerate() {
+        for done in (0..len).step_by(WHOLE_WRITE) {
+            let piece = write.bytes(caller, done, (len - done).min(WHOLE_WRITE as u64))?;
             let by = if is_direct { By::Direct } else { By::Call };
             let info = WriteInfo {
                 by,
-                continues: index > 0,
+                continues: done > 0,
             };
-            let offset = write.offset + (index * WHOLE_WRITE) as u64;
             self.tree
-                .write(node, offset, piece, info)
+                .write(node, write.offset + done, &piece, info)
                 .map_err(os_error)?;
         }
         self.refresh_at(node, &write.path);

@@ -70,16 +70,19 @@ impl Write {
         Cut { argument, word }
     }
 
-    /// The first `len` bytes, once the call has written them.
-    pub fn bytes(&self, caller: &Caller, len: u64) -> io::Result<Vec<u8>> {
+    /// `len` of its bytes after the first `skip`, once the call has written them.
+    pub fn bytes(&self, caller: &Caller, mut skip: u64, len: u64) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; len as usize];
         let Source::Memory { parts, .. } = &self.source else {
             let file = with_access(&self.path, || File::open(&self.path))?;
-            file.read_exact_at(&mut bytes, self.offset)?;
+            file.read_exact_at(&mut bytes, self.offset + skip)?;
             return Ok(bytes);
         };
         let mut rest = &mut bytes[..];
         for &(address, len) in parts {
+            let skipped = skip.min(len);
+            skip -= skipped;
+            let (address, len) = (address + skipped, len - skipped);
             let (part, after) = rest.split_at_mut(rest.len().min(len as usize));
             let gone = || io::Error::other("its memory can't be read");
             caller.read(address, part).ok_or_else(gone)?;

@@ -3,7 +3,7 @@
 use afterimage_prerequisites::require;
 
 use super::Shell;
-use crate::machine::fuse;
+use crate::machine::{fuse, ptrace};
 
 const SETUP: &str = "--setup 'mkdir a b; echo 1 > a/vote; : > b/log'";
 const HAS_VOTE: &str = "#!/bin/sh\n[ ! -s \"$2\" ] || grep -q 2 \"$1/a/vote\"\n";
@@ -47,8 +47,12 @@ fn the_sync_of_one_node_does_not_hide_the_missing_one_of_another() {
 fn syncfs_covers_one_disk() {
     require!(fuse());
     let options = format!("--disk a --disk b {SETUP} --profile ext4-ordered --check ./has-vote");
-    shell().test(&options, &voter("sync -f b/log"), 1);
-    shell().test(&options, &voter("sync -f a"), 0);
+    require!(ptrace());
+    for recorder in ["fuse", "ptrace"] {
+        let options = format!("{options} --recorder {recorder}");
+        shell().test(&options, &voter("sync -f b/log"), 1);
+        shell().test(&options, &voter("sync -f a"), 0);
+    }
 }
 
 #[test]

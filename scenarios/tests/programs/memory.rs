@@ -6,7 +6,7 @@ use afterimage_prerequisites::require;
 use afterimage_recorder::recording::Recording;
 
 use super::Shell;
-use crate::machine::fuse;
+use crate::machine::{fuse, ptrace};
 
 /// Writes the file `source`, in which each 64 KiB are different. It has more than the 32 MiB that
 /// are kept in memory.
@@ -20,29 +20,37 @@ fn shell() -> (Shell, Vec<u8>) {
     (shell, bytes)
 }
 
-fn copy(shell: &Shell) -> String {
-    let source = shell.path().join("source");
-    format!("dd if={} of=big bs=1M status=none", source.display())
-}
-
-/// One setup leaves its bytes where they are. The other deletes most of them, so the rest is copied.
+/// With FUSE, one setup leaves its bytes where they are. The other deletes many, so the rest is
+/// copied. With ptrace, the program copies the file in one call.
 #[test]
-fn a_large_setup_is_recorded_exactly_without_what_it_deleted() {
+fn a_large_file_is_recorded_exactly_without_what_the_setup_deleted() {
     require!(fuse());
+    require!(ptrace());
     let (shell, mut expected) = shell();
     expected[40_000..40_003].copy_from_slice(b"new");
-    let program =
-        "printf new | dd of=big bs=3 seek=40000 oflag=seek_bytes conv=notrunc status=none";
-    for (name, waste) in [("kept", ""), ("copied", "head -c 8M big >> gone;")] {
-        let setup = format!("echo SECRET > gone; {}; {waste} rm gone", copy(&shell));
+    let change = "printf new | dd of=big bs=3 seek=40000 oflag=seek_bytes conv=notrunc status=none";
+    let copy = format!("cp {} big;", shell.path().join("source").display());
+    for (name, recorder, setup, program) in [
+        ("kept", "fuse", &*copy, ""),
+        (
+            "copied",
+            "fuse",
+            &format!("{copy} head -c 8M big >> gone;"),
+            "",
+        ),
+        ("traced", "ptrace", "", &copy),
+    ] {
+        let options =
+            format!("--recorder {recorder} --setup 'echo SECRET > gone; {setup} rm gone'");
         let record =
-            format!("afterimage record -o {name}.rec --setup '{setup}' -- sh -c '{program}'");
+            format!("afterimage record -o {name}.rec {options} -- sh -c '{program} {change}'");
         // Without a state directory the file is not hashed, which is slow in an unoptimized build.
         shell.run_expecting(&format!("XDG_STATE_HOME= HOME= {record}"), 0);
         let whole = Recording::load(&shell.path().join(format!("{name}.rec"))).expect("it opens");
         assert!(!whole.written().starts_with(b"SECRET"));
+        let crash = whole.events.len();
         shell.run_expecting(
-            &format!("afterimage replay {name}.rec --crash 1 --into {name}"),
+            &format!("afterimage replay {name}.rec --crash {crash} --into {name}"),
             0,
         );
         assert!(fs::read(shell.path().join(name).join("big")).expect("a file") == expected);
@@ -69,17 +77,30 @@ fn a_search_after_write_back_is_incomplete() {
 #[test]
 fn a_program_that_never_ends_is_stopped_at_a_limit() {
     require!(fuse());
+    require!(ptrace());
     let shell = Shell::new();
-    let endless = "dd if=/dev/zero of=big bs=64K";
+    // If the limit fails, this fills no disk: the file stops growing at 64 MiB.
+    let endless =
+        "while :; do dd if=/dev/zero of=big bs=1M count=64 conv=notrunc status=none; done";
     let data = "the file data exceeds the limit of 1 MiB (--max-data)";
-    shell.refuses(&format!("test --max-data 1M -- {endless}"), 2, data);
-    shell.refuses(
-        &format!("test --max-data 1M --setup '{endless}' -- true"),
-        2,
-        data,
-    );
     let memory = "the memory limit of 1 KiB was reached (--max-memory)";
-    shell.refuses(&format!("test --max-memory 1K -- {endless}"), 2, memory);
+    for recorder in ["fuse", "ptrace"] {
+        for (arguments, expected) in [
+            (format!("--max-data 1M -- sh -c '{endless}'"), data),
+            (format!("--max-data 1M --setup '{endless}' -- true"), data),
+            (
+                "--max-data 1M --setup 'head -c 1100K /dev/zero > f' -- true".to_owned(),
+                data,
+            ),
+            (format!("--max-memory 1K -- sh -c '{endless}'"), memory),
+        ] {
+            shell.refuses(
+                &format!("test --recorder {recorder} {arguments}"),
+                2,
+                expected,
+            );
+        }
+    }
 }
 
 #[test]

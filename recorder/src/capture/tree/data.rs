@@ -9,7 +9,7 @@ use rustix::fs::FallocateFlags;
 
 use super::{Intent, Result, Tree};
 use crate::capture::content::Content;
-use crate::capture::log::WriteInfo;
+use crate::capture::log::{WHOLE_WRITE, WriteInfo};
 use crate::capture::node::{File, Kind};
 use crate::recording::{Allocate, By, Detail, FileId, Op};
 
@@ -165,20 +165,26 @@ impl Tree {
     /// `copy_file_range`: `from` and `to` are `(ino, offset)`. Returns the number of bytes copied.
     pub fn copy(&mut self, from: (u64, u64), to: (u64, u64), len: u64) -> Result<u64> {
         let ((from_ino, from_offset), (to_ino, to_offset)) = (from, to);
-        let mut bytes = self.read(from_ino, from_offset, len)?;
+        let left = self.content(from_ino)?.len().saturating_sub(from_offset);
+        let len = len.min(left);
         let write = Intent::Write {
             node: to_ino,
             offset: to_offset,
-            len: bytes.len() as u64,
+            len,
             continues: false,
         };
-        if let Some(short) = self.ask(write)? {
-            bytes.truncate(short as usize);
+        let len = self.ask(write)?.map_or(len, |short| short.min(len));
+        // In pieces, like a long `write`: `cp` copies a gigabyte in one call.
+        for done in (0..len).step_by(WHOLE_WRITE) {
+            let piece = (len - done).min(WHOLE_WRITE as u64);
+            let bytes = self.read(from_ino, from_offset + done, piece)?;
+            let info = WriteInfo {
+                by: By::Call,
+                continues: done > 0,
+            };
+            self.write(to_ino, to_offset + done, &bytes, info)?;
         }
-        if !bytes.is_empty() {
-            self.write(to_ino, to_offset, &bytes, WriteInfo::default())?;
-        }
-        Ok(bytes.len() as u64)
+        Ok(len)
     }
 
     /// `ranges`: `None` for the whole file.
