@@ -10,7 +10,7 @@ use std::path::Path;
 use rustix::fs::{Access, SeekFrom, access, seek};
 
 use super::mirror::Mirror;
-use crate::capture::log::{Caller, WriteInfo};
+use crate::capture::log::{Caller, WHOLE_WRITE, WriteInfo};
 use crate::capture::node::Kind;
 use crate::capture::notes;
 use crate::capture::tree::{ROOT, Tree};
@@ -46,7 +46,6 @@ fn next_difference(
     mut from: u64,
 ) -> io::Result<Option<(u64, Vec<u8>)>> {
     let content = tree.content(node).map_err(os_error)?;
-    let mut bytes = Vec::new();
     while from < content.len() {
         let mut data = content.next_data(from).unwrap_or(content.len());
         if data >= from + PAGE {
@@ -60,14 +59,24 @@ fn next_difference(
             break;
         }
         from = from.max(data / PAGE * PAGE);
-        bytes.resize(PIECE.min(content.len() - from) as usize, 0);
-        file.read_exact_at(&mut bytes, from)?;
-        if tree.read(node, from, PIECE).map_err(os_error)? != bytes {
+        if let Some(bytes) = difference_at((tree, node), file, from)? {
             return Ok(Some((from, bytes)));
         }
         from += PIECE;
     }
     Ok(None)
+}
+
+/// The file's bytes in the piece at `offset`, unless they are those of its node.
+fn difference_at(
+    (tree, node): (&Tree, u64),
+    file: &File,
+    offset: u64,
+) -> io::Result<Option<Vec<u8>>> {
+    let recorded = tree.read(node, offset, PIECE).map_err(os_error)?;
+    let mut bytes = vec![0; recorded.len()];
+    file.read_exact_at(&mut bytes, offset)?;
+    Ok((bytes != recorded).then_some(bytes))
 }
 
 pub fn os_error(errno: fuser::Errno) -> io::Error {
@@ -108,10 +117,17 @@ impl Mirror {
         }
         let is_behind = std::mem::take(&mut pin.is_behind);
         let mut from = 0;
-        while let Some((offset, bytes)) = next_difference((tree, node), &pin.file, from)? {
+        while let Some((offset, mut bytes)) = next_difference((tree, node), &pin.file, from)? {
+            from = offset + PIECE;
+            // Adjacent pieces go together, so that a store across their border stays one event.
+            while bytes.len() < WHOLE_WRITE
+                && let Some(more) = difference_at((tree, node), &pin.file, from)?
+            {
+                bytes.extend(more);
+                from += PIECE;
+            }
             tree.log.caller = Caller::default(); // The thread that stored is not known.
             tree.write_back(node, offset, &bytes).map_err(os_error)?;
-            from = offset + PIECE;
         }
         if from > 0 {
             if is_behind {

@@ -221,7 +221,10 @@ impl Mirror {
     /// that no process uses any more. `is_write`: large maps may be skipped.
     pub fn catch_up(&mut self, is_write: bool) {
         let mut deleted = 0;
-        for node in self.pins.keys().rev().copied().collect::<Vec<_>>() {
+        // Unlike the numbers of nodes, those of files do not depend on the order of a listing.
+        let mut nodes: Vec<u64> = self.pins.keys().copied().collect();
+        nodes.sort_by_key(|node| self.tree.file_id(*node).ok());
+        for node in nodes.into_iter().rev() {
             let pin = &self.pins[&node];
             let has_name = self.tree.node(node).is_ok_and(|of| !of.names.is_empty());
             let is_mapped = pin.mapped_as.is_some();

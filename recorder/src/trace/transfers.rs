@@ -222,6 +222,10 @@ impl Decoder<'_> {
             write.len = write.len.min(source.len().saturating_sub(position));
         }
         let may_wait = !source.is_file();
+        // Another print could empty the output before these bytes are read. Terminals refuse, too.
+        if may_wait && write.node.is_none() {
+            return refuse(libc::EINVAL);
+        }
         write.source = Source::Descriptor {
             len_argument,
             may_wait,

@@ -159,6 +159,13 @@ fn a_map_is_followed_once_it_is_writable() {
 }
 
 #[test]
+fn a_store_is_one_event_wherever_it_is() {
+    require!(ptrace());
+    let last = "write by=map 1024 x 'b' file=0 offset=65024\n";
+    assert!(events(case("wide-store")).ends_with(last));
+}
+
+#[test]
 fn a_store_that_is_seen_late_makes_the_search_incomplete() {
     require!(ptrace());
     let recording = run(case("large-map"), Backend::Ptrace);

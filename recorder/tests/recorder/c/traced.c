@@ -46,6 +46,11 @@ int main(int argc, char **argv) {
         close(file), unlink("nothing"), mprotect(map, 1, PROT_READ | PROT_WRITE);
         *map = 'b';
     }
+    if (IS("wide-store")) {
+        write(file, bytes, 1 << 17);
+        char *map = mmap(0, 1 << 17, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+        memset(map + (1 << 16) - 512, 'b', 1024);
+    }
     if (IS("large-map")) {
         for (int n = 0; n < 17; n++) write(file, bytes, sizeof bytes);
         char *map = mmap(0, 1, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
