@@ -17,7 +17,7 @@ use afterimage_recorder::recording::{End, Event, Frame, Outline, Recording};
 use afterimage_recorder::source::user_frame;
 use afterimage_recorder::{Program, record};
 
-use crate::machine::{fuse, stacks};
+use crate::machine::{recorder, stacks};
 
 /// Relative to the crate, where the tests run.
 const SOURCES: &str = "tests/source/languages";
@@ -156,7 +156,7 @@ fn a_line_of_a_runtime_is_not_shown_for_want_of_the_users() {
 }
 
 fn can_record(name: &str) -> Result<(), String> {
-    fuse().map_err(ToString::to_string)?;
+    recorder().map_err(ToString::to_string)?;
     stacks().and(program(name)).map(drop)
 }
 

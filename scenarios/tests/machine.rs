@@ -13,6 +13,11 @@ pub fn fuse() -> Result<(), &'static MountError> {
     MOUNTED.as_ref().map_or(Ok(()), Err)
 }
 
+/// Either of the two ways to record a program.
+pub fn recorder() -> Result<(), String> {
+    fuse().or_else(|_| ptrace())
+}
+
 /// The right to trace a child process.
 pub fn ptrace() -> Result<(), String> {
     let dir = tempfile::tempdir().unwrap();

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use afterimage_prerequisites::require;
 use serde_json::{Value, json};
 
-use crate::machine::{browser, fuse};
+use crate::machine::{browser, recorder};
 use crate::shell::Shell;
 
 /// Helper functions for the scripts in `page/`.
@@ -109,7 +109,7 @@ const CHECK: &str = "check() {
 
 #[test]
 fn the_page_of_a_program_works_in_a_browser() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let tested = shell
         .command("test --html page.html")
@@ -145,7 +145,7 @@ fn the_page_of_a_program_works_in_a_browser() {
 
 #[test]
 fn the_page_shows_failures_after_io_faults() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let program = "echo new > '<i>'; sync '<i>'; mv '<i>' data; sync .";
     let tested = shell

@@ -22,7 +22,7 @@ use afterimage_prerequisites::require;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::machine::{fuse, ptrace};
+use crate::machine::{ptrace, recorder};
 
 /// Saves three versions of a file, each renamed into place. `./save sync sync` syncs the file and
 /// the directory. `:`, the shell's no-op, leaves a sync out, so `./save : :` has two bugs.
@@ -112,7 +112,7 @@ impl Shell {
 
 #[test]
 fn the_missing_syncs_are_named_for_other_programs() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let report = shell.test("--check ./check", "./save : :", 1);
     let causes = report["causes"].as_array().expect("a list");
@@ -137,7 +137,7 @@ fn the_missing_syncs_are_named_for_other_programs() {
 
 #[test]
 fn with_both_syncs_nothing_is_found() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let report = shell.test("--check ./check", "./save sync sync", 0);
     assert_eq!(report["causes"], serde_json::json!([]), "{report}");
@@ -147,7 +147,7 @@ fn with_both_syncs_nothing_is_found() {
 /// Failures that `--known` sets aside are reported by a shard, and again by `merge`.
 #[test]
 fn known_failures_are_counted() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script(
         "known",
@@ -168,7 +168,7 @@ fn known_failures_are_counted() {
 
 #[test]
 fn states_that_differ_only_in_unread_files_share_one_check() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script(
         "noisy",
@@ -194,7 +194,7 @@ $(dirname $0)/save sync sync
 /// A check server may delete files of the previous state, as a database does that is closed late.
 #[test]
 fn a_server_may_clean_up_one_state_when_it_has_the_next() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script(
         "serve",
@@ -214,7 +214,7 @@ done
 /// trusts what only the cache has, and deletes the journal. `$1` is how it syncs the log.
 #[test]
 fn a_recovery_that_trusts_the_cache_is_found_by_a_second_crash() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script(
         "add",
@@ -246,7 +246,7 @@ fi
 /// Each first crash belongs to one shard, with all that may follow it.
 #[test]
 fn the_shards_of_a_search_find_what_takes_two_crashes() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script("save", "#!/bin/sh\necho 1 > a; sync a; sync .; echo 1\n");
     let check = "#!/bin/sh\ncd $1\n[ ! -e b ] || [ -s b ] || { echo 'b is empty'; exit 1; }\n\
@@ -264,7 +264,7 @@ fn the_shards_of_a_search_find_what_takes_two_crashes() {
 /// has the recorder's library.
 #[test]
 fn a_search_that_stops_among_the_second_crashes_is_not_complete() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let check = "#!/bin/sh\ncase $LD_PRELOAD in */preload.so*) mkdir once && kill -INT $PPID; esac\n\
                  echo opened >> $1/log\n";
@@ -277,7 +277,7 @@ fn a_search_that_stops_among_the_second_crashes_is_not_complete() {
 /// does it, when the server asks for it.
 #[test]
 fn ctrl_c_does_not_kill_the_server_and_leaves_a_report() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let serve = "#!/bin/sh\nwhile read -r _; do\n\
                  [ $((asked += 1)) -ne 5 ] || { echo > now; read -r _ < sent; }\necho ok\ndone\n";
@@ -296,7 +296,7 @@ fn ctrl_c_does_not_kill_the_server_and_leaves_a_report() {
 /// Slurm sends SIGTERM to all processes of a job. Here the fifth check does that.
 #[test]
 fn a_check_that_sigterm_kills_is_not_a_finding() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     // The tool has the signal once it prints its note.
     let check = "#!/bin/sh\ncat $1/* > /dev/null\necho >> asked\n[ $(wc -l < asked) = 5 ] || exit 0\n\
@@ -315,7 +315,7 @@ fn a_check_that_sigterm_kills_is_not_a_finding() {
 /// The server's child holds a lock as long as it lives.
 #[test]
 fn a_server_that_hangs_in_its_answer_is_killed_with_its_children() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script("serve", "#!/bin/sh\nprintf o\nflock -s lock sleep 30\n");
     let line = "test --check-limit 200ms --server ./serve -- ./save : :";
@@ -326,7 +326,7 @@ fn a_server_that_hangs_in_its_answer_is_killed_with_its_children() {
 /// The server sends SIGINT until `afterimage` has exited. It holds a lock as long as it lives.
 #[test]
 fn a_second_ctrl_c_leaves_no_server_running() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let serve = "#!/bin/sh\nexec 9> lock\nflock 9\nwhile kill -INT $PPID; do :; done\nsleep 30\n";
     shell.script("serve", serve);
@@ -336,7 +336,7 @@ fn a_second_ctrl_c_leaves_no_server_running() {
 
 #[test]
 fn a_server_that_dies_says_why() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script("serve", "#!/bin/sh\necho 'no module kv' >&2\nexit 1\n");
     let line = "test --server ./serve -- ./save : :";
@@ -345,7 +345,7 @@ fn a_server_that_dies_says_why() {
 
 #[test]
 fn a_recording_with_a_dangling_reference_is_refused() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.run("afterimage record --setup 'echo 1 > old' -o save.rec -- ./save : :");
     for damage in [
@@ -364,7 +364,7 @@ fn a_recording_with_a_dangling_reference_is_refused() {
 /// Uses awk, because a shell would correct a wrong `PWD`.
 #[test]
 fn a_program_finds_its_directory_in_pwd() {
-    require!(fuse());
+    require!(recorder());
     let program = r#"awk 'BEGIN { print 1 > (ENVIRON["PWD"] "/a") }'"#;
     Shell::new().test("", program, 0);
 }
@@ -381,7 +381,7 @@ fn kill_replaces_braces_with_the_directory() {
 /// is a command, followed by the beginning of its output.
 #[test]
 fn commands_print_what_the_tutorial_shows() {
-    require!(fuse());
+    require!(recorder());
     require!(afterimage_prerequisites::program("python3"));
     let text = include_str!("../../docs/tutorial.md");
     let shell = Shell::new();
@@ -408,7 +408,7 @@ fn commands_print_what_the_tutorial_shows() {
 
 #[test]
 fn the_files_of_a_crash_are_laid_out() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.run_expecting("afterimage record -o save.rec -- ./save : :", 0);
     let report = shell.json("afterimage explore save.rec --check ./check --json -", 1);
@@ -420,7 +420,7 @@ fn the_files_of_a_crash_are_laid_out() {
 
 #[test]
 fn files_are_laid_out_with_their_recorded_permissions_whatever_the_umask() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let setup = "--setup 'umask 022; mkdir d; touch d/f'";
     shell.run_expecting(
@@ -439,7 +439,7 @@ fn files_are_laid_out_with_their_recorded_permissions_whatever_the_umask() {
 
 #[test]
 fn the_shards_of_a_search_add_up() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.run("afterimage record -o save.rec -- ./save : :");
     let explore = "afterimage explore save.rec --check ./check";
@@ -494,7 +494,7 @@ fn a_program_is_killed_at_an_operation() {
 
 #[test]
 fn each_error_is_explained_in_one_line() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     // Checks that fail only once: on call 2, a trial without a crash, or on call 5, in the search.
     for call in ["2", "5"] {

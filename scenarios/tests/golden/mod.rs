@@ -12,7 +12,7 @@ use afterimage_prerequisites::require;
 use afterimage_sim::plan::seed_file::SeedFile;
 use serde_json::{Deserializer, Value};
 
-use crate::machine::fuse;
+use crate::machine::recorder;
 use crate::shell::Shell;
 
 /// Objects whose keys depend on what a run happened to do.
@@ -154,7 +154,7 @@ fn commands_keep_their_statuses_and_report_fields() {
 
 #[test]
 fn commands_that_record_keep_their_statuses_and_report_fields() {
-    require!(fuse());
+    require!(recorder());
     check_cases(records);
 }
 

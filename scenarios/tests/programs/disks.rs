@@ -3,7 +3,7 @@
 use afterimage_prerequisites::require;
 
 use super::Shell;
-use crate::machine::{fuse, ptrace};
+use crate::machine::{ptrace, recorder};
 
 const SETUP: &str = "--setup 'mkdir a b; echo 1 > a/vote; : > b/log'";
 const HAS_VOTE: &str = "#!/bin/sh\n[ ! -s \"$2\" ] || grep -q 2 \"$1/a/vote\"\n";
@@ -21,7 +21,7 @@ fn shell() -> Shell {
 
 #[test]
 fn the_sync_of_one_node_does_not_hide_the_missing_one_of_another() {
-    require!(fuse());
+    require!(recorder());
     let shell = shell();
     let record = format!(
         "afterimage record -o r.rec {SETUP} -- {}",
@@ -45,10 +45,10 @@ fn the_sync_of_one_node_does_not_hide_the_missing_one_of_another() {
 
 #[test]
 fn syncfs_covers_one_disk() {
-    require!(fuse());
+    require!(recorder());
     let options = format!("--disk a --disk b {SETUP} --profile ext4-ordered --check ./has-vote");
     require!(ptrace());
-    for recorder in ["fuse", "ptrace"] {
+    for recorder in ["auto", "ptrace"] {
         let options = format!("{options} --recorder {recorder}");
         shell().test(&options, &voter("sync -f b/log"), 1);
         shell().test(&options, &voter("sync -f a"), 0);
@@ -57,7 +57,7 @@ fn syncfs_covers_one_disk() {
 
 #[test]
 fn a_move_to_another_disk_and_a_wrong_name_are_refused() {
-    require!(fuse());
+    require!(recorder());
     let program = voter("mv b/log a/log");
     shell().refuses(&format!("test --disk a {SETUP} -- {program}"), 2, "EXDEV");
     shell().refuses(

@@ -6,7 +6,7 @@ use afterimage_recorder::{Outcome, Test};
 use serde_json::{Value, json};
 
 use super::Shell;
-use crate::machine::fuse;
+use crate::machine::recorder;
 
 const OLD_OR_NEW: &str = r#"#!/bin/sh
 case $(tr -d ' ' < "$1/data") in
@@ -63,7 +63,7 @@ fn left_out(report: &Value) -> String {
 
 #[test]
 fn a_program_that_stops_at_each_error_passes() {
-    require!(fuse());
+    require!(recorder());
     let shell = shell(&format!("set -e; {WRITE}; {PUBLISH}"));
     let report = shell.test(
         &format!("{REPLACES} --faults all --require-complete"),
@@ -80,7 +80,7 @@ fn a_program_that_stops_at_each_error_passes() {
 
 #[test]
 fn an_ignored_short_write_is_reported_and_can_be_repeated() {
-    require!(fuse());
+    require!(recorder());
     let shell = shell(&format!("{WRITE}; {PUBLISH}"));
     let run = |faults: &str| {
         let options = format!("{REPLACES} --faults {faults} --json r.json --html r.html");
@@ -116,7 +116,7 @@ fn an_ignored_short_write_is_reported_and_can_be_repeated() {
 
 #[test]
 fn freeing_space_helps_and_waiting_for_it_is_no_hang() {
-    require!(fuse());
+    require!(recorder());
     let options = format!("{REPLACES} --faults full");
     let retry = |between| format!("{WRITE} || {{ {between}; {WRITE}; }}; {PUBLISH}");
     assert_eq!(
@@ -136,7 +136,7 @@ fn freeing_space_helps_and_waiting_for_it_is_no_hang() {
 
 #[test]
 fn a_file_that_is_rewritten_in_place_is_lost_on_a_full_disk() {
-    require!(fuse());
+    require!(recorder());
     let report = test("echo new > data", &format!("{REPLACES} --faults full"), 1);
     assert_eq!(findings(&report), ["damaged: write data"]);
     let finding = &report["io_faults"]["findings"][0];
@@ -147,7 +147,7 @@ fn a_file_that_is_rewritten_in_place_is_lost_on_a_full_disk() {
 
 #[test]
 fn a_failed_read_is_not_the_end_of_the_file() {
-    require!(fuse());
+    require!(recorder());
     let program = format!("sed s/old/new/ data > t; {PUBLISH}");
     let report = test(&program, &format!("{REPLACES} --faults eio@read1"), 1);
     assert_eq!(findings(&report), ["wrong-result: read data"]);
@@ -155,7 +155,7 @@ fn a_failed_read_is_not_the_end_of_the_file() {
 
 #[test]
 fn failed_syncs_that_are_ignored_or_retried_lose_data() {
-    require!(fuse());
+    require!(recorder());
     let program = "echo new > t; sync t || sync t; mv t data; sync .; echo saved";
     let report = test(program, &format!("{REPLACES} --faults fsync"), 1);
     let expected = ["power-cut: fsync t", "power-cut: fsync directory ."];
@@ -164,7 +164,7 @@ fn failed_syncs_that_are_ignored_or_retried_lose_data() {
 
 #[test]
 fn a_restart_must_not_build_on_the_pages_of_a_failed_sync() {
-    require!(fuse());
+    require!(recorder());
     let append = |len| format!("set -e; printf %{len}s >> log; sync log; wc -c < log");
     let options = format!("{APPENDS} --faults fsync");
     let report = test(&append(5000), &options, 1);
@@ -186,7 +186,7 @@ fn a_restart_must_not_build_on_the_pages_of_a_failed_sync() {
 
 #[test]
 fn what_fails_without_the_fault_is_not_reported_again() {
-    require!(fuse());
+    require!(recorder());
     let options = format!("{REPLACES} --faults fsync");
     let report = test(
         "set -e; echo new > t; sync t; mv t data; echo saved",
@@ -210,7 +210,7 @@ fn what_fails_without_the_fault_is_not_reported_again() {
 
 #[test]
 fn an_error_path_may_hang_or_stop_the_next_start_or_be_unsafe() {
-    require!(fuse());
+    require!(recorder());
     let on_error = |handler| {
         let program = format!(
             "set -e; [ ! -e broken ]; echo new > t; sync t; mv t data || {handler}; sync .; echo saved"
@@ -232,7 +232,7 @@ fn an_error_path_may_hang_or_stop_the_next_start_or_be_unsafe() {
 
 #[test]
 fn faults_that_were_not_tried_do_not_pass() {
-    require!(fuse());
+    require!(recorder());
     let program = format!("set -e; echo new > t; {PUBLISH}");
     let report = test(&program, &format!("{REPLACES} --faults eio@rename2"), 3);
     assert!(left_out(&report).contains("1 of 1 I/O fault: the program did not make that call"));
@@ -252,7 +252,7 @@ fn faults_that_were_not_tried_do_not_pass() {
 
 #[test]
 fn shards_divide_the_faults_of_a_recording() {
-    require!(fuse());
+    require!(recorder());
     let shell = shell(&format!("echo new > t; {PUBLISH}"));
     shell.run_expecting(
         "afterimage record --setup 'echo old > data' -o r.rec -- ./program",
@@ -277,7 +277,7 @@ fn shards_divide_the_faults_of_a_recording() {
 
 #[test]
 fn the_library_injects_faults_too() {
-    require!(fuse());
+    require!(recorder());
     let test = Test::new(["sh", "-c", "echo new > t; sync t; mv t data; sync ."])
         .setup("echo old > data")
         .check(|dir, _| match std::fs::read(dir.join("data")).as_deref() {
@@ -298,7 +298,7 @@ fn the_library_injects_faults_too() {
 
 #[test]
 fn a_mapped_page_may_have_been_stored_again_unseen() {
-    require!(fuse());
+    require!(recorder());
     require!(afterimage_prerequisites::program("python3"));
     let program = |on_error| {
         format!(

@@ -8,7 +8,7 @@ use afterimage_prerequisites::{program, require};
 use serde_json::{Value, json};
 
 use super::Shell;
-use crate::machine::{fuse, namespaces};
+use crate::machine::{namespaces, recorder};
 
 const WITHOUT: &str = "AFTERIMAGE_NO_NAMESPACES=1";
 /// Few states, for checks that start slowly.
@@ -43,7 +43,7 @@ fn notes(report: &Value) -> String {
 
 #[test]
 fn absolute_paths_and_links_lead_to_the_state() {
-    require!(fuse());
+    require!(recorder());
     require!(namespaces());
     let shell = with_links();
     shell.run_expecting("afterimage record -o safe.rec -- ./link sync", 0);
@@ -67,7 +67,7 @@ fn absolute_paths_and_links_lead_to_the_state() {
 /// The recovery rewrites a file in place, through the stored path.
 #[test]
 fn a_recovery_through_the_stored_path_gets_a_second_crash() {
-    require!(fuse());
+    require!(recorder());
     require!(namespaces());
     let shell = with_links();
     let recover = "[ -s \"$2\" ] || exit 0\necho data > \"$path/v1\"\n";
@@ -81,7 +81,7 @@ fn a_recovery_through_the_stored_path_gets_a_second_crash() {
 
 #[test]
 fn a_check_finds_nothing_of_the_previous_one() {
-    require!(fuse());
+    require!(recorder());
     require!(namespaces());
     let shell = Shell::new();
     let check = r#"#!/bin/sh
@@ -98,7 +98,7 @@ echo | tee "$1.log" "$1/new" >> "$1/path"; echo more >> "$1/path"; chmod +x "$2"
 /// The directory has enough files to be reused as a whole.
 #[test]
 fn what_a_check_has_mounted_is_gone_in_the_next() {
-    require!(fuse());
+    require!(recorder());
     require!(namespaces());
     let shell = Shell::new();
     shell.script(
@@ -115,7 +115,7 @@ fn what_a_check_has_mounted_is_gone_in_the_next() {
 /// Each daemon holds the lock as long as it lives, so the next check can't get it.
 #[test]
 fn no_daemon_outlives_its_check() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let daemon = "#!/bin/sh\nexec 9> lock\nflock -n 9 || { echo 'it lives'; exit 1; }\n\
                   (setsid sh -c 'echo > started; tail -f /dev/null & wait' &)\n\
@@ -139,7 +139,7 @@ fn no_daemon_outlives_its_check() {
 
 #[test]
 fn without_namespaces_the_report_says_so() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let check = r#"--check '[ "$AFTERIMAGE_JOB" -lt 2 ] && ls "$1" >&3 #'"#;
     let line = format!("{WITHOUT} afterimage test --jobs 2 {check} --json - -- touch a 3> seen");
@@ -150,14 +150,14 @@ fn without_namespaces_the_report_says_so() {
 /// Checks name their temporary files after `$$`.
 #[test]
 fn checks_of_different_jobs_have_different_process_ids() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.test("--jobs 2 --check 'mkdir tmp.$$ #'", "./save : :", 0);
 }
 
 #[test]
 fn a_check_that_needs_the_processes_of_the_host_runs_without_namespaces() {
-    require!(fuse());
+    require!(recorder());
     require!(namespaces());
     let shell = Shell::new();
     let check = format!("grep -q PATH= /proc/{}/environ", std::process::id());
@@ -177,7 +177,7 @@ server.listen()' "$1" "$3"
 
 #[test]
 fn the_network_is_that_of_the_host_unless_a_private_one_is_asked_for() {
-    require!(fuse());
+    require!(recorder());
     require!(namespaces());
     require!(program("python3"));
     let shell = Shell::new();
@@ -197,7 +197,7 @@ fn the_network_is_that_of_the_host_unless_a_private_one_is_asked_for() {
 /// The server keeps its address, so it is certain to be seen.
 #[test]
 fn checks_with_the_same_address_run_one_at_a_time() {
-    require!(fuse());
+    require!(recorder());
     require!(namespaces());
     require!(program("python3"));
     let shell = Shell::new();
@@ -224,7 +224,7 @@ fn checks_with_the_same_address_run_one_at_a_time() {
 /// The third call is the first of the search.
 #[test]
 fn a_check_that_finds_its_address_in_use_is_repeated_alone() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let check = "#!/bin/sh\nmkdir 1 || mkdir 2 || ! mkdir 3 || \
                  { echo 'bind: Address already in use'; exit 1; }\nls \"$1\"\n";
@@ -236,7 +236,7 @@ fn a_check_that_finds_its_address_in_use_is_repeated_alone() {
 /// Root tries this as `nobody`, who gets a user namespace.
 #[test]
 fn an_ordinary_user_stays_who_it_is() {
-    require!(fuse());
+    require!(recorder());
     require!(namespaces());
     let shell = with_links();
     shell.run_expecting("chmod 777 .; afterimage record -o a.rec -- ./link sync", 0);

@@ -5,7 +5,7 @@ use afterimage_recorder::{Outcome, Test};
 use serde_json::Value;
 
 use super::Shell;
-use crate::machine::fuse;
+use crate::machine::recorder;
 
 /// A quick search.
 const QUICK: &str = "--jobs 1 --profile ext4-ordered";
@@ -25,7 +25,7 @@ fn texts(causes: &Value, pointer: &str) -> Vec<String> {
 
 #[test]
 fn both_syncs_are_found_by_any_number_of_jobs_and_shards() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.run_expecting("afterimage record -o a.rec -- ./save : :", 0);
     let explore = "afterimage explore a.rec --observe 'cat settings' --profile ext4-ordered";
@@ -49,7 +49,7 @@ fn both_syncs_are_found_by_any_number_of_jobs_and_shards() {
 /// The file with `1` in it passes before `2` is printed, and the same file fails afterwards.
 #[test]
 fn a_verdict_is_not_reused_after_the_next_acknowledgement() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let script = "echo 1; echo 2 > new; sync new; mv new f; echo 2";
     let options = "--setup 'echo 1 > f' --observe 'cat f'";
@@ -63,7 +63,7 @@ fn a_verdict_is_not_reused_after_the_next_acknowledgement() {
 
 #[test]
 fn sqlite_needs_to_sync_its_directory() {
-    require!(fuse());
+    require!(recorder());
     require!(program("sqlite3"));
     let shell = Shell::new();
     let options =
@@ -81,7 +81,7 @@ fn sqlite_needs_to_sync_its_directory() {
 
 #[test]
 fn several_commits_per_line_need_an_option_that_excuses_no_emptied_file() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let strict = "--setup 'echo 0 > f' --observe 'cat f'";
     let lenient = format!("{strict} --in-between");
@@ -106,7 +106,7 @@ fn several_commits_per_line_need_an_option_that_excuses_no_emptied_file() {
 
 #[test]
 fn an_observer_that_would_pass_anything_is_refused() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     for (observer, why) in [
         ("true", "prints nothing for the program's files and for an"),
@@ -128,7 +128,7 @@ fn an_observer_that_would_pass_anything_is_refused() {
 /// It changes only after the first looks, as the time of day does.
 #[test]
 fn output_that_varies_slowly_is_no_finding() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let late = shell.path().join("late").display().to_string();
     let script = format!("[ -e new ] && echo late > {late}; cat settings {late}; true");
@@ -139,7 +139,7 @@ fn output_that_varies_slowly_is_no_finding() {
 
 #[test]
 fn a_missing_file_at_the_start_does_not_excuse_a_damaged_one() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let dump = "[ -e f ] || { echo no file >&2; exit 1; }; grep . f || { echo empty >&2; exit 1; }";
     // It is found beside the user, although it runs in the directory.
@@ -153,7 +153,7 @@ fn a_missing_file_at_the_start_does_not_excuse_a_damaged_one() {
 
 #[test]
 fn a_pass_says_what_the_observer_could_not_show() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let options = "--setup 'echo 0 > f' --observe 'cat f'";
     let constant = observe(&shell, options, "echo 1 > other; echo 1", 0);
@@ -166,7 +166,7 @@ fn a_pass_says_what_the_observer_could_not_show() {
 
 #[test]
 fn the_observer_is_the_recovery_that_a_second_crash_interrupts() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let options = "--setup 'echo 0 > old' --observe './dump | sort' --depth 2 --level 1";
     let script = "echo 1 > other; sync other .; echo 1";
@@ -184,7 +184,7 @@ fn the_observer_is_the_recovery_that_a_second_crash_interrupts() {
 
 #[test]
 fn a_test_has_the_options_of_the_command_line() {
-    require!(fuse());
+    require!(recorder());
     let test = |sync: &str| {
         let script = format!("echo 2 > new; sync new; mv new $NAME; {sync}; echo 2");
         let test = Test::new(["sh", "-c", &script]).env("NAME", "f");
@@ -213,7 +213,7 @@ fn a_test_has_the_options_of_the_command_line() {
 
 #[test]
 fn what_a_run_with_a_fault_leaves_is_not_taken_as_right() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let options = "--setup 'echo 0 > f' --observe 'cat f' --level 1 --faults full";
     let steps = |write: &str| {

@@ -7,7 +7,7 @@ use afterimage_recorder::{Outcome, Test};
 use serde_json::Value;
 
 use super::Shell;
-use crate::machine::fuse;
+use crate::machine::recorder;
 
 /// Tests a script on `a`, on `twin` with the same bytes, and on `b`. The originals must stay.
 #[track_caller]
@@ -28,7 +28,7 @@ fn test(script: &str, status: i32) -> Value {
 
 #[test]
 fn a_file_that_can_be_lost_is_found() {
-    require!(fuse());
+    require!(recorder());
     for (script, kind, says) in [
         // Its twin is no stand-in.
         ("sed -i s/o/x/ a", "missing-sync", "the old a is lost"),
@@ -60,7 +60,7 @@ fn a_file_that_can_be_lost_is_found() {
 
 #[test]
 fn safe_replacements_pass() {
-    require!(fuse());
+    require!(recorder());
     for script in [
         "for v in 1 2 3; do echo $v > n; sync n; mv n a; done",
         "mv a a~; echo 1 > a",
@@ -76,7 +76,7 @@ fn safe_replacements_pass() {
 
 #[test]
 fn gzip_needs_its_option() {
-    require!(fuse());
+    require!(recorder());
     require!(program("gzip"));
     assert_eq!(test("gzip b", 1)["causes"][0]["missing"]["sync"], "b.gz");
     assert_eq!(test("gzip --synchronous a b", 0)["complete"], true);
@@ -84,7 +84,7 @@ fn gzip_needs_its_option() {
 
 #[test]
 fn what_cannot_be_compared_neither_passes_nor_fails() {
-    require!(fuse());
+    require!(recorder());
     let left_out = |script, status| test(script, status)["coverage"]["left_out"].to_string();
     for (script, why) in [
         ("cp a new", "changes no file that was there"),
@@ -103,7 +103,7 @@ fn what_cannot_be_compared_neither_passes_nor_fails() {
 
 #[test]
 fn sqlite_has_a_recovery_of_its_own() {
-    require!(fuse());
+    require!(recorder());
     require!(program("sqlite3"));
     let shell = Shell::new();
     for mode in ["delete", "persist", "wal"] {
@@ -120,7 +120,7 @@ fn sqlite_has_a_recovery_of_its_own() {
 
 #[test]
 fn a_recording_is_explored_in_shards_without_running_its_command() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.run_expecting(
         "afterimage record -o a.rec --copy save -- sed -i s/v/w/ save",
@@ -138,7 +138,7 @@ fn a_recording_is_explored_in_shards_without_running_its_command() {
 
 #[test]
 fn a_copy_is_faithful_and_does_not_lead_back_to_the_originals() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let make = r#"mkdir -p 'my files/ro' && cd 'my files' && printf '\357\273\277é\r\n' > ' ü.txt'
         echo 1 > ./-n; ln ./-n hard; ln -s ./-n soft; ln -s "$PWD/hard" full; ln -s ../check out
@@ -174,7 +174,7 @@ fn a_line_break_in_a_name_does_not_cut_the_message() {
 
 #[test]
 fn data_that_looks_like_a_script_is_not_the_original() {
-    require!(fuse());
+    require!(recorder());
     require!(program("perl"));
     let shell = Shell::new();
     shell.script("notes", "1\n");
@@ -191,7 +191,7 @@ fn data_that_looks_like_a_script_is_not_the_original() {
 
 #[test]
 fn what_cannot_be_copied_is_named() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let make =
         r#"mkdir d e f g; touch d/save "e/$(printf 'caf\351')"; ln -s ../d f/l; ln -s ../../x g/l"#;
@@ -218,7 +218,7 @@ fn what_cannot_be_copied_is_named() {
 
 #[test]
 fn a_test_with_a_copy_needs_no_check() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let sed = || Test::new(["sed", "-i", "s/v/w/", "save"]);
     let outcome = |test: Test| test.report().expect("it runs").0.outcome(true);
@@ -241,7 +241,7 @@ fn a_test_with_a_copy_needs_no_check() {
 
 #[test]
 fn a_formatter_that_truncates_its_file_on_a_full_disk_is_found() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script("f", "1\n");
     let test = |script: &str, status| {

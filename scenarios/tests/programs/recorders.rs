@@ -4,7 +4,7 @@ use std::process::{Command, Output};
 
 use afterimage_prerequisites::require;
 
-use crate::machine::ptrace;
+use crate::machine::{fuse, ptrace};
 
 fn test(variables: &[(&str, &str)], options: &[&str]) -> (Output, String) {
     let dir = tempfile::tempdir().unwrap();
@@ -29,6 +29,13 @@ fn the_option_beats_the_variable_and_the_report_names_the_back_end() {
         "{text}"
     );
     assert!(text.contains(r#"op=Create { path: "a""#), "{text}");
+}
+
+#[test]
+fn fuse_is_preferred() {
+    require!(fuse());
+    let (_, text) = test(&[("AFTERIMAGE_RECORDER", "auto")], &["--json=-"]);
+    assert!(text.contains(r#""recorder": "fuse""#), "{text}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::fs;
 use afterimage_prerequisites::require;
 
 use super::Shell;
-use crate::machine::fuse;
+use crate::machine::recorder;
 
 /// Counts its runs, and interrupts the command at the fifth. The file `pid` tells it whom.
 const INTERRUPTS: &str = "#!/bin/sh
@@ -16,7 +16,7 @@ exec ./check \"$@\"
 
 #[test]
 fn a_stopped_search_is_resumed_without_its_passed_checks() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script("interrupts", INTERRUPTS);
     let command = |options: &str, program: &str| {
@@ -70,7 +70,7 @@ fn a_stopped_search_is_resumed_without_its_passed_checks() {
 
 #[test]
 fn a_search_ends_after_max_findings() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let all = shell.test("--check ./check", "./save : :", 1);
     let first = shell.test("--check ./check --max-findings 1", "./save : :", 1);

@@ -3,7 +3,7 @@
 use afterimage_prerequisites::{program, require};
 
 use super::Shell;
-use crate::machine::fuse;
+use crate::machine::recorder;
 
 const PAGE: &str = include_str!("../../../docs/checks.md");
 /// The first file is safe. The second may be empty or missing.
@@ -37,28 +37,28 @@ fn run_example(language: &str) {
 
 #[test]
 fn the_loop_in_python_works() {
-    require!(fuse());
+    require!(recorder());
     require!(program("python3"));
     run_example("python");
 }
 
 #[test]
 fn the_loop_in_node_works() {
-    require!(fuse());
+    require!(recorder());
     require!(program("node"));
     run_example("js");
 }
 
 #[test]
 fn the_loop_in_go_works() {
-    require!(fuse());
+    require!(recorder());
     require!(program("go"));
     run_example("go");
 }
 
 #[test]
 fn the_loop_in_java_works() {
-    require!(fuse());
+    require!(recorder());
     require!(program("javac"));
     run_example("java");
 }

@@ -7,7 +7,7 @@ use afterimage_recorder::recording::Recording;
 use serde_json::{Value, json};
 
 use super::Shell;
-use crate::machine::fuse;
+use crate::machine::recorder;
 
 /// One acknowledged write, with and without its syncs.
 const SAFE: &str = "sh -c 'echo 1 > a; sync a .; echo saved'";
@@ -35,7 +35,7 @@ impl Shell {
 
 #[test]
 fn a_pass_says_what_was_tried_and_what_was_not() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::for_one_file();
     let options = "--require-complete --check ./has-a --json r.json --html r.html";
     let text = shell.text(&format!("afterimage test {options} -- {SAFE}"), 0);
@@ -53,7 +53,7 @@ fn a_pass_says_what_was_tried_and_what_was_not() {
 
 #[test]
 fn a_search_that_tested_nothing_does_not_pass() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::for_one_file();
     let options = "--time 1ns --check ./has-a --shard 0/1 --json 0.json";
     let test = format!("afterimage test {options} -- {UNSAFE}");
@@ -66,7 +66,7 @@ fn a_search_that_tested_nothing_does_not_pass() {
 /// The check fails while it is recorded for the second crash, which leaves that recovery untested.
 #[test]
 fn an_incomplete_search_passes_unless_a_complete_one_is_required() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::for_one_file();
     let picky = "#!/bin/sh\ncase $LD_PRELOAD in */preload.so*) exit 1; esac\nexec ./has-a \"$@\"\n";
     shell.script("picky", picky);
@@ -86,7 +86,7 @@ fn an_incomplete_search_passes_unless_a_complete_one_is_required() {
 /// The only acknowledgement falls to one of the shards.
 #[test]
 fn merged_shards_cover_what_the_whole_search_covers() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::for_one_file();
     shell.run_expecting(&format!("afterimage record -o a.rec -- {SAFE}"), 0);
     for shard in 0..2 {
@@ -147,7 +147,7 @@ fn reports_without_coverage_are_merged_and_claim_none() {
 
 #[test]
 fn a_check_that_times_out_once_is_repeated_and_counted() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::for_one_file();
     let slow = "#!/bin/sh\necho >> calls\n[ $(wc -l < calls) -ne 4 ] || exec tail -f /dev/null\n\
                 exec ./has-a \"$@\"\n";
@@ -160,7 +160,7 @@ fn a_check_that_times_out_once_is_repeated_and_counted() {
 /// The first hang outlasts the time limit, so only its repeat may follow.
 #[test]
 fn no_check_starts_after_the_time_limit() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let hang = "#!/bin/sh\n[ ! -s $1/b ] || exit 0\necho >> hangs\nexec tail -f /dev/null\n";
     shell.script("hang", hang);
@@ -174,7 +174,7 @@ fn no_check_starts_after_the_time_limit() {
 
 #[test]
 fn a_check_that_ignores_the_directory_gets_a_warning() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::for_one_file();
     let ignores = shell.test("--check './has-a && echo fine'", UNSAFE, 0);
     assert!(ignores["warnings"].to_string().contains("never opened"));
@@ -191,7 +191,7 @@ fn a_check_that_ignores_the_directory_gets_a_warning() {
 
 #[test]
 fn only_the_command_of_an_own_unchanged_recording_is_run() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.run_expecting("afterimage record -o own.rec -- sh -c 'echo data > a'", 0);
     // An edit of the file's text would only spoil its checksum.
@@ -217,7 +217,7 @@ fn only_the_command_of_an_own_unchanged_recording_is_run() {
 
 #[test]
 fn the_recordings_of_different_programs_are_both_kept() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::for_one_file();
     let reports = [UNSAFE, "sh -c 'echo 11 > a; echo other'"]
         .map(|program| shell.test("--profile ext4-ordered --check ./has-a", program, 1));
@@ -232,7 +232,7 @@ fn the_recordings_of_different_programs_are_both_kept() {
 
 #[test]
 fn the_text_of_a_program_stays_text() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let program = "#!/bin/sh\necho 1 > 'a\n::error::name'\necho '/*JS*/ <!--DATA--> ##[error]'\n";
     shell.script("program", program);
@@ -257,7 +257,7 @@ fn the_text_of_a_program_stays_text() {
 
 #[test]
 fn the_largest_durations_are_no_limit() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script("serve", "#!/bin/sh\nwhile read -r _; do echo ok; done\n");
     let limits = format!("--check-limit {0}s --time {0}s --depth 2", u64::MAX);
@@ -277,7 +277,7 @@ fn an_empty_history_or_litmus_file_does_not_pass() {
 
 #[test]
 fn the_json_report_names_every_file_that_lacks_a_sync() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let check = "#!/bin/sh\nfor n in $(cat $2); do grep -qs $n $1/f$n || exit 1; done\n";
     shell.script("check", check);
