@@ -88,16 +88,14 @@ pub(crate) fn crash_recoveries(
         .memory()
         .map(|it| it.allow_whole(recording.byte_count()))
     {
-        second.is_complete = false;
-        return Ok((second, [format!("second power cuts: {why}")].into()));
+        return Ok(all_left_out(format!("second power cuts: {why}")));
     }
     // A crash that loses nothing is treated as a kill: the program's unsynced data is still cached
     // during the recovery, and the second crash may lose it. This is off if the first search had
     // findings, because a missing sync would be reported again after each kill.
     let mut profiles = first.findings.iter().map(|found| found.profile);
     let with_kills = profiles.all(|profile| profile != explore.options.profile);
-    let backend = Some(Backend::of(recording)).filter(|of| *of == Backend::Ptrace);
-    let capture = Capture::new(backend, |_| None).map_err(trouble)?;
+    let capture = capture_for(recording)?;
     let lacks_library = AtomicBool::new(false);
     let preload = |command: &mut Command| {
         lacks_library.fetch_or(!capture.preload(command), Ordering::Relaxed);
@@ -106,8 +104,7 @@ pub(crate) fn crash_recoveries(
     let mut tracing = None;
     if let Capture::Ptrace(scratch, _) = &capture {
         let Some(parent) = runner.parent().map_err(Trouble::Play)? else {
-            second.is_complete = false;
-            return Ok((second, BTreeSet::from([IN_PROCESS.to_owned()])));
+            return Ok(all_left_out(IN_PROCESS.to_owned()));
         };
         tracing = Some(scratch.attach(parent).map_err(Trouble::Play)?);
     }
@@ -181,10 +178,24 @@ pub(crate) fn crash_recoveries(
     second.is_complete = recorder.left_out.is_empty();
     // The tracer ends with the processes of the check.
     drop(recorder.runner);
-    tracing
-        .map_or(Ok(()), |tracing| tracing.end())
-        .map_err(Trouble::Play)?;
+    let ended = tracing.map_or(Ok(()), crate::trace::Tracing::end);
+    ended.map_err(Trouble::Play)?;
     Ok((second, recorder.left_out))
+}
+
+fn all_left_out(why: String) -> (SecondCrashes, BTreeSet<String>) {
+    let second = SecondCrashes {
+        recoveries: 0,
+        failed: None,
+        is_complete: false,
+    };
+    (second, BTreeSet::from([why]))
+}
+
+/// The recoveries of a program that was recorded with ptrace are recorded with that, too.
+fn capture_for(recording: &Recording) -> Result<Capture, Trouble> {
+    let backend = Some(Backend::of(recording)).filter(|of| *of == Backend::Ptrace);
+    Capture::new(backend, |_| None).map_err(trouble)
 }
 
 fn trouble(error: RecordError) -> Trouble {
