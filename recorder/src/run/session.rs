@@ -122,7 +122,9 @@ impl Recorder {
             let real = guard.as_ref().filter(|_| is_real);
             let real = real.map(|guard| guard.watch_directory(dir.path()));
             let must_stop = || {
-                real.iter().for_each(|look| look());
+                if let Some(look) = &real {
+                    look();
+                }
                 stop.load(Ordering::Relaxed) || guard::result(&guard).is_err()
             };
             let end = start(command, setup)?.wait(&must_stop)?;

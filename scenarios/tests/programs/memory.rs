@@ -6,7 +6,7 @@ use afterimage_prerequisites::require;
 use afterimage_recorder::recording::Recording;
 
 use super::Shell;
-use crate::machine::{fuse, ptrace};
+use crate::machine::{fuse, ptrace, recorder};
 
 /// Writes the file `source`, in which each 64 KiB are different. It has more than the 32 MiB that
 /// are kept in memory.
@@ -64,7 +64,7 @@ fn a_large_file_is_recorded_exactly_without_what_the_setup_deleted() {
 
 #[test]
 fn a_search_after_write_back_is_incomplete() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     let program = "sh -c 'head -c 4K /dev/zero > a; head -c 4K /dev/zero >> a; echo 1 > b; sync a b .; echo ok'";
     let options = "--require-complete --profile ext4 --level 1 --check true";
@@ -105,7 +105,7 @@ fn a_program_that_never_ends_is_stopped_at_a_limit() {
 
 #[test]
 fn a_search_ends_at_the_memory_limit() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.run_expecting("afterimage record -o a.rec -- ./save sync sync", 0);
     let report = shell.json(

@@ -164,7 +164,7 @@ fn a_copy_is_faithful_and_does_not_lead_back_to_the_originals() {
 
 #[test]
 fn a_line_break_in_a_name_does_not_cut_the_message() {
-    require!(fuse());
+    require!(recorder());
     let shell = Shell::new();
     shell.script("a\nb", "1\n");
     let report = shell.test("--copy a?b --max-findings 1", "sh -c 'echo 2 | tee a?b'", 1);
