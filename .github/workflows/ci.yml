@@ -39,12 +39,14 @@ jobs:
       - uses: actions/checkout@v4
       - run: cargo test --locked --release --manifest-path openraft/Cargo.toml --package afterimage-openraft-sim
 
-  # The oracle, the fuzzers and the benchmarks. They do not fit into the half hour of .ci/run.
+  # What does not fit into the half hour of .ci/run: the oracle, the fuzzers, the benchmarks, and
+  # the tutorials with a build of their own.
   tools:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
       - run: .ci/others tools
+      - run: .ci/outside
 
   # Seeds that only this commit has.
   seeds:
