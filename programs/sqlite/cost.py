@@ -12,7 +12,7 @@ import tempfile
 import time
 
 TRANSACTIONS = 200
-ROUNDS = 21
+ROUNDS = 11
 
 PYTHON = """
 import sqlite3, sys
@@ -46,11 +46,15 @@ def milliseconds(command, parent, mode):
 
 
 def main(tools):
-    print("| client | journal | tmpfs | disk |" + " recorded |" * len(tools))
-    print("|---" * (4 + len(tools)) + "|")
+    print("| client | journal | tmpfs | disk |" + " FUSE | ptrace |" * len(tools))
+    print("|---" * (4 + 2 * len(tools)) + "|")
     for name, client in CLIENTS.items():
         runs = [(client, "/dev/shm"), (client, ".")]
-        runs += [([tool, "record", "-o", "run.rec", "--", *client], "/dev/shm") for tool in tools]
+        runs += [
+            ([tool, "record", "--recorder", recorder, "-o", "run.rec", "--", *client], "/dev/shm")
+            for tool in tools
+            for recorder in ("fuse", "ptrace")
+        ]
         for mode in ("DELETE", "WAL"):
             rounds = [[milliseconds(*run, mode) for run in runs] for _ in range(ROUNDS)]
             tmpfs, *others = map(statistics.median, zip(*rounds))
