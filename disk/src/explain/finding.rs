@@ -188,7 +188,7 @@ impl Finding {
             }
         }
         let too_late = match (cause.is_missing_sync(), cause.fatal) {
-            (true, Some(fatal)) => late_own_sync(timelines, &cause, fatal)?,
+            (true, Some(fatal)) => late_own_sync(search.recording, timelines, &cause, fatal)?,
             _ => None,
         };
         Ok(Finding {
@@ -254,6 +254,7 @@ fn early_own_sync(search: &Search<'_>, (scope, event): &(Scope, usize)) -> Optio
 
 /// The first event after `fatal` that makes all of the loss durable: the program's own sync.
 fn late_own_sync(
+    recording: &Recording,
     timelines: &Timelines<'_>,
     cause: &Cause,
     fatal: usize,
@@ -263,7 +264,9 @@ fn late_own_sync(
     let range = fatal + 1..fatal + LATE_SYNC_WINDOW;
     // Replays with no sync added, on a disk where a sync persists only its own file or directory.
     timelines.unordered.walk(&Syncs::new(), range, |moment| {
-        if moment.pending().iter().any(|effect| lost.contains(effect)) {
+        // A write is no sync, and listing what is pending after each of thousands takes long.
+        let is_write = matches!(recording.events[moment.at - 1].op, Op::Write { .. });
+        if is_write || moment.pending().iter().any(|effect| lost.contains(effect)) {
             return ControlFlow::Continue(());
         }
         late = Some(moment.at - 1); // the event that was just played
