@@ -8,7 +8,8 @@ use afterimage_disk::disk::Profile;
 use afterimage_disk::lines::safe_for_logs;
 use afterimage_recorder::recording::{Recording, prepare};
 use afterimage_recorder::{
-    FaultFinding, FaultSearch, Program, TestError, TestReport, TestResult, lay_out_without_set_id,
+    Backend, FaultFinding, FaultSearch, Limits, Program, TestError, TestReport, TestResult,
+    lay_out_without_set_id,
 };
 use tempfile::TempDir;
 
@@ -22,7 +23,7 @@ use crate::out::progress::Progress;
 
 /// The program of a recording. A recording has no setup command, so its initial files are copied
 /// from the returned directory.
-pub fn program_of(recording: &Recording) -> Result<(Program, TempDir), Error> {
+pub fn program_of(recording: &Recording, limits: Limits) -> Result<(Program, TempDir), Error> {
     let temporary = std::env::temp_dir();
     let files = tempfile::tempdir().map_err(Error::io("write to", &temporary))?;
     prepare(recording, Profile::default())
@@ -32,6 +33,11 @@ pub fn program_of(recording: &Recording) -> Result<(Program, TempDir), Error> {
     let mut program = Program::new(&recording.command).setup(format!("cp -a {from} ."));
     if recording.has_copies() {
         program = program.among_copies();
+    }
+    let mut program = program.limits(limits);
+    // The back ends differ in details, such as the order of a listing.
+    if Backend::of(recording) == Backend::Ptrace {
+        program = program.recorder(Backend::Ptrace);
     }
     let disks = recording.disks();
     Ok((disks.paths().iter().fold(program, Program::disk), files))

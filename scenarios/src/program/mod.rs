@@ -115,7 +115,7 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
         trust::require_own(file, &recording)?;
     }
     let stored = has_faults
-        .then(|| faults::program_of(&recording))
+        .then(|| faults::program_of(&recording, args.storage.limits()))
         .transpose()?;
     let options = format!("{:?}", args.checks);
     let earlier = ResumeFile::given(&args.search, &options)?;
