@@ -130,3 +130,17 @@ fn the_golden_recording_of_version_2_keeps_its_details() {
     assert_eq!(fs::metadata(shell.path("out/db")).unwrap().mtime(), 1000);
     assert_eq!(fs::read(shell.path("out.acks")).unwrap(), b"caf\xe9\n");
 }
+
+/// `a` and `b` are disks, and were copied. The program wrote a file on each, and called `syncfs` on `b`.
+#[test]
+fn the_golden_recording_of_version_2_keeps_its_disks_and_limits() {
+    let shell = Shell::new();
+    let golden = include_bytes!("golden/v2/recordings/disks.rec");
+    fs::write(shell.path("a.rec"), golden).unwrap();
+    let recording = Recording::load(&shell.path("a.rec")).unwrap();
+    assert!(recording.has_copies());
+    assert_eq!(recording.unsynced_max(), Some(1024));
+    shell.text("replay a.rec --crash 6-0-1 --into out", 0);
+    assert!(!shell.path("out/a/f").exists());
+    assert_eq!(shell.read("out/b/f"), "\0".repeat(2048));
+}

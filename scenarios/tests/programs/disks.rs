@@ -1,6 +1,7 @@
 //! `--disk`: the directories `a` and `b` stand for two machines.
 
 use afterimage_prerequisites::require;
+use afterimage_recorder::{Limits, Outcome, Test};
 
 use super::Shell;
 use crate::machine::{ptrace, recorder};
@@ -65,4 +66,23 @@ fn a_move_to_another_disk_and_a_wrong_name_are_refused() {
         2,
         "\"c\" does not exist",
     );
+}
+
+#[test]
+fn a_test_has_disks_and_limits() {
+    require!(recorder());
+    let script = "echo 2 > a/t; sync a/t; mv a/t a/vote; echo 3 >> b/log; sync b/log; echo voted";
+    let test = || {
+        let test = Test::new(["sh", "-c", script])
+            .observe("cat a/vote")
+            .depth(2);
+        test.setup("mkdir a b; echo 1 > a/vote; : > b/log")
+    };
+    let outcome = |test: Test| test.report().expect("it runs").0.outcome(true);
+    assert_eq!(outcome(test()), Outcome::Passed);
+    assert_eq!(outcome(test().disk("a").disk("b")), Outcome::Failed);
+    let mut limits = Limits::default();
+    limits.data = 1;
+    let refused = test().limits(limits).run().expect_err("it writes more");
+    assert!(refused.to_string().contains("--max-data"), "{refused}");
 }
