@@ -14,6 +14,7 @@ use super::space::BLOCK;
 pub type FaultHook = Box<dyn FnMut(&Call) -> Decision + Send>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Decision {
     Proceed,
     /// The call fails with this `errno`. Only a [`CallKind::Sync`] leaves an event then.

@@ -51,6 +51,7 @@ pub struct Session<'a> {
 }
 
 #[derive(Debug, Default)]
+#[non_exhaustive]
 pub struct RunOptions {
     pub time_limit: Option<Duration>,
     /// Standard error goes to [`Run::stderr`], and the output is not shown.

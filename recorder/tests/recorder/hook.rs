@@ -37,12 +37,8 @@ fn run(scripts: &[&str], time_limit: Option<Duration>, decide: fn(&Call) -> Deci
     };
     session.set_hook(Box::new(hook), /* with_reads */ true);
     let run = |script: &&str| {
-        let (quiet, stdin) = (true, None);
-        let options = RunOptions {
-            time_limit,
-            quiet,
-            stdin,
-        };
+        let mut options = RunOptions::default();
+        (options.time_limit, options.quiet) = (time_limit, true);
         let script = format!("umask 22; {script}");
         session
             .run(&Program::new(["sh", "-c", &script]), options, &stop)
