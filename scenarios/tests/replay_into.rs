@@ -140,7 +140,7 @@ fn the_golden_recording_of_version_2_keeps_its_disks_and_limits() {
     let recording = Recording::load(&shell.path("a.rec")).unwrap();
     assert!(recording.has_copies());
     assert_eq!(recording.unsynced_max(), Some(1024));
-    shell.text("replay a.rec --crash 6-0-1 --into out", 0);
+    shell.text("replay a.rec --crash 6-2-3 --into out", 0);
     assert!(!shell.path("out/a/f").exists());
     assert_eq!(shell.read("out/b/f"), "\0".repeat(2048));
 }
