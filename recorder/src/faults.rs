@@ -5,6 +5,7 @@
 //! restarts it. `states` lists what a power cut may leave then, and `judge` has the user's check
 //! look at that and decides whether the fault is to blame. `describe` makes a finding for `report`.
 
+mod checks;
 mod describe;
 mod inject;
 mod judge;

@@ -8,15 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use afterimage_disk::disk::{Profile, SimFs};
-use afterimage_disk::explain::{
-    CheckError, CheckRequest, Crash, Options, StateChecker, Verdict, search_recording,
-};
+use afterimage_disk::explain::{Crash, Options, Verdict, search_recording};
 use afterimage_disk::explore::Level;
 use afterimage_disk::shard::Shard;
 
+use super::checks::Checks;
 use super::launch::{FaultRun, Launcher};
-use super::states::{self, Loss, Moment};
+use super::states::{self, Loss};
 use super::{FaultSearch, Stop, Tally, describe};
 use crate::check::{Budget, Checker, Checking, Reference, Trouble, trouble_in};
 use crate::explore::Explore;
@@ -550,74 +548,4 @@ impl<'a> Judge<'a> {
 fn after_acks(recording: &Recording, events: Range<usize>) -> Vec<usize> {
     let acks = events.filter(|event| recording.events[*event].op.is_print());
     acks.map(|event| event + 1).collect()
-}
-
-/// The user's check, for the states of one recording.
-struct Checks<'a> {
-    checker: Checker<'a>,
-    recording: &'a Recording,
-    profile: Profile,
-    budget: &'a Budget<'a>,
-    /// By the hashes of the state, and the number of acknowledgements.
-    verdicts: BTreeMap<(u64, u64, usize), Verdict>,
-    count: u64,
-}
-
-impl Checks<'_> {
-    fn moment(&self, at: usize) -> Result<Moment, Trouble> {
-        states::moment(self.recording, self.profile, at).map_err(Trouble::Play)
-    }
-
-    /// The first of these losses that fails at this moment, its crash, and the check's message.
-    fn first_rejected(
-        &mut self,
-        moment: &Moment,
-        losses: &[Loss],
-    ) -> Result<Option<(Loss, Crash, String)>, Stop> {
-        for loss in losses {
-            for crash in moment.crashes(self.recording, *loss) {
-                if let Verdict::Fail(says) = self.verdict(moment, &moment.after(&crash))? {
-                    return Ok(Some((*loss, crash, says)));
-                }
-            }
-        }
-        Ok(None)
-    }
-
-    fn verdict(&mut self, moment: &Moment, state: &SimFs) -> Result<Verdict, Stop> {
-        let key = (
-            state.image_hash(),
-            state.attributes_hash(),
-            moment.acknowledged,
-        );
-        if let Some(verdict) = self.verdicts.get(&key) {
-            return Ok(verdict.clone());
-        }
-        let verdict = self.ask(&CheckRequest::new(state, moment.acknowledged, moment.at))?;
-        self.verdicts.insert(key, verdict.clone());
-        Ok(verdict)
-    }
-
-    /// Fails if the check accepts the state this time.
-    fn confirm(&mut self, moment: &Moment, state: &SimFs, says: &str) -> Result<(), Stop> {
-        let mut request = CheckRequest::new(state, moment.acknowledged, moment.at);
-        request.is_repeat = true;
-        match self.ask(&request)? {
-            Verdict::Pass => Err(Trouble::Flaky(says.to_owned()).into()),
-            _ => Ok(()),
-        }
-    }
-
-    fn ask(&mut self, request: &CheckRequest<'_>) -> Result<Verdict, Stop> {
-        if !self.budget.has_time() {
-            return Err(Stop::Stopped);
-        }
-        self.count += 1;
-        let trouble =
-            |error: CheckError| -> Trouble { *error.downcast().expect("`check` returns no other") };
-        match self.checker.check(request).map_err(trouble)? {
-            Verdict::Stopped => Err(Stop::Stopped),
-            verdict => Ok(verdict),
-        }
-    }
 }

@@ -1,0 +1,81 @@
+//! Runs the user's check on the states of a run with a fault, each state once.
+
+use std::collections::BTreeMap;
+
+use afterimage_disk::disk::{Profile, SimFs};
+use afterimage_disk::explain::{CheckError, CheckRequest, Crash, StateChecker, Verdict};
+
+use super::Stop;
+use super::states::{self, Loss, Moment};
+use crate::check::{Budget, Checker, Trouble};
+use crate::recording::Recording;
+
+/// The user's check, for the states of one recording.
+pub(super) struct Checks<'a> {
+    pub checker: Checker<'a>,
+    pub recording: &'a Recording,
+    pub profile: Profile,
+    pub budget: &'a Budget<'a>,
+    /// By the hashes of the state, and the number of acknowledgements.
+    pub verdicts: BTreeMap<(u64, u64, usize), Verdict>,
+    pub count: u64,
+}
+
+impl Checks<'_> {
+    pub fn moment(&self, at: usize) -> Result<Moment, Trouble> {
+        states::moment(self.recording, self.profile, at).map_err(Trouble::Play)
+    }
+
+    /// The first of these losses that fails at this moment, its crash, and the check's message.
+    pub fn first_rejected(
+        &mut self,
+        moment: &Moment,
+        losses: &[Loss],
+    ) -> Result<Option<(Loss, Crash, String)>, Stop> {
+        for loss in losses {
+            for crash in moment.crashes(self.recording, *loss) {
+                if let Verdict::Fail(says) = self.verdict(moment, &moment.after(&crash))? {
+                    return Ok(Some((*loss, crash, says)));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    pub fn verdict(&mut self, moment: &Moment, state: &SimFs) -> Result<Verdict, Stop> {
+        let key = (
+            state.image_hash(),
+            state.attributes_hash(),
+            moment.acknowledged,
+        );
+        if let Some(verdict) = self.verdicts.get(&key) {
+            return Ok(verdict.clone());
+        }
+        let verdict = self.ask(&CheckRequest::new(state, moment.acknowledged, moment.at))?;
+        self.verdicts.insert(key, verdict.clone());
+        Ok(verdict)
+    }
+
+    /// Fails if the check accepts the state this time.
+    pub fn confirm(&mut self, moment: &Moment, state: &SimFs, says: &str) -> Result<(), Stop> {
+        let mut request = CheckRequest::new(state, moment.acknowledged, moment.at);
+        request.is_repeat = true;
+        match self.ask(&request)? {
+            Verdict::Pass => Err(Trouble::Flaky(says.to_owned()).into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn ask(&mut self, request: &CheckRequest<'_>) -> Result<Verdict, Stop> {
+        if !self.budget.has_time() {
+            return Err(Stop::Stopped);
+        }
+        self.count += 1;
+        let trouble =
+            |error: CheckError| -> Trouble { *error.downcast().expect("`check` returns no other") };
+        match self.checker.check(request).map_err(trouble)? {
+            Verdict::Stopped => Err(Stop::Stopped),
+            verdict => Ok(verdict),
+        }
+    }
+}
