@@ -50,8 +50,16 @@ impl Search<'_> {
         }
     }
 
-    /// Puts the verdict of a state into `results`, if the search may go on or its check has begun.
+    /// Puts the verdict of a state into `results`, if the search may go on. What a job happens to
+    /// have checked ahead must not take a stopped search further.
     pub fn check(&mut self, key: StateKey, task: impl FnOnce() -> Task) {
+        if !self.results.contains_key(&key) && self.go_on() {
+            self.check_lined_up(key, task);
+        }
+    }
+
+    /// The same, but a check that has begun counts even if the search was stopped since.
+    pub fn check_lined_up(&mut self, key: StateKey, task: impl FnOnce() -> Task) {
         if self.results.contains_key(&key) {
             return;
         }

@@ -210,7 +210,7 @@ impl Search<'_> {
                 if !is_known && self.progress.checks >= lineup.checks_max {
                     lineup.items.clear();
                 } else {
-                    self.check(candidate.key, || candidate.task());
+                    self.check_lined_up(candidate.key, || candidate.task());
                 }
                 if !self.results.contains_key(&candidate.key) {
                     result.is_stopped = true;

@@ -26,7 +26,7 @@ impl Run<'_, '_> {
             .probes(start.max(self.search.options.safe_events));
         let mut left = &probes[..];
         self.search.progress.pass += 1;
-        while !self.is_over() {
+        while !self.is_over() && self.search.go_on() {
             let (timeline, syncs) = (&self.timelines.chosen, syncs_for(&self.needs()));
             let result = self.search.try_probes(timeline, &syncs, left)?;
             let Some(failure) = result.failure else {
