@@ -202,7 +202,7 @@ fn a_stopped_process_stays_stopped_until_it_is_continued() {
     require!(ptrace());
     let script = "sh -c 'kill -STOP $$; mkdir late' &
         until grep -q '^State:.[tT]' /proc/$!/status; do :; done; mkdir early
-        until [ -d late ]; do kill -CONT $!; done";
+        until [ -d late ]; do kill -CONT $! || :; done";
     assert_snapshot!(events(Program::new(["sh", "-c", script])), @r"
     create-dir mode=755 path=early
     create-dir mode=755 path=late
