@@ -3,7 +3,8 @@
 //!
 //! `target` chooses the calls that fail. `launch` runs the program with the hook of `inject`, and
 //! restarts it. `states` lists what a power cut may leave then, and `judge` has the user's check
-//! look at that and decides whether the fault is to blame. `describe` makes a finding for `report`.
+//! look at that (`checks`) and decides whether the fault is to blame. `describe` makes a finding
+//! for `report`.
 
 mod checks;
 mod describe;
