@@ -264,12 +264,16 @@ impl Blocked {
         self.thread = line.trim().parse().unwrap();
     }
 
-    /// Retries until the thread's stack can be read. Returns its index in `Sampler::frames`.
+    /// Returns the index of the thread's stack in `Sampler::frames`, once it waits for the FIFO.
+    /// On its way there it may wait for a disk or a lock, but those sleeps are uninterruptible.
     fn sample(&self, sampler: &Sampler) -> u32 {
         loop {
-            if let Some(number) = sampler.sample(self.thread) {
-                return number;
+            let status = fs::read_to_string(format!("/proc/{}/status", self.thread)).unwrap();
+            assert!(!status.contains("State:\tZ"), "it ended");
+            if status.contains("State:\tS") {
+                return sampler.sample(self.thread).unwrap();
             }
+            std::thread::yield_now();
         }
     }
 

@@ -71,6 +71,11 @@ NOINLINE void stale(const char *path) {
     result = 1;
 }
 
+void announce(void) {
+    printf("%d\n", getpid());
+    fflush(stdout);
+}
+
 /* As Python does for each of its functions: a few instructions that call the interpreter,
  * and a line in a file that names them. */
 void made(const char *path) {
@@ -87,14 +92,15 @@ void made(const char *path) {
     FILE *names = fopen(name, "w");
     fprintf(names, "%lx %lx py::save:/home/me/kv.py\n", (long)at, sizeof code);
     fclose(names);
+    announce();
     ((void (*)(const char *, void (*)(const char *)))at)(path, save); // made 1
     result = 1;
 }
 
 int main(int count, char **args) {
     (void)count;
-    printf("%d\n", getpid());
-    fflush(stdout);
+    if (strcmp(args[1], "made"))
+        announce();
     if (!strcmp(args[1], "direct"))
         save(args[2]); // direct 1
     else if (!strcmp(args[1], "variable"))
