@@ -15,3 +15,4 @@ mod std_fs;
 #[cfg(unix)]
 mod stores;
 mod verdicts;
+mod write_back;

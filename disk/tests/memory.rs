@@ -1,5 +1,4 @@
-//! Large recordings: one whose bytes are in a file behaves like one in memory, and write-back
-//! bounds what is unsynced.
+//! Large recordings: one whose bytes are in a file behaves like one in memory.
 #![allow(clippy::disallowed_methods)] // Real files.
 
 use std::ops::ControlFlow;
@@ -88,6 +87,7 @@ proptest! {
     fn paging_changes_no_crash_state(
         profile in proptest::sample::select(Profile::ALL.to_vec()),
         old in prop::collection::vec((offsets(), 1..200_000usize), 0..4),
+        unsynced_max in prop::option::of(100_000..500_000u64),
         steps in prop::collection::vec((0..10u8, any::<bool>(), offsets(), 1..500_000usize, any::<bool>()), 12..24),
     ) {
         let (mut script, mut crash) = (with_old_file(&old), Crash::kill(profile, 0));
@@ -104,7 +104,10 @@ proptest! {
             crash.at = script.recording.events.len();
             crash.lost_events.extend(is_lost.then_some(crash.at - 1));
         }
-        let whole = script.on(&[]).unwrap();
+        let mut whole = script.on(&[]).unwrap();
+        if let Some(max) = unsynced_max {
+            whole.limit_unsynced(max);
+        }
         let backed = backed(&whole, u64::MAX);
         let running = |recording| seen(&finished(recording, profile).unwrap());
         prop_assert!(running(&backed) == running(&whole));
@@ -149,38 +152,4 @@ fn a_replay_that_needs_too_much_memory_is_refused() {
     let error = finished(&backed(&whole, 3 << 19), Profile::XFS).unwrap_err();
     let expected = "2 MiB of unsynced changes need more than the memory limit of 1.5 MiB";
     assert!(error.to_string().starts_with(expected), "{error}");
-}
-
-#[test]
-fn write_back_leaves_a_possible_state_and_the_latest_data_unsynced() {
-    const LEN: usize = 4096;
-    let mut script = Script::new();
-    script.write("small", 0, b"1");
-    for block in 0..100 {
-        script.write("large", block * LEN as u64, &noise(block, LEN));
-    }
-    let plain = script.on(&[]).unwrap();
-    let mut limited = plain.clone();
-    limited.limit_unsynced(16 * LEN as u64);
-    for profile in Profile::ALL {
-        assert!(!finished(&plain, profile).unwrap().has_written_back());
-        assert!(finished(&limited, profile).unwrap().has_written_back());
-        let mut crash = Crash::kill(profile, plain.events.len());
-        // Not the creation of the large file, which is event 2.
-        crash
-            .lost_events
-            .extend((1..crash.at).filter(|event| *event != 2));
-        let left = CrashState::of(&limited, &crash)
-            .unwrap()
-            .disk
-            .cached_files();
-        let kept = left["large"].len() / LEN;
-        assert!((83..=92).contains(&kept), "{profile}: {kept}");
-        assert_eq!(left["small"].is_empty(), profile != Profile::EXT4_JOURNAL);
-        crash
-            .lost_events
-            .retain(|event| !(3..3 + kept).contains(event));
-        let possible = CrashState::of(&plain, &crash).unwrap().disk.cached_files();
-        assert!(left == possible, "{profile}");
-    }
 }

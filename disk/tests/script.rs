@@ -1,6 +1,7 @@
 //! Recordings that a test writes event by event.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use afterimage_disk::recording::{By, Detail, Disks, Event, Existing, FileId, Node, Op, Recording};
 
@@ -71,6 +72,13 @@ impl Script {
     pub fn sync(&mut self, path: &str) -> &mut Self {
         let (file, data_only) = (self.file(path), false);
         self.op(Op::Sync { file, data_only })
+    }
+
+    pub fn sync_range(&mut self, path: &str, bytes: Range<u64>) -> &mut Self {
+        self.sync(path);
+        let (at, bytes) = (self.recording.events.len() - 1, vec![bytes]);
+        self.details.push(Detail::Ranges { at, bytes });
+        self
     }
 
     pub fn rename(&mut self, from: &str, to: &str) -> &mut Self {
