@@ -82,9 +82,66 @@ fn the_latest_writes_are_lost_one_by_one_and_the_older_ones_together() {
     }
 }
 
+#[test]
+fn a_sync_makes_the_old_changes_durable_if_it_builds_on_them() {
+    let (mut of_dir, mut of_range) = (Script::new(), Script::new());
+    for script in [&mut of_dir, &mut of_range] {
+        script.write("large", 0, &[1; BLOCK]).op(Op::SyncAll);
+    }
+    let (file, len) = (of_dir.file("large"), 0);
+    of_dir.op(Op::SetLen { file, len }).file("a/after");
+    fill(&mut of_dir, "large", 20, 100);
+    of_dir.op(Op::SyncDir { path: "a".into() });
+    fill(&mut of_range, "large", 20, 100);
+    of_range.sync_range("large", 0..1);
+    for script in [of_dir, of_range] {
+        let disk = finished(&limited(&script, 8), Profile::XFS).unwrap();
+        assert_eq!(left(&disk, &Fates::Lose)["large"][0], 100);
+    }
+}
+
+/// `synced_after`: for each of the two files, the step after which a sync of it is added.
+fn program(steps: &[(u8, bool, u64, usize)], synced_after: [Option<u8>; 2]) -> Script {
+    let mut script = Script::new();
+    fill(&mut script, "x", 2, 200);
+    script.write("y", 0, &[199; 100]).op(Op::SyncAll);
+    let mut paths = ["x".to_owned(), "y".to_owned()];
+    for (number, (kind, is_y, offset, len)) in (1..).zip(steps.iter().copied()) {
+        let path = &mut paths[usize::from(is_y)];
+        let (file, offset) = (script.file(path), offset * 1500);
+        match kind {
+            0..=7 => script.write(path, offset, &vec![number; len * 2048]),
+            8 => script.op(Op::SetLen { file, len: offset }),
+            9 | 10 => {
+                let old = std::mem::replace(path, format!("a/{number}"));
+                script.rename(&old, path)
+            }
+            11 => script.write(&format!("b/{number}"), 0, b"small"),
+            12 => script.op(Op::SyncDir { path: "b".into() }),
+            13 => script.op(Op::Sync {
+                file,
+                data_only: true,
+            }),
+            14 => script.sync_range(path, offset..offset + 100),
+            _ => {
+                // On ext4, a rename that replaces a file allocates the delayed blocks.
+                let old = std::mem::replace(path, format!("a/{number}"));
+                script.file(path);
+                script.rename(&old, path)
+            }
+        };
+        for (path, after) in paths.iter().zip(synced_after) {
+            if after == Some(number) {
+                script.sync(path);
+            }
+        }
+    }
+    script
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 150,
+        cases: 100,
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
@@ -95,33 +152,7 @@ proptest! {
         steps in prop::collection::vec((0..16u8, any::<bool>(), 0..10u64, 1..3usize), 4..12),
         cuts in prop::collection::vec((0..8u32, any::<u64>()), 6),
     ) {
-        let mut script = Script::new();
-        fill(&mut script, "x", 2, 200);
-        script.write("y", 0, &[199; 100]).op(Op::SyncAll);
-        let mut paths = ["x".to_owned(), "y".to_owned()];
-        for (number, (kind, is_y, offset, len)) in (1..).zip(steps) {
-            let path = &mut paths[usize::from(is_y)];
-            let (file, offset) = (script.file(path), offset * 1500);
-            match kind {
-                0..=7 => script.write(path, offset, &vec![number; len * 2048]),
-                8 => script.op(Op::SetLen { file, len: offset }),
-                9 | 10 => {
-                    let old = std::mem::replace(path, format!("a/{number}"));
-                    script.rename(&old, path)
-                }
-                11 => script.write(&format!("b/{number}"), 0, b"small"),
-                12 => script.op(Op::SyncDir { path: "b".into() }),
-                13 => script.op(Op::Sync { file, data_only: true }),
-                14 => script.sync_range(path, offset..offset + 100),
-                _ => {
-                    // On ext4, a rename that replaces a file allocates the delayed blocks.
-                    let old = std::mem::replace(path, format!("a/{number}"));
-                    script.file(path);
-                    script.rename(&old, path)
-                }
-            };
-        }
-        let plain = finished(&script.on(&[]).unwrap(), profile).unwrap();
+        let script = program(&steps, [None; 2]);
         let disk = finished(&limited(&script, 1), profile).unwrap();
         let mut predictor = disk.predictor();
         let units = predictor.units().to_vec();
@@ -135,9 +166,17 @@ proptest! {
             let cut = disk.fork();
             cut.power_cut_unreported(&Fates::Explicit(predictor.keep(&kept)));
             prop_assert_eq!(cut.image_hash(), predictor.hash(&kept));
-            prop_assert!(plain.can_leave(&cut.cached_files(), &[]), "{}", predictor.keep(&kept));
+            // A block that the kernel has written back can tear later, as it can after a sync.
+            let after = || [None].into_iter().chain((1..=steps.len() as u8).map(Some));
+            let mut syncs = after().flat_map(|x| after().map(move |y| [x, y]));
+            let files = cut.cached_files();
+            let is_possible = syncs.any(|syncs| {
+                let recording = program(&steps, syncs).on(&[]).unwrap();
+                finished(&recording, profile).unwrap().can_leave(&files, &[])
+            });
+            prop_assert!(is_possible, "{}", predictor.keep(&kept));
         }
         let all = Vec::from_iter(units.iter().map(|unit| !is_garbage(unit)));
-        prop_assert!(left(&disk, &Fates::Explicit(predictor.keep(&all))) == plain.cached_files());
+        prop_assert!(left(&disk, &Fates::Explicit(predictor.keep(&all))) == disk.cached_files());
     }
 }

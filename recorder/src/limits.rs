@@ -28,7 +28,7 @@ pub struct Limits {
     pub memory: u64,
     /// What the setup and the program may write; it is kept in a scratch file. The default is 16 GiB.
     pub data: u64,
-    /// If more is unsynced, the oldest data becomes durable, and the search is incomplete. The
+    /// If more is unsynced, the oldest data is no longer torn, and the search is incomplete. The
     /// default is 16 MiB.
     pub unsynced: u64,
 }
@@ -122,7 +122,9 @@ pub(crate) fn left_out(
 ) -> Vec<String> {
     let unsynced = recording.unsynced_max().filter(|_| end.has_written_back());
     let unsynced = unsynced.map(bytes_in_words).map(|max| {
-        format!("the loss of the oldest data where more than {max} were unsynced (--max-unsynced)")
+        format!(
+            "some losses of the oldest data where more than {max} were unsynced (--max-unsynced)"
+        )
     });
     let memory = memory.and_then(MemoryWatch::excess);
     let memory = memory.map(|excess| format!("the rest of the search: {excess}"));

@@ -72,6 +72,7 @@ impl State {
         let needs_times = mode == SyncMode::All;
         if needs_times {
             last = last.max(file.pending.iter().map(|version| version.op).max());
+            last = last.max(file.written_back);
         }
         let needs_renames = needs_times || profile.data_sync_persists_rename;
         for name_op in &self.names.pending {
@@ -97,7 +98,10 @@ impl State {
                 self.sync_volume(volume);
             }
             (MetadataLog::Whole, Commit::All) => self.write_log(volume, |_| true),
-            (MetadataLog::Whole, Commit::Until(last)) => self.write_log(volume, |op| op <= last),
+            (MetadataLog::Whole, Commit::Until(last)) => {
+                let last = self.end_of_commit(volume, last);
+                self.write_log(volume, |op| op <= last);
+            }
             (MetadataLog::None | MetadataLog::File, _) if self.names.pending.is_empty() => (),
             (MetadataLog::None | MetadataLog::File, _) => {
                 // No shared log: persist the file's names, and the creation of its directories.
@@ -121,6 +125,7 @@ impl State {
             let pending = self.names.pending.iter();
             let pending = pending.filter(|op| op.change.volume == volume && chosen(op));
             if let Some(last) = pending.map(|op| op.op).max() {
+                let last = self.end_of_commit(volume, last);
                 match self.profile.tear {
                     Tear::Journal => self.write_log_with_data(volume, last),
                     _ => self.write_log(volume, |op| op <= last),
@@ -135,18 +140,6 @@ impl State {
         self.update_paths(durable.delta);
         for pending in &durable.ops {
             self.no_longer_pending(&pending.change);
-        }
-    }
-
-    /// Makes a file durable as of the operation `last`, with the part of the log that this needs.
-    pub fn sync_file_until(&mut self, inode: u64, last: OpId) {
-        let volume = self.file(inode).volume;
-        self.touch(inode).sync_until(last);
-        self.after_sync(inode);
-        match (self.profile.log, self.profile.tear) {
-            (MetadataLog::Whole, Tear::Journal) => self.write_log_with_data(volume, last),
-            (MetadataLog::Whole, _) => self.write_log(volume, |op| op <= last),
-            (MetadataLog::None | MetadataLog::File, _) => (),
         }
     }
 

@@ -182,6 +182,8 @@ struct FileCut<'a> {
 impl FileCut<'_> {
     fn apply(&self, file: &mut Inode, report: &mut ReportWriter) {
         self.report_lengths(file, report);
+        let undo = file.undo().filter(|_| self.survivors.length.is_none());
+        let undone = undo.map(|undo| undo.disk.clone());
         file.disk_len = self.pending.len(self.survivors.length);
         self.apply_frees(file);
         let versions = file.pending.take();
@@ -198,6 +200,9 @@ impl FileCut<'_> {
                     note,
                 });
             }
+        }
+        if let Some(disk) = undone {
+            file.disk = disk;
         }
         if fates.iter().any(|fate| fate.kept) && fates.iter().any(|fate| !fate.kept) {
             report.add_torn_file(self.name);
@@ -270,7 +275,7 @@ impl FileCut<'_> {
 
     fn report_lengths(&self, file: &Inode, report: &mut ReportWriter) {
         let chosen = self.chosen_length();
-        let mut before = file.disk_len;
+        let mut before = file.durable().1;
         for length in file.lengths.iter() {
             let complete = self.unit_of(length);
             let (kept, note) = match chosen {
@@ -292,7 +297,7 @@ impl FileCut<'_> {
 
 /// Reports all pending effects of a file as lost, because it has no name left.
 fn report_deleted(file: &Inode, name: &str, report: &mut ReportWriter) {
-    let mut before = file.disk_len;
+    let mut before = file.durable().1;
     for length in file.lengths.iter() {
         report.add_length(length.op, name, before, length.len, false, NAMELESS);
         before = length.len;

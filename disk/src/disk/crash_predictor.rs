@@ -259,9 +259,17 @@ impl FileHashes {
                 last_sector: last_chain.map(|index| (index, hashes(chains[index], len))),
             }
         });
+        let mut by_length = Vec::from_iter(by_length);
+        if let Some(undo) = file.undo() {
+            by_length[0] = LengthHashes {
+                len: undo.len,
+                unchanged: undo.hash ^ file.attributes_hash,
+                last_sector: None,
+            };
+        }
         let whole_sectors = chains.iter().map(|chain| hashes(*chain, u64::MAX));
         FileHashes {
-            by_length: by_length.collect(),
+            by_length,
             sectors: whole_sectors.collect(),
         }
     }

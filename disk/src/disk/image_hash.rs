@@ -59,7 +59,7 @@ impl Inode {
             0 => 0,
             _ => file_share(
                 self.paths.hash,
-                self.disk_len,
+                self.durable().1,
                 self.disk_hash() ^ self.attributes_hash,
             ),
         }
@@ -67,7 +67,9 @@ impl Inode {
 
     /// The hash of the durable content up to `disk_len`. Data may be durable before its length is.
     pub fn disk_hash(&self) -> u64 {
-        if self.has_sectors_past_end {
+        if let Some(undo) = self.undo() {
+            undo.hash
+        } else if self.has_sectors_past_end {
             self.disk.hash() ^ self.hash_past(self.disk_len, |_| true)
         } else {
             self.disk.hash()

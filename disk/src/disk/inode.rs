@@ -17,6 +17,7 @@ use super::keep::OpId;
 use super::list::List;
 use super::tree::Name;
 use super::volumes::Volume;
+use super::write_back::Undo;
 
 /// The content of one sector after one operation.
 #[derive(Debug, Clone)]
@@ -54,8 +55,10 @@ pub(super) struct Length {
     /// Whether the operation changed the length.
     pub changes: bool,
     /// A later operation that allocated the file's blocks, and so put this length into the journal
-    /// ahead of its own entry.
+    /// ahead of its own entry. For a batch, the first of its operations that is in the journal.
     pub logged_by: Option<OpId>,
+    /// Set if this stands for a *batch*: all the file's changes up to `op`. See `write_back.rs`.
+    pub undo: Option<Arc<Undo>>,
 }
 
 /// The pending operations that freed blocks of a file, each with these blocks.
@@ -102,6 +105,8 @@ pub(super) struct Inode {
     pub cache_len: u64,
     pub pending: List<Version>,
     pub lengths: List<Length>,
+    /// The last overwrite that is durable without a sync. Its time stamp may not be.
+    pub written_back: Option<OpId>,
     /// Sectors that were reserved. They are not holes, even if they were never written.
     pub reserved: RangeSet<u32>,
     /// Like `reserved`, but still includes sectors whose release is not durable yet.
@@ -195,6 +200,7 @@ impl Inode {
                 freed,
                 changes,
                 logged_by: None,
+                undo: None,
             }),
         }
     }
@@ -298,6 +304,7 @@ impl Inode {
         self.has_sectors_past_end = false;
         self.pending.clear();
         self.lengths.clear();
+        self.written_back = None;
         self.has_failed_versions = false;
         self.failed_syncs = 0;
         self.hidden_damage.clear();

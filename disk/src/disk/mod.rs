@@ -335,7 +335,8 @@ impl SimFs {
     pub fn durable_files(&self) -> BTreeMap<String, Vec<u8>> {
         let state = self.disk.state();
         files(&state, &state.names.disk, |file| {
-            file.disk.content(file.disk_len)
+            let (image, len) = file.durable();
+            image.content(len)
         })
     }
 

@@ -63,6 +63,8 @@ pub(super) struct FilePending {
     pub inode: u64,
     pub volume: Volume,
     pub durable_len: u64,
+    /// Whether the first of `lengths` is a batch (`write_back.rs`).
+    pub has_batch: bool,
     /// The file's pending lengths, oldest first, including those from the middle of a write.
     pub lengths: Vec<Effect>,
     /// The details of each of `lengths`.
@@ -216,7 +218,8 @@ impl FilePending {
         FilePending {
             inode,
             volume: file.volume,
-            durable_len: file.disk_len,
+            durable_len: file.durable().1,
+            has_batch: file.undo().is_some(),
             lengths,
             stages,
             sectors,
@@ -342,6 +345,7 @@ impl Length {
         // True for `set_len`, for example. A write extends the file from `grew_from` to `len`.
         let was_set_at_once = self.grew_from == self.len;
         match profile.growth {
+            _ if self.undo.is_some() => add(Part::Size, self.len, /* is_logged */ false),
             // The operation freed blocks and kept the length. Without a log, its sectors are its
             // only effects.
             Growth::Free if !self.changes => (),

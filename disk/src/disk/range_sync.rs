@@ -59,6 +59,8 @@ impl Inode {
         let index = match last_short {
             Some(short) => short + 1,
             None if self.disk_len < end && !self.lengths.is_empty() => 0,
+            // The synced blocks build on the file's batch (`write_back.rs`).
+            None if self.undo().is_some() => 0,
             None => return None,
         };
         // The last length is that of the cache, which is not short. So there is one at `index`.

@@ -77,6 +77,7 @@ struct Metadata {
 impl<'a> PowerCut<'a> {
     fn of(state: &'a State, ignored: &'a [&'a str]) -> Self {
         assert!(state.mounts.is_empty(), "only one journal is considered");
+        assert!(!state.has_written_back, "batches are not considered");
         PowerCut {
             state,
             profile: state.profile,

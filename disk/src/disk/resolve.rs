@@ -15,6 +15,7 @@ use super::pending::{Chain, Effect, FilePending, Pending};
 use super::profile::{MetadataLog, Profile, Tear};
 use super::rules::{BlockChange, Decided, Frontier};
 use super::volumes::Volume;
+use super::write_back::past_batches;
 
 /// What survives. Its lists are in the order of those in the [`Pending`] that it belongs to.
 #[derive(Debug, Default)]
@@ -106,6 +107,10 @@ impl Pending {
         for (index, file) in own() {
             file.choose_with_log(profile, &mut frontier, chooser, &mut files[index]);
         }
+        if let Some(last) = frontier.last_kept {
+            let batches = own().filter_map(|(_, file)| file.batch_in_log());
+            frontier.extend_to(past_batches(last, batches));
+        }
         if let Some(last) = frontier.last_kept
             && profile.tear == Tear::Journal
         {
@@ -139,14 +144,18 @@ impl Pending {
             }
             if profile.log == MetadataLog::None {
                 file.choose_without_log(chooser, survivors);
-                continue;
+            } else {
+                let mut frontier = survivors.frontier;
+                if profile.log == MetadataLog::File {
+                    file.choose_with_log(profile, &mut frontier, chooser, survivors);
+                }
+                // With one log for all files, `resolve_log` has already made the choice.
+                file.apply_rules(profile, frontier, survivors);
             }
-            let mut frontier = survivors.frontier;
-            if profile.log == MetadataLog::File {
-                file.choose_with_log(profile, &mut frontier, chooser, survivors);
+            // The file's later changes build on its batch.
+            if file.has_batch && survivors.length.is_none() {
+                survivors.picks.fill(None);
             }
-            // With one log for all files, `resolve_log` has already made the choice.
-            file.apply_rules(profile, frontier, survivors);
         }
     }
 }

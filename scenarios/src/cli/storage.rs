@@ -13,7 +13,7 @@ pub struct StorageArgs {
     pub disks: Vec<PathBuf>,
     #[command(flatten)]
     pub limits: LimitArgs,
-    /// If more data is unsynced, the oldest becomes durable, and the search is incomplete
+    /// If more data is unsynced, the oldest is no longer torn, and the search is incomplete
     /// [default: 16M; for a recording, its own]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub max_unsynced: Option<u64>,
