@@ -18,11 +18,11 @@ exec ./check \"$@\"
 fn a_stopped_search_is_resumed_without_its_passed_checks() {
     require!(recorder());
     let shell = Shell::new();
-    shell.script("interrupts", INTERRUPTS);
+    shell.script("it interrupts", INTERRUPTS);
     let command = |options: &str, program: &str| {
         format!(
             "echo $$ > pid; export RUNS=$PWD/runs AFTERIMAGE_NO_NAMESPACES=1; exec afterimage test \
-             --jobs 1 --check ./interrupts --json - {options} -- {program}"
+             --jobs 1 --check \"'./it interrupts'\" --json - {options} -- {program}"
         )
     };
     let runs = || fs::read(shell.path().join("runs")).unwrap().len();
@@ -64,8 +64,8 @@ fn a_stopped_search_is_resumed_without_its_passed_checks() {
         "./save sync sync",
         "not a file for --resume",
     );
-    shell.script("interrupts", "#!/bin/sh\nexit 1\n");
-    refuses(&resume, "./save sync sync", "./interrupts has changed");
+    shell.script("it interrupts", "#!/bin/sh\nexit 1\n");
+    refuses(&resume, "./save sync sync", "./it interrupts has changed");
 }
 
 #[test]
