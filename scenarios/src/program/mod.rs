@@ -4,6 +4,7 @@
 
 mod faults;
 mod kill;
+mod named_files;
 mod replay;
 mod resume;
 mod search;
@@ -26,7 +27,7 @@ use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::interrupt;
 use crate::status::Status;
-use resume::ResumeFile;
+use resume::{Definition, ResumeFile};
 use search::{Outputs, Search, replay_command};
 
 /// A saved recording has this many characters of its program's name.
@@ -41,16 +42,7 @@ pub fn test(args: &TestArgs) -> Result<Status, Error> {
         &args.storage,
     );
     let program = args.recorder.apply(program);
-    let options = format!(
-        "{:?}",
-        (
-            &args.checks,
-            &args.program,
-            &args.setup,
-            &args.copy,
-            &args.storage.disks
-        )
-    );
+    let options = Definition::of_test(args);
     let earlier = ResumeFile::given(&args.search, &options)?;
     let saved = earlier.as_ref().map(|earlier| &earlier.recording_file);
     let recording = match saved {
@@ -117,7 +109,7 @@ pub fn explore(file: &Path, args: &ExploreArgs) -> Result<Status, Error> {
     let stored = has_faults
         .then(|| faults::program_of(&recording, args.storage.limits()))
         .transpose()?;
-    let options = format!("{:?}", args.checks);
+    let options = Definition::of_checks(&args.checks);
     let earlier = ResumeFile::given(&args.search, &options)?;
     let search = Search {
         recording: &recording,

@@ -5,7 +5,7 @@
 #![allow(clippy::disallowed_methods)] // The command line's own files are real.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -14,12 +14,51 @@ use afterimage_recorder::recording::Recording;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cli::SearchArgs;
+use super::named_files::named_files;
+use crate::cli::{CrashCheckArgs, SearchArgs, TestArgs};
 use crate::error::Error;
 use crate::files::{self, DEFAULT_DIR};
 use crate::json::hex;
 
 const FORMAT: u32 = 1;
+
+/// The options that define the check and the program.
+pub struct Definition {
+    options: String,
+    /// Those that may name files.
+    commands: Vec<OsString>,
+}
+
+impl Definition {
+    pub fn of_checks(checks: &CrashCheckArgs) -> Self {
+        let commands = [&checks.check, &checks.server, &checks.compare.observe];
+        Definition {
+            options: format!("{checks:?}"),
+            commands: commands.into_iter().flatten().map(OsString::from).collect(),
+        }
+    }
+
+    pub fn of_test(args: &TestArgs) -> Self {
+        let mut commands = Self::of_checks(&args.checks).commands;
+        commands.extend(args.program.iter().cloned());
+        commands.extend(args.setup.iter().map(OsString::from));
+        commands.extend(args.copy.paths.iter().map(OsString::from));
+        let disks = &args.storage.disks;
+        let options = (&args.checks, &args.program, &args.setup, &args.copy, disks);
+        Definition {
+            options: format!("{options:?}"),
+            commands,
+        }
+    }
+
+    fn hash(&self) -> String {
+        hex(xxh3_64(self.options.as_bytes()))
+    }
+
+    fn files(&self) -> Result<BTreeMap<String, String>, Error> {
+        named_files(&self.commands, |name| std::env::var(name).ok())
+    }
+}
 
 #[derive(Serialize, Deserialize)]
 pub struct ResumeFile {
@@ -32,8 +71,7 @@ pub struct ResumeFile {
 }
 
 impl ResumeFile {
-    /// `options`: those that define the check and the program, as text.
-    pub fn given(args: &SearchArgs, options: &str) -> Result<Option<Self>, Error> {
+    pub fn given(args: &SearchArgs, options: &Definition) -> Result<Option<Self>, Error> {
         let Some(path) = &args.resume else {
             return Ok(None);
         };
@@ -43,10 +81,10 @@ impl ResumeFile {
             let advice = "so its verdicts may not hold; start again without --resume";
             Err(Error::in_file(path, format!("{what}, {advice}")))
         };
-        if file.options != hex(xxh3_64(options.as_bytes())) {
+        if file.options != options.hash() {
             return refuse("that search had another program or other options for the check");
         }
-        let now = named_files(options)?;
+        let now = options.files()?;
         let mut names = now.keys().chain(file.files.keys());
         match names.find(|name| now.get(*name) != file.files.get(*name)) {
             Some(name) => refuse(&format!("{name} has changed since that search")),
@@ -81,14 +119,14 @@ impl ResumeFile {
         search: Resume,
         recording: &Recording,
         recording_file: &Path,
-        options: &str,
+        options: &Definition,
     ) -> Result<PathBuf, Error> {
         let file = ResumeFile {
             resume: FORMAT,
             recording_file: recording_file.to_owned(),
             recording: hex(recording.fingerprint()),
-            options: hex(xxh3_64(options.as_bytes())),
-            files: named_files(options)?,
+            options: options.hash(),
+            files: options.files()?,
             search,
         };
         let text =
@@ -106,24 +144,6 @@ impl ResumeFile {
         write().map_err(Error::io("write", &path))?;
         Ok(path)
     }
-}
-
-/// The hash of each regular file that a word of the text names.
-fn named_files(text: &str) -> Result<BTreeMap<String, String>, Error> {
-    let words = text.split(|c: char| c.is_whitespace() || "\"'\\;,=&|<>()[]".contains(c));
-    let is_file = |word: &&str| fs::metadata(word).is_ok_and(|found| found.is_file());
-    let hash = |word: &str| -> io::Result<String> {
-        let mut hasher = blake2b_simd::Params::new().hash_length(16).to_state();
-        io::copy(&mut File::open(word)?, &mut hasher)?;
-        Ok(hasher.finalize().to_hex().to_string())
-    };
-    let hashed = |word| {
-        Ok((
-            String::from(word),
-            hash(word).map_err(Error::io("read", Path::new(word)))?,
-        ))
-    };
-    words.filter(is_file).map(hashed).collect()
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use afterimage_recorder::{
 };
 use afterimage_sim::explore::Level;
 
-use super::resume::ResumeFile;
+use super::resume::{Definition, ResumeFile};
 use super::{faults, save_under_own_name};
 use crate::cli::{self, CrashCheckArgs, SearchArgs, StorageArgs};
 use crate::error::Error;
@@ -60,8 +60,8 @@ pub(super) struct Search<'a> {
     pub checks: &'a CrashCheckArgs,
     pub storage: &'a StorageArgs,
     pub args: &'a SearchArgs,
-    /// What must be the same for `--resume`, as text.
-    pub options: &'a str,
+    /// What must be the same for `--resume`.
+    pub options: &'a Definition,
     pub earlier: Option<&'a ResumeFile>,
 }
 
