@@ -76,7 +76,7 @@ impl Script {
 
     pub fn sync_range(&mut self, path: &str, bytes: Range<u64>) -> &mut Self {
         self.sync(path);
-        let (at, bytes) = (self.recording.events.len() - 1, vec![bytes]);
+        let (at, bytes) = (self.recording.events.len(), vec![bytes]);
         self.details.push(Detail::Ranges { at, bytes });
         self
     }
