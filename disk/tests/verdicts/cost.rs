@@ -187,13 +187,15 @@ fn writes_whose_loss_changes_nothing_are_not_enumerated_again() {
     for step in 0..100 {
         program.append("log", step, 10);
     }
-    let options = Options {
-        level: Level::Prefixes,
-        ..Options::default()
-    };
-    let outcome = Check::new(&|_, _| true).search(&program.recording, options);
-    let progress = outcome.explained.progress;
-    assert!(progress.states < 20 * progress.checks, "{progress:?}");
+    for level in [Level::Prefixes, Level::TwoFlips] {
+        let options = Options {
+            level,
+            ..Options::default()
+        };
+        let outcome = Check::new(&|_, _| true).search(&program.recording, options);
+        let progress = outcome.explained.progress;
+        assert!(progress.states < 20 * progress.checks, "{progress:?}");
+    }
 }
 
 fn safe_server() -> Recording {
