@@ -2,6 +2,7 @@
 //! both search these.
 
 mod level;
+mod replaced;
 mod subset;
 
 pub use level::Level;

@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use super::level::Level;
+use super::replaced::Replaced;
 use crate::disk::{Part, Unit};
 
 /// With more units than this, level 4 does not try all subsets: 2^16 of them take a tenth of a
@@ -111,8 +112,14 @@ pub(crate) fn group_count(units: &[Unit]) -> usize {
     groups.len()
 }
 
-/// The choices of a level among `units`.
-pub(crate) fn choices(units: &[Unit], level: Level, limits: Limits) -> Enumeration {
+/// The choices of a level among `units`. With their `places`, many that repeat the state of an
+/// earlier one are left out: see `replaced.rs`.
+pub(crate) fn choices(
+    units: &[Unit],
+    places: Option<&[u32]>,
+    level: Level,
+    limits: Limits,
+) -> Enumeration {
     assert!(level == Level::Prefixes || limits.groups <= GROUPS_MAX);
     let pending = Pending::of(units, limits.groups);
     let mut chosen = Choices {
@@ -122,7 +129,7 @@ pub(crate) fn choices(units: &[Unit], level: Level, limits: Limits) -> Enumerati
     };
     pending.add_prefixes(&mut chosen);
     if level >= Level::TwoFlips {
-        pending.add_flips(&mut chosen);
+        pending.add_flips(places, &mut chosen);
     }
     if level >= Level::Torn {
         pending.add_torn_writes(&mut chosen);
@@ -248,14 +255,14 @@ impl Pending {
     }
 
     fn merge_oldest(&mut self, max: usize) {
-        while self.groups.len() > max {
-            let oldest = self.groups.remove(0);
-            let next = &mut self.groups[0];
-            next.units.insert_all(&oldest.units);
-            next.sectors.extend(oldest.sectors);
-            for (_, groups) in &mut self.middle_lengths {
-                *groups = groups.saturating_sub(1);
-            }
+        let excess = self.groups.len().saturating_sub(max);
+        let oldest = Vec::from_iter(self.groups.drain(..excess));
+        for group in oldest.into_iter().rev() {
+            self.groups[0].units.insert_all(&group.units);
+            self.groups[0].sectors.extend(group.sectors);
+        }
+        for (_, groups) in &mut self.middle_lengths {
+            *groups = groups.saturating_sub(excess);
         }
     }
 
@@ -279,8 +286,14 @@ impl Pending {
         }
     }
 
-    fn add_flips(&self, chosen: &mut Choices) {
+    fn add_flips(&self, places: Option<&[u32]>, chosen: &mut Choices) {
         let count = self.groups.len();
+        let places_of = |group: &Group| {
+            let places = places?;
+            let units = (0..self.unit_count).filter(|unit| group.units.contains(*unit));
+            Some(units.map(|unit| places[unit]).collect())
+        };
+        let replaced = Replaced::of(&Vec::from_iter(self.groups.iter().map_while(places_of)));
         let mut tried = BTreeSet::new();
         for len in chosen.order_of(0..=count) {
             if chosen.is_full() {
@@ -290,7 +303,7 @@ impl Pending {
                 for other in one..count {
                     let flipped: u128 = (1 << one) | (1 << other); // one group if they are equal
                     let groups = prefix(len) ^ flipped;
-                    if tried.insert(groups) {
+                    if tried.insert(replaced.without(groups)) {
                         self.add_with_garbage(self.subset(groups), chosen);
                     }
                 }
@@ -401,7 +414,7 @@ mod tests {
     fn shown(level: Level) -> Vec<String> {
         let units = pending();
         let mut kept = vec![false; units.len()];
-        let choices = choices(&units, level, Limits::WIDEST).subsets;
+        let choices = choices(&units, None, level, Limits::WIDEST).subsets;
         let choices = choices.into_iter().map(|choice| {
             choice.write(&mut kept);
             let units = units.iter().zip(&kept).filter(|(_, kept)| **kept);
@@ -462,21 +475,21 @@ mod tests {
     #[test]
     fn with_nothing_pending_there_is_one_choice() {
         for level in [Level::Prefixes, Level::All] {
-            assert_eq!(choices(&[], level, Limits::WIDEST).subsets.len(), 1);
+            assert_eq!(choices(&[], None, level, Limits::WIDEST).subsets.len(), 1);
         }
     }
 
     #[test]
     fn hundreds_of_groups_are_a_bounded_number_of_choices() {
         let units: Vec<Unit> = (1..=300).map(|n| unit(n, Part::Name)).collect();
-        let merged = choices(&units, Level::Prefixes, Limits::WIDEST);
+        let merged = choices(&units, None, Level::Prefixes, Limits::WIDEST);
         assert_eq!(merged.subsets.len(), GROUPS_MAX + 1);
         assert!(merged.has_merged_groups);
         let limits = Limits {
             groups: 300,
             ..Limits::WIDEST
         };
-        let all = choices(&units, Level::Prefixes, limits);
+        let all = choices(&units, None, Level::Prefixes, limits);
         assert_eq!(all.subsets.len(), 301);
         assert!(!all.has_merged_groups);
     }
@@ -490,7 +503,7 @@ mod tests {
             groups: 3,
             ..Limits::WIDEST
         };
-        let choices = choices(&units, Level::Torn, limits).subsets;
+        let choices = choices(&units, None, Level::Torn, limits).subsets;
         assert!(choices.iter().any(|kept| kept.contains(1)));
     }
 }

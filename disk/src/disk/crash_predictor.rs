@@ -128,6 +128,21 @@ impl CrashPredictor {
         &self.units
     }
 
+    /// For each unit, a number for what it changes: one name, a file's length, or a sector. Of the
+    /// units with one number, only the latest that is kept counts.
+    pub(crate) fn places(&self) -> Vec<u32> {
+        let mut places = Vec::from_iter(0..self.units.len() as u32);
+        for file in &self.pending.files {
+            let sectors = file.chains.iter().map(|chain| file.chain(*chain));
+            for versions in sectors.chain([&file.lengths[..]]) {
+                for version in versions {
+                    places[version.unit_index as usize] = versions[0].unit_index;
+                }
+            }
+        }
+        places
+    }
+
     /// The [`SimFs::image_hash`] that is left if these units are kept, one `bool` for each of
     /// [`CrashPredictor::units`]. Any subset is allowed: the rules of the profile turn it into a
     /// possible one, as they do for `Fates::Explicit`.

@@ -179,9 +179,13 @@ impl FilePending {
         levels: &mut [usize],
     ) {
         let mut as_of = None;
+        let (mut block, mut first_write) = (None, None);
         for index in run.clone() {
             let chain = self.chains[index];
-            let first_write = self.first_write(block_of(chain.sector), frontier);
+            if block != Some(block_of(chain.sector)) {
+                block = Some(block_of(chain.sector));
+                first_write = self.first_write(block_of(chain.sector), frontier);
+            }
             let mut kept = chain.range().take(levels[index]);
             // What was written before the block was freed does not count.
             let is_new =

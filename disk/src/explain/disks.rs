@@ -42,7 +42,9 @@ impl EventDisks {
         for disk in disks {
             let (own, others): (Vec<usize>, Vec<usize>) =
                 (0..units.len()).partition(|index| disk_of(*index) == disk);
+            let places = pending.places_of(&own);
             let alone = Pending {
+                places: places.as_deref(),
                 units: &Vec::from_iter(own.iter().map(|index| units[*index])),
                 effects: &Vec::from_iter(own.iter().map(|index| effects[*index])),
                 ..*pending

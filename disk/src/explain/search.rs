@@ -270,7 +270,13 @@ impl<'a> Search<'a> {
         if strategy == Strategy::Likely {
             inert.follow(self.recording, moment.at, &mut predictor);
         }
-        let pending = Pending::of(self.recording, &predictor);
+        // Whether a failure during the setup counts depends on what is lost, not on the state alone.
+        let is_in_setup = self.setup.is_some() && self.key(moment, 0).promised == 0;
+        let places = (!is_in_setup).then(|| predictor.disk.places());
+        let pending = Pending {
+            places: places.as_deref(),
+            ..Pending::of(self.recording, &predictor)
+        };
         let choices = self.disks.choices(&pending, since_last, |pending, since| {
             Choices::of(pending, strategy, since, self.is_wide, &inert.events)
         });

@@ -41,6 +41,8 @@ pub(super) struct Pending<'a> {
     pub units: &'a [Unit],
     /// The index of the event that the unit comes from, and which part of the event it is.
     pub effects: &'a [Effect],
+    /// With these, a level skips choices that repeat a state: see [`choices`].
+    pub places: Option<&'a [u32]>,
 }
 
 /// What is new since the previous crash point, so that states that were tried there can be skipped.
@@ -133,7 +135,8 @@ impl Choices {
             groups,
             choices: CHOICES_MAX,
         };
-        let among_varied = choices(&units, level, limits);
+        let places = pending.places_of(&varied);
+        let among_varied = choices(&units, places.as_deref(), level, limits);
         let is_narrowed = among_varied.has_merged_groups || varied.len() < count;
         let cap = match () {
             () if is_narrowed && !fits_wide => Some(Cap::Groups),
@@ -141,16 +144,17 @@ impl Choices {
             () if among_varied.lacks_subsets => Some(Cap::Subsets),
             () => is_narrowed.then_some(Cap::Narrow),
         };
-        let is_new = |index: usize| pending.effects[index].event >= since_last.first_event;
+        let is_new = |unit: &usize| pending.effects[varied[*unit]].event >= since_last.first_event;
+        let new = Vec::from_iter((0..varied.len()).filter(is_new));
         let mut choices = Vec::new();
         for choice in among_varied.subsets {
-            let mut kept = vec![false; count];
-            for (unit, index) in varied.iter().enumerate() {
-                kept[*index] = choice.contains(unit);
-            }
             // Otherwise, a choice that keeps nothing new is one of the previous crash point.
             let are_all_new = since_last.has_promise || since_last.has_sync;
-            if are_all_new || (0..count).any(|index| kept[index] && is_new(index)) {
+            if are_all_new || new.iter().any(|unit| choice.contains(*unit)) {
+                let mut kept = vec![false; count];
+                for (unit, index) in varied.iter().enumerate() {
+                    kept[*index] = choice.contains(unit);
+                }
                 choices.push(kept);
             }
         }
@@ -164,7 +168,13 @@ impl<'a> Pending<'a> {
             recording,
             units: predictor.disk.units(),
             effects: &predictor.effects,
+            places: None,
         }
+    }
+
+    pub fn places_of(&self, indexes: &[usize]) -> Option<Vec<u32>> {
+        let places = self.places?;
+        Some(indexes.iter().map(|index| places[*index]).collect())
     }
 
     fn op(&self, index: usize) -> &Op {

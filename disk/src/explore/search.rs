@@ -294,7 +294,12 @@ impl<S: SystemUnderTest> Search<'_, S> {
                 crashes_left,
             });
         };
-        let choices = choices(predictor.units(), self.bounds.level, Limits::WIDEST);
+        let choices = choices(
+            predictor.units(),
+            /* places */ None,
+            self.bounds.level,
+            Limits::WIDEST,
+        );
         result.is_capped |= choices.has_merged_groups;
         result.counts.states += choices.subsets.len() as u64;
         let mut kept = vec![false; predictor.units().len()];
