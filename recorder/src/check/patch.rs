@@ -51,7 +51,7 @@ impl Run<'_> {
         if block > end || (block == end && self.wanted.len() >= RUN) {
             self.skip_to(block)?;
         }
-        self.wanted.resize((offset - self.start) as usize, 0);
+        pad(&mut self.wanted, (offset - self.start) as usize);
         self.wanted.extend_from_slice(bytes);
         Ok(())
     }
@@ -60,10 +60,11 @@ impl Run<'_> {
     fn skip_to(&mut self, next: u64) -> io::Result<()> {
         let end = (self.start + self.wanted.len() as u64).next_multiple_of(BLOCK);
         let len = (end.min(self.len) - self.start) as usize;
-        self.wanted.resize(len, 0);
-        self.found.resize(len, 0);
-        self.file.read_exact_at(&mut self.found, self.start)?;
-        if self.found != self.wanted {
+        pad(&mut self.wanted, len);
+        pad(&mut self.found, len);
+        let found = &mut self.found[..len];
+        self.file.read_exact_at(found, self.start)?;
+        if *found != *self.wanted {
             self.file.write_all_at(&self.wanted, self.start)?;
         }
         if next > end {
@@ -74,4 +75,9 @@ impl Run<'_> {
         self.wanted.clear();
         Ok(())
     }
+}
+
+/// Without full optimization, `Vec::resize` writes byte by byte: more than half of a state's cost.
+fn pad(bytes: &mut Vec<u8>, len: usize) {
+    bytes.append(&mut vec![0; len.saturating_sub(bytes.len())]);
 }
