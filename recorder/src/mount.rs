@@ -52,7 +52,7 @@ use session::Session;
 use shared::Shared;
 
 pub use error::MountError;
-pub(crate) use point::{LIBRARY, MountPoint};
+pub(crate) use point::{LIBRARY, MountPoint, start_watcher};
 
 /// If this variable is set, there is no filter. Without privileges, a filter disables set-user-id.
 pub(crate) const NO_SECCOMP: &str = "AFTERIMAGE_NO_SECCOMP";

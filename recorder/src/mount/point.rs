@@ -36,6 +36,20 @@ chmod -R u+rwX "$3"
 rm -rf "$3"
 "#;
 
+/// Starts a shell that outlives this process. Its input ends when this process does.
+pub fn start_watcher(script: &str, args: &[PathBuf]) -> io::Result<Child> {
+    Command::new("/bin/sh")
+        .args(["-c", script, "afterimage-watcher"])
+        .args(args)
+        .current_dir("/")
+        // Signals from the terminal must not reach the shell.
+        .process_group(0)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+}
+
 impl MountPoint {
     pub fn new() -> io::Result<MountPoint> {
         MountPoint::watched_by(WATCH)
@@ -54,16 +68,7 @@ impl MountPoint {
             .tempdir_in(parent())?;
         let base = dir.path().to_owned();
         std::fs::create_dir(files(&base))?;
-        let watcher = Command::new("sh")
-            .args(["-c", script, "afterimage-watcher"])
-            .args([files(&base), library_path(&base), base.clone()])
-            .current_dir("/")
-            // Signals from the terminal must not reach the shell.
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()?;
+        let watcher = start_watcher(script, &[files(&base), library_path(&base), base.clone()])?;
         // From here on, the directory is removed by `drop` or by the shell.
         Ok(MountPoint {
             base: dir.keep(),

@@ -4,11 +4,10 @@ use std::ffi::OsString;
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 
-use crate::mount::variable;
+use crate::mount::{start_watcher, variable};
 
 /// `preload/node.rs` recognizes the option by this name.
 const NAME: &str = "afterimage-hook.cjs";
@@ -33,16 +32,8 @@ impl Hook {
         }
         // Stack traces have the real path.
         let path = dir.path().canonicalize()?;
-        let remover = Command::new("/bin/sh")
-            .args(["-c", r#"read -r _; command -p rm -rf "$1""#, "afterimage"])
-            .arg(&path)
-            .current_dir("/")
-            // Signals from the terminal must not reach the shell.
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()?;
+        let script = r#"read -r _; command -p rm -rf "$1""#;
+        let remover = start_watcher(script, std::slice::from_ref(&path))?;
         let _ = dir.keep();
         Ok(Hook { dir: path, remover })
     }
