@@ -80,7 +80,8 @@ fn both_back_ends_make_the_same_recording() {
     let script = "echo 1 > a; cp a b; cat old >> a; sync a; mkdir -p d/e; ln a d/l; ln -s gone s
         echo 2 > s; truncate -s 9000 b; dd if=old of=b bs=2 seek=3 conv=notrunc oflag=dsync status=none
         exec 3> t; rm t; echo 3 >&3; mv b d/e; chmod 600 a; touch -d @5 a; sync -f .; cp /etc/passwd p
-        echo one > /dev/stdout; cat a; (echo 4 > c) & wait; sort -o a a; rm d/l; rm -r d; sync .";
+        echo one > /dev/stdout; cat a; (echo 4 > c) & wait; sort -o a a; rm d/l; rm -r d; sync .
+        sync -f ..";
     let program = Program::new(["sh", "-c", script]).setup("echo old > old; mkdir o; ln old o/l");
     let [fuse, ptrace] = [Backend::Fuse, Backend::Ptrace].map(|with| run(program.clone(), with));
     let as_text = |of: &Recording| text(&of.events, &of.data);

@@ -1,12 +1,12 @@
 //! `--faults`: shell scripts that handle I/O errors well or badly. Most replace the file `data`,
 //! which says `old`, by one that says `new`.
 
-use afterimage_prerequisites::require;
+use afterimage_prerequisites::{program, require};
 use afterimage_recorder::{Outcome, Test};
 use serde_json::{Value, json};
 
 use super::Shell;
-use crate::machine::recorder;
+use crate::machine::{ptrace, recorder};
 
 const OLD_OR_NEW: &str = r#"#!/bin/sh
 case $(tr -d ' ' < "$1/data") in
@@ -206,6 +206,43 @@ fn what_fails_without_the_fault_is_not_reported_again() {
         left_out(&report).contains("restarted without a fault"),
         "{report}"
     );
+}
+
+#[test]
+fn a_restart_that_always_fails_is_not_tested() {
+    require!(recorder());
+    let program = format!("set -e; grep -q old data; echo new > t; {PUBLISH}");
+    let report = test(&program, &format!("{REPLACES} --faults fsync"), 0);
+    assert!(left_out(&report).contains("some restarts"), "{report}");
+}
+
+#[test]
+fn an_observer_claims_nothing_after_a_skipped_line() {
+    require!(recorder());
+    for line in ["saved $f", "saved"] {
+        let save = format!("echo 1 > .t && sync .t && mv .t $f && sync . && echo {line}");
+        let program = format!("for f in a b; do {save}; done; true");
+        let report = test(&program, "--observe 'grep . * || true' --faults fsync", 0);
+        assert!(left_out(&report).contains("skips a line"), "{report}");
+    }
+}
+
+#[test]
+fn a_full_disk_cuts_a_copy_short_under_ptrace() {
+    require!(ptrace());
+    require!(program("python3"));
+    for copy in [
+        "os.sendfile(t, os.open(sys.argv[0] + '.new', 0), 0, 1 << 20)",
+        "r, w = os.pipe(); os.write(w, b' ' * 9000 + b'new'); os.splice(r, t, 1 << 20)",
+    ] {
+        let shell = shell(&format!("set -e; python3 \"$0.py\"; {PUBLISH}"));
+        let open = "import os, sys\nt = os.open('t', os.O_WRONLY | os.O_CREAT)";
+        shell.script("program.py", &format!("{open}\n{copy}\n"));
+        shell.script("program.py.new", &format!("{:>9000}", "new"));
+        let options = format!("{REPLACES} --level 1 --recorder ptrace --faults full");
+        let report = shell.test(&options, "./program", 1);
+        assert_eq!(findings(&report), ["wrong-result: write t"]);
+    }
 }
 
 #[test]

@@ -102,6 +102,14 @@ fn several_commits_per_line_need_an_option_that_excuses_no_emptied_file() {
         assert_eq!(report["warnings"], serde_json::json!([]), "{rewrite}");
         observe(&shell, &lenient, &rewrite, 1);
     }
+    // On btrfs a write is atomic, so only the moments in between show these.
+    let options = "--setup 'echo old > f' --observe 'cat f' --in-between --profile btrfs";
+    for rewrite in [
+        ": > f; sync f; echo 1 >> f",
+        "echo 1 1<> f; truncate -s 2 f",
+    ] {
+        shell.test(options, &format!("sh -c '{rewrite}; sync f; echo 1'"), 1);
+    }
 }
 
 #[test]
@@ -158,6 +166,12 @@ fn a_pass_says_what_the_observer_could_not_show() {
     let options = "--setup 'echo 0 > f' --observe 'cat f'";
     let constant = observe(&shell, options, "echo 1 > other; echo 1", 0);
     assert!(constant["warnings"].to_string().contains("prints the same"));
+    let early = observe(&shell, options, "echo 1; save 1; echo 2; save 2", 0);
+    let left_out = early["coverage"]["left_out"].to_string();
+    assert!(left_out.contains("before it saves"), "{early}");
+    let batch = observe(&shell, options, "echo 1; save 2; echo 2", 0);
+    assert_eq!(batch["complete"], true);
+    assert!(batch["warnings"].to_string().contains("1 of 2"), "{batch}");
     observe(&shell, options, "echo 1 > new; mv new f", 1);
     observe(&shell, options, "echo 1 > new; sync new; mv new f", 0);
     let output = shell.run_expecting(&format!("afterimage test {options} -- ./program"), 0);

@@ -75,6 +75,17 @@ fn safe_replacements_pass() {
 }
 
 #[test]
+fn a_synced_checksum_replaces_no_file() {
+    require!(recorder());
+    let shell = Shell::new();
+    shell.script("a.txt", "one\n");
+    let script = "tr o x < a.txt > a.z; cksum a.txt > a.txt.sum; sync a.txt.sum; rm a.txt";
+    let options = "--copy a.txt --profile ext4 --max-findings 1";
+    let report = shell.test(options, &format!("sh -c '{script}'"), 1);
+    assert_eq!(report["causes"][0]["missing"]["sync"], "a.z");
+}
+
+#[test]
 fn gzip_needs_its_option() {
     require!(recorder());
     require!(program("gzip"));
@@ -91,6 +102,11 @@ fn what_cannot_be_compared_neither_passes_nor_fails() {
         ("rm b", "b: deleted or emptied"),
         ("echo 2 > t; sync t .; echo hi > LOG; rm b", "b: deleted"),
         ("echo 3 >> b; echo 4 >> b", "b: only appended"),
+        ("echo 3 >> b; sync b; mv b b.1", "b: only appended"),
+        (
+            "tr o x < b > b.1; sync b.1 .; rm b; tr x y < b.1 > b.2; sync b.2 .; rm b.1",
+            "b: deleted",
+        ),
         ("echo undo > j; sync j .; echo 2 > b; rm j", "a recovery"),
         ("printf x 1<> b; sync b; printf yy 1<> b", "a recovery"),
     ] {
@@ -99,6 +115,8 @@ fn what_cannot_be_compared_neither_passes_nor_fails() {
     }
     let both = "echo 3 >> b; echo 1 > n; sync n; mv n a";
     assert!(left_out(both, 0).contains("b: only appended"));
+    let empty = "--setup ': > log' --old-or-new";
+    Shell::new().test(empty, "sh -c 'echo 1 >> log; echo 2 >> log'", 3);
 }
 
 #[test]
@@ -187,6 +205,21 @@ fn data_that_looks_like_a_script_is_not_the_original() {
     assert_eq!(report["comparison"], "old-or-new");
     assert_ne!(report["io_faults"]["tried"], 0);
     assert_eq!(fs::read(shell.path().join("notes")).unwrap(), b"1\n");
+}
+
+#[test]
+fn a_script_that_has_a_copy_runs_as_that_copy() {
+    require!(recorder());
+    let shell = Shell::new();
+    fs::create_dir(shell.path().join("app")).unwrap();
+    shell.script("app/data", "1\n");
+    shell.script("app/save", "#!/bin/sh\necho 2 > \"${0%/*}/data\"; echo 2\n");
+    shell.script("app/show", "#!/bin/sh\ncat \"${0%/*}/data\"\n");
+    for observer in ["./app/show", "sh app/show"] {
+        let options = format!("--copy app --observe '{observer}' --max-findings 1");
+        shell.test(&options, "app/save", 1);
+        assert_eq!(fs::read(shell.path().join("app/data")).unwrap(), b"1\n");
+    }
 }
 
 #[test]
