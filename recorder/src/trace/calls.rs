@@ -137,6 +137,7 @@ impl Decoder<'_> {
                 self.mirror.tree.file_id(node).ok()?;
                 Operation::SyncRange { node, offset, len }
             }
+            (libc::SYS_syncfs, [file, ..]) if self.is_around(file) => Operation::SyncAll(None),
             (libc::SYS_syncfs, [file, ..]) => Operation::SyncAll(Some(self.synced(file)?)),
             (libc::SYS_sync, _) => Operation::SyncAll(None),
             (
@@ -186,6 +187,11 @@ impl Decoder<'_> {
         }
         let metadata = path.metadata().ok()?;
         self.found(path, &metadata)
+    }
+
+    fn is_around(&self, file: u64) -> bool {
+        let metadata = self.caller.metadata(file);
+        metadata.is_some_and(|of| self.mirror.around == Some(identity(&of)))
     }
 
     /// The node of a descriptor that can be synced.

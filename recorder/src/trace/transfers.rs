@@ -2,10 +2,11 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::os::unix::fs::{FileExt, FileTypeExt};
+use std::path::{Path, PathBuf};
 
 use libc::c_int;
+use rustix::fs::{Mode, OFlags};
 
 use super::caller::Caller;
 use super::calls::{Action, Decoder, Operation, refuse};
@@ -216,10 +217,15 @@ impl Decoder<'_> {
         }
         let mut write = write?;
         write.len = len.min(LEN_MAX);
+        // A full disk takes half of this length, so it must not exceed what is there to copy.
         // The files of `/proc` have bytes, but no length.
-        if is_from_inside && source.is_file() {
+        if source.is_file() && (is_from_inside || source.len() > 0) {
             let position = offset(from_at)?.or_else(|| Some(caller.opened(from)?.position))?;
             write.len = write.len.min(source.len().saturating_sub(position));
+        }
+        if source.file_type().is_fifo() {
+            let waiting = bytes_in_pipe(&caller.descriptor(from));
+            write.len = write.len.min(waiting.unwrap_or(0).max(1));
         }
         let may_wait = !source.is_file();
         // Another print could empty the output before these bytes are read. Terminals refuse, too.
@@ -232,4 +238,9 @@ impl Decoder<'_> {
         };
         Some(Action::Run(Operation::Write(write)))
     }
+}
+
+fn bytes_in_pipe(path: &Path) -> rustix::io::Result<u64> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    rustix::io::ioctl_fionread(rustix::fs::open(path, flags, Mode::empty())?)
 }
