@@ -32,6 +32,8 @@ const WITHOUT_FAULT: &str = "some crashes after an I/O fault: the check fails af
     without a fault too";
 const RESTART: &str = "some restarts after an I/O fault: the check also fails when the program is \
     restarted without a fault; make the workload continue where it stopped";
+const NO_RESTART: &str = "some restarts after an I/O fault: the program also fails when it is \
+    restarted without a fault; make the workload continue where it stopped";
 
 pub(super) struct Failure {
     pub harm: Harm,
@@ -259,17 +261,18 @@ impl<'a> Judge<'a> {
         }
         if let Some(restart) = &run.restart
             && !self.succeeds(restart)
-            && (restart.timed_out || self.restarts_well(self.clean))
         {
-            let control = self.killed(run, &mut killed)?;
-            let control = control.restart.as_ref();
             let is_alike = |control: &Run| {
                 !self.succeeds(control) && (control.timed_out || !restart.timed_out)
             };
-            if control.is_some_and(|control| !is_alike(control)) {
+            if (restart.timed_out || self.restarts_well(self.clean))
+                && let Some(control) = &self.killed(run, &mut killed)?.restart
+                && !is_alike(control)
+            {
                 return Ok(self.ended_badly(run, restart, tally));
             }
             is_suppressed = true;
+            tally.leave_out(NO_RESTART);
         }
         tally.report.suppressed += u64::from(is_suppressed);
         Ok(None)
