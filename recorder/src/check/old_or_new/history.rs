@@ -38,7 +38,7 @@ struct Changes {
 
 impl Changes {
     fn only_appends(&self, old: &Version) -> bool {
-        (1..=self.lowest).contains(&old.content.len)
+        self.lowest >= old.content.len && !self.is_emptied
     }
 }
 
@@ -154,7 +154,9 @@ impl History {
             } else if recovered.iter().any(|main| old.path.starts_with(main)) {
                 // `db-wal` goes with `db`.
                 Fate::Unknown(RECOVERS)
-            } else if stays && changes.is_some_and(|it| it.only_appends(old)) {
+            } else if changes.is_some_and(|it| it.only_appends(old))
+                && self.new.values().any(|(_, new)| *new == Some(*file))
+            {
                 Fate::Unknown(APPENDED)
             } else {
                 self.replacements(old, *file)
@@ -266,7 +268,7 @@ impl History {
         let ([whole, stem], old_stems) = (stems(&old.path), BTreeSet::from(stems(&old.path)));
         let is_extended =
             |new: &Version| stems(&new.path)[1] == whole || stem == Path::new(&new.path);
-        let is_alike = |new: &Version| stems(&new.path).iter().any(|it| old_stems.contains(it));
+        let is_alike = |path: &str| stems(path).iter().any(|it| old_stems.contains(it));
         let is_same_name = |new: &Version| Path::new(&new.path).file_name() == whole.file_name();
         let earlier = written.iter().filter(|(_, how)| how.first < gone);
         let synced: BTreeSet<bool> = earlier.clone().map(|(_, how)| how.is_synced).collect();
@@ -275,12 +277,20 @@ impl History {
         let mut copies = select(&|new, _| new.content == old.content);
         copies.sort_by_key(|copy| !is_same_name(copy));
         copies.truncate(1);
+        // A conversion in two steps has the data in a file that is gone by the end. A lock file
+        // looks the same.
+        let mut alike = self.departures.iter().filter(|(path, _)| is_alike(path));
+        let is_between = |(at, file, _): &(usize, FileId, Content)| {
+            *at > gone && self.changes.get(file).is_some_and(|how| how.first < gone)
+        };
+        if earlier.count() == 0 && alike.any(|(_, all)| all.iter().any(is_between)) {
+            return Vec::new();
+        }
         let choices = [
             copies,
-            select(&|new, _| is_extended(new)),
-            select(&|new, how| is_alike(new) && how.first < gone),
+            select(&|new, how| is_extended(new) || is_alike(&new.path) && how.first < gone),
             select(&|_, how| how.first < gone && !is_unclear),
-            select(&|new, _| is_alike(new)),
+            select(&|new, _| is_alike(&new.path)),
         ];
         let mut choices = choices.into_iter();
         choices.find(|files| !files.is_empty()).unwrap_or_default()
