@@ -86,7 +86,14 @@ impl Originals {
         words: &[OsString],
         dir: &Path,
     ) -> Result<Command, RecordError> {
-        let mut confined = Command::new(command.get_program());
+        // A script may work on the files beside it. A binary must stay outside to give its lines.
+        let (original, copy) = (self.from.join(&words[0]), dir.join(&words[0]));
+        let is_copied = original == command.get_program() && copy.exists();
+        let mut confined = if is_copied && is_script(&original) {
+            Command::new(copy)
+        } else {
+            Command::new(command.get_program())
+        };
         for (word, argument) in words[1..].iter().zip(command.get_args()) {
             self.refuse_original(word)?;
             let is_script = argument != word && self.from.join(word) == argument;
@@ -228,6 +235,12 @@ impl Copier<'_> {
             None => self.copy_leaf(&real, &fs::metadata(&real)?, copy),
         }
     }
+}
+
+fn is_script(path: &Path) -> bool {
+    let mut start = [0; 2];
+    let read = File::open(path).and_then(|mut file| file.read_exact(&mut start));
+    read.is_ok() && start == *b"#!"
 }
 
 fn set_attributes(to: &Path, like: &Metadata) -> io::Result<()> {

@@ -12,6 +12,7 @@ mod output;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use afterimage_disk::disk::SimFs;
@@ -62,6 +63,8 @@ impl Moment {
 
 pub(crate) struct Observer<'a> {
     pub(super) command: &'a str,
+    /// Of the program's files at the start and at the end.
+    pub(super) paths: BTreeSet<PathBuf>,
     accepts_in_between: bool,
     pub(super) outputs: Outputs,
     pub(super) recording: &'a Recording,
@@ -118,8 +121,11 @@ impl<'a> Observer<'a> {
                     .map(|_| Moment::new(at, disk)),
             );
         })?;
+        let ends = [&marks[0], &marks[marks.len() - 1]];
+        let entries = ends.into_iter().flat_map(|mark| mark.disk.entries());
         Ok(Observer {
             command,
+            paths: entries.map(|entry| entry.path.into()).collect(),
             accepts_in_between,
             outputs: Outputs::default(),
             recording,
@@ -162,6 +168,7 @@ impl<'a> Observer<'a> {
                 },
             );
         }
+        observer.paths.clone_from(&reference.paths);
         observer.reference = Some((reference.clone(), steps));
         Ok(observer)
     }

@@ -188,7 +188,8 @@ impl<'a> CheckRunner<'a> {
         seen: &Path,
         limit: Duration,
     ) -> io::Result<(Verdict, Output)> {
-        let mut command = observe::command(observer.command, &std::env::current_dir()?, seen);
+        let from = std::env::current_dir()?;
+        let mut command = observe::command(observer.command, &from, seen, &observer.paths);
         let supervisor = self.prepare(&mut command);
         let (input, output) = (no_input()?, tempfile::tempfile()?);
         let verdict = self.in_view(dir, |mount| {

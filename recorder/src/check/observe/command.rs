@@ -1,12 +1,14 @@
 //! Makes the command that starts an observer.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
-use std::path::Path;
+use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
 /// The shell command `text`, to run in `dir`. As for the recorded program, a program or an
-/// interpreter's script at its beginning is looked up from `from`.
-pub fn command(text: &str, from: &Path, dir: &Path) -> Command {
+/// interpreter's script at its beginning is looked up from `from`, unless it is among the program's
+/// `own` paths.
+pub fn command(text: &str, from: &Path, dir: &Path, own: &BTreeSet<PathBuf>) -> Command {
     let is_plain = |c: char| c.is_alphanumeric() || "_./-+:,@%".contains(c);
     let mut words: Vec<OsString> = Vec::new();
     let mut rest = text;
@@ -30,6 +32,14 @@ pub fn command(text: &str, from: &Path, dir: &Path) -> Command {
         let program = program.unwrap_or(&words[0]);
         std::iter::once(program).chain(found.get_args()).collect()
     });
+    let is_own = |word: &OsStr| {
+        let names = Path::new(word)
+            .components()
+            .filter(|it| *it != Component::CurDir);
+        own.contains(&PathBuf::from_iter(names))
+    };
+    let both = found.into_iter().zip(&words);
+    let found = Vec::from_iter(both.map(|(found, word)| if is_own(word) { word } else { found }));
     if found == words {
         shell.arg(text);
     } else {
