@@ -36,7 +36,7 @@ use super::{Budget, Check, CheckRunner, Trouble, Verdict};
 use crate::explore::Explore;
 use crate::lock;
 use crate::recording::{Recording, Rights};
-use observing::Halt;
+use observing::{Halt, PRINTS_EARLY};
 
 pub(crate) struct Checker<'a> {
     explore: &'a Explore,
@@ -45,6 +45,8 @@ pub(crate) struct Checker<'a> {
     expected: Option<Expected<'a>>,
     /// Whether the observer shows the same at all acknowledgements.
     is_constant: AtomicBool,
+    /// Whether it shows nothing new at the first acknowledgement, and more after the last.
+    may_print_early: AtomicBool,
     /// Every line that the program printed.
     printed: Vec<String>,
     printed_bytes: Vec<Vec<u8>>,
@@ -140,6 +142,7 @@ impl<'a> Checker<'a> {
             checking,
             expected,
             is_constant: AtomicBool::new(false),
+            may_print_early: AtomicBool::new(false),
             rights: recording.rights(),
             printed: recording.printed().map(str::to_owned).collect(),
             printed_bytes: recording.printed_bytes(),
@@ -180,8 +183,13 @@ impl<'a> Checker<'a> {
     pub fn left_out(&self) -> Vec<String> {
         match &self.expected {
             Some(Expected::OldOrNew(rules)) => rules.left_out(),
+            _ if self.may_print_early.load(Ordering::Relaxed) => vec![PRINTS_EARLY.to_owned()],
             _ => Vec::new(),
         }
+    }
+
+    pub fn has_skipped_line(&self) -> bool {
+        self.observer().is_some_and(Observer::has_skipped_line)
     }
 
     /// Whether every state passes, because there is nothing to compare.

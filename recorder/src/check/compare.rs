@@ -126,14 +126,16 @@ impl<'a> Reference<'a> {
     }
 
     /// `restart`: the number of events after which the program is started again, if it is.
+    /// `fault`: the same for the fault.
     pub fn expect_of(
         &self,
         run: &'a Recording,
         restart: Option<usize>,
+        fault: Option<usize>,
     ) -> io::Result<Expected<'a>> {
         Ok(match &self.0 {
             Expected::Observed(reference) => {
-                Expected::Observed(Observer::with_reference(reference, run, restart)?.into())
+                Expected::Observed(Observer::with_reference(reference, run, restart, fault)?.into())
             }
             rules @ Expected::OldOrNew(_) => rules.clone(),
         })

@@ -8,10 +8,10 @@
 mod command;
 mod diff;
 mod output;
+mod unfinished;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -20,11 +20,12 @@ use afterimage_disk::disk::SimFs;
 use super::Verdict;
 use super::compare::replay;
 use crate::lock;
-use crate::recording::{Node, Op, Recording};
+use crate::recording::Recording;
 
 pub(super) use command::command;
 pub(super) use diff::{closest_difference, difference};
 pub(super) use output::{Output, Outputs};
+use unfinished::unfinished;
 
 /// What one run of a command has shown. It does not depend on the acknowledgements, if the command
 /// is an observer. A check has no `output`.
@@ -136,11 +137,12 @@ impl<'a> Observer<'a> {
         })
     }
 
-    /// For a run with an I/O fault.
+    /// For a run with an I/O fault, which comes after `fault` events.
     pub(super) fn with_reference(
         reference: &Arc<Observer<'a>>,
         run: &'a Recording,
         restart: Option<usize>,
+        fault: Option<usize>,
     ) -> io::Result<Self> {
         let mut observer = Self::new(
             reference.command,
@@ -152,6 +154,15 @@ impl<'a> Observer<'a> {
         let known: BTreeSet<&str> = lines.iter().copied().collect();
         let first = run.events[..restart.unwrap_or(run.events.len())].iter();
         let first_lines = first.filter(|event| event.op.is_print()).count();
+        let mut lacking: BTreeMap<&str, isize> = BTreeMap::new();
+        let counts = lines.iter().map(|line| (*line, 1));
+        for (line, count) in counts.chain(run.printed().take(first_lines).map(|line| (line, -1))) {
+            *lacking.entry(line).or_default() += count;
+        }
+        // Of equal lines, any may be the one that was skipped.
+        let is_certain = |mark: usize, line: &str| {
+            lacking[line] <= 0 || fault.is_none_or(|fault| observer.marks[mark].events <= fault)
+        };
         let mut printed = run.printed();
         let mut steps = vec![Step::Like(0)];
         for mark in 1..observer.marks.len() - 1 {
@@ -159,8 +170,10 @@ impl<'a> Observer<'a> {
             steps.push(
                 match (steps[mark - 1], line.filter(|line| known.contains(line))) {
                     (step, None) => step,
-                    (Step::Like(done), line)
-                        if mark <= first_lines && lines.get(done).copied() == line =>
+                    (Step::Like(done), Some(line))
+                        if mark <= first_lines
+                            && lines.get(done) == Some(&line)
+                            && is_certain(mark, line) =>
                     {
                         Step::Like(done + 1)
                     }
@@ -175,6 +188,13 @@ impl<'a> Observer<'a> {
 
     pub(super) fn has_fault(&self) -> bool {
         self.reference.is_some()
+    }
+
+    /// Whether the program has gone on without a line that it prints when there is no fault.
+    pub(super) fn has_skipped_line(&self) -> bool {
+        let steps = self.reference.iter().flat_map(|(_, steps)| steps);
+        let mut steps = steps.zip(&self.marks);
+        steps.any(|(step, mark)| matches!(step, Step::Since(_)) && !self.is_in_restart(mark.events))
     }
 
     pub(super) fn is_in_restart(&self, events: usize) -> bool {
@@ -244,35 +264,4 @@ impl<'a> Observer<'a> {
         let mut seen = marks.filter_map(|mark| mark.seen.get()).chain(&*between);
         seen.any(|seen| seen.verdict == *verdict)
     }
-}
-
-/// The moments among these events at which a file is half made, so that they are no commits. A file
-/// that is emptied or made again is so until its last write before a sync. A new one may be a log,
-/// and is so only until its first write.
-fn unfinished(recording: &Recording, events: Range<usize>) -> BTreeSet<usize> {
-    let old = recording.before.iter();
-    let old = old.filter(|old| matches!(old.node, Node::File { .. }));
-    let mut used_paths: BTreeSet<&str> = old.map(|old| &*old.path).collect();
-    // By file: the first moment not yet counted, and whether only the first write counts.
-    let mut begun = BTreeMap::new();
-    let mut moments = BTreeSet::new();
-    for (at, event) in recording.events[..events.end].iter().enumerate() {
-        match &event.op {
-            Op::Create { path, file, .. } => {
-                begun.insert(*file, (at + 1, used_paths.insert(path)));
-            }
-            Op::Rename { to: path, .. } | Op::Link { path, .. } => drop(used_paths.insert(path)),
-            Op::SetLen { file, len: 0 } => drop(begun.insert(*file, (at + 1, false))),
-            Op::Write { file, .. } => {
-                if let Some((from, is_new)) = begun.remove(file) {
-                    moments.extend(from.max(events.start)..=at);
-                    begun.extend((!is_new).then_some((*file, (at + 1, false))));
-                }
-            }
-            Op::Sync { file, .. } => drop(begun.remove(file)),
-            Op::Print { .. } => begun.clear(),
-            _ => (),
-        }
-    }
-    moments
 }

@@ -32,6 +32,8 @@ const WITHOUT_FAULT: &str = "some crashes after an I/O fault: the check fails af
     without a fault too";
 const RESTART: &str = "some restarts after an I/O fault: the check also fails when the program is \
     restarted without a fault; make the workload continue where it stopped";
+const SKIPPED_LINE: &str = "wrong data after an I/O fault where the program skips a line and goes \
+    on: --observe has nothing to compare it with; write a --check";
 const NO_RESTART: &str = "some restarts after an I/O fault: the program also fails when it is \
     restarted without a fault; make the workload continue where it stopped";
 
@@ -197,15 +199,16 @@ impl<'a> Judge<'a> {
     fn with_checker<T>(
         &self,
         recording: &Recording,
-        restart: Option<&Run>,
+        run: Option<&FaultRun>,
         tally: &mut Tally,
         body: impl FnOnce(&mut Checks<'_>) -> Result<T, Stop>,
     ) -> Result<T, Stop> {
-        let restart = restart.map(|restart| restart.events.start);
+        let restart = run.and_then(|run| Some(run.restart.as_ref()?.events.start));
+        let fault = run.and_then(|run| Some(run.fault.as_ref()?.call.event));
         let expected = self
             .reference
             .as_ref()
-            .map(|it| it.expect_of(recording, restart));
+            .map(|it| it.expect_of(recording, restart, fault));
         let expected = expected.transpose().map_err(Trouble::Play)?;
         let checker = Checker::expecting(
             &self.explore,
@@ -226,6 +229,9 @@ impl<'a> Judge<'a> {
             count: 0,
         };
         let result = body(&mut checks);
+        if fault.is_some() && checks.checker.has_skipped_line() {
+            tally.leave_out(SKIPPED_LINE);
+        }
         tally.report.checks += checks.count;
         tally.known += checks.checker.set_aside();
         tally.slow_checks += checks.checker.slow_checks();
@@ -243,7 +249,7 @@ impl<'a> Judge<'a> {
         }
         let stored = states::maybe_stored_again(&run.recording, run.recording.events.len());
         tally.has_unseen_stores |= !stored.is_empty();
-        let mut all = self.with_checker(&run.recording, run.restart.as_ref(), tally, |checks| {
+        let mut all = self.with_checker(&run.recording, Some(run), tally, |checks| {
             self.scan(run, checks)
         })?;
         all.sort_by_key(|one| (one.failure.is_in_restart, one.loss, !one.is_at_end));
@@ -455,7 +461,7 @@ impl<'a> Judge<'a> {
         let recording = &control.recording;
         let mut wanted = after_acks(recording, process.events.clone());
         wanted.push(process.events.end);
-        self.with_checker(recording, control.restart.as_ref(), tally, |checks| {
+        self.with_checker(recording, Some(control), tally, |checks| {
             let mut failing = BTreeSet::new();
             for moment in
                 states::moments(recording, checks.profile, wanted).map_err(Trouble::Play)?
@@ -518,7 +524,7 @@ impl<'a> Judge<'a> {
             shard: Shard::ALL,
             ..self.explore.options
         };
-        let outcome = self.with_checker(&run.recording, run.restart.as_ref(), tally, |checks| {
+        let outcome = self.with_checker(&run.recording, Some(run), tally, |checks| {
             let outcome = search_recording(&recording, options, &checks.checker);
             checks.count += outcome.explained.progress.checks;
             Ok(outcome)

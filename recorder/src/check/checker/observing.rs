@@ -15,6 +15,10 @@ use crate::check::observe::{Moment, Observation, Observer, closest_difference, d
 use crate::check::{Trouble, Verdict};
 use crate::lock;
 
+pub(super) const PRINTS_EARLY: &str = "whether acknowledged data is durable: --observe shows \
+    nothing new at the first line and more after the last, so the program may print before it \
+    saves. Print a line after each commit, or write a --check";
+
 /// Why a comparison has no result.
 pub(super) enum Halt {
     Trouble(Trouble),
@@ -166,6 +170,12 @@ impl Checker<'_> {
             let (end, others) = observer.marks.split_last().expect("there are two or more");
             self.look(observer, slot, end, Cache::Use)?;
             let at_end = self.look(observer, slot, end, Cache::Bypass)?;
+            if let [start, first, ..] = others {
+                let mut look = |mark| self.look(observer, slot, mark, Cache::Use);
+                let is_early =
+                    look(start)? == look(first)? && look(&others[others.len() - 1])? != at_end;
+                self.may_print_early.store(is_early, Ordering::Relaxed);
+            }
             for mark in others {
                 if self.look(observer, slot, mark, Cache::Use)? != at_end {
                     return Ok(false);
@@ -204,7 +214,7 @@ impl Checker<'_> {
             "--observe prints the same from the start to the end. This shows that the old data \
              survives, and nothing about what the program adds"
         } else {
-            return Ok(None);
+            return Ok(idle_lines(observer).filter(|_| findings.is_empty()));
         };
         Ok(Some(warning.to_owned()))
     }
@@ -242,6 +252,18 @@ impl Checker<'_> {
         lock(&self.idle).push(slot);
         result
     }
+}
+
+/// A warning if acknowledgements were seen to add nothing to the data: they may come too early.
+fn idle_lines(observer: &Observer<'_>) -> Option<String> {
+    let pairs = observer.marks[..observer.marks.len() - 1].windows(2);
+    let (lines, seen) = (pairs.len(), |mark: &Moment| mark.seen.get().cloned());
+    let idle = pairs.filter(|pair| seen(&pair[0]).is_some() && seen(&pair[0]) == seen(&pair[1]));
+    let idle = Some(idle.count()).filter(|idle| *idle > 0)?;
+    Some(format!(
+        "--observe shows nothing new at {idle} of {lines} acknowledgements. If they stand for data \
+         that is saved later, its loss is not found"
+    ))
 }
 
 fn varies(observer: &Observer<'_>, first: &Observation, second: &Observation) -> Trouble {
