@@ -27,6 +27,24 @@ pub fn program(name: &str) -> Result<PathBuf, String> {
         .ok_or_else(|| format!("`{name}` is not on the PATH"))
 }
 
+/// Writes an executable file that can be run at once.
+///
+/// A child that another thread has forked holds the file open for writing until its `exec`, and
+/// running the file fails with `ETXTBSY` until then. The lock lasts as long as any such copy.
+#[allow(clippy::disallowed_methods, reason = "a test's own files are real")]
+#[cfg(unix)]
+pub fn write_script(path: &std::path::Path, text: &str) -> std::io::Result<()> {
+    use std::fs::{File, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    let mut file = File::create(path)?;
+    file.lock()?;
+    file.write_all(text.as_bytes())?;
+    file.set_permissions(Permissions::from_mode(0o755))?;
+    drop(file);
+    File::open(path)?.lock_shared()
+}
+
 /// Reports that the running test is skipped because of `missing`. Panics with `CI=true`.
 #[track_caller]
 pub fn skip(missing: &dyn Display) {

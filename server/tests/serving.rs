@@ -104,7 +104,10 @@ async fn a_follower_that_does_not_read_stalls_nobody() {
         }
     });
     for id in [2, 1].map(NodeId) {
-        cluster.start(cluster.config(id)).await;
+        let mut config = cluster.config(id);
+        // The leader must keep its term, even if the machine stalls.
+        config.election_timeout *= 6;
+        cluster.start(config).await;
     }
     let mut config = cluster.client_config();
     config.members.remove(&NodeId(3));

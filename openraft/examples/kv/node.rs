@@ -161,7 +161,10 @@ impl Node {
                 Reply::Install(self.raft.install_full_snapshot(vote, snapshot).await?)
             }
             Request::Initialize => {
-                self.raft.initialize(self.members.clone()).await?;
+                // A client that has timed out asks again.
+                if !self.raft.is_initialized().await? {
+                    self.raft.initialize(self.members.clone()).await?;
+                }
                 Reply::Done
             }
             // Returns once the write is applied, and durable on a majority of the nodes.

@@ -29,8 +29,11 @@ pub fn compile(name: &str, flags: &[&str]) -> PathBuf {
     let source = format!("{}/tests/recorder/c/{name}.c", env!("CARGO_MANIFEST_DIR"));
     let binary = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("fidelity-{name}"));
     let mut cc = Command::new("cc");
-    cc.args(flags).arg(source).arg("-o").arg(&binary);
+    // Another process of these tests may be running the binary.
+    let partial = binary.with_extension(std::process::id().to_string());
+    cc.args(flags).arg(source).arg("-o").arg(&partial);
     assert!(cc.status().unwrap().success());
+    std::fs::rename(partial, &binary).unwrap();
     binary
 }
 

@@ -195,9 +195,7 @@ fn a_relative_program_is_found_from_where_it_was_named() {
     require!(recorder());
     let dir = tempfile::tempdir().unwrap();
     let script = dir.path().join("mine.sh");
-    std::fs::write(&script, "#!/bin/sh\necho $1 > made").unwrap();
-    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(&script, mode).unwrap();
+    afterimage_prerequisites::write_script(&script, "#!/bin/sh\necho $1 > made").unwrap();
     let program = Program::new(["./mine.sh", "1"])
         .relative_to(dir.path())
         .setup("./mine.sh 2; mv made 2");

@@ -1,9 +1,9 @@
 //! A directory with two scripts, in which the tests of programs run the command line.
 
-use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use afterimage_prerequisites::write_script;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -43,10 +43,7 @@ impl Shell {
     }
 
     pub fn script(&self, name: &str, text: &str) {
-        use std::os::unix::fs::PermissionsExt;
-        let path = self.path().join(name);
-        fs::write(&path, text).expect("it is written");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("it can be run");
+        write_script(&self.path().join(name), text).expect("it is written");
     }
 
     /// Runs `line` with `sh` in this directory. `afterimage` in it is the binary under test.
