@@ -37,7 +37,7 @@ fn is_garbage(unit: &Unit) -> bool {
 }
 
 #[test]
-fn a_large_write_hides_no_missing_sync_of_a_directory() {
+fn a_large_write_hides_no_missing_sync() {
     for how in ["new", "overwritten", "truncated", "sparse"] {
         let mut script = Script::new();
         if how != "new" {
@@ -58,8 +58,34 @@ fn a_large_write_hides_no_missing_sync_of_a_directory() {
         for profile in Profile::ALL {
             let disk = finished(&limited(&script, 8), profile).unwrap();
             assert!(disk.has_written_back());
-            assert_eq!(left(&disk, &Fates::Lose)["value"], b"1", "{how}, {profile}");
+            let plain = finished(&script.on(&[]).unwrap(), profile).unwrap();
+            let files = left(&disk, &Fates::Lose);
+            assert_eq!(files["value"], b"1", "{how}, {profile}");
+            assert!(files == left(&plain, &Fates::Lose), "{how}, {profile}");
         }
+    }
+}
+
+#[test]
+fn overwrites_persist_without_an_earlier_rename() {
+    let mut script = Script::new();
+    fill(&mut script, "large", 20, 1);
+    script
+        .write("old", 0, b"1")
+        .op(Op::SyncAll)
+        .rename("old", "new");
+    let rename = script.recording.events.len() - 1;
+    fill(&mut script, "large", 20, 100);
+    let (file, data_only) = (script.file("large"), true);
+    for script in [
+        script.clone(),
+        script.op(Op::Sync { file, data_only }).clone(),
+    ] {
+        let mut crash = Crash::kill(Profile::EXT4_ORDERED, script.recording.events.len());
+        crash.lost_events.insert(rename);
+        let state = CrashState::of(&limited(&script, 8), &crash).unwrap();
+        let files = state.disk.cached_files();
+        assert_eq!((files["large"][0], files.contains_key("old")), (100, true));
     }
 }
 

@@ -182,6 +182,25 @@ fn unrelated_writes_hardly_add_to_the_cost_of_a_finding() {
 }
 
 #[test]
+fn a_loss_that_takes_a_thousand_later_writes_with_it_is_explained_in_60_checks() {
+    let mut program = Program::default();
+    program
+        .existing("state", 10)
+        .append("new", 1, ROW)
+        .sync("new");
+    program.rename("new", "state");
+    for _ in 0..1000 {
+        program.append("bulk", 1, 512);
+    }
+    let is_saved = |disk: &SimFs, acks| acks == 0 || read(disk, "state").len() == ROW;
+    let found = within(60, &program.ack().recording, &is_saved)
+        .findings
+        .remove(0);
+    assert_eq!(found.kind_name(), "missing-sync");
+    assert!(found.crash.to_string().len() < 100, "{}", found.crash);
+}
+
+#[test]
 fn writes_whose_loss_changes_nothing_are_not_enumerated_again() {
     let mut program = Program::default();
     for step in 0..100 {
