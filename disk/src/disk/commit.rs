@@ -48,7 +48,8 @@ impl State {
         let frees = file.frees();
         let stages = |length: &Length| length.stages(file, &frees, &profile);
         let adds_length = match part {
-            None => pending.stages.iter().any(|stage| !stage.is_logged),
+            None => (pending.stages.iter().enumerate())
+                .any(|(index, stage)| !stage.is_logged && pending.needs_log(index)),
             Some(part) => part.length.is_some_and(|(index, len)| {
                 let stages = stages(&file.lengths[index]);
                 !stages
@@ -72,7 +73,7 @@ impl State {
         let needs_times = mode == SyncMode::All;
         if needs_times {
             last = last.max(file.pending.iter().map(|version| version.op).max());
-            last = last.max(file.written_back);
+            last = last.max(file.batch().map(|batch| batch.op));
         }
         let needs_renames = needs_times || profile.data_sync_persists_rename;
         for name_op in &self.names.pending {

@@ -52,7 +52,7 @@ pub(super) struct Length {
     pub len: u64,
     /// The blocks that the operation freed, or exchanged for others.
     pub freed: Range<u32>,
-    /// Whether the operation changed the length.
+    /// Whether the operation changed the length. For a batch, whether it needs the journal.
     pub changes: bool,
     /// A later operation that allocated the file's blocks, and so put this length into the journal
     /// ahead of its own entry. For a batch, the first of its operations that is in the journal.
@@ -105,8 +105,6 @@ pub(super) struct Inode {
     pub cache_len: u64,
     pub pending: List<Version>,
     pub lengths: List<Length>,
-    /// The last overwrite that is durable without a sync. Its time stamp may not be.
-    pub written_back: Option<OpId>,
     /// Sectors that were reserved. They are not holes, even if they were never written.
     pub reserved: RangeSet<u32>,
     /// Like `reserved`, but still includes sectors whose release is not durable yet.
@@ -304,7 +302,6 @@ impl Inode {
         self.has_sectors_past_end = false;
         self.pending.clear();
         self.lengths.clear();
-        self.written_back = None;
         self.has_failed_versions = false;
         self.failed_syncs = 0;
         self.hidden_damage.clear();

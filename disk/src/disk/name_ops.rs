@@ -196,7 +196,8 @@ impl State {
     /// The kernel does nothing unless a write waits for a block: preallocated ones do not count.
     fn allocate_delayed_blocks(&mut self, inode: u64, op: OpId) {
         let pending = FilePending::of(inode, self.file(inode), self);
-        if (pending.has_batch || pending.sectors.iter().any(|version| version.allocates))
+        if (pending.has_batch && pending.needs_log(0)
+            || pending.sectors.iter().any(|version| version.allocates))
             && let Some(length) = self.file_mut(inode).lengths.last_mut()
         {
             length.logged_by.get_or_insert(op);

@@ -65,6 +65,8 @@ pub(super) struct FilePending {
     pub durable_len: u64,
     /// Whether the first of `lengths` is a batch (`write_back.rs`).
     pub has_batch: bool,
+    /// Whether that batch only overwrites blocks.
+    pub has_batch_in_place: bool,
     /// The file's pending lengths, oldest first, including those from the middle of a write.
     pub lengths: Vec<Effect>,
     /// The details of each of `lengths`.
@@ -219,7 +221,8 @@ impl FilePending {
             inode,
             volume: file.volume,
             durable_len: file.durable().1,
-            has_batch: file.undo().is_some(),
+            has_batch: file.batch().is_some(),
+            has_batch_in_place: file.batch().is_some_and(|batch| !batch.changes),
             lengths,
             stages,
             sectors,

@@ -192,7 +192,7 @@ impl FilePending {
             length = index.checked_sub(1);
         }
         survivors.length = length;
-        if let Some(index) = length {
+        if let Some(index) = length.filter(|index| self.needs_log(*index)) {
             frontier.extend_to(self.length_op(index));
         }
         survivors.picks.clear();

@@ -28,7 +28,7 @@ pub(super) struct Undo {
 }
 
 impl Inode {
-    fn batch(&self) -> Option<&Length> {
+    pub fn batch(&self) -> Option<&Length> {
         self.lengths
             .iter()
             .next()
@@ -58,13 +58,10 @@ impl Inode {
         logged.extend(lengths().find(is_logged).map(|length| length.op));
         if profile.tear == Tear::Journal {
             logged.extend(versions().next().map(|version| version.op));
-        } else if lengths().next().is_none()
-            && versions().all(|to| self.was_mapped(block_of(to.sector), to.op, &frees))
-        {
-            // Overwrites in place persist without the journal. As a batch, they would need it.
-            self.written_back = Some(last);
-            return self.sync_until(last);
         }
+        let needs_log = !logged.is_empty()
+            || lengths().any(|length| length.changes)
+            || !versions().all(|to| self.was_mapped(block_of(to.sector), to.op, &frees));
         let undo = self.undo().cloned().unwrap_or_else(|| {
             let (disk, len, hash) = (self.disk.clone(), self.disk_len, self.disk_hash());
             Arc::new(Undo { disk, len, hash })
@@ -76,7 +73,7 @@ impl Inode {
             grew_from: self.disk_len,
             len: self.disk_len,
             freed: 0..0,
-            changes: true,
+            changes: needs_log,
             logged_by: logged.into_iter().min(),
             undo: Some(undo),
         });
@@ -85,6 +82,11 @@ impl Inode {
 }
 
 impl FilePending {
+    /// Whether this one of the `lengths` persists only with the journal. Overwrites do without.
+    pub fn needs_log(&self, length: usize) -> bool {
+        length > 0 || !self.has_batch_in_place
+    }
+
     /// The part of the journal that the file's batch has entries in.
     pub fn batch_in_log(&self) -> Option<RangeInclusive<OpId>> {
         let first = self.stages.first().filter(|_| self.has_batch)?.logged_by?;

@@ -39,7 +39,7 @@ pub enum Detail {
     /// This directory is a disk of its own. `at` is 0.
     Disk { at: usize, path: String },
     /// If more than this many bytes are unsynced, the oldest changes of a file are kept or lost
-    /// together, and overwrites in place become durable. `at` is 0.
+    /// together. `at` is 0.
     WriteBack { at: usize, bytes: u64 },
     /// The file that a `syncfs` was called on, or the directory of an [`Op::CreateUnnamed`].
     /// `None`: the [`Op::SyncAll`] is a `sync`, of all disks.
