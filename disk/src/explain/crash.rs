@@ -2,7 +2,7 @@
 //! form, and the user passes that on the command line to get the same disk state.
 //!
 //! ```text
-//! crash   = events *("-" event *part) ["@" profile]
+//! crash   = events *("-" event [":" event] *part) ["@" profile]
 //! part    = "n" | "s" | ("p" | "d" | "g") indexes     no part: the whole event is lost
 //! indexes = range *("." range)
 //! range   = index [":" index]                         the first and the last
@@ -12,6 +12,7 @@
 //! The parts: `n` is a name, and `s` is a file's new length. `p0` is a length from the middle of
 //! the event, see [`Part::PartialSize`]. `d0.2` is the data of the first and third sector that the
 //! event wrote. `g0` is a new sector that shows old bytes of another file. Events count from 0.
+//! `57-12:40s` loses the same part of each event from 12 to 40.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,6 +22,8 @@ use crate::disk::{Part, Profile, write_ranges};
 
 /// The most sectors of one write: 2 GiB, which is the kernel's limit.
 const SECTORS_MAX: u32 = 1 << 22;
+/// So many events in a row that lose the same parts are written as a range.
+const RUN_MIN: usize = 16;
 
 /// The smallest change that a power cut can lose: one part of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -123,13 +126,22 @@ impl fmt::Display for Crash {
         write!(f, "{}", self.at)?;
         let events = self.parts_by_event();
         let all: BTreeSet<&usize> = self.lost_events.iter().chain(events.keys()).collect();
-        for event in all {
-            if self.lost_events.contains(event) {
-                write!(f, "-{event}")?;
-            }
-            if let Some(parts) = events.get(event) {
-                write!(f, "-{event}")?;
-                write_parts(f, parts)?;
+        let loss = |event: &usize| (self.lost_events.contains(event), events.get(event));
+        let all = Vec::from_iter(all);
+        for run in all.chunk_by(|a, b| **a + 1 == **b && loss(a) == loss(b)) {
+            for run in run.chunks(if run.len() < RUN_MIN { 1 } else { run.len() }) {
+                let word = match run {
+                    [first, .., last] => format!("-{first}:{last}"),
+                    _ => format!("-{}", run[0]),
+                };
+                let (is_whole, parts) = loss(run[0]);
+                if is_whole {
+                    f.write_str(&word)?;
+                }
+                if let Some(parts) = parts {
+                    f.write_str(&word)?;
+                    write_parts(f, parts)?;
+                }
             }
         }
         if self.profile != Profile::EXT4_ORDERED {
@@ -169,19 +181,28 @@ impl FromStr for Crash {
             .ok_or_else(bad)?;
         let mut crash = Crash::kill(profile, at);
         for word in words {
-            let digits_end = word.find(|c: char| !c.is_ascii_digit());
-            let (event, mut parts) = word.split_at(digits_end.unwrap_or(word.len()));
-            let event = event.parse().map_err(|_| bad())?;
+            let digits_end = word.find(|c: char| !c.is_ascii_digit() && c != ':');
+            let (events, mut parts) = word.split_at(digits_end.unwrap_or(word.len()));
+            let (first, last) = events.split_once(':').unwrap_or((events, events));
+            let (Ok(first), Ok(last)) = (first.parse::<usize>(), last.parse::<usize>()) else {
+                return Err(bad());
+            };
+            let more = last.checked_sub(first).ok_or_else(bad)?;
+            let fits = |each: usize| more.saturating_mul(each) <= SECTORS_MAX as usize;
+            if !fits(1) {
+                return Err(bad());
+            }
             if parts.is_empty() {
-                crash.lost_events.insert(event);
+                crash.lost_events.extend(first..=last);
             }
             while let Some(letter) = parts.chars().next() {
                 let rest = &parts[letter.len_utf8()..];
                 let end = rest.find(|c: char| c.is_ascii_alphabetic());
                 let (indexes, next) = rest.split_at(end.unwrap_or(rest.len()));
                 parts = next;
-                for part in parse_parts(letter, indexes).ok_or_else(bad)? {
-                    crash.add(Effect { event, part });
+                let lost = parse_parts(letter, indexes).filter(|lost| fits(lost.len()));
+                for part in lost.ok_or_else(bad)? {
+                    (first..=last).for_each(|event| crash.add(Effect { event, part }));
                 }
             }
         }
@@ -267,7 +288,12 @@ mod tests {
         check("57-12n-13sd0.2g1@posix-worst");
         check("57-12d0:3.5.7:8");
         check("57-12sp0:2d0-13-13n");
+        check("99-3n-5:20sd0:7-21s-30:60");
         for wrong in [
+            "57-9:5",
+            "57-9:",
+            "57-0:4294967295",
+            "57-0:9999d0:9999",
             "",
             "x",
             "57-",

@@ -20,6 +20,11 @@ use crate::recording::Op;
 
 /// How many copies of the disk are kept at a time during the search for the first moment.
 const COPIES_MAX: usize = 16;
+/// A loss of more events is not made minimal. In a journal, one lost rename takes all later appends
+/// with it, and to find that out for each of them would take thousands of checks.
+const EVENTS_MAX: usize = 32;
+/// In such a loss, so many chunks in a row that are needed end the round.
+const MISSES_MAX: usize = 2;
 
 pub(super) struct Shrunk {
     pub failure: Failure,
@@ -59,21 +64,24 @@ impl<'a> Search<'a> {
             }
         }
         for size in chunk_sizes(&failure.crash) {
-            for chunk in Vec::from_iter(failure.crash.damaged_events()).chunks(size) {
+            let events = Vec::from_iter(failure.crash.damaged_events());
+            try_chunks(events.len(), events.chunks(size), |chunk| {
                 let less = failure
                     .crash
                     .keeping(|effect| chunk.binary_search(&effect.event).is_ok());
-                if self.go_on()
-                    && let Some(smaller) = self.new_failure_of(moment, &less)
-                {
-                    *failure = smaller;
-                }
-            }
+                let smaller = self.go_on().then(|| self.new_failure_of(moment, &less));
+                smaller
+                    .flatten()
+                    .map(|smaller| *failure = smaller)
+                    .is_some()
+            });
         }
         // Of an event, only the parts that make no difference to the image are taken out. Keeping
         // just its length, say, would turn a lost write into a torn one, which is another bug.
         let mut predictor = moment.predictor();
-        for event in failure.crash.damaged_events() {
+        let first =
+            BTreeSet::from_iter(failure.crash.damaged_events().into_iter().take(EVENTS_MAX));
+        for &event in &first {
             for class in [Class::Name, Class::Data, Class::Size] {
                 let is_part =
                     |effect: Effect| effect.event == event && effect.part.class() == class;
@@ -85,7 +93,8 @@ impl<'a> Search<'a> {
         }
         // An overwritten sector would be lost at an earlier moment, and is not at this one.
         let crash = &failure.crash;
-        let less = crash.keeping(|effect| self.is_overwritten(effect, crash));
+        let less = crash
+            .keeping(|effect| first.contains(&effect.event) && self.is_overwritten(effect, crash));
         if less != *crash && predictor.image(&less) == failure.state.image {
             failure.crash = less;
         }
@@ -131,13 +140,14 @@ impl<'a> Search<'a> {
             let mut loss = moment.with_all_lengths(crash);
             for size in chunk_sizes(crash) {
                 // The latest first: they are the ones that an earlier loss takes with it.
-                for chunk in Vec::from_iter(loss.damaged_events()).rchunks(size) {
+                let events = Vec::from_iter(loss.damaged_events());
+                try_chunks(events.len(), events.rchunks(size), |chunk| {
                     let less = loss.keeping(|effect| chunk.binary_search(&effect.event).is_ok());
-                    if !less.is_kill() && self.go_on() && self.failure_of(&moment, &less).is_some()
-                    {
-                        loss = less;
-                    }
-                }
+                    let fails = !less.is_kill()
+                        && self.go_on()
+                        && self.failure_of(&moment, &less).is_some();
+                    fails.then(|| loss = less).is_some()
+                });
             }
             needed = loss.damaged_events();
         }
@@ -227,6 +237,21 @@ impl<'a> Search<'a> {
 fn chunk_sizes(crash: &Crash) -> impl Iterator<Item = usize> + use<> {
     let all = crash.damaged_events().len().next_power_of_two();
     std::iter::successors(Some(all), |size| (*size > 1).then_some(size / 2))
+}
+
+/// One round over a loss of so many `events`. `take_out` returns whether the chunk was not needed.
+fn try_chunks<'e>(
+    events: usize,
+    chunks: impl Iterator<Item = &'e [usize]>,
+    mut take_out: impl FnMut(&[usize]) -> bool,
+) {
+    let mut misses = 0;
+    for chunk in chunks {
+        misses = if take_out(chunk) { 0 } else { misses + 1 };
+        if events > EVENTS_MAX && misses == MISSES_MAX {
+            break;
+        }
+    }
 }
 
 /// Like `slice::partition_point`, which does not specify which items it probes. Here each probe
