@@ -74,8 +74,8 @@ impl Script {
         self.op(Op::Sync { file, data_only })
     }
 
-    pub fn sync_range(&mut self, path: &str, bytes: Range<u64>) -> &mut Self {
-        self.sync(path);
+    /// Limits the latest sync to these bytes.
+    pub fn only(&mut self, bytes: Range<u64>) -> &mut Self {
         let (at, bytes) = (self.recording.events.len(), vec![bytes]);
         self.details.push(Detail::Ranges { at, bytes });
         self

@@ -77,10 +77,10 @@ fn overwrites_persist_without_an_earlier_rename() {
     let rename = script.recording.events.len() - 1;
     fill(&mut script, "large", 20, 100);
     let (file, data_only) = (script.file("large"), true);
-    for script in [
-        script.clone(),
-        script.op(Op::Sync { file, data_only }).clone(),
-    ] {
+    let mut scripts = [script.clone(), script.clone(), script];
+    scripts[1].op(Op::Sync { file, data_only });
+    scripts[2].op(Op::Sync { file, data_only }).only(0..1);
+    for script in scripts {
         let mut crash = Crash::kill(Profile::EXT4_ORDERED, script.recording.events.len());
         crash.lost_events.insert(rename);
         let state = CrashState::of(&limited(&script, 8), &crash).unwrap();
@@ -119,7 +119,7 @@ fn a_sync_makes_the_old_changes_durable_if_it_builds_on_them() {
     fill(&mut of_dir, "large", 20, 100);
     of_dir.op(Op::SyncDir { path: "a".into() });
     fill(&mut of_range, "large", 20, 100);
-    of_range.sync_range("large", 0..1);
+    of_range.sync("large").only(0..1);
     for script in [of_dir, of_range] {
         let disk = finished(&limited(&script, 8), Profile::XFS).unwrap();
         assert_eq!(left(&disk, &Fates::Lose)["large"][0], 100);
@@ -148,7 +148,7 @@ fn program(steps: &[(u8, bool, u64, usize)], synced_after: [Option<u8>; 2]) -> S
                 file,
                 data_only: true,
             }),
-            14 => script.sync_range(path, offset..offset + 100),
+            14 => script.sync(path).only(offset..offset + 100),
             _ => {
                 // On ext4, a rename that replaces a file allocates the delayed blocks.
                 let old = std::mem::replace(path, format!("a/{number}"));

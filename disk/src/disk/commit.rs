@@ -52,9 +52,10 @@ impl State {
                 .any(|(index, stage)| !stage.is_logged && pending.needs_log(index)),
             Some(part) => part.length.is_some_and(|(index, len)| {
                 let stages = stages(&file.lengths[index]);
-                !stages
-                    .iter()
-                    .any(|stage| stage.is_logged && stage.len >= len)
+                pending.needs_log(index)
+                    && !stages
+                        .iter()
+                        .any(|stage| stage.is_logged && stage.len >= len)
             }),
         };
         let is_synced = |sector| part.is_none_or(|part| part.blocks.contains(&block_of(sector)));
