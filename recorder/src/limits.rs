@@ -123,7 +123,8 @@ pub(crate) fn left_out(
     let unsynced = recording.unsynced_max().filter(|_| end.has_written_back());
     let unsynced = unsynced.map(bytes_in_words).map(|max| {
         format!(
-            "some losses of the oldest data where more than {max} were unsynced (--max-unsynced)"
+            "some losses where more than {max} were unsynced (--max-unsynced): the oldest writes \
+             to a file were kept or lost together, and count as the last of them"
         )
     });
     let memory = memory.and_then(MemoryWatch::excess);
