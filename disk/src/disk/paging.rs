@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::SimFs;
 use super::group::{GROUP, GROUP_BYTES, Group, Sectors};
 use super::image::{Image, SECTOR, SectorData, pieces};
+use super::write_back::Undo;
 use crate::data_file::DataFile;
 
 const GROUP_LEN: u64 = GROUP_BYTES as u64;
@@ -197,13 +198,22 @@ impl SimFs {
             let mut unsynced = Vec::from_iter(file.pending.iter().map(|to| to.sector / GROUP));
             unsynced.dedup();
             unsynced.sort_unstable();
+            let mut undo = file.undo().map(|undo| Undo::clone(undo));
             for (number, guess) in resident {
                 if unsynced.binary_search(&number).is_ok() {
                     paged_in.0.entry(inode).or_default().insert(number, guess);
                 } else {
                     pager.page_out(&mut file.cache, number, guess)?;
                     pager.page_out(&mut file.disk, number, guess)?;
+                    if let Some(undo) = &mut undo {
+                        pager.page_out(&mut undo.disk, number, /* guess */ None)?;
+                    }
                 }
+            }
+            if let Some(undo) = undo {
+                let mut lengths = file.lengths.take();
+                lengths[0].undo = Some(Arc::new(undo));
+                file.lengths.extend(lengths);
             }
         }
         Ok(())
@@ -231,8 +241,15 @@ mod tests {
                 by,
             }
         });
-        let ops = std::iter::once(Op::Create { path, file, mode }).chain(writes);
-        let events = ops.map(|op| Event {
+        let writes = Vec::from_iter(writes);
+        let ops = [
+            &[Op::Create { path, file, mode }],
+            &writes[..],
+            &[Op::SyncAll],
+            &writes,
+        ]
+        .concat();
+        let events = ops.into_iter().map(|op| Event {
             op,
             stack: None,
             process: None,
@@ -248,10 +265,14 @@ mod tests {
         let disk = finished(&recording, Profile::EXT4_ORDERED).unwrap();
         let state = disk.disk.state();
         let file = state.inodes.values().next().unwrap();
-        for image in [&file.cache, &file.disk] {
+        for (image, max) in [
+            (&file.cache, 1_200_000),
+            (&file.disk, 1_200_000),
+            (file.durable().0, 1),
+        ] {
             let is_resident = |(_, group): &(u32, &Group)| matches!(group, Group::Resident(_));
             let resident = image.groups().filter(is_resident).count();
-            assert!(resident * GROUP_BYTES < 1_200_000, "{resident} groups");
+            assert!(resident * GROUP_BYTES < max, "{resident} groups");
         }
         assert_eq!(data.len(), 100 * LEN as u64);
     }

@@ -19,7 +19,7 @@ use super::state::State;
 use super::volumes::Volume;
 
 /// What a file has if its batch is lost.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Undo {
     pub disk: Image,
     pub len: u64,
