@@ -4,9 +4,7 @@
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
 mod disks;
-mod isolation;
 mod observe;
-mod old_or_new;
 mod recorders;
 mod resume;
 mod shell;
