@@ -10,7 +10,7 @@ run *args:
 
 # All tests.
 test:
-    cargo test --workspace
+    cargo test
 
 # Every file in seeds/.
 regress *args:
@@ -46,7 +46,7 @@ fuzz target *args:
 
 # The stores for OpenRaft, with its own test suite.
 openraft *args:
-    cargo test --manifest-path openraft/Cargo.toml {{args}}
+    cargo test --package afterimage-openraft {{args}}
 
 # OpenRaft on the engine in the simulated cluster: `just openraft-sim --seeds 500`.
 openraft-sim *args:
@@ -54,25 +54,25 @@ openraft-sim *args:
 
 # Tests that OpenRaft passes, that its runs are deterministic, and that planted bugs are found.
 openraft-sim-test *args:
-    cargo test --release --manifest-path openraft/Cargo.toml --target-dir target/openraft --package afterimage-openraft-sim {{args}}
+    cargo test --release --target-dir target/openraft --package afterimage-openraft-sim {{args}}
 
 # tikv's raft as a second opinion on the core: same messages, same decisions.
 oracle *args:
-    cargo test --manifest-path oracle/Cargo.toml {{args}}
+    cargo test --package afterimage-oracle {{args}}
 
 # The simulated disks for madsim, and then the same crate on real tokio.
 madsim *args:
     cargo madsim {{args}}
-    cargo test --manifest-path madsim/Cargo.toml --target-dir target/madsim-real {{args}}
+    cargo test --package afterimage-madsim {{args}}
 
 # The server on real sockets and files, and then its short campaign under madsim.
 server:
-    cargo test --manifest-path server/Cargo.toml --features tls
+    cargo test --package afterimage-server
     cargo server-sim
 
 # Three processes of the server under load, with this many rounds of SIGKILL.
 server-kill rounds="500":
-    AFTERIMAGE_ROUNDS={{rounds}} cargo test --manifest-path server/Cargo.toml processes::kill -- --nocapture
+    AFTERIMAGE_ROUNDS={{rounds}} cargo test --package afterimage-server processes::kill -- --nocapture
 
 # A long campaign of the server under madsim.
 server-campaign seeds="10000":

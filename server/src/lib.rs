@@ -1,4 +1,5 @@
 #![doc = include_str!("../README.md")]
+#![warn(missing_docs)]
 
 // `server` is the handle, and starts two halves. `net` runs on the runtime and only moves bytes.
 // `workers` are three threads that share the `core`: the engine's node, and the calls that wait for
