@@ -13,10 +13,11 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Role};
 use crate::host::Host;
 use crate::ids::{Index, NodeId, Term};
-use crate::job::{Job, Step, yield_now};
+use crate::job::{Job, Step};
 use crate::raft::{self, Body, InvalidMessage, Message, Raft};
 use crate::store::{Options, Report, Store, Tasks};
 
+mod builder;
 mod clients;
 mod machine;
 mod members;
@@ -28,13 +29,14 @@ mod save;
 pub mod session;
 mod transfer;
 
+pub use self::builder::NodeBuilder;
 pub use self::machine::StateMachine;
 pub use self::request::{Input, Output, Reply, Request, RequestKind};
 
 use self::clients::Clients;
 use self::ready::InFlight;
 use self::receive::Receiving;
-use self::replica::{Replica, Restore};
+use self::replica::Replica;
 use self::save::Saving;
 use self::session::Command;
 use self::transfer::Transfers;
@@ -93,7 +95,7 @@ impl Task {
 
 /// One member of a cluster, on its own store.
 pub struct Node<S> {
-    config: NodeConfig,
+    settings: NodeBuilder,
     host: Host,
     store: Store,
     tasks: Tasks,
@@ -117,38 +119,25 @@ impl<S: StateMachine> Node<S> {
     /// be in its initial state, as after [`StateMachine::reset`].
     ///
     /// Errors are the store's, and `Corrupt` with [`crate::Corruption::State`] if the state
-    /// machine can't read the snapshot.
+    /// machine can't read the snapshot. [`NodeBuilder`] has further settings.
     pub fn open(
         host: Host,
         dir: &Path,
         config: NodeConfig,
         machine: S,
     ) -> Job<Result<(Node<S>, Report)>> {
-        let dir = dir.to_path_buf();
-        Job::new(async move {
-            let (store, report) = Store::open(host.clone(), &dir, config.store.clone()).await?;
-            let mut replica = Replica::new(machine);
-            if report.snapshot.is_some() {
-                let mut restore = Restore::new();
-                while !restore.step(&mut replica, &store)? {
-                    yield_now().await;
-                }
-                host.env.observe(replica.restored_event());
-            }
-            let node = Node::start(host, config, store, &report, replica)?;
-            Ok((node, report))
-        })
+        NodeBuilder::new(config).open(host, dir, machine)
     }
 
     fn start(
         host: Host,
-        config: NodeConfig,
+        settings: NodeBuilder,
         store: Store,
         report: &Report,
         replica: Replica<S>,
     ) -> Result<Self> {
         let mut raft = Raft::new(
-            config.raft.clone(),
+            settings.config.raft.clone(),
             report.hard_state,
             report.snapshot.as_ref(),
             &store,
@@ -167,7 +156,7 @@ impl<S: StateMachine> Node<S> {
             transfers: Transfers::default(),
             clients: Clients::default(),
             outputs: Vec::new(),
-            config,
+            settings,
             host,
             store,
         };
@@ -179,7 +168,8 @@ impl<S: StateMachine> Node<S> {
     pub fn handle(&mut self, input: Input) -> Result<()> {
         match input {
             Input::Tick => {
-                self.transfers.tick(self.config.transfer_idle_ticks());
+                self.transfers
+                    .tick(self.settings.config.transfer_idle_ticks());
                 self.receiving.tick();
                 self.save_delay_ticks = self.save_delay_ticks.saturating_sub(1);
                 self.raft.tick(&self.store, self.host.env.random())?;
@@ -239,7 +229,7 @@ impl<S: StateMachine> Node<S> {
             let now_ms = self.host.env.now_ms();
             match self.raft.propose(kind, data, now_ms, &self.store)? {
                 Ok(position) => self.clients.proposed(position, &request),
-                Err(refused) => refuse(refused.leader(self.config.raft.id)),
+                Err(refused) => refuse(refused.leader(self.settings.config.raft.id)),
             }
         } else {
             let read_id = self.clients.next_context();
@@ -342,7 +332,7 @@ impl<S: StateMachine> Node<S> {
 impl<S> fmt::Debug for Node<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Node")
-            .field("id", &self.config.raft.id)
+            .field("id", &self.settings.config.raft.id)
             .field("dir", &self.store.dir())
             .field("raft", &self.raft)
             .finish_non_exhaustive()

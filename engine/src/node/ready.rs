@@ -92,7 +92,7 @@ impl<S: StateMachine> Node<S> {
         for read in ready.snapshot_reads.drain(..) {
             let message = self
                 .transfers
-                .read(&self.store, self.config.raft.id, &read)?;
+                .read(&self.store, self.settings.config.raft.id, &read)?;
             self.outputs.push(Output::Send(message));
         }
         for read in ready.reads.drain(..) {

@@ -135,7 +135,8 @@ impl<S: StateMachine> Node<S> {
             return;
         };
         let is_superfluous = install.meta().last_index <= self.replica.applied_index();
-        let is_idle = reply_to.is_none() && *idle_ticks > self.config.transfer_idle_ticks();
+        let is_idle =
+            reply_to.is_none() && *idle_ticks > self.settings.config.transfer_idle_ticks();
         let sender_stopped =
             *term < self.raft.term() || (is_idle && self.store.stalled().is_some());
         let is_abandoned = sender_stopped && rule!(AbandonedSnapshotsAreDropped);

@@ -51,7 +51,7 @@ impl<S: StateMachine> Node<S> {
             // expensive, so it is not tried again at once.
             Err(error) => {
                 self.report_if_retryable(error)?;
-                self.save_delay_ticks = self.config.raft.election_ticks;
+                self.save_delay_ticks = self.settings.config.raft.election_ticks;
                 Ok(Step::Stalled)
             }
         }
@@ -67,7 +67,8 @@ impl<S: StateMachine> Node<S> {
         matches!(self.save, Saving::Nothing)
             && matches!(self.receiving, Receiving::Nothing)
             && self.save_delay_ticks == 0
-            && self.replica.applied_index() - self.saved_index >= self.config.snapshot_every.max(1)
+            && self.replica.applied_index() - self.saved_index
+                >= self.settings.config.snapshot_every.max(1)
     }
 
     pub(super) fn step_save(&mut self) -> Result<Step> {
