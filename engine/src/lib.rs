@@ -76,6 +76,7 @@ pub mod host;
 pub mod ids;
 pub mod inspect;
 pub mod job;
+mod later_rule;
 mod log;
 mod membership;
 pub mod node;
@@ -102,6 +103,12 @@ pub use host::{Env, Host};
 pub use ids::{Index, NodeId, Term};
 pub use job::{Job, Step};
 pub use membership::Membership;
+
+/// For the other crates of Afterimage. The promise of compatibility does not cover it.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::later_rule::LaterRule;
+}
 
 /// The filesystem that the engine is written against.
 pub use afterimage_fs as fs;

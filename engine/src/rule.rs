@@ -9,14 +9,24 @@
 use std::cell::Cell;
 use std::marker::PhantomData;
 
+use crate::later_rule::LaterRule;
+
 macro_rules! rule {
     ($rule:ident) => {
-        $crate::rule::Rule::$rule.is_kept()
+        $crate::rule::all::$rule.is_kept()
     };
 }
 pub(crate) use rule;
 
-/// The rules. In production the engine always keeps all of them.
+/// The rules of both enums, for [`rule!`].
+pub(crate) mod all {
+    pub(crate) use super::Rule::*;
+    #[allow(unused_imports)]
+    pub(crate) use crate::later_rule::LaterRule::*;
+}
+
+/// The rules. In production the engine always keeps all of them. This enum is released and can't
+/// grow: a new rule goes into `later_rule.rs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     // --- the log
@@ -167,35 +177,49 @@ pub enum Rule {
     NothingIsProposedInAHandover,
 }
 
+/// A rule of either enum.
+#[cfg(feature = "mutants")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum AnyRule {
+    Rule(Rule),
+    LaterRule(LaterRule),
+}
+
 #[cfg(feature = "mutants")]
 thread_local! {
-    static BROKEN: Cell<Option<Rule>> = const { Cell::new(None) };
+    static BROKEN: Cell<Option<AnyRule>> = const { Cell::new(None) };
 }
 
-impl Rule {
-    /// Whether the engine keeps the rule, on this thread.
-    #[inline]
-    #[cfg(feature = "mutants")]
-    pub fn is_kept(self) -> bool {
-        BROKEN.get() != Some(self)
-    }
+macro_rules! breakable {
+    ($rules:ident) => {
+        impl $rules {
+            /// Whether the engine keeps the rule, on this thread.
+            #[inline]
+            #[cfg(feature = "mutants")]
+            pub fn is_kept(self) -> bool {
+                BROKEN.get() != Some(AnyRule::$rules(self))
+            }
 
-    /// Whether the engine keeps the rule: always.
-    #[inline]
-    #[cfg(not(feature = "mutants"))]
-    pub const fn is_kept(self) -> bool {
-        true
-    }
+            /// Whether the engine keeps the rule: always.
+            #[inline]
+            #[cfg(not(feature = "mutants"))]
+            pub const fn is_kept(self) -> bool {
+                true
+            }
 
-    /// Breaks the rule on this thread, until the returned value is dropped.
-    #[cfg(feature = "mutants")]
-    pub fn broken(self) -> Broken {
-        Broken {
-            before: BROKEN.replace(Some(self)),
-            of_thread: PhantomData,
+            /// Breaks the rule on this thread, until the returned value is dropped.
+            #[cfg(feature = "mutants")]
+            pub fn broken(self) -> Broken {
+                Broken {
+                    before: BROKEN.replace(Some(AnyRule::$rules(self))),
+                    of_thread: PhantomData,
+                }
+            }
         }
-    }
+    };
 }
+breakable!(Rule);
+breakable!(LaterRule);
 
 /// As long as this exists, the engine breaks a rule on this thread.
 ///
@@ -205,7 +229,7 @@ impl Rule {
 #[must_use = "the rule is kept again when this is dropped"]
 pub struct Broken {
     #[cfg(feature = "mutants")]
-    before: Option<Rule>,
+    before: Option<AnyRule>,
     /// Not [`Send`]: it must be dropped on the thread on which the rule is broken.
     of_thread: PhantomData<*const ()>,
 }

@@ -7,6 +7,7 @@
 mod catalogue;
 mod fs;
 mod impossible;
+mod later;
 
 use std::sync::Arc;
 
@@ -51,8 +52,8 @@ pub enum Plant {
     Both(Rule, FsBug),
     /// The operator of the cluster does what must not be done.
     Operator(OperatorBug),
-    /// The bug is in the user's own protocol, whose code asks
-    /// [`Start::has`](crate::member::Start::has) whether to enable it.
+    /// The member enables the bug by its name. A user's own protocol asks
+    /// [`Start::has`](crate::member::Start::has).
     Member,
 }
 
@@ -97,9 +98,12 @@ pub fn catalogue() -> impl Iterator<Item = &'static MutantInfo> + Clone {
     };
     // The user's own protocol has its own bugs.
     let own = protocol::custom().map(|protocol| protocol.mutants);
+    let has_later = own.is_none() && cfg!(feature = "mutants");
+    let later = later::PLANTED.iter().map(|(_, mutant)| mutant);
     own.unwrap_or(catalogue::PLANTED)
         .iter()
         .filter(can_be_planted)
+        .chain(later.filter(move |_| has_later))
 }
 
 /// The known bugs that cannot be planted.
@@ -139,6 +143,11 @@ impl MutantInfo {
         match self.plant {
             #[cfg(feature = "mutants")]
             Plant::Rule(rule) | Plant::Both(rule, _) => Some(rule.broken()),
+            #[cfg(feature = "mutants")]
+            Plant::Member => {
+                let later = later::PLANTED.iter().find(|(_, bug)| bug.name == self.name);
+                later.map(|(rule, _)| rule.broken())
+            }
             _ => None,
         }
     }
@@ -167,6 +176,7 @@ mod tests {
     fn names() -> Vec<&'static str> {
         let planted = catalogue::PLANTED.iter().map(|mutant| mutant.name);
         planted
+            .chain(later::PLANTED.iter().map(|(_, mutant)| mutant.name))
             .chain(impossible().iter().map(|mutant| mutant.name))
             .collect()
     }

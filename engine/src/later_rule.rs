@@ -1,0 +1,27 @@
+//! The rules that are not in the released, exhaustive [`Rule`](crate::rule::Rule). `rule!` takes
+//! the names of both, and the server asks [`LaterRule::is_kept`].
+
+/// A rule that a seeded bug can break. In production all of them are kept.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LaterRule {
+    // --- Raft
+    /// A leader whose own log is stalled hands over to a follower that is ahead of it.
+    StalledLeadersHandOver,
+    /// A leader that commits nothing steps down if the others may have a majority that can.
+    StuckLeadersStepDown,
+    /// The pieces of a snapshot grow until they fill the link.
+    PiecesFollowTheLink,
+    /// The log after a snapshot is kept for the follower that receives it.
+    LogsAreKeptForCatchingUp,
+    /// A probe is repeated without its entries.
+    ProbesAreRepeatedEmpty,
+    /// No more entries are in flight than the link carries in a part of an election timeout.
+    AppendsFollowTheLink,
+    /// A learner that keeps up can be promoted, although it is never without a lag.
+    LearnersThatKeepUpArePromoted,
+    /// A change is refused if too few of the voters after it are working.
+    ChangesKeepAWorkingMajority,
+    /// A removed member gets the log up to its removal, so that it stops campaigning.
+    RemovedMembersAreTold,
+}
