@@ -68,6 +68,8 @@ pub(crate) struct State {
     pub replacements: u64,
     /// Entries that open readers have yet to read are not purged.
     pub pins: Pins,
+    /// See `Store::retain_from`.
+    pub retained: Option<Index>,
     /// Scratch space that a reader of a segment borrows, so that it need not zero its own.
     pub read_buffer: Vec<u8>,
 
@@ -157,6 +159,7 @@ impl State {
             next_ticket: 1,
             replacements: 0,
             pins: Pins::default(),
+            retained: None,
             read_buffer: Vec::new(),
             persisted: 0,
             written: 0,

@@ -310,6 +310,14 @@ impl Store {
         state.hint.commit = state.hint.commit.max(index);
     }
 
+    /// Keeps the entries from `from` on, even if the snapshot covers them and the trail is
+    /// shorter, until the next call. Unlike a reader's, they are purged if the disk is short of
+    /// space.
+    #[allow(dead_code, reason = "for a leader whose followers catch up")]
+    pub(crate) fn retain_from(&self, from: Option<Index>) {
+        self.shared.state().retained = from;
+    }
+
     /// Reads the log from `from` on, in order. Entries that the reader has not read yet are not
     /// purged while it exists; see [`LogReader`].
     ///

@@ -127,6 +127,11 @@ fn purgeable(shared: &Shared, state: &State) -> usize {
         end = end.min(state.durable_index);
     }
     end = trail_start(shared, end);
+    let is_short = state.stalled.is_some() || !state.reserve.is_whole();
+    if let Some(retained) = state.retained.filter(|_| !is_short) {
+        // A leader also needs the term of the entry before the first one that it sends.
+        end = end.min(Index(retained.0.saturating_sub(1)));
+    }
     if let Some(next_to_read) = state.pins.lowest()
         && rule!(ReadersHoldTheCleanerBack)
     {
