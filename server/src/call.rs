@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::config::validate_address;
+use crate::wire::{self, Fields, WireError};
 use crate::{Error, NodeId, REQUEST_BYTES_MAX, Status, rt};
 
 /// The engine's client ID for all reads, which have no session.
@@ -88,6 +89,22 @@ pub enum Answer {
 }
 
 impl Answer {
+    /// What follows it in its frame.
+    pub fn fields(&self) -> Fields {
+        match self {
+            Answer::Status(status) => wire::status::to_fields(status),
+            _ => Fields::default(),
+        }
+    }
+
+    /// The inverse of [`Answer::fields`].
+    pub fn complete(mut self, fields: &Fields) -> Result<Self, WireError> {
+        if let Answer::Status(status) = &mut self {
+            wire::status::complete(status, fields)?;
+        }
+        Ok(self)
+    }
+
     /// The result of a call other than `Status`.
     pub fn into_result(self, unanswered: fn(String) -> Error) -> Result<Vec<u8>, Error> {
         Err(match self {

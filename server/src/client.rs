@@ -259,7 +259,8 @@ impl Client {
             framed.push(call);
             was_sent = true;
             framed.flush().await?;
-            Ok((wire::decode(&framed.read().await?)?, framed))
+            let (answer, fields) = framed.receive::<Answer>().await?;
+            Ok((answer.complete(&fields)?, framed))
         };
         let result = rt::timeout(limit, exchange).await;
         let (answer, framed) = result

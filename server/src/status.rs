@@ -28,6 +28,10 @@ pub struct Status {
     pub snapshot_index: Index,
     /// Writes wait for space, or for a file descriptor.
     pub is_disk_full: bool,
+    /// A write has been pending for too long. A server of version 0.1.0 never reports this.
+    pub is_disk_stalled: bool,
+    /// It knows that it was removed from the cluster. A server of version 0.1.0 never reports this.
+    pub is_removed: bool,
     /// Its counters.
     pub metrics: Metrics,
 }

@@ -10,3 +10,4 @@ mod serving;
 mod starting;
 #[cfg(feature = "tls")]
 mod tls;
+mod versions;

@@ -75,7 +75,7 @@ async fn bad_input_closes_only_its_connection() {
             "above the limit of 1024",
         ),
         (frame(b"hello"), "not a handshake"),
-        (frame(b"aftrimge\x02"), "version 2"),
+        (frame(b"aftrimge\0"), "version 0"),
         (
             frame(b"aftrimge\x01\x05other\x01\0"),
             "cluster `test`, not `other`",

@@ -15,7 +15,7 @@ async fn lose_an_answer(proxy: &TcpListener, server: &str) {
     let (mut from_client, mut to_client) = proxy.accept().await.unwrap().0.into_split();
     let (mut from_server, mut to_server) = TcpStream::connect(server).await.unwrap().into_split();
     let answer = async {
-        let mut welcome = [0; 5];
+        let mut welcome = [0; 6];
         from_server.read_exact(&mut welcome).await.unwrap();
         to_client.write_all(&welcome).await.unwrap();
         from_server.read_u8().await.unwrap();

@@ -196,6 +196,8 @@ impl Core {
             applied_index: self.node.applied_index(),
             snapshot_index: store.snapshot_index,
             is_disk_full: store.is_stalled,
+            is_disk_stalled: false,
+            is_removed: false,
             metrics: self.shared.counters.read(),
         }
     }

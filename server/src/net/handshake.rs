@@ -3,34 +3,61 @@
 use super::{Shared, Stream};
 use crate::config::validate_address;
 use crate::rt::TcpStream;
-use crate::wire::{self, Framed, Hello, Welcome, WireError};
+use crate::wire::{self, Framed, Hello, Version, Welcome, WireError};
 use crate::{Error, NodeId, Security};
 
-/// Connects to the server that `hello` names.
+/// Connects to the server that `hello` names, in the newest version that it speaks.
 pub async fn connect(
+    security: &Security,
+    address: &str,
+    hello: &Hello,
+) -> Result<Framed<Stream>, WireError> {
+    let mut offered = Version::NEWEST;
+    loop {
+        let mut framed = open(security, address, hello).await?;
+        framed.push(&hello.framed(offered));
+        framed.flush().await?;
+        let (welcome, _) = match framed.read().await {
+            // A TLS record's first bytes are an enormous length.
+            Err(WireError::Oversized(_)) => {
+                return Err(refused("it expects TLS, or is no such server"));
+            }
+            frame => Welcome::decode(offered, &frame?)?,
+        };
+        framed.version = match welcome {
+            Welcome::AcceptedV1 => Version::V1,
+            Welcome::Accepted(version) => version,
+            // Only a server that speaks nothing else answers a newer hello in version 1.
+            Welcome::RefusedV1(_) if offered > Version::V1 => {
+                offered = Version::V1;
+                continue;
+            }
+            Welcome::RefusedV1(why) | Welcome::Refused(why) => return Err(refused(&why)),
+        };
+        return Ok(framed);
+    }
+}
+
+fn refused(why: &str) -> WireError {
+    WireError::Refused(format!("refused: {}", why.escape_debug()))
+}
+
+#[cfg_attr(not(feature = "tls"), allow(unused_variables))]
+async fn open(
     security: &Security,
     address: &str,
     hello: &Hello,
 ) -> Result<Framed<Stream>, WireError> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
-    let mut framed = Framed::<Stream>::new(match security {
+    Ok(Framed::<Stream>::new(match security {
         Security::Loopback | Security::Plaintext => Box::new(stream),
         #[cfg(feature = "tls")]
         Security::Tls(tls) => {
             tls.connect(stream, &hello.cluster, NodeId(hello.to))
                 .await?
         }
-    });
-    framed.push(&hello.framed());
-    framed.flush().await?;
-    let welcome: Welcome = match framed.read().await {
-        // A TLS record's first bytes are an enormous length.
-        Err(WireError::Oversized(_)) => Err("it expects TLS, or is no such server".to_owned()),
-        frame => wire::decode(&frame?)?,
-    };
-    welcome.map_err(|why| WireError::Refused(format!("refused: {}", why.escape_debug())))?;
-    Ok(framed)
+    }))
 }
 
 /// Reads the other side's `Hello`, and sends it the verdict. `admit` gets the peer's ID, or `None`
@@ -52,15 +79,18 @@ pub async fn accept<T>(
         }
     };
     let mut framed = Framed::new(stream);
-    let admitted = Hello::decode(&framed.read().await?).and_then(|hello| {
+    let frame = framed.read().await?;
+    let admitted = Hello::split_version(&frame).and_then(|(version, rest)| {
+        framed.version = version;
+        let (hello, _) = version.decode(rest)?;
         let peer = check_hello(shared, hello, check_is_node);
         peer.and_then(admit).map_err(WireError::Refused)
     });
-    let welcome: Welcome = admitted.as_ref().map(drop).map_err(|error| {
+    let verdict = admitted.as_ref().map(drop).map_err(|error| {
         let why = error.to_string();
         why[..why.floor_char_boundary(wire::HELLO_BYTES_MAX / 2)].to_owned()
     });
-    framed.push(&welcome);
+    framed.push(&Welcome::new(framed.version, verdict));
     let sent = framed.flush().await;
     let admitted = admitted?;
     sent.map(|()| (framed, admitted))

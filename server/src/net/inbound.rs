@@ -118,26 +118,27 @@ async fn serve_client(
             if framed.unflushed_bytes() > 0 {
                 framed.flush().await?;
             }
-            wire::decode::<Call>(&framed.read().await?)
+            framed.receive::<Call>().await
         };
         let Ok(call) = rt::timeout(CLIENT_IDLE, exchange).await else {
             return Err(std::io::Error::other("the client is idle").into());
         };
         let answer = tokio::select! {
             biased;
-            answer = shared.inbox.call(call?) => answer.map_err(|_| WireError::Closed)?,
+            answer = shared.inbox.call(call?.0) => answer.map_err(|_| WireError::Closed)?,
             // Notices a client that has given up, and frees its slot.
             frame = framed.read() => {
                 frame?;
                 return Err(WireError::Refused("a call came before the last answer".to_owned()));
             }
         };
-        framed.push(&match answer {
+        let answer = match answer {
             Answer::Done(body) if body.len() > ANSWER_BYTES_MAX => {
                 Answer::TooLarge(body.len() as u64)
             }
             answer => answer,
-        });
+        };
+        framed.push_with(&answer, &answer.fields());
     }
 }
 
@@ -152,7 +153,7 @@ async fn serve_peer(
     let (refuse, mut refused) = tokio::sync::mpsc::channel(1);
     let receive = async {
         loop {
-            let message = wire::decode::<PeerMessage>(&reader.read().await?)?;
+            let (message, _) = reader.receive::<PeerMessage>().await?;
             let work = Work::Message(message.between(peer, shared.config.id), refuse.clone());
             shared
                 .inbox

@@ -1,9 +1,15 @@
 //! The wire format: frames of a big-endian `u32` length and a value in postcard's encoding.
 //!
-//! The side that connects sends [`MAGIC`], [`VERSION`] and a [`Hello`] in one frame, and gets a
-//! [`Welcome`]. Then a client sends calls, each after the answer to the one before. A peer sends
-//! messages, and gets empty frames as a sign of life.
+//! The side that connects sends a [`Hello`], and gets a [`Welcome`]. Then a client sends calls,
+//! each after the answer to the one before. A peer sends messages, and gets empty frames as a sign
+//! of life.
+//!
+//! The format grows in two ways. What an older reader may ignore is a [`Field`]. A new call, answer
+//! or message is a variant at the end of its enum and a new [`Version`], and is sent only on
+//! connections that have agreed on that version.
 
+mod fields;
+mod hello;
 mod message;
 pub mod status;
 #[cfg(test)]
@@ -12,14 +18,14 @@ mod tests;
 use std::io;
 
 use bytes::BytesMut;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::codec::{Decoder, LengthDelimitedCodec};
 
+pub use self::fields::{Field, Fields};
+pub use self::hello::{Hello, Welcome};
 pub use self::message::PeerMessage;
-
-const MAGIC: [u8; 8] = *b"aftrimge";
-const VERSION: u8 = 1;
 
 /// The limits of frames, in bytes: before the handshake is done, from a client, and all others.
 pub const HELLO_BYTES_MAX: usize = 1024;
@@ -46,45 +52,44 @@ pub enum WireError {
     Refused(String),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hello {
-    pub cluster: String,
-    /// The server that the sender means to reach.
-    pub to: u64,
-    /// A peer's ID and address. `None` for a client.
-    pub from: Option<(u64, String)>,
+impl From<postcard::Error> for WireError {
+    fn from(error: postcard::Error) -> Self {
+        WireError::Garbage(error.to_string())
+    }
 }
 
-impl Hello {
-    pub fn framed(&self) -> impl Serialize {
-        (MAGIC, VERSION, self)
-    }
+/// A version of the wire format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Version(u8);
 
-    pub fn decode(frame: &[u8]) -> Result<Self, WireError> {
-        match frame.strip_prefix(&MAGIC) {
-            Some([VERSION, hello @ ..]) => decode(hello),
-            Some([version, ..]) => Err(WireError::Refused(format!(
-                "the wire format has version {version}, but this server speaks {VERSION}"
-            ))),
-            _ => Err(WireError::Garbage("it is not a handshake".to_owned())),
+impl Version {
+    pub const V1: Version = Version(1);
+    /// Adds the fields.
+    pub const V2: Version = Version(2);
+    pub const NEWEST: Version = Version::V2;
+
+    /// Reads a frame of this version.
+    pub fn decode<'a, T: Deserialize<'a>>(self, frame: &'a [u8]) -> Result<(T, Fields), WireError> {
+        if self == Version::V1 {
+            return Ok((decode(frame)?, Fields::default()));
         }
+        let (value, rest) = postcard::take_from_bytes(frame)?;
+        Ok((value, Fields::decode(rest)?))
     }
 }
 
-/// The answer to a [`Hello`]. Every version must keep it, to be able to refuse the others.
-pub type Welcome = Result<(), String>;
-
-pub fn decode<'a, T: Deserialize<'a>>(frame: &'a [u8]) -> Result<T, WireError> {
-    match postcard::take_from_bytes(frame) {
-        Ok((value, [])) => Ok(value),
-        Ok(_) => Err(WireError::Garbage("bytes follow its end".to_owned())),
-        Err(error) => Err(WireError::Garbage(error.to_string())),
+fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, WireError> {
+    match postcard::take_from_bytes(bytes)? {
+        (value, []) => Ok(value),
+        _ => Err(WireError::Garbage("bytes follow its end".to_owned())),
     }
 }
 
 /// Reads and writes frames, or with half of a stream only one of the two.
 pub struct Framed<S> {
     pub stream: S,
+    /// 1 until the handshake has chosen another.
+    pub version: Version,
     codec: LengthDelimitedCodec,
     input: BytesMut,
     output: Vec<u8>,
@@ -97,6 +102,7 @@ impl<S> Framed<S> {
         codec.set_max_frame_length(HELLO_BYTES_MAX);
         Framed {
             stream,
+            version: Version::V1,
             codec,
             input: BytesMut::new(),
             output: Vec::new(),
@@ -109,10 +115,18 @@ impl<S> Framed<S> {
 
     /// Adds a frame to those that the next [`Framed::flush`] writes.
     pub fn push(&mut self, value: &impl Serialize) {
+        self.push_with(value, &Fields::default());
+    }
+
+    /// Like [`Framed::push`]. Version 1 has no fields, and leaves them out.
+    pub fn push_with(&mut self, value: &impl Serialize, fields: &Fields) {
         let start = self.output.len();
         self.output.extend([0; 4]);
         let output = postcard::to_extend(value, std::mem::take(&mut self.output));
         self.output = output.expect("every value of the wire format can be encoded");
+        if self.version > Version::V1 {
+            self.output = fields.encode(std::mem::take(&mut self.output));
+        }
         let len = u32::try_from(self.output.len() - start - 4).unwrap_or(u32::MAX);
         self.output[start..start + 4].copy_from_slice(&len.to_be_bytes());
     }
@@ -123,6 +137,12 @@ impl<S> Framed<S> {
 }
 
 impl<S: AsyncRead + Unpin> Framed<S> {
+    /// The value and the fields of the next frame. Nothing is lost if this is cancelled.
+    pub async fn receive<T: DeserializeOwned>(&mut self) -> Result<(T, Fields), WireError> {
+        let frame = self.read().await?;
+        self.version.decode(&frame)
+    }
+
     /// The next frame. Nothing is lost if this is cancelled.
     pub async fn read(&mut self) -> Result<BytesMut, WireError> {
         loop {
@@ -168,10 +188,13 @@ impl<S: AsyncRead + AsyncWrite> Framed<S> {
         let (read, write) = tokio::io::split(self.stream);
         let reader = Framed {
             stream: read,
+            version: self.version,
             codec: self.codec,
             input: self.input,
             output: Vec::new(),
         };
-        (reader, Framed::new(write))
+        let mut writer = Framed::new(write);
+        writer.version = self.version;
+        (reader, writer)
     }
 }

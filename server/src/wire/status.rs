@@ -1,12 +1,14 @@
-//! A [`Status`] on the wire. The public type does not derive serde's traits, so that it can grow.
+//! A [`Status`] on the wire. The public type does not derive serde's traits, so that it can grow:
+//! what version 1 did not have is in the [`Fields`] of the answer.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::message::MembershipDef;
+use super::{Field, Fields, WireError};
 use crate::{Index, Membership, Metrics, NodeId, Role, Status, Term};
 
 #[derive(Serialize, Deserialize)]
-struct Fields {
+struct Fixed {
     id: u64,
     #[serde(with = "RoleDef")]
     role: Role,
@@ -32,7 +34,7 @@ enum RoleDef {
 }
 
 pub fn serialize<S: Serializer>(status: &Status, to: S) -> Result<S::Ok, S::Error> {
-    let fields = Fields {
+    let fixed = Fixed {
         id: status.id.0,
         role: status.role,
         term: status.term.0,
@@ -45,22 +47,36 @@ pub fn serialize<S: Serializer>(status: &Status, to: S) -> Result<S::Ok, S::Erro
         is_disk_full: status.is_disk_full,
         metrics: status.metrics.iter().map(|(_, value)| value).collect(),
     };
-    fields.serialize(to)
+    fixed.serialize(to)
 }
 
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Status>, D::Error> {
-    let fields = Fields::deserialize(from)?;
+    let fixed = Fixed::deserialize(from)?;
     Ok(Box::new(Status {
-        id: NodeId(fields.id),
-        role: fields.role,
-        term: Term(fields.term),
-        leader: fields.leader.map(NodeId),
-        membership: fields.membership,
-        last_index: Index(fields.last_index),
-        commit_index: Index(fields.commit_index),
-        applied_index: Index(fields.applied_index),
-        snapshot_index: Index(fields.snapshot_index),
-        is_disk_full: fields.is_disk_full,
-        metrics: Metrics::from_values(fields.metrics),
+        id: NodeId(fixed.id),
+        role: fixed.role,
+        term: Term(fixed.term),
+        leader: fixed.leader.map(NodeId),
+        membership: fixed.membership,
+        last_index: Index(fixed.last_index),
+        commit_index: Index(fixed.commit_index),
+        applied_index: Index(fixed.applied_index),
+        snapshot_index: Index(fixed.snapshot_index),
+        is_disk_full: fixed.is_disk_full,
+        is_disk_stalled: false,
+        is_removed: false,
+        metrics: Metrics::from_values(fixed.metrics),
     }))
+}
+
+pub fn to_fields(status: &Status) -> Fields {
+    Fields::default()
+        .with(Field::IsDiskStalled, &status.is_disk_stalled)
+        .with(Field::IsRemoved, &status.is_removed)
+}
+
+pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
+    status.is_disk_stalled = fields.get(Field::IsDiskStalled)?;
+    status.is_removed = fields.get(Field::IsRemoved)?;
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! The bytes of version 1, written out from the format's description. They must never change.
+//! The bytes of each version, written out from the format's description. They must never change.
 
 use std::fmt::Debug;
 
@@ -59,10 +59,22 @@ fn handshakes() {
         from: Some((1, "h:1".to_owned())),
     };
     let golden = b"\0\0\0\x13aftrimge\x01\x02ab\x02\x01\x01\x03h:1";
-    assert_eq!(frame(&hello.framed()), golden);
-    assert_eq!(Hello::decode(&golden[4..]).unwrap(), hello);
-    check::<Welcome>(Ok(()), &[0]);
-    check::<Welcome>(Err("no".to_owned()), b"\x01\x02no");
+    assert_eq!(frame(&hello.framed(Version::V1)), golden);
+    let (version, rest) = Hello::split_version(&golden[4..]).unwrap();
+    assert_eq!(
+        (version, decode(rest).unwrap()),
+        (Version::V1, hello.clone())
+    );
+    let golden = b"\0\0\0\x13aftrimge\x02\x02ab\x02\x01\x01\x03h:1";
+    assert_eq!(frame(&hello.framed(Version::V2)), golden);
+    let no = || Err("no".to_owned());
+    check(Welcome::new(Version::V1, Ok(())), &[0]);
+    check(Welcome::new(Version::V1, no()), b"\x01\x02no");
+    check(Welcome::new(Version::V2, Ok(())), &[2, 2]);
+    check(Welcome::new(Version::V2, no()), b"\x03\x02no");
+    for never_offered in [1, 3] {
+        assert!(Welcome::decode(Version::V2, &[2, never_offered]).is_err());
+    }
     assert_eq!(frame(&()), [0; 4], "a sign of life");
 }
 
@@ -132,6 +144,8 @@ fn answers() {
         applied_index: Index(7),
         snapshot_index: Index(6),
         is_disk_full: true,
+        is_disk_stalled: false,
+        is_removed: false,
         metrics: Metrics {
             commands: 1,
             reads: 2,
@@ -149,5 +163,32 @@ fn answers() {
     let fields = [6, 1, 3, 4, 1, 1, 2, 1, 2, 1, 3, 9, 8, 7, 6, 1];
     let metrics = [11, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11];
     let golden = [&fields[..], &metrics].concat();
-    check(Answer::Status(Box::new(status)), &golden);
+    check(Answer::Status(Box::new(status.clone())), &golden);
+
+    let answer = Answer::Status(Box::new(Status {
+        is_disk_stalled: true,
+        is_removed: true,
+        ..status
+    }));
+    let golden_v2 = [&golden[..], &[1, 1, 1, 2, 1, 1]].concat();
+    for (version, golden) in [(Version::V1, &golden), (Version::V2, &golden_v2)] {
+        let mut framed = Framed::new(());
+        framed.version = version;
+        framed.push_with(&answer, &answer.fields());
+        assert_eq!(framed.output[4..], *golden);
+    }
+    let of_a_later_version = [&golden_v2[..], &[99, 2, 7, 7]].concat();
+    let (read, fields) = Version::V2.decode::<Answer>(&of_a_later_version).unwrap();
+    assert_eq!(read.complete(&fields).unwrap(), answer);
+}
+
+#[test]
+fn malformed_fields_are_refused() {
+    let is_removed = |fields: &[u8]| Fields::decode(fields)?.get::<bool>(Field::IsRemoved);
+    assert!(is_removed(&[2, 1, 1]).unwrap());
+    assert!(!is_removed(&[]).unwrap());
+    let cases: [&[u8]; 5] = [&[2], &[2, 1], &[2, 1, 7], &[2, 2, 1, 1], &[9, 0, 9, 0]];
+    for fields in cases {
+        assert!(is_removed(fields).is_err(), "{fields:?}");
+    }
 }

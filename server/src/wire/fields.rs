@@ -1,0 +1,62 @@
+//! The optional fields that may follow the value of any frame, from version 2 on.
+//!
+//! Each is a number, a length and that many bytes. A reader skips the numbers that it does not
+//! know, so adding a field needs no new version.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_bytes::Bytes;
+
+use super::{WireError, decode};
+
+/// The numbers are part of the format, and are never used again for something else.
+#[derive(Debug, Clone, Copy)]
+pub enum Field {
+    IsDiskStalled = 1,
+    IsRemoved = 2,
+}
+
+/// A frame can't make its reader remember more fields than this.
+const FIELDS_MAX: usize = 256;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Fields(BTreeMap<u32, Vec<u8>>);
+
+impl Fields {
+    /// Sets a field. A default value is left out.
+    pub fn with<T: Serialize + Default + PartialEq>(mut self, field: Field, value: &T) -> Self {
+        if *value != T::default() {
+            let bytes = postcard::to_allocvec(value).expect("every field can be encoded");
+            self.0.insert(field as u32, bytes);
+        }
+        self
+    }
+
+    /// A field that is absent has its default value.
+    pub fn get<T: DeserializeOwned + Default>(&self, field: Field) -> Result<T, WireError> {
+        let bytes = self.0.get(&(field as u32));
+        bytes.map_or_else(|| Ok(T::default()), |bytes| decode(bytes))
+    }
+
+    pub(super) fn encode(&self, out: Vec<u8>) -> Vec<u8> {
+        self.0.iter().fold(out, |out, (number, bytes)| {
+            let out = postcard::to_extend(&(number, Bytes::new(bytes)), out);
+            out.expect("a number and bytes can be encoded")
+        })
+    }
+
+    pub(super) fn decode(mut rest: &[u8]) -> Result<Self, WireError> {
+        let mut fields = BTreeMap::new();
+        while !rest.is_empty() {
+            let ((number, bytes), after) = postcard::take_from_bytes::<(u32, &[u8])>(rest)?;
+            if fields.insert(number, bytes.to_vec()).is_some() || fields.len() > FIELDS_MAX {
+                let why = format!("it repeats a field, or has over {FIELDS_MAX}");
+                return Err(WireError::Garbage(why));
+            }
+            rest = after;
+        }
+        Ok(Fields(fields))
+    }
+}
