@@ -8,9 +8,13 @@ default:
 run *args:
     cargo sim run {{args}}
 
-# All tests.
-test:
-    cargo test
+# Format, lints, the API check, `cargo test` and the madsim suites: `just check`, or `just check api`.
+check *parts:
+    .ci/check {{parts}}
+
+# The tests of every published crate.
+test *args:
+    cargo test {{args}}
 
 # Every file in seeds/.
 regress *args:
@@ -124,11 +128,10 @@ dist:
 api *args:
     .ci/api {{args}}
 
-# The gate's checks of formatting and lints.
+# Formatting and lints alone.
 lint:
-    cargo fmt --all --check
-    cargo clippy --workspace --all-targets -- -D warnings
+    .ci/check format python clippy
 
-# All that must pass before a change goes in.
+# The main job of CI. It expects root, and installs packages.
 ci:
     .ci/run

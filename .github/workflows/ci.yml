@@ -4,7 +4,7 @@ on: [push, pull_request]
 jobs:
   gate:
     runs-on: ubuntu-latest
-    timeout-minutes: 40
+    timeout-minutes: 50
     steps:
       - uses: actions/checkout@v4
       # The tests of isolated checks need user namespaces.
@@ -32,20 +32,20 @@ jobs:
       - uses: actions/upload-artifact@v4
         with: { name: book, path: target/book }
 
-  # OpenRaft in the simulated cluster. Its optimized build is too slow for .ci/run.
+  # OpenRaft in the simulated cluster. It needs a release build of its own.
   openraft-sim:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
-      - run: cargo test --locked --release --manifest-path openraft/Cargo.toml --package afterimage-openraft-sim
+      - run: cargo test --locked --release --package afterimage-openraft-sim
 
-  # What does not fit into the half hour of .ci/run: the oracle, the fuzzers, the benchmarks, and
-  # the tutorials with a build of their own.
+  # What shares no build with .ci/run: the oracle, the fuzzers, the benchmarks, and the tutorials
+  # as a reader builds them.
   tools:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
-      - run: .ci/others tools
+      - run: .ci/tools
       - run: .ci/outside
 
   # Seeds that only this commit has.
