@@ -1,4 +1,4 @@
-//! Programs that were written against the release ca02f84f still compile and run.
+//! Programs that were written against the preview release still compile and run.
 #![allow(deprecated)]
 
 use std::io;
