@@ -24,4 +24,10 @@ pub enum LaterRule {
     ChangesKeepAWorkingMajority,
     /// A removed member gets the log up to its removal, so that it stops campaigning.
     RemovedMembersAreTold,
+
+    // --- the state machine
+    /// A host that asks for it runs the state machine without holding the node.
+    MachinesRunOutsideTheNode,
+    /// A node takes entries no faster than it applies them, once it is far behind.
+    BacklogsAreBounded,
 }

@@ -15,8 +15,8 @@ pub use afterimage_fs::Fs;
 pub use real::*;
 #[cfg(madsim)]
 pub use sim::{
-    Crash, DiskConfig, Error, Failure, NodeDisk, Report, Stats, Test, blocking, disk, stop_faults,
-    test,
+    Crash, DiskConfig, Error, Failure, NodeDisk, Report, Stats, Test, blocking, compute, disk,
+    spend, stop_faults, test,
 };
 
 #[cfg(all(doctest, madsim))]

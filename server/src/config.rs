@@ -59,6 +59,9 @@ pub struct Config {
     pub election_timeout: Duration,
     /// A snapshot is saved after this many entries. Default: 100,000.
     pub snapshot_every: u64,
+    /// Once the state machine has fallen behind by this many entries, the server takes further ones
+    /// only as fast as it applies them. An entry counts once more for each 16 KiB. Default: 8,192.
+    pub backlog_max: u64,
     /// The most data of entries in one message, but at least one entry. Default: 1 MiB.
     pub append_bytes_max: usize,
     /// The most clients that are connected at once. Default: 1,024.
@@ -87,6 +90,7 @@ impl Config {
             security: Security::default(),
             election_timeout: Duration::from_secs(1),
             snapshot_every: 100_000,
+            backlog_max: 8192,
             append_bytes_max: 1 << 20,
             clients_max: 1024,
             store: Options {

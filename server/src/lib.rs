@@ -2,7 +2,7 @@
 #![warn(missing_docs)]
 
 // `server` is the handle, and starts two halves. `net` runs on the runtime and only moves bytes.
-// `workers` are three threads that share the `core`: the engine's node, and the calls that wait for
+// `workers` are four threads that share the `core`: the engine's node, and the calls that wait for
 // it. `rt` is the only module that differs under `--cfg madsim`.
 mod addresses;
 mod call;

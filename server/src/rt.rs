@@ -8,7 +8,7 @@ pub use platform::*;
 #[cfg(not(madsim))]
 mod platform {
     use std::io;
-    use std::sync::Arc;
+    use std::sync::{Arc, Mutex};
 
     use afterimage_engine::Job;
     use afterimage_engine::fs::{Fs, OsFs};
@@ -33,14 +33,39 @@ mod platform {
     pub async fn blocking<T>(work: impl FnOnce() -> T + Send + 'static) -> T {
         work()
     }
+
+    /// Runs code that may take long, such as the user's. Only for futures of [`spawn_thread`].
+    pub async fn compute<T>(work: impl FnOnce() -> T) -> T {
+        work()
+    }
+
+    /// A lock between futures of [`spawn_thread`]. `None`: a holder has panicked.
+    pub struct Lock<T>(Mutex<T>);
+
+    impl<T: Send + 'static> Lock<T> {
+        pub fn new(value: T) -> Self {
+            Lock(Mutex::new(value))
+        }
+
+        pub async fn compute<R>(&self, work: impl FnOnce(&mut T) -> R) -> Option<R> {
+            Some(work(&mut *self.0.lock().ok()?))
+        }
+
+        pub async fn blocking<R>(&self, work: impl FnOnce(&mut T) -> R + 'static) -> Option<R> {
+            self.compute(work).await
+        }
+    }
 }
 
 #[cfg(madsim)]
 mod platform {
-    pub use afterimage_madsim::{blocking, disk};
+    use std::sync::Arc;
+
+    pub use afterimage_madsim::{blocking, compute, disk};
     pub use madsim::net::{TcpListener, TcpStream, lookup_host};
     pub use madsim::task::{JoinHandle, spawn};
     pub use madsim::time::{Instant, sleep, timeout};
+    use tokio::sync::Mutex;
 
     pub fn spawn_thread(
         _name: &str,
@@ -48,6 +73,28 @@ mod platform {
     ) -> std::io::Result<()> {
         spawn(work);
         Ok(())
+    }
+
+    /// It is held for the simulated time that the work takes.
+    pub struct Lock<T>(Arc<Mutex<T>>);
+
+    impl<T: Send + 'static> Lock<T> {
+        pub fn new(value: T) -> Self {
+            Lock(Arc::new(Mutex::new(value)))
+        }
+
+        pub async fn compute<R>(&self, work: impl FnOnce(&mut T) -> R) -> Option<R> {
+            let mut guard = self.0.lock().await;
+            Some(compute(|| work(&mut guard)).await)
+        }
+
+        pub async fn blocking<R: Send + 'static>(
+            &self,
+            work: impl FnOnce(&mut T) -> R + Send + 'static,
+        ) -> Option<R> {
+            let mut guard = self.0.clone().lock_owned().await;
+            Some(blocking(move || (work(&mut guard), guard)).await.0)
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::addresses::Addresses;
@@ -38,7 +39,7 @@ struct End {
 
 impl Server {
     /// Listens, recovers the directory and restores `machine`, which must be in its initial state.
-    /// It does not wait for a leader.
+    /// It already votes and reports its status during the restore. It does not wait for a leader.
     pub async fn start(config: Config, machine: impl StateMachine) -> Result<Self, Error> {
         config.validate()?;
         let address = config
@@ -75,17 +76,23 @@ impl Server {
         });
         // From here on, so that the threads also end if this call is cancelled.
         let stop_on_drop = shared.stop.clone().drop_guard();
-        let threads = workers::open(shared.clone(), Box::new(machine), links, queues).await?;
+        let (restored, is_restored) = oneshot::channel();
+        let threads =
+            workers::open(shared.clone(), Box::new(machine), links, queues, restored).await?;
         let end = Arc::new(End::default());
         let net = net::run(shared.clone(), listener, new_links);
         rt::spawn(supervise(shared.clone(), net, threads, end.clone()));
-        Ok(Server(Arc::new(Inner {
+        let server = Server(Arc::new(Inner {
             shared,
             local_addr,
             sessions: Mutex::default(),
             end,
             _stop_on_drop: stop_on_drop,
-        })))
+        }));
+        if is_restored.await.is_err() {
+            return Err(server.stopped().await.err().unwrap_or(Error::Stopped));
+        }
+        Ok(server)
     }
 
     /// Where it listens.

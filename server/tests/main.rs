@@ -7,6 +7,7 @@ mod processes;
 mod refusing;
 mod retrying;
 mod serving;
+mod slow_machine;
 mod starting;
 #[cfg(feature = "tls")]
 mod tls;

@@ -5,6 +5,7 @@ use std::path::Path;
 use crate::error::Result;
 use crate::host::Host;
 use crate::job::{Job, yield_now};
+use crate::rule::rule;
 use crate::store::{Report, Store};
 
 use super::replica::{Replica, Restore};
@@ -15,12 +16,26 @@ use super::{Node, NodeConfig, StateMachine};
 #[derive(Debug, Clone)]
 pub struct NodeBuilder {
     pub(super) config: NodeConfig,
+    pub(super) backlog_max: Option<u64>,
 }
 
 impl NodeBuilder {
     /// The settings of [`Node::open`].
     pub fn new(config: NodeConfig) -> Self {
-        NodeBuilder { config }
+        NodeBuilder {
+            config,
+            backlog_max: None,
+        }
+    }
+
+    /// The node never calls the state machine, not even to restore it at the open. The host must
+    /// run it, with [`Node::lend_machine`].
+    ///
+    /// Once the state machine has fallen behind by `backlog_max` entries, the node takes further
+    /// ones only as fast as it applies them. An entry counts once more for each 16 KiB of its data.
+    pub fn lend_machine(mut self, backlog_max: u64) -> Self {
+        self.backlog_max = rule!(MachinesRunOutsideTheNode).then_some(backlog_max);
+        self
     }
 
     /// Like [`Node::open`].
@@ -35,7 +50,7 @@ impl NodeBuilder {
             let options = self.config.store.clone();
             let (store, report) = Store::open(host.clone(), &dir, options).await?;
             let mut replica = Replica::new(machine);
-            if report.snapshot.is_some() {
+            if report.snapshot.is_some() && self.backlog_max.is_none() {
                 let mut restore = Restore::new();
                 while !restore.step(&mut replica, &store)? {
                     yield_now().await;

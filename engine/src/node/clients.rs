@@ -2,8 +2,9 @@
 //!
 //! The node reports each stage of a request. A command is `proposed`, then `applied`, `replaced` or
 //! `skipped`. A read is `asked`, then either `refused`, or `confirmed` and answered by `serve`.
+//! For a state machine that is lent, `hand_out` and `answered` take the place of `serve`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::ids::{Index, NodeId, Term};
 use crate::raft::ReadState;
@@ -20,8 +21,8 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 pub(super) struct Clients {
     /// Commands by the position they were proposed at.
     commands: BTreeMap<(Index, Term), Waiting>,
-    /// Reads for which no quorum has confirmed yet that this node leads. The key is the read's
-    /// *context*: the number by which the Raft core knows it.
+    /// Reads for which no quorum has confirmed yet that this node leads, and those that were handed
+    /// out. The key is the read's *context*: the number by which the Raft core knows it.
     reads: BTreeMap<u64, Waiting>,
     /// Confirmed reads that wait for the state machine to reach an index, by (index, context).
     confirmed: BTreeMap<(Index, u64), Waiting>,
@@ -151,6 +152,28 @@ impl Clients {
             self.bytes -= read.bytes;
             out.push(read.reply(Reply::Done(query(&read.query))));
         }
+    }
+
+    /// Whether a read needs no entry after `applied`.
+    pub fn can_serve(&self, applied: Index) -> bool {
+        (self.confirmed.first_key_value()).is_some_and(|((needed, _), _)| *needed <= applied)
+    }
+
+    /// Passes on the bodies of those reads, with their contexts.
+    pub fn hand_out(&mut self, applied: Index, out: &mut VecDeque<(u64, Vec<u8>)>) {
+        while self.can_serve(applied)
+            && let Some(((_, context), mut read)) = self.confirmed.pop_first()
+        {
+            out.push_back((context, std::mem::take(&mut read.query)));
+            self.reads.insert(context, read);
+        }
+    }
+
+    /// The state machine has answered a read that was handed out.
+    pub fn answered(&mut self, context: u64, answer: Vec<u8>, out: &mut Vec<Output>) {
+        let read = self.take_read(context);
+        self.bytes -= read.bytes;
+        out.push(read.reply(Reply::Done(answer)));
     }
 }
 

@@ -17,8 +17,10 @@ use crate::job::{Job, Step};
 use crate::raft::{self, Body, InvalidMessage, Message, Raft};
 use crate::store::{Options, Report, Store, Tasks};
 
+mod backlog;
 mod builder;
 mod clients;
+mod lend;
 mod machine;
 mod members;
 mod ready;
@@ -30,13 +32,16 @@ pub mod session;
 mod transfer;
 
 pub use self::builder::NodeBuilder;
+pub use self::lend::Loan;
 pub use self::machine::StateMachine;
 pub use self::request::{Input, Output, Reply, Request, RequestKind};
 
+use self::backlog::Backlog;
 use self::clients::Clients;
+use self::lend::Lender;
 use self::ready::InFlight;
 use self::receive::Receiving;
-use self::replica::Replica;
+use self::replica::{Replica, Restore};
 use self::save::Saving;
 use self::session::Command;
 use self::transfer::Transfers;
@@ -100,7 +105,8 @@ pub struct Node<S> {
     store: Store,
     tasks: Tasks,
     raft: Raft,
-    replica: Replica<S>,
+    replica: Lender<S>,
+    backlog: Backlog,
     /// Batches that the writer has not made durable yet, oldest first.
     in_flight: VecDeque<InFlight>,
     save: Saving,
@@ -144,15 +150,22 @@ impl<S: StateMachine> Node<S> {
             host.env.random(),
         )?;
         raft.recover_commit(report.commit_hint, &store);
+        let saved_index = store.status().snapshot_index;
+        let receiving = if replica.applied_index() < saved_index {
+            Receiving::Restoring(Restore::new())
+        } else {
+            Receiving::Nothing
+        };
         let mut node = Node {
             tasks: store.tasks(),
             raft,
-            saved_index: replica.applied_index(),
-            replica,
+            saved_index,
+            replica: Lender::new(replica),
+            backlog: Backlog::default(),
             in_flight: VecDeque::new(),
             save: Saving::Nothing,
             save_delay_ticks: 0,
-            receiving: Receiving::Nothing,
+            receiving,
             transfers: Transfers::default(),
             clients: Clients::default(),
             outputs: Vec::new(),
@@ -175,8 +188,10 @@ impl<S: StateMachine> Node<S> {
                 self.raft.tick(&self.store, self.host.env.random())?;
             }
             Input::Message(message) => {
-                let entropy = self.host.env.random();
-                self.raft.step(message, &self.store, entropy)?;
+                if let Some(message) = self.admit(message) {
+                    let entropy = self.host.env.random();
+                    self.raft.step(message, &self.store, entropy)?;
+                }
             }
             Input::Request(request) => self.request(request)?,
         }
@@ -209,6 +224,7 @@ impl<S: StateMachine> Node<S> {
 
     fn request(&mut self, request: Request) -> Result<()> {
         let (client, sequence) = (request.client, request.sequence);
+        let must_wait = request.kind == RequestKind::Command && self.is_backlog_full();
         let mut refuse = |leader| {
             self.outputs.push(Output::Reply {
                 client,
@@ -217,7 +233,7 @@ impl<S: StateMachine> Node<S> {
             });
         };
         let bytes = request.body.len();
-        if bytes > session::BODY_BYTES_MAX || !self.clients.has_room(bytes) {
+        if bytes > session::BODY_BYTES_MAX || !self.clients.has_room(bytes) || must_wait {
             refuse(self.raft.leader());
         } else if request.kind == RequestKind::Command {
             let command = Command {
@@ -305,9 +321,9 @@ impl<S: StateMachine> Node<S> {
         &self.store
     }
     /// The state machine, as of [`Node::applied_index`]. While it reads an installed snapshot,
-    /// its state is incomplete.
+    /// its state is incomplete. Panics while it is [lent](Node::lend_machine).
     pub fn machine(&self) -> &S {
-        self.replica.machine()
+        self.replica.get().machine()
     }
     pub fn term(&self) -> Term {
         self.raft.term()

@@ -4,13 +4,15 @@
 
 use std::mem;
 
+use crate::entry::Entry;
 use crate::error::Result;
 use crate::event::Event;
+use crate::ids::Index;
 use crate::raft::{LogView, Message, Ready};
 use crate::store::{Batch, Ticket};
 
 use super::receive::Receiving;
-use super::{Node, Output, StateMachine};
+use super::{Node, Output, Reply, StateMachine};
 
 /// How much data of entries is read from the log at once to apply them, in bytes.
 const APPLY_BYTES: usize = 1 << 20;
@@ -130,6 +132,7 @@ impl<S: StateMachine> Node<S> {
             // Entries are overwritten. Clients that wait for them are told: outcome unknown.
             self.clients.replaced(first.index, &mut self.outputs);
         }
+        self.backlog.add(&next.batch.entries);
         let ticket = self.store.submit(next.batch)?;
         if let Some(last) = self.in_flight.back() {
             assert!(last.ticket < ticket && last.seq < next.seq);
@@ -161,33 +164,62 @@ impl<S: StateMachine> Node<S> {
         Ok(())
     }
 
-    /// Applies the entries that are committed and locally durable, then answers waiting reads.
+    /// Applies the entries that are committed and locally durable, then answers waiting reads. A
+    /// node that lends its state machine leaves both to `lend.rs`.
     pub(super) fn apply_committed(&mut self) -> Result<()> {
         // Not while a leader's snapshot is replacing the log or the state machine's state.
         if !self.receiving.may_apply() {
+            self.backlog.clear();
             return Ok(());
         }
         self.store.hint_commit(self.raft.commit_index());
-        // A snapshot of the applied state must not be ahead of this node's own log.
-        let goal = self.raft.commit_index().min(self.raft.durable_index());
-        while self.replica.applied_index() < goal {
-            let from = self.replica.applied_index().next();
-            let entries = self.store.entries(from, APPLY_BYTES)?;
-            assert!(!entries.is_empty(), "a durable entry can be read");
-            for entry in entries.iter().take_while(|entry| entry.index <= goal) {
-                let answer = self.replica.apply(entry)?;
-                self.host.env.observe(Event::Applied { entry: entry.id() });
-                self.clients
-                    .applied(entry.index, entry.term, answer, &mut self.outputs);
-            }
+        if !self.lends_machine() {
+            self.run_machine()?;
+        }
+        if self.replica.applied_index() >= self.applicable_index() {
+            self.backlog.clear();
         }
         self.drop_useless_pieces(); // of a snapshot: for example, if its entries are applied now
-        let machine = self.replica.machine();
+        Ok(())
+    }
+
+    fn run_machine(&mut self) -> Result<()> {
+        while self.replica.applied_index() < self.applicable_index() {
+            for entry in self.entries_to_apply()? {
+                let answer = self.replica.get_mut().apply(&entry)?;
+                self.report_applied(&entry, answer);
+            }
+        }
+        let machine = self.replica.get().machine();
         self.clients.serve(
             self.replica.applied_index(),
             |request| machine.query(request),
             &mut self.outputs,
         );
         Ok(())
+    }
+
+    /// The last entry that may be applied. A snapshot of the applied state must not be ahead of
+    /// this node's own log.
+    pub(super) fn applicable_index(&self) -> Index {
+        self.raft.commit_index().min(self.raft.durable_index())
+    }
+
+    /// The next entries that may be applied, as many as are read at once.
+    pub(super) fn entries_to_apply(&self) -> Result<Vec<Entry>> {
+        let (applied, goal) = (self.replica.applied_index(), self.applicable_index());
+        if applied >= goal {
+            return Ok(Vec::new());
+        }
+        let mut entries = self.store.entries(applied.next(), APPLY_BYTES)?;
+        assert!(!entries.is_empty(), "a durable entry can be read");
+        entries.retain(|entry| entry.index <= goal);
+        Ok(entries)
+    }
+
+    pub(super) fn report_applied(&mut self, entry: &Entry, answer: Reply) {
+        self.host.env.observe(Event::Applied { entry: entry.id() });
+        self.clients
+            .applied(entry.index, entry.term, answer, &mut self.outputs);
     }
 }

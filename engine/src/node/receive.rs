@@ -155,15 +155,17 @@ impl<S: StateMachine> Node<S> {
             Receiving::Pieces { install, .. } | Receiving::Finishing { install, .. } => {
                 install.has_work()
             }
-            Receiving::Restoring(_) => true,
+            Receiving::Restoring(_) => !self.lends_machine(),
         }
     }
 
     pub(super) fn step_install(&mut self) -> Result<Step> {
+        let lends_machine = self.lends_machine();
         let install = match &mut self.receiving {
             Receiving::Nothing => return Ok(Step::Idle),
+            Receiving::Restoring(_) if lends_machine => return Ok(Step::Idle),
             Receiving::Restoring(restore) => {
-                if restore.step(&mut self.replica, &self.store)? {
+                if restore.step(self.replica.get_mut(), &self.store)? {
                     self.restored()?;
                 }
                 return Ok(Step::Ran);
@@ -237,10 +239,10 @@ impl<S: StateMachine> Node<S> {
 
     /// The state machine has the snapshot's state. Clients that still wait for an entry that it
     /// covers are told that its outcome is unknown.
-    fn restored(&mut self) -> Result<()> {
+    pub(super) fn restored(&mut self) -> Result<()> {
         self.receiving = Receiving::Nothing;
         let applied = self.replica.applied_index();
-        self.host.env.observe(self.replica.restored_event());
+        self.host.env.observe(self.replica.get().restored_event());
         self.clients.skipped(applied, &mut self.outputs);
         self.apply_committed()
     }

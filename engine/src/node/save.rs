@@ -20,7 +20,7 @@ impl<S: StateMachine> Node<S> {
     /// on any thread, in place of [`Task::Save`](super::Task::Save), and passes its result to
     /// [`Node::end_save`]. Until then no other save begins.
     pub fn begin_save(&mut self) -> Option<Job<Result<bool>>> {
-        if !self.is_save_due() {
+        if !self.is_save_due() || !self.can_snapshot() {
             return None;
         }
         self.save = Saving::AtHost;
@@ -58,12 +58,12 @@ impl<S: StateMachine> Node<S> {
     }
 
     pub(super) fn has_save_work(&self) -> bool {
-        matches!(self.save, Saving::Here(_)) || self.is_save_due()
+        matches!(self.save, Saving::Here(_)) || (self.is_save_due() && self.can_snapshot())
     }
 
     /// Whether enough entries were applied since the last snapshot. Never while another snapshot
     /// arrives, because that one would be newer.
-    fn is_save_due(&self) -> bool {
+    pub(super) fn is_save_due(&self) -> bool {
         matches!(self.save, Saving::Nothing)
             && matches!(self.receiving, Receiving::Nothing)
             && self.save_delay_ticks == 0

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use afterimage_engine::fs::OsFs;
 use afterimage_engine::host::CountingEnv;
 use afterimage_engine::node::{
-    Input, Node, NodeConfig, Output, Reply, Request, RequestKind, StateMachine, Task,
+    Input, Loan, Node, NodeBuilder, NodeConfig, Output, Reply, Request, RequestKind, StateMachine,
+    Task,
 };
 use afterimage_engine::raft::{self, Change, Message, Refused};
 use afterimage_engine::store::{Options, SnapshotSource};
@@ -70,6 +71,11 @@ pub struct Cluster {
     envs: BTreeMap<NodeId, Arc<TestEnv>>,
     network: VecDeque<Message>,
     pub cut_off: BTreeSet<NodeId>,
+    /// Set if the nodes lend their state machines.
+    backlog_max: Option<u64>,
+    loans: BTreeMap<NodeId, Loan<Chain>>,
+    /// The nodes whose lent state machines make no progress.
+    pub stuck: BTreeSet<NodeId>,
     /// By (client, sequence).
     pub replies: BTreeMap<(u64, u64), Vec<Reply>>,
 }
@@ -77,6 +83,13 @@ pub struct Cluster {
 impl Cluster {
     pub fn new(members: u64) -> Self {
         Cluster::with_spares(members, 0)
+    }
+
+    pub fn lending(members: u64, backlog_max: u64) -> Self {
+        let mut cluster = Cluster::new(members);
+        cluster.backlog_max = Some(backlog_max);
+        cluster.restart_all();
+        cluster
     }
 
     /// With `spares` more nodes that may join.
@@ -89,6 +102,9 @@ impl Cluster {
             envs: BTreeMap::new(),
             network: VecDeque::new(),
             cut_off: BTreeSet::new(),
+            backlog_max: None,
+            loans: BTreeMap::new(),
+            stuck: BTreeSet::new(),
             replies: BTreeMap::new(),
         };
         cluster.open_all();
@@ -127,9 +143,15 @@ impl Cluster {
                 snapshot_every: 50,
             };
             let dir = self.dir.path().join(format!("n{id}"));
-            let (node, _) = Node::open(host, &dir, config, Chain::default())
-                .run()
-                .unwrap();
+            let open = match self.backlog_max {
+                None => Node::open(host, &dir, config, Chain::default()),
+                Some(max) => {
+                    NodeBuilder::new(config)
+                        .lend_machine(max)
+                        .open(host, &dir, Chain::default())
+                }
+            };
+            let (node, _) = open.run().unwrap();
             self.nodes.insert(id, node);
             self.envs.insert(id, env);
         }
@@ -138,6 +160,7 @@ impl Cluster {
     /// Ends all nodes, and opens them again on their directories.
     pub fn restart_all(&mut self) {
         self.nodes.clear();
+        self.loans.clear();
         self.network.clear();
         self.open_all();
     }
@@ -159,6 +182,7 @@ impl Cluster {
                         quiet &= self.node(id).step(task).unwrap() != Step::Ran;
                     }
                 }
+                quiet &= !self.run_machine(id);
                 self.take_outputs(id);
             }
             if let Some(message) = self.network.pop_front() {
@@ -174,6 +198,23 @@ impl Cluster {
             }
         }
         panic!("the cluster never comes to rest");
+    }
+
+    /// Returns whether it has made a step. A loan lasts while other work is done.
+    fn run_machine(&mut self, id: NodeId) -> bool {
+        if let Some(loan) = self.node(id).lend_machine().unwrap() {
+            assert!(self.loans.insert(id, loan).is_none());
+            return true;
+        }
+        if self.stuck.contains(&id) {
+            return false;
+        }
+        let Some(mut loan) = self.loans.remove(&id) else {
+            return false;
+        };
+        loan.step();
+        self.node(id).take_machine_back(loan).unwrap();
+        true
     }
 
     pub fn node(&mut self, id: NodeId) -> &mut Node<Chain> {

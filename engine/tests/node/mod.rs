@@ -5,6 +5,7 @@
 //! `command(client, sequence, body)` returns its answer.
 
 mod cluster;
+mod lending;
 mod messages;
 
 use afterimage_engine::NodeId;

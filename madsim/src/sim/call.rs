@@ -1,6 +1,7 @@
 //! Gives disk work its simulated time. As in tokio, the work runs apart from its caller, so that
 //! dropping the future does not undo it. Here it runs in a task of the node, and dies with it.
 
+use std::cell::Cell;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
@@ -15,6 +16,11 @@ use madsim::time::TimeHandle;
 use super::Disks;
 use super::faults::duration;
 use super::machine::Machine;
+
+thread_local! {
+    /// What the running work has spent so far. `None` outside such work.
+    static SPENT: Cell<Option<Duration>> = const { Cell::new(None) };
+}
 
 /// How long some work takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +56,36 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     task.await.expect("it dies only with its caller")
 }
 
+/// Makes synchronous code, such as a state machine, take simulated time: the [`blocking`] or
+/// [`compute`] around it returns that much later.
+///
+/// # Panics
+///
+/// Outside those two, where real code would hold up the runtime.
+#[track_caller]
+pub fn spend(time: Duration) {
+    let spent = SPENT
+        .get()
+        .expect("time is spent outside `blocking` and `compute`");
+    SPENT.set(Some(spent + time));
+}
+
+/// Runs synchronous work at once, and returns after the time that it [spends](spend). The caller's
+/// locks stay held meanwhile. File operations take no time here.
+pub async fn compute<T>(work: impl FnOnce() -> T) -> T {
+    let (value, spent) = measure(work);
+    if !spent.is_zero() {
+        sleep(spent).await;
+    }
+    value
+}
+
+fn measure<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let outer = SPENT.replace(Some(Duration::ZERO));
+    let value = work();
+    (value, SPENT.replace(outer).unwrap_or_default())
+}
+
 pub(crate) async fn call<T: Send + 'static>(
     cost: Cost,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -82,7 +118,10 @@ async fn run<T>(cost: Cost, work: impl FnOnce() -> T) -> T {
     sleep(before).await;
 
     let earlier = machine.state().stats;
-    let result = catch_unwind(AssertUnwindSafe(|| std_fs::on(process.std, work)));
+    let (result, spent) =
+        measure(|| catch_unwind(AssertUnwindSafe(|| std_fs::on(process.std, work))));
+    after += spent;
+    let has_used_disk = machine.state().stats.operations > earlier.operations;
     let died_first = {
         let state = &mut *machine.state();
         if cost == Cost::Measured {
@@ -105,6 +144,9 @@ async fn run<T>(cost: Cost, work: impl FnOnce() -> T) -> T {
     }
     let value = result.unwrap_or_else(|panic| resume_unwind(panic));
     sleep(after).await;
+    while has_used_disk && machine.state().faults.is_hung {
+        machine.thawed.notified().await;
+    }
     value
 }
 

@@ -54,6 +54,8 @@ pub(super) struct Faults {
     /// What was drawn for the current operation.
     drawn: Option<Drawn>,
     space: Space,
+    /// No operation returns.
+    pub is_hung: bool,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -24,6 +24,8 @@ pub(super) struct Machine {
     state: Mutex<State>,
     /// Notified when the test's crash point may no longer be armed.
     pub crash_disarmed: Notify,
+    /// Notified when the disk may no longer hang.
+    pub thawed: Notify,
 }
 
 pub(super) struct State {
@@ -85,6 +87,7 @@ impl Machine {
             log: disks.log.clone(),
             state: Mutex::new(state),
             crash_disarmed: Notify::new(),
+            thawed: Notify::new(),
         }
     }
 
@@ -124,6 +127,7 @@ impl Machine {
         let state = &mut *self.state();
         state.config.rates = Rates::default();
         state.faults.clear(&state.fs);
+        self.thawed.notify_waiters();
         self.crash_disarmed.notify_waiters();
     }
 

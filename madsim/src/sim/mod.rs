@@ -21,7 +21,7 @@ use madsim::rand::GlobalRng;
 use madsim::task::NodeId;
 use madsim::time::TimeHandle;
 
-pub use call::{blocking, disk};
+pub use call::{blocking, compute, disk, spend};
 pub use config::{Crash, DiskConfig};
 pub use node_disk::{NodeDisk, stop_faults};
 pub use report::{Error, Failure, Report, Stats};

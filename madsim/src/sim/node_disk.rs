@@ -115,6 +115,18 @@ impl NodeDisk {
             .arm(|faults, fs, log| faults.limit_space(fs, bytes, log));
     }
 
+    /// From now on no operation returns, also after a restart, until [`NodeDisk::thaw`]. One that
+    /// hangs may have taken effect. Work in [`blocking`](super::blocking) hangs at its end.
+    pub fn hang(&self) {
+        self.0.state().faults.is_hung = true;
+    }
+
+    /// Ends a [hang](NodeDisk::hang), also for the operations that wait.
+    pub fn thaw(&self) {
+        self.0.state().faults.is_hung = false;
+        self.0.thawed.notify_waiters();
+    }
+
     /// The content of each file as the node would read it now, by path without a leading slash.
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
         self.machine().state().fs.cached_files()
@@ -160,8 +172,8 @@ impl fmt::Debug for NodeDisk {
     }
 }
 
-/// Stops the random faults of all nodes, disarms the others and removes space limits, so that the
-/// test can check that the service recovers. A node that is down after a random crash still
+/// Stops the random faults of all nodes, disarms the others, ends hangs and removes space limits,
+/// so that the test can check that the service recovers. A node that is down after a random crash still
 /// restarts when its outage ends. A kill is still a power cut.
 #[track_caller]
 pub fn stop_faults() {

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use afterimage_madsim::{
-    CrashPoint, DiskConfig, FaultKind, NodeDisk, Profile, Test, blocking, disk, fs, stop_faults,
+    CrashPoint, DiskConfig, FaultKind, NodeDisk, Profile, Test, blocking, compute, disk, fs, spend,
+    stop_faults,
 };
 use madsim::time::{TimeHandle, sleep, timeout};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -41,6 +42,41 @@ fn a_disk_is_full_until_the_limit_is_lifted() {
         node.disk.limit_space(None);
         node.run(fs::write("file", [1; 2000])).await.unwrap();
     });
+}
+
+#[test]
+fn a_hang_holds_up_operations_until_it_ends() {
+    const LONG: Duration = Duration::from_secs(1000);
+    Test::new().seeds(3).run(|| async {
+        let node = Node::new();
+        let ends: [&dyn Fn(); 2] = [&|| node.disk.thaw(), &stop_faults];
+        for end in ends {
+            node.disk.hang();
+            let mut write = node.spawn(fs::write("file", "data"));
+            node.run(blocking(|| "work without the disk")).await;
+            timeout(LONG, &mut write).await.unwrap_err();
+            end();
+            write.await.unwrap().unwrap();
+        }
+    });
+}
+
+#[test]
+fn synchronous_work_takes_the_time_that_it_spends() {
+    const SECOND: Duration = Duration::from_secs(1);
+    Test::new().seeds(1).run(|| async {
+        fs::write("file", "data").await.unwrap();
+        compute(|| [SECOND; 2].map(spend)).await;
+        assert_eq!(TimeHandle::current().elapsed().as_secs(), 2);
+        blocking(|| spend(SECOND)).await;
+        assert_eq!(TimeHandle::current().elapsed().as_secs(), 3);
+    });
+    let on_the_runtime = Test::new().seeds(1).try_run(|| async { spend(SECOND) });
+    assert!(
+        failure(on_the_runtime)
+            .message
+            .contains("outside `blocking`")
+    );
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! The engine's node, and the calls that wait for it. The workers share it behind a lock. Nothing
-//! here waits, except for the state machine, reads of the log, and the steps of an install.
+//! here waits, except for reads of the log and the steps of an install.
 
 mod admin;
 

@@ -25,17 +25,17 @@ pub async fn run(workers: Arc<Workers>) -> Result<(), Error> {
         ran |= hint_writer
             .step(CommitHintWriter::has_work, CommitHintWriter::step)
             .await?;
-        if let Some(mut job) = save.take().or_else(|| lock(&workers.save).take()) {
+        if let Some(mut job) = save.take().or_else(|| lock(&workers.due.save).take()) {
             ran = true;
             match rt::blocking(move || job.step().ok_or(job)).await {
                 // The core may have met the consequence first, and then takes no result.
                 Ok(Err(cause)) if store.is_poisoned() => return Err(cause.into()),
-                Ok(result) => drop(workers.with_core(|core| core.node.end_save(result))?),
+                Ok(result) => drop(workers.with_core(|core| core.node.end_save(result)).await?),
                 Err(unfinished) => save = Some(unfinished),
             }
         }
         if !ran {
-            stop.run_until_cancelled(workers.background_is_due.notified())
+            stop.run_until_cancelled(workers.due.background.notified())
                 .await;
             if let Some(cleaner) = &mut cleaner.task {
                 cleaner.free_unused();

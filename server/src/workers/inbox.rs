@@ -1,8 +1,11 @@
 //! The bounded queues into the threads. A sender waits while one is full, and with it its socket.
 
+use std::sync::Arc;
+
 use afterimage_engine::raft::{Body, Message};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
+use super::lanes::{Kind, Lane, Lanes};
 use crate::Error;
 use crate::call::{Answer, Call};
 use crate::core::Caller;
@@ -48,32 +51,46 @@ pub type Queued = (Work, Option<OwnedSemaphorePermit>);
 
 struct Sender {
     queue: mpsc::Sender<Queued>,
-    bytes: std::sync::Arc<Semaphore>,
+    bytes: Arc<Semaphore>,
+    kind: Kind,
 }
 
 pub struct Inbox {
     log: Sender,
     control: Sender,
+    lanes: Arc<Lanes>,
 }
 
-pub struct Queues {
-    pub log: mpsc::Receiver<Queued>,
-    pub control: mpsc::Receiver<Queued>,
+/// The receiving ends. They are closed when this is dropped.
+pub struct Queues(pub Arc<Lanes>);
+
+impl Drop for Queues {
+    fn drop(&mut self) {
+        self.0.close();
+    }
 }
 
 impl Inbox {
     pub fn new() -> (Inbox, Queues) {
-        let channel = || {
+        let channel = |kind| {
             let (queue, receiver) = mpsc::channel(QUEUE_MAX);
             let bytes = Semaphore::new(QUEUE_BYTES_MAX).into();
-            (Sender { queue, bytes }, receiver)
+            (
+                Sender { queue, bytes, kind },
+                Lane {
+                    kind,
+                    queue: receiver,
+                },
+            )
         };
-        let ((to_log, log), (to_control, control)) = (channel(), channel());
+        let ((to_log, log), (to_control, control)) = (channel(Kind::Log), channel(Kind::Control));
+        let lanes = Arc::new(Lanes::new(vec![log, control]));
         let inbox = Inbox {
             log: to_log,
             control: to_control,
+            lanes: lanes.clone(),
         };
-        (inbox, Queues { log, control })
+        (inbox, Queues(lanes))
     }
 
     pub async fn send(&self, work: Work) -> Result<(), Error> {
@@ -85,6 +102,7 @@ impl Inbox {
         let bytes = work.bytes().min(QUEUE_BYTES_MAX) as u32;
         let share = to.bytes.clone().acquire_many_owned(bytes).await.ok();
         let sent = to.queue.send((work, share)).await;
+        self.lanes.announce(to.kind);
         sent.map_err(|_| Error::Stopped)
     }
 
@@ -102,9 +120,11 @@ impl Inbox {
     // If a queue is full or closed, its thread needs no waking.
     pub fn wake_log(&self) {
         let _ = self.log.queue.try_send((Work::Wake, None));
+        self.lanes.announce(Kind::Log);
     }
 
     pub fn wake_control(&self) {
         let _ = self.control.queue.try_send((Work::Wake, None));
+        self.lanes.announce(Kind::Control);
     }
 }

@@ -1,33 +1,42 @@
-//! The three threads of a server, which alone touch the disk and the state machine.
+//! The four threads of a server, which alone touch the disk and the state machine. One runs
+//! `background`, which saves snapshots, preallocates segments and deletes old ones. The other three
+//! share three duties, each of which has at most one thread at a time (see `lanes`):
 //!
 //! - `log` takes what needs a sync: commands, and a leader's entries. It proposes all that has
 //!   queued up as one batch, which goes to the followers at once, and then writes and syncs it.
 //! - `control` takes all else, so that heartbeats and acknowledgements wait for no sync.
-//! - `background` saves snapshots, preallocates segments and deletes old ones.
+//! - `run_machine` borrows the state machine from the node, so that nothing else waits for it.
 //!
 //! Each holds the core's lock only between file operations, except for those of an install.
 
 mod background;
 mod inbox;
+mod lanes;
 mod open;
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use afterimage_engine::node::Task;
 use afterimage_engine::store::{Store, Writer};
 use afterimage_engine::{Job, Step};
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, oneshot};
 
 pub use self::inbox::{Inbox, Queues, Work};
 pub use self::open::open;
 
 use self::inbox::Queued;
+use self::lanes::Kind;
+use self::open::Starting;
 use crate::core::Core;
 use crate::net::Shared;
 use crate::{Error, lock, rt};
 
 /// The most work that is taken at once.
 const BATCH_MAX: usize = 1024;
+/// How long the state machine runs before its answers are sent, unless one call takes longer.
+const LOAN_TIME: Duration = Duration::from_millis(1);
 
 /// The result of a thread.
 pub struct Thread<T>(oneshot::Receiver<Result<T, Error>>);
@@ -55,28 +64,72 @@ impl<T: Send + 'static> Thread<T> {
 /// What the threads share.
 pub struct Workers {
     shared: Arc<Shared>,
-    core: Mutex<Core>,
+    core: rt::Lock<Core>,
     store: Store,
+    queues: Queues,
+    /// `None` while a thread writes, and after an error.
+    writer: Mutex<Option<Writer>>,
+    starting: Mutex<Option<Starting>>,
+    due: Arc<Due>,
+}
+
+/// The work that the core has left for the threads.
+#[derive(Default)]
+struct Due {
+    /// The state machine has work, and is not lent.
+    machine: AtomicBool,
     /// A snapshot that the background thread is to save.
     save: Mutex<Option<Job<afterimage_engine::Result<bool>>>>,
-    background_is_due: Notify,
+    background: Notify,
+}
+
+impl Due {
+    /// Runs `act` on the core, then sends its output and notes the work that it has left.
+    fn after<T>(
+        &self,
+        core: &mut Core,
+        act: impl FnOnce(&mut Core) -> afterimage_engine::Result<T>,
+    ) -> Result<T, Error> {
+        if core.has_failed {
+            return Err(Error::Stopped);
+        }
+        let result = act(core).and_then(|value| core.flush().map(|()| value));
+        // A node that has returned an error must not be used again, by any thread.
+        core.has_failed = result.is_err();
+        let value = result?;
+        if let Some(save) = core.node.begin_save() {
+            *lock(&self.save) = Some(save);
+            self.background.notify_one();
+        }
+        self.machine.store(core.node.has_machine_work(), Relaxed);
+        Ok(value)
+    }
 }
 
 impl Workers {
     /// Starts the threads. When one ends, for whatever reason, it stops the server.
-    fn start(core: Core, shared: Arc<Shared>, queues: Queues) -> Result<Vec<Thread<()>>, Error> {
+    fn start(
+        core: Core,
+        shared: Arc<Shared>,
+        queues: Queues,
+        starting: Option<Starting>,
+    ) -> Result<Vec<Thread<()>>, Error> {
         let store = core.node.store().clone();
-        let writer = store.writer();
         let workers = Arc::new(Workers {
             shared,
-            core: Mutex::new(core),
+            core: rt::Lock::new(core),
+            writer: Mutex::new(Some(store.writer())),
             store,
-            save: Mutex::default(),
-            background_is_due: Notify::new(),
+            queues,
+            starting: Mutex::new(starting),
+            due: Arc::default(),
         });
+        // A snapshot may wait to be restored.
+        workers.shared.inbox.wake_control();
         Ok(vec![
-            workers.spawn("raft-log", workers.clone().log(queues.log, writer))?,
-            workers.spawn("raft-control", workers.clone().control(queues.control))?,
+            workers.spawn("raft-1", workers.clone().work())?,
+            workers.spawn("raft-2", workers.clone().work())?,
+            workers.spawn("raft-3", workers.clone().work())?,
             workers.spawn("raft-background", background::run(workers.clone()))?,
         ])
     }
@@ -93,98 +146,130 @@ impl Workers {
         })
     }
 
-    /// Runs `act` on the core, then sends its output and wakes the threads that it has given work.
-    fn with_core<T>(
+    async fn with_core<T>(
         &self,
         act: impl FnOnce(&mut Core) -> afterimage_engine::Result<T>,
     ) -> Result<T, Error> {
-        let mut core = self.core.lock().map_err(|_| Error::Panicked)?;
-        if core.has_failed {
-            return Err(Error::Stopped);
-        }
-        let result = act(&mut core).and_then(|value| core.flush().map(|()| value));
-        // A node that has returned an error must not be used again, by any thread.
-        core.has_failed = result.is_err();
-        let value = result?;
-        if let Some(save) = core.node.begin_save() {
-            *lock(&self.save) = Some(save);
-            self.background_is_due.notify_one();
-        }
-        Ok(value)
+        let result = self.core.compute(|core| self.due.after(core, act)).await;
+        result.unwrap_or(Err(Error::Panicked))
     }
 
-    /// Waits for work, and returns `false` once the server stops.
-    async fn receive(&self, queue: &mut mpsc::Receiver<Queued>, batch: &mut Vec<Queued>) -> bool {
-        tokio::select! {
-            biased;
-            () = self.shared.stop.cancelled() => false,
-            count = queue.recv_many(batch, BATCH_MAX) => count > 0,
-        }
-    }
-
-    async fn log(
-        self: Arc<Self>,
-        mut queue: mpsc::Receiver<Queued>,
-        mut writer: Writer,
-    ) -> Result<(), Error> {
+    async fn work(self: Arc<Self>) -> Result<(), Error> {
+        let (lanes, stop) = (&self.queues.0, &self.shared.stop);
         let mut batch = Vec::new();
-        loop {
-            let is_running = self.receive(&mut queue, &mut batch).await;
-            if is_running {
-                self.with_core(|core| batch.drain(..).try_for_each(|(work, _)| core.take(work)))?;
-            }
-            // At a shutdown this writes what was submitted, and so leaves no torn tail.
-            let began = rt::now();
-            let persisted = self.store.persisted();
-            let mut step = Step::Ran;
-            while step == Step::Ran && writer.has_work() && self.store.persisted() == persisted {
-                (writer, step) = run_step(writer, Writer::step).await?;
-            }
-            if !is_running {
-                return Ok(());
-            }
-            if self.store.persisted() > persisted {
-                let counters = &self.shared.counters;
-                counters.log_syncs.add(1);
-                counters.log_sync_us.add(began.elapsed().as_micros() as u64);
-                let may_install = self.with_core(|core| {
-                    core.node.handle_persisted()?;
-                    Ok(core.node.has_work(Task::Install))
-                })?;
-                if may_install {
-                    self.shared.inbox.wake_control();
+        while let Some(mut lane) = stop.run_until_cancelled(lanes.take()).await {
+            while !stop.is_cancelled() {
+                batch.extend(std::iter::from_fn(|| lane.queue.try_recv().ok()).take(BATCH_MAX));
+                match lane.kind {
+                    _ if batch.is_empty() => break,
+                    Kind::Log => self.log(&mut batch).await?,
+                    Kind::Control => self.control(&mut batch).await?,
+                }
+                if self.due.machine.load(Relaxed) {
+                    break;
                 }
             }
-            // On a full disk, the next tick wakes this thread.
-            if step != Step::Stalled && writer.has_work() {
-                self.shared.inbox.wake_log();
-            }
+            lanes.park(lane);
+            self.run_machine().await?;
         }
+        // This writes what was submitted, and so leaves no torn tail.
+        self.write().await.map(drop)
     }
 
-    async fn control(self: Arc<Self>, mut queue: mpsc::Receiver<Queued>) -> Result<(), Error> {
-        let mut batch = Vec::new();
-        while self.receive(&mut queue, &mut batch).await {
-            let has_ticked = batch.iter().any(|(work, _)| matches!(work, Work::Tick(_)));
-            let may_install = self.with_core(|core| {
-                batch.drain(..).try_for_each(|(work, _)| core.take(work))?;
-                Ok(core.node.has_work(Task::Install))
-            })?;
+    async fn log(&self, batch: &mut Vec<Queued>) -> Result<(), Error> {
+        self.with_core(|core| batch.drain(..).try_for_each(|(work, _)| core.take(work)))
+            .await?;
+        let began = rt::now();
+        let persisted = self.store.persisted();
+        let has_more = self.write().await?;
+        if self.store.persisted() > persisted {
+            let counters = &self.shared.counters;
+            counters.log_syncs.add(1);
+            counters.log_sync_us.add(began.elapsed().as_micros() as u64);
+            let may_install = self
+                .with_core(|core| {
+                    core.node.handle_persisted()?;
+                    Ok(core.node.has_work(Task::Install))
+                })
+                .await?;
             if may_install {
-                // One step at a time, so that messages are answered in between.
-                let this = self.clone();
-                rt::blocking(move || this.with_core(|core| core.node.step(Task::Install))).await?;
                 self.shared.inbox.wake_control();
             }
-            let status = self.store.status();
-            if status.is_poisoned {
-                return Err(afterimage_engine::Error::Poisoned.into());
-            }
-            if (status.queued > 0 && !status.is_stalled) || (status.is_stalled && has_ticked) {
-                self.shared.inbox.wake_log();
-            }
-            if has_ticked {
-                self.background_is_due.notify_one();
+        }
+        if has_more {
+            self.shared.inbox.wake_log();
+        }
+        Ok(())
+    }
+
+    /// Writes until something has become durable. Returns whether the writer can go on at once. On
+    /// a full disk it can't, and the next tick wakes it.
+    async fn write(&self) -> Result<bool, Error> {
+        let Some(mut writer) = lock(&self.writer).take() else {
+            return Ok(false);
+        };
+        let persisted = self.store.persisted();
+        let mut step = Step::Ran;
+        while step == Step::Ran && writer.has_work() && self.store.persisted() == persisted {
+            (writer, step) = run_step(writer, Writer::step).await?;
+        }
+        let has_more = step != Step::Stalled && writer.has_work();
+        *lock(&self.writer) = Some(writer);
+        Ok(has_more)
+    }
+
+    async fn control(&self, batch: &mut Vec<Queued>) -> Result<(), Error> {
+        let has_ticked = batch.iter().any(|(work, _)| matches!(work, Work::Tick(_)));
+        let may_install = self
+            .with_core(|core| {
+                batch.drain(..).try_for_each(|(work, _)| core.take(work))?;
+                Ok(core.node.has_work(Task::Install))
+            })
+            .await?;
+        if may_install {
+            // One step at a time, so that messages are answered in between.
+            let due = self.due.clone();
+            let step = move |core: &mut Core| due.after(core, |core| core.node.step(Task::Install));
+            self.core.blocking(step).await.ok_or(Error::Panicked)??;
+            self.shared.inbox.wake_control();
+        }
+        let status = self.store.status();
+        if status.is_poisoned {
+            return Err(afterimage_engine::Error::Poisoned.into());
+        }
+        if (status.queued > 0 && !status.is_stalled) || (status.is_stalled && has_ticked) {
+            self.shared.inbox.wake_log();
+        }
+        if has_ticked {
+            self.due.background.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Runs the state machine while it has work, unless another thread does.
+    async fn run_machine(&self) -> Result<(), Error> {
+        let mut loan = None;
+        while loan.is_some() || self.due.machine.load(Relaxed) {
+            let is_running = !self.shared.stop.is_cancelled();
+            let returned = loan.take();
+            loan = self
+                .with_core(|core| {
+                    if let Some(loan) = returned {
+                        core.node.take_machine_back(loan)?;
+                        Starting::end_if_restored(&self.starting, &self.shared, &core.node);
+                    }
+                    if is_running {
+                        core.node.lend_machine()
+                    } else {
+                        Ok(None)
+                    }
+                })
+                .await?;
+            if let Some(loan) = &mut loan {
+                let began = rt::now();
+                while rt::compute(|| loan.step()).await && began.elapsed() < LOAN_TIME {}
+            } else if !is_running {
+                break;
             }
         }
         Ok(())

@@ -1,12 +1,13 @@
 //! Opens a server's directory, and starts its threads.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use afterimage_engine::fs::Fs;
-use afterimage_engine::node::Node;
 use afterimage_engine::node::session::Command;
+use afterimage_engine::node::{Node, NodeBuilder};
 use afterimage_engine::raft::LogView;
 use afterimage_engine::{EntryKind, HardState, Host, Step};
+use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use super::{Queues, Thread, Workers};
@@ -15,20 +16,60 @@ use crate::host::ServerEnv;
 use crate::identity::Identity;
 use crate::machine::{Machine, parse_address};
 use crate::net::{Links, Shared};
-use crate::{Error, Index, StateMachine, rt};
+use crate::{Error, Index, NodeId, StateMachine, lock, rt};
 
 const SCAN_BYTES: usize = 1 << 20;
 
+/// A server that takes part in its cluster, but still restores its snapshot.
+pub struct Starting {
+    addresses: Vec<(NodeId, String)>,
+    restored: oneshot::Sender<()>,
+}
+
+impl Starting {
+    pub fn end_if_restored(starting: &Mutex<Option<Self>>, shared: &Shared, node: &Node<Machine>) {
+        if let Some(starting) = lock(starting).take_if(|_| node.applied_index() > Index(0)) {
+            // Again: they are newer than those of the snapshot.
+            starting.set_addresses(shared);
+            let _ = starting.restored.send(());
+        }
+    }
+
+    fn set_addresses(&self, shared: &Shared) {
+        for (id, address) in &self.addresses {
+            shared.addresses.set_replicated(*id, address.clone());
+        }
+    }
+}
+
+/// `restored` is told once the state machine has the state of the snapshot, if there is one.
 pub async fn open(
     shared: Arc<Shared>,
     machine: Box<dyn StateMachine>,
     links: Links,
     queues: Queues,
+    restored: oneshot::Sender<()>,
 ) -> Result<Vec<Thread<()>>, Error> {
     let open = async move {
         let (fs, for_node) = (rt::disk().await, shared.clone());
-        let node = rt::blocking(move || open_node(&for_node, fs, machine)).await?;
-        Workers::start(Core::new(node, shared.clone(), links), shared, queues)
+        let (addresses, node) = rt::blocking(move || {
+            let node = open_node(&for_node, fs, machine)?;
+            Ok::<_, Error>((addresses_in_log(&node)?, node))
+        })
+        .await?;
+        let starting = Starting {
+            addresses,
+            restored,
+        };
+        starting.set_addresses(&shared);
+        let starting = if node.applied_index() < node.store().status().snapshot_index {
+            Some(starting)
+        } else {
+            let _ = starting.restored.send(());
+            None
+        };
+        let core = Core::new(node, shared.clone(), links);
+        Workers::start(core, shared, queues, starting)
     };
     Thread::spawn("raft-open", open)?.join().await
 }
@@ -51,8 +92,10 @@ fn open_node(
         env,
     };
     let machine = Machine::new(machine, shared.addresses.clone());
-    let (node, report) =
-        Node::open(host, dir, config.for_node(&identity.founders), machine).run()?;
+    let (node, report) = NodeBuilder::new(config.for_node(&identity.founders))
+        .lend_machine(config.backlog_max)
+        .open(host, dir, machine)
+        .run()?;
 
     // Again, now that the directory is locked.
     let refuse = |why: &str| Error::Identity {
@@ -80,27 +123,26 @@ fn open_node(
         );
     }
     info!(node = id, term = %node.term(), last_index = %report.last_index, "opened the log");
-    learn_addresses(shared, &node)?;
     preallocate(&node)?;
     Ok(node)
 }
 
-/// Reads the addresses in the entries that are not applied yet. The votes of their members may be
+/// Reads the addresses in the entries after the snapshot. The votes of their members may be
 /// needed before anything more can be applied.
-fn learn_addresses(shared: &Shared, node: &Node<Machine>) -> Result<(), Error> {
-    let mut next = node.applied_index().next();
+fn addresses_in_log(node: &Node<Machine>) -> Result<Vec<(NodeId, String)>, Error> {
+    let mut addresses = Vec::new();
+    let mut next = node.store().status().snapshot_index.next();
     while next <= node.store().last_index() {
         for entry in node.store().entries(next, SCAN_BYTES)? {
             next = entry.index.next();
             if entry.kind == EntryKind::Command
                 && let Some(command) = Command::decode(&entry.data)
-                && let Some((id, address)) = parse_address(command.body)
             {
-                shared.addresses.set_replicated(id, address);
+                addresses.extend(parse_address(command.body));
             }
         }
     }
-    Ok(())
+    Ok(addresses)
 }
 
 /// Without this the first segment would grow, and each sync would have to store its new size.

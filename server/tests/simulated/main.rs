@@ -113,13 +113,13 @@ fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {
 
 /// Each seeded bug of the engine, with the regression seed that detects it.
 const SEEDED_BUGS: &[(Rule, u64)] = &[
-    (Rule::FailedSyncsAreFinal, 17),
-    (Rule::SegmentsAreWrittenBeforeTheyAreNamed, 33),
-    (Rule::CleaningWaitsForTheSnapshot, 23),
-    (Rule::OneVoteATerm, 21),
-    (Rule::FollowersAcknowledgeWhatIsDurable, 46),
-    (Rule::ReadsAskAQuorum, 13),
-    (Rule::InstallsBringTheirMembers, 8),
+    (Rule::FailedSyncsAreFinal, 87),
+    (Rule::SegmentsAreWrittenBeforeTheyAreNamed, 42),
+    (Rule::CleaningWaitsForTheSnapshot, 25),
+    (Rule::OneVoteATerm, 45),
+    (Rule::FollowersAcknowledgeWhatIsDurable, 59),
+    (Rule::ReadsAskAQuorum, 30),
+    (Rule::InstallsBringTheirMembers, 10),
 ];
 
 #[test]

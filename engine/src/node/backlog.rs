@@ -1,0 +1,82 @@
+//! Keeps the log from running away from a state machine that is lent, and so slows nothing down by
+//! itself. While the *backlog* is full, a leader refuses commands, and a follower lets its leader's
+//! entries wait, as a slow network would.
+//!
+//! Only what has come since the state machine last had nothing to do counts. So a node that replays
+//! its log, or restores a snapshot, still helps to commit.
+
+use std::collections::VecDeque;
+
+use crate::entry::Entry;
+use crate::error::Result;
+use crate::raft::{Body, Message};
+use crate::rule::rule;
+
+use super::{Node, StateMachine};
+
+/// An entry counts once more for each of these in its data, so that the bytes are bounded too.
+const UNIT_BYTES: usize = 16 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// The entries that were appended, less those that were applied.
+    size: u64,
+    /// The leader's messages that wait, oldest first.
+    held: VecDeque<Message>,
+}
+
+impl Backlog {
+    pub fn add(&mut self, entries: &[Entry]) {
+        self.size += entries.iter().map(weight).sum::<u64>();
+    }
+
+    pub fn remove(&mut self, entry: &Entry) {
+        self.size = self.size.saturating_sub(weight(entry));
+    }
+
+    pub fn clear(&mut self) {
+        self.size = 0;
+    }
+}
+
+fn weight(entry: &Entry) -> u64 {
+    1 + (entry.data.len() / UNIT_BYTES) as u64
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Never unless there are entries to apply: further ones may be needed to commit the others.
+    pub(super) fn is_backlog_full(&self) -> bool {
+        (self.settings.backlog_max).is_some_and(|max| self.backlog.size >= max)
+            && self.receiving.may_apply()
+            && self.replica.applied_index() < self.applicable_index()
+            && rule!(BacklogsAreBounded)
+    }
+
+    /// Returns the message, unless it has to wait for the state machine.
+    pub(super) fn admit(&mut self, message: Message) -> Option<Message> {
+        let is_append = matches!(message.body, Body::Append { .. });
+        if !is_append || (self.backlog.held.is_empty() && !self.is_backlog_full()) {
+            return Some(message);
+        }
+        // Any more are repetitions, or will be repeated.
+        if self.backlog.held.len() < self.settings.config.raft.inflight_max {
+            self.backlog.held.push_back(message);
+        }
+        None
+    }
+
+    /// Passes the messages that have waited to the core, as far as there is room.
+    pub(super) fn release_appends(&mut self) -> Result<()> {
+        while !self.is_backlog_full()
+            && let Some(message) = self.backlog.held.pop_front()
+        {
+            // The host has checked it against an earlier state.
+            if self.check_message(&message)?.is_ok() {
+                let entropy = self.host.env.random();
+                self.raft.step(message, &self.store, entropy)?;
+                self.drain()?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,168 @@
+//! While a call of the state machine has not returned, the servers still answer and elect.
+
+use std::sync::Arc;
+
+use afterimage_server::{Index, NodeId, Server, SnapshotSource, StateMachine};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::cluster::{Chain, Cluster, PATIENCE};
+
+const IDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+/// Holds up each thread that makes one kind of call, until it is dropped.
+struct Gate(Arc<Counts>);
+
+struct Counts {
+    call: &'static str,
+    arrived: Semaphore,
+    /// It has no permits, and is closed to let the threads go.
+    shut: Semaphore,
+}
+
+impl Gate {
+    fn new(call: &'static str) -> Self {
+        let (arrived, shut) = (Semaphore::new(0), Semaphore::new(0));
+        Gate(Arc::new(Counts {
+            call,
+            arrived,
+            shut,
+        }))
+    }
+
+    fn machine(&self) -> Gated {
+        Gated(Chain::default(), self.0.clone())
+    }
+
+    async fn holds(&self, threads: u32) {
+        let arrived = timeout(PATIENCE, self.0.arrived.acquire_many(threads)).await;
+        arrived.expect("the call is made").unwrap().forget();
+    }
+}
+
+impl Drop for Gate {
+    fn drop(&mut self) {
+        self.0.shut.close();
+    }
+}
+
+struct Gated(Chain, Arc<Counts>);
+
+impl Gated {
+    fn pass(&self, call: &str) {
+        let counts = self.1.clone();
+        if call == counts.call {
+            counts.arrived.add_permits(1);
+            let wait = async move { counts.shut.acquire().await.is_err() };
+            assert!(afterimage_server::engine::Job::new(wait).run());
+        }
+    }
+}
+
+impl StateMachine for Gated {
+    fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8> {
+        self.pass("apply");
+        self.0.apply(index, command)
+    }
+    fn query(&self, query: &[u8]) -> Vec<u8> {
+        self.pass("query");
+        self.0.query(query)
+    }
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        self.pass("snapshot");
+        self.0.snapshot()
+    }
+    fn reset(&mut self) {
+        self.0.reset();
+    }
+    fn restore(&mut self, piece: &[u8]) {
+        self.pass("restore");
+        self.0.restore(piece);
+    }
+    fn restored(&mut self) -> Result<(), String> {
+        self.0.restored()
+    }
+}
+
+/// Each server must report its status, and win an election.
+async fn pass_the_leadership_around(cluster: &Cluster) {
+    let mut client = cluster.client();
+    for _ in IDS {
+        let leader = loop {
+            if let Some(leader) = client.status(IDS[0]).await.unwrap().leader {
+                break leader;
+            }
+        };
+        let next = NodeId(leader.0 % 3 + 1);
+        // A handover to whoever leads by then is confirmed by a read, so its answer may wait.
+        let mut operator = cluster.client();
+        let leads = async { while client.status(IDS[0]).await.unwrap().leader != Some(next) {} };
+        let transfer = async {
+            operator.transfer_leadership(next).await.unwrap();
+        };
+        tokio::select! {
+            biased;
+            () = leads => {}
+            () = transfer => {}
+        }
+    }
+    for id in IDS {
+        assert_eq!(client.status(id).await.unwrap().id, id);
+    }
+}
+
+#[tokio::test]
+async fn elections_and_status_wait_for_no_apply_query_or_snapshot() {
+    for (call, threads) in [("apply", 3), ("query", 1), ("snapshot", 3)] {
+        let (mut cluster, gate) = (Cluster::stopped(3), Gate::new(call));
+        for id in IDS {
+            let (listener, config) = (cluster.ports[&id].listen(), cluster.config(id));
+            let server = Server::start_on(listener, config, gate.machine()).await;
+            cluster.servers.insert(id, server.unwrap());
+        }
+        let mut client = cluster.client();
+        let work = async move {
+            for _ in 0..30 {
+                client.propose("x").await.unwrap();
+            }
+            client.read("all").await.unwrap()
+        };
+        let meanwhile = async {
+            gate.holds(threads).await;
+            pass_the_leadership_around(&cluster).await;
+            drop(gate);
+        };
+        let (state, ()) = tokio::join!(work, meanwhile);
+        assert_eq!(state, [b'x'; 30], "{call}");
+    }
+}
+
+#[tokio::test]
+async fn servers_elect_a_leader_while_they_restore() {
+    let mut cluster = Cluster::started(3).await;
+    let mut client = cluster.client();
+    for _ in 0..30 {
+        client.propose("x").await.unwrap();
+    }
+    for id in IDS {
+        cluster
+            .until(id, |status| status.snapshot_index > Index(0))
+            .await;
+    }
+    for id in IDS {
+        cluster.stop(id).await;
+    }
+    let gate = Gate::new("restore");
+    let starts = IDS.map(|id| {
+        let (listener, config) = (cluster.ports[&id].listen(), cluster.config(id));
+        tokio::spawn(Server::start_on(listener, config, gate.machine()))
+    });
+    gate.holds(3).await;
+    pass_the_leadership_around(&cluster).await;
+    assert!(!starts.iter().any(|start| start.is_finished()));
+    drop(gate);
+    for (id, start) in IDS.into_iter().zip(starts) {
+        cluster.servers.insert(id, start.await.unwrap().unwrap());
+    }
+    assert_eq!(client.read("all").await.unwrap(), [b'x'; 30]);
+}
