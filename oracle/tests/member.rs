@@ -163,8 +163,7 @@ fn send(messages: Vec<eraftpb::Message>, out: &mut Out<Message>) {
 
 #[test]
 fn it_survives() {
-    // Unoptimized, a seed takes two seconds.
-    Campaign::new().seeds(20).run::<Tikv>().assert();
+    Campaign::new().run::<Tikv>().assert();
 }
 
 #[test]

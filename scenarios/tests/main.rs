@@ -6,8 +6,8 @@ mod docs;
 mod golden;
 mod input;
 mod log;
-#[allow(dead_code)] // The other test program uses the rest.
 mod machine;
+mod page;
 mod programs;
 mod replay_into;
 mod shards;

@@ -4,9 +4,14 @@
 #![allow(clippy::disallowed_methods)] // Real programs, real files.
 
 mod disks;
+mod faults;
+mod isolation;
+mod memory;
 mod observe;
+mod old_or_new;
 mod recorders;
 mod resume;
+mod servers;
 mod shell;
 mod verdicts;
 

@@ -1,6 +1,5 @@
-//! Cuts the power twice in a row at every file operation of every workload, with torn writes. It
-//! would take a sixth of `cargo test`, so CI runs it by itself: `cargo test --test exhaustive`.
-
+//! Cuts the power twice in a row at every file operation of every workload, with torn writes: over
+//! a million states. `explore.rs` has the same with one crash. Run `cargo test --test exhaustive`.
 use afterimage_sim::explore::{Bounds, Level, explore};
 use afterimage_sim::plan::WORKLOADS;
 

@@ -291,7 +291,7 @@ fn a_traced_program_behaves_as_usual_and_its_recording_gives_its_files() {
 fn a_mount_behaves_like_a_real_directory() {
     require!(fuse());
     let config = ProptestConfig {
-        cases: 150,
+        cases: 300,
         ..ProptestConfig::default()
     };
     proptest!(config, |(steps in steps())| check(steps)?);

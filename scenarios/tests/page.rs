@@ -9,8 +9,8 @@ use std::process::{Command, Stdio};
 use afterimage_prerequisites::require;
 use serde_json::{Value, json};
 
-use crate::commands::Shell;
 use crate::machine::{browser, recorder};
+use crate::shell::Shell;
 
 /// Helper functions for the scripts in `page/`.
 const VISIT: &str = include_str!("page/visit.js");
