@@ -1,4 +1,4 @@
-//! Tests against the files in `v1`, which the first released program wrote (see `write`). They must
+//! Tests against the files in `v1` and `v2`, which released programs wrote (see `write`). They must
 //! keep opening, and each report must keep its fields. Never change them to make a test pass.
 #![allow(clippy::disallowed_methods, reason = "a test's own files are real")]
 
@@ -15,11 +15,13 @@ use serde_json::{Deserializer, Value};
 use crate::machine::recorder;
 use crate::shell::Shell;
 
+/// The sets of golden files, oldest first.
+const SETS: [&str; 2] = ["v1", "v2"];
 /// Objects whose keys depend on what a run happened to do.
 const MAPS: [&str; 5] = ["faults", "kinds", "reached", "sometimes", "watermarks"];
 /// Fields whose values scripts compare with a fixed word. Other texts may be reworded.
-const KEYWORDS: &str = "action by effect f format header invariant kind model mutant name profile \
-                        role scenario state type verdict";
+const KEYWORDS: &str = "action by call comparison effect f format header invariant kind model \
+                        mutant name ph positions profile role scenario state type verdict";
 
 fn golden(name: &str) -> PathBuf {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
@@ -30,13 +32,16 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The files of a directory that have this extension. There is at least one.
+/// The files with this extension in a directory of each set. Each has at least one.
 fn files(directory: &str, extension: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(golden(directory)).expect(directory);
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|end| end == extension));
-    assert!(!paths.is_empty(), "no {directory}/*.{extension}");
-    paths
+    let of_set = |set| {
+        let entries = fs::read_dir(golden(set).join(directory)).expect(directory);
+        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
+        paths.retain(|path| path.extension().is_some_and(|end| end == extension));
+        assert!(!paths.is_empty(), "no {set}/{directory}/*.{extension}");
+        paths
+    };
+    SETS.into_iter().flat_map(of_set).collect()
 }
 
 /// Runs a helper program, and returns what it printed.
@@ -57,6 +62,8 @@ enum Compare {
 fn add_facts(path: &str, value: &Value, compare: Compare, facts: &mut BTreeSet<String>) {
     let field = path.rsplit('.').next().unwrap_or_default();
     let is_exact = compare == Compare::Values;
+    // The names of Perfetto's events are text for people.
+    let is_keyword = KEYWORDS.split(' ').any(|word| word == field) && path != ".traceEvents[].name";
     facts.insert(path.to_owned());
     let what = match value {
         Value::Null => return,
@@ -74,7 +81,7 @@ fn add_facts(path: &str, value: &Value, compare: Compare, facts: &mut BTreeSet<S
             }
             "an array".to_owned()
         }
-        _ if is_exact || KEYWORDS.split(' ').any(|word| word == field) => value.to_string(),
+        _ if is_exact || is_keyword => value.to_string(),
         Value::Number(number) if number.is_f64() => "a number".to_owned(),
         Value::Number(_) => "an integer".to_owned(),
         Value::String(_) => "a string".to_owned(),
@@ -96,10 +103,19 @@ fn facts(file: &Path, compare: Compare) -> BTreeSet<String> {
     facts
 }
 
-/// Runs the lines of `cases.txt` whose arguments are selected.
+/// Runs the lines of `cases.txt` whose arguments are selected, on the files of each set.
 fn check_cases(is_selected: impl Fn(&str) -> bool) {
+    let all = read(&golden("cases.txt"));
+    for (position, set) in SETS.into_iter().enumerate() {
+        let next = SETS.get(position + 1);
+        let end = next.map(|next| all.find(&format!("\n[{next}]\n")).expect("its heading"));
+        check_set(set, &all[..end.unwrap_or(all.len())], &is_selected);
+    }
+}
+
+fn check_set(set: &str, cases: &str, is_selected: impl Fn(&str) -> bool) {
     let shell = Shell::new();
-    let sources = [golden("inputs"), golden("v1/.")];
+    let sources = [golden("inputs"), golden(set).join(".")];
     output_of(
         Command::new("cp")
             .arg("-r")
@@ -108,7 +124,6 @@ fn check_cases(is_selected: impl Fn(&str) -> bool) {
     );
     fs::create_dir(shell.path("out")).expect("a directory");
 
-    let cases = read(&golden("cases.txt"));
     let mut cases_run = 0;
     let mut lost = Vec::new();
     for case in cases
@@ -128,12 +143,12 @@ fn check_cases(is_selected: impl Fn(&str) -> bool) {
             _ => Compare::Fields,
         };
         for name in line.split(' ').filter_map(|word| word.strip_prefix("out/")) {
-            let released = facts(&golden("v1/reports").join(name), compare);
+            let released = facts(&golden(set).join("reports").join(name), compare);
             let now = facts(&shell.path("out").join(name), compare);
             lost.extend(
                 released
                     .difference(&now)
-                    .map(|fact| format!("{name}: {fact}")),
+                    .map(|fact| format!("{set}/reports/{name}: {fact}")),
             );
         }
     }
@@ -165,7 +180,7 @@ fn released_shard_reports_merge_to_the_same_values() {
 
 #[test]
 fn released_seed_files_and_plans_are_read_whole() {
-    for path in [files("v1/seeds", "toml"), files("v1/plans", "toml")].concat() {
+    for path in [files("seeds", "toml"), files("plans", "toml")].concat() {
         let text = read(&path);
         let file = SeedFile::parse(&text).expect("a seed file");
         assert_eq!(file.to_string(), text);
@@ -177,10 +192,10 @@ fn released_seed_files_and_plans_are_read_whole() {
 /// Reports name their recording by its fingerprint, and `merge` compares it.
 #[test]
 fn released_recordings_keep_their_fingerprints() {
-    for path in files("v1/recordings", "rec") {
-        let recording = Recording::load(&path).expect("a recording");
+    for path in files("recordings", "fingerprint") {
+        let recording = Recording::load(&path.with_extension("rec")).expect("a recording");
         let fingerprint = format!("{:#018x}\n", recording.fingerprint());
-        assert_eq!(fingerprint, read(&path.with_extension("fingerprint")));
+        assert_eq!(fingerprint, read(&path));
     }
 }
 
@@ -198,7 +213,7 @@ fn a_released_recording_keeps_what_its_fingerprint_leaves_out() {
 
 #[test]
 fn released_crash_ids_give_the_same_files() {
-    for path in files("v1/recordings", "crashes") {
+    for path in files("recordings", "crashes") {
         let released = read(&path);
         let mut script = Command::new("sh");
         script
