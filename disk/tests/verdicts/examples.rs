@@ -7,9 +7,12 @@ use afterimage_disk::explain::{
 };
 use afterimage_disk::explore::Level;
 use afterimage_disk::fs::FsExt;
+use afterimage_disk::recording::prepare;
 use afterimage_disk::shard::Shard;
 
 use super::program::Program;
+use super::runner::Reached;
+use super::truth::is_true;
 use super::{Check, Passes, files, on};
 
 fn read(disk: &SimFs, path: &str) -> Vec<u8> {
@@ -167,7 +170,7 @@ fn a_check_that_rejects_the_initial_files_hides_nothing_after_the_setup() {
         .append("t", b'1', 4)
         .sync("t")
         .rename("t", "conf")
-        .sync_dir();
+        .sync_dir("");
     let (outcome, text) = search(&program, &passes);
     assert!(
         text.is_empty() && outcome.coverage.is_complete() && outcome.suppressed > 0,
@@ -295,7 +298,7 @@ fn the_coverage_of_shards_adds_up_through_json() {
 fn a_failure_whose_smallest_form_is_intermittent_is_still_reported() {
     let mut program = Program::default();
     program.existing("a", 10).existing("b", 10);
-    let before = files(&super::naive::moments(&program.recording, Profile::EXT4_ORDERED)[0].0);
+    let before = files(&prepare(&program.recording, Profile::EXT4_ORDERED).unwrap());
     program.write("a", 0, 1, 10).write("b", 0, 1, 10).ack();
     // Two replicas. If one has lost the write, the outcome depends on which is elected.
     let elections = std::sync::Mutex::new(std::collections::BTreeSet::new());
@@ -319,4 +322,119 @@ fn a_failure_whose_smallest_form_is_intermittent_is_still_reported() {
         ("missing-sync", 2)
     );
     assert!(outcome.explained.proof.is_none() && !outcome.coverage.is_complete());
+}
+
+#[test]
+fn a_sync_between_two_stores_is_reported_beside_another_sync() {
+    let mut program = Program::default();
+    program
+        .existing("db", 8_192)
+        .store("db", &[1, 0], b'x')
+        .ack();
+    // The header in page 0 points to the data in page 1.
+    let (outcome, text) = search(&program, &|disk, acks| {
+        let db = read(disk, "db");
+        let (has_header, has_data) = (db[0] == b'x', db[4_096] == b'x');
+        if has_header { has_data } else { acks == 0 }
+    });
+    let findings = outcome.explained.findings.iter();
+    let among_pages = Vec::from_iter(findings.map(|found| found.missing[0].pages));
+    assert!(
+        among_pages.contains(&true) && among_pages.contains(&false),
+        "{text}"
+    );
+}
+
+#[test]
+fn garbage_is_not_blamed_on_an_unrelated_log() {
+    let mut program = Program::default();
+    program.existing("log", 10);
+    program.append("db", b'a', 600).append("log", b'l', 10);
+    program.write("db", 0, b'b', 10).ack();
+    // The first sector shows what its block held before, which is zeros here.
+    let passes = |disk: &SimFs, _| {
+        let db = read(disk, "db");
+        db.first() != Some(&0) || db.last() != Some(&b'a')
+    };
+    let outcome = Check::new(&passes).search(&program.recording, on(Profile::EXT4_WRITEBACK));
+    let findings = outcome.explained.findings;
+    let mut syncs = findings.iter().flat_map(|found| &found.missing);
+    assert!(
+        !findings.is_empty() && syncs.all(|sync| &*sync.path != "log"),
+        "{findings:?}"
+    );
+    for found in &findings {
+        is_true(&program.recording, found, &passes, &mut Reached::new()).unwrap();
+    }
+}
+
+#[test]
+fn a_file_of_a_series_that_is_renamed_before_its_sync_is_named() {
+    let mut program = Program::default();
+    program.existing("wal-1", 10).existing("wal-2", 10);
+    program.write("wal-1", 0, b'x', 10).sync("wal-1");
+    program.rename("wal-1", "last").sync_dir("");
+    program
+        .write("last", 0, b'y', 10)
+        .write("wal-2", 0, b'y', 10)
+        .ack();
+    let (_, text) = search(&program, &|disk, acks| {
+        acks == 0
+            || ["last", "wal-2"]
+                .iter()
+                .all(|name| read(disk, name) == [b'y'; 10])
+    });
+    assert!(
+        text.contains("fsync wal-2") && text.contains("fsync last"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_failure_that_only_posix_permits_leaves_the_search_complete() {
+    let mut program = Program::default();
+    program
+        .existing_dir("dir")
+        .existing("dir/f", 10)
+        .existing("log", 10);
+    program.rename("dir/f", "f").append("log", b'l', 10).ack();
+    // Without a journal, a sync of only the new directory may leave the file in both.
+    let passes = |disk: &SimFs, acks| {
+        let [is_old, is_new] = ["dir/f", "f"].map(|path| files(disk).contains_key(path));
+        is_old != is_new && (is_new || acks == 0)
+    };
+    let options = Options {
+        then_posix: true,
+        ..Options::default()
+    };
+    let SearchOutcome {
+        explained,
+        coverage,
+        ..
+    } = Check::new(&passes).search(&program.recording, options);
+    assert!(
+        explained.proof.is_some() && coverage.is_complete(),
+        "{coverage:?}"
+    );
+    assert!(coverage.extras_left_out[0].contains("test again"));
+}
+
+#[test]
+fn no_sync_is_advised_for_a_file_of_a_series_that_the_check_does_not_read() {
+    let mut program = Program::default();
+    program
+        .existing("wal-1", 4_096)
+        .write("wal-1", 0, b'x', 10)
+        .ack();
+    // On ext4, a sync of the second file would commit the length of the first.
+    program.write("wal-1", 10, b'y', 10).truncate("wal-1");
+    program.append("wal-2", b'z', 10).ack();
+    let (_, text) = search(&program, &|disk, acks| {
+        let wal = read(disk, "wal-1");
+        acks == 0 || wal.is_empty() || acks == 1 && wal[0] == b'x'
+    });
+    assert!(
+        text.contains("fsync wal-1") && !text.contains("fsync wal-2"),
+        "{text}"
+    );
 }

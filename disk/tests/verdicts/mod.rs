@@ -1,11 +1,15 @@
 //! Tests that the search's verdicts are true: on random programs against a naive enumeration
 //! (`properties`), and on programs that once got a wrong one (`examples`). `cost` counts its checks.
 
+mod case;
 mod cost;
 mod examples;
+mod known;
 mod naive;
 mod program;
 mod properties;
+mod runner;
+mod truth;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -81,4 +85,8 @@ fn on(profile: Profile) -> Options {
         profile,
         ..Options::default()
     }
+}
+
+fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(otherwise)
 }

@@ -1,29 +1,30 @@
-//! Builds recordings, by hand or at random.
+//! Builds recordings, one operation at a time.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-use afterimage_disk::recording::{By, Event, Existing, FileId, Node, Op, Recording};
-use afterimage_disk::rng::SimRng;
+use afterimage_disk::recording::{By, Detail, Event, Existing, FileId, Node, Op, Recording};
+
+const PAGE: usize = 4096;
+const SECTOR: usize = 512;
 
 #[derive(Default)]
 pub struct Program {
     pub recording: Recording,
     names: BTreeMap<String, FileId>,
     lens: Vec<usize>,
-}
-
-pub fn event(op: Op) -> Event {
-    Event {
-        op,
-        stack: None,
-        process: None,
-        continues: false,
-    }
+    /// For [`Recording::set_details`], once the recording is complete.
+    pub details: Vec<Detail>,
 }
 
 impl Program {
     pub fn op(&mut self, op: Op) -> &mut Self {
-        self.recording.events.push(event(op));
+        self.recording.events.push(Event {
+            op,
+            stack: None,
+            process: None,
+            continues: false,
+        });
         self
     }
 
@@ -34,7 +35,7 @@ impl Program {
         file
     }
 
-    fn bytes(&mut self, byte: u8, len: usize) -> std::ops::Range<usize> {
+    fn bytes(&mut self, byte: u8, len: usize) -> Range<usize> {
         let data = &mut self.recording.data;
         data.resize(data.len() + len, byte);
         data.len() - len..data.len()
@@ -52,6 +53,17 @@ impl Program {
         self
     }
 
+    pub fn existing_dir(&mut self, path: &str) -> &mut Self {
+        let (path, mode, node) = (path.to_owned(), 0o755, Node::Dir);
+        self.recording.before.push(Existing { path, mode, node });
+        self
+    }
+
+    pub fn mkdir(&mut self, path: &str) -> &mut Self {
+        let (path, mode) = (path.to_owned(), 0o755);
+        self.op(Op::CreateDir { path, mode })
+    }
+
     /// The file, which is created if need be.
     fn open(&mut self, path: &str) -> FileId {
         if !self.names.contains_key(path) {
@@ -63,6 +75,10 @@ impl Program {
     }
 
     pub fn write(&mut self, path: &str, offset: usize, byte: u8, len: usize) -> &mut Self {
+        self.write_by(By::Call, path, offset, byte, len)
+    }
+
+    fn write_by(&mut self, by: By, path: &str, offset: usize, byte: u8, len: usize) -> &mut Self {
         let file = self.open(path);
         let known = &mut self.lens[file.0 as usize];
         *known = (*known).max(offset + len);
@@ -71,7 +87,7 @@ impl Program {
             file,
             offset: offset as u64,
             data,
-            by: By::Call,
+            by,
         })
     }
 
@@ -80,10 +96,33 @@ impl Program {
         self.write(path, self.lens[file.0 as usize], byte, len)
     }
 
-    /// Overwrites the first byte of the last `len`.
-    fn mark(&mut self, path: &str, len: usize) -> &mut Self {
+    /// Overwrites `len` bytes, beginning `back` bytes before the end.
+    pub fn overwrite_end(&mut self, path: &str, back: usize, len: usize) -> &mut Self {
         let file = self.open(path);
-        self.write(path, self.lens[file.0 as usize] - len, b'!', 1)
+        self.write(path, self.lens[file.0 as usize] - back, b'!', len)
+    }
+
+    /// Stores to the first sector of these pages of a memory map. The file is extended if need be.
+    pub fn store(&mut self, path: &str, pages: &[usize], byte: u8) -> &mut Self {
+        let file = self.open(path);
+        let end = pages.iter().max().unwrap() * PAGE + SECTOR;
+        if self.lens[file.0 as usize] < end {
+            let len = end as u64;
+            self.op(Op::SetLen { file, len });
+        }
+        for page in pages {
+            self.write_by(By::Map, path, page * PAGE, byte, SECTOR);
+        }
+        self
+    }
+
+    pub fn msync(&mut self, path: &str, pages: Range<usize>) -> &mut Self {
+        let (file, data_only) = (self.open(path), true);
+        self.op(Op::Sync { file, data_only });
+        let range = (pages.start * PAGE) as u64..(pages.end * PAGE) as u64;
+        let (at, bytes) = (self.recording.events.len(), vec![range]);
+        self.details.push(Detail::Ranges { at, bytes });
+        self
     }
 
     pub fn truncate(&mut self, path: &str) -> &mut Self {
@@ -100,6 +139,19 @@ impl Program {
         self.op(Op::Rename { from, to })
     }
 
+    pub fn rename_dir(&mut self, from: &str, to: &str) -> &mut Self {
+        let moved = |(path, file): (String, FileId)| match path.strip_prefix(&format!("{from}/")) {
+            Some(name) => (format!("{to}/{name}"), file),
+            None => (path, file),
+        };
+        self.names = std::mem::take(&mut self.names)
+            .into_iter()
+            .map(moved)
+            .collect();
+        let (from, to) = (from.to_owned(), to.to_owned());
+        self.op(Op::Rename { from, to })
+    }
+
     pub fn unlink(&mut self, path: &str) -> &mut Self {
         self.open(path);
         self.names.remove(path);
@@ -112,8 +164,13 @@ impl Program {
         self.op(Op::Sync { file, data_only })
     }
 
-    pub fn sync_dir(&mut self) -> &mut Self {
-        let path = String::new();
+    pub fn failed_sync(&mut self, path: &str) -> &mut Self {
+        let file = self.open(path);
+        self.op(Op::SyncFailed { file })
+    }
+
+    pub fn sync_dir(&mut self, path: &str) -> &mut Self {
+        let path = path.to_owned();
         self.op(Op::SyncDir { path })
     }
 
@@ -121,33 +178,4 @@ impl Program {
         let line = "done".to_owned();
         self.op(Op::Print { line })
     }
-}
-
-/// A few random operations on three files. `with_log`: it also appends to the file `log`.
-pub fn random(seed: u64, names: [&str; 3], with_log: bool) -> Recording {
-    let mut rng = SimRng::new(seed, "program");
-    let mut program = Program::default();
-    program.existing(names[0], 600).existing("log", 10);
-    for byte in (b'a'..).take(3 + rng.below(4) as usize) {
-        let index = rng.below(3) as usize;
-        let (path, len) = (names[index], *rng.pick(&[10, 10, 600, 5_000]));
-        match rng.below(14) {
-            0..=2 => program.append(path, byte, len),
-            // A record in two writes, and one with a commit mark that is set afterwards.
-            12 => program.append(path, byte, 2_500).append(path, byte, len),
-            13 => program.append(path, byte, len).mark(path, len),
-            3 | 4 => program.write(path, 0, byte, len),
-            5 => program.truncate(path),
-            6 => program.rename(path, names[(index + 1) % 3]),
-            7 => program.unlink(path),
-            8 => program.sync(path),
-            9 => program.sync_dir(),
-            _ => program.ack(),
-        };
-        if with_log && byte % 2 == 0 {
-            program.append("log", byte, 10);
-        }
-    }
-    program.ack();
-    program.recording
 }

@@ -1,106 +1,107 @@
-//! Properties of the search on random programs. `AFTERIMAGE_VERDICT_CASES` sets how many, or a range
-//! of seeds, as in `148..149`.
+//! Properties of the search on random programs. `runner.rs` says how to choose the cases.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
-use afterimage_disk::disk::{Profile, SimFs};
-use afterimage_disk::explain::{
-    Checkpoint, CrashState, Finding, Kind, Options, SearchOutcome, resume_search,
-};
-use afterimage_disk::recording::{Op, Outline, Recording};
+use afterimage_disk::disk::SimFs;
+use afterimage_disk::explain::{Checkpoint, Kind, Options, SearchOutcome, resume_search};
+use afterimage_disk::recording::{Outline, Recording};
 use afterimage_disk::rng::{SimRng, hash};
 
-use super::program::{event, random};
-use super::{Check, Files, files, naive, on};
+use super::case::{FEATURES, NAMES, Names, SERIES, features};
+use super::runner::{Property, for_each_case};
+use super::truth::{GARBAGE, MISSING_SYNC, UNEXPLAINED, UNPREVENTABLE, are_enough, is_true};
+use super::{Check, ensure, files, naive, on};
 
-const NAMES: [&str; 3] = ["a", "b", "c"];
-/// A sync that one of these lacks is tried for all of them. Where two different syncs would each
-/// do, that may decide which is named.
-const SERIES: [&str; 3] = ["wal-2", "wal-1", "wal-3"];
+const PASS: &str = "no finding";
 
-/// Runs a property on each seed, and fails with all that break it.
-fn for_each_case(property: impl Fn(u64, Profile) -> Result<(), String>) {
-    let cases = std::env::var("AFTERIMAGE_VERDICT_CASES").unwrap_or_else(|_| "24".to_owned());
-    let (first, end) = cases.split_once("..").unwrap_or(("0", &cases));
-    let profiles = [
-        Profile::EXT4_ORDERED,
-        Profile::POSIX_WORST,
-        Profile::XFS,
-        Profile::BTRFS,
-    ];
-    let mut broken = Vec::new();
-    for seed in first.parse().unwrap()..end.parse::<u64>().unwrap() {
-        let profile = profiles[seed as usize % profiles.len()];
-        if let Err(what) = property(seed, profile) {
-            let recording = random(seed, NAMES, false);
-            let ops: Vec<_> = recording.events.iter().map(|event| &event.op).collect();
-            broken.push(format!("seed {seed} on {profile}: {what}\n    {ops:?}"));
+#[test]
+fn the_programs_have_every_feature() {
+    let bounds = FEATURES.map(|feature| (feature, 2..=60));
+    for_each_case(Property::Features, &bounds, |case, reached| {
+        reached.extend(features(&case.recording(NAMES, false)));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_complete_search_checks_every_state_of_the_naive_enumeration() {
+    const MANY: &str = "more than 20 states";
+    for_each_case(Property::Complete, &[(MANY, 50..=100)], |case, reached| {
+        let recording = case.recording(NAMES, false);
+        let checked = Mutex::new(BTreeSet::new());
+        let passes = |disk: &SimFs, acks| {
+            checked.lock().unwrap().insert((disk.image_hash(), acks));
+            true
+        };
+        let outcome = Check::new(&passes).search(&recording, on(case.profile));
+        let coverage = outcome.coverage;
+        let is_complete = coverage.is_complete()
+            && !coverage.tested_nothing()
+            && coverage.acknowledgements_tested == recording.printed().count() as u64;
+        ensure(is_complete, || format!("{coverage:?}"))?;
+        let checked = checked.into_inner().unwrap();
+        let moments = naive::moments(&recording, case.profile);
+        for (count, (disk, acks)) in naive::states(&moments).enumerate() {
+            reached.extend((count == 20).then_some(MANY));
+            ensure(checked.contains(&(disk.image_hash(), acks)), || {
+                format!("missed {:?}, {acks}", files(&disk))
+            })?;
         }
-    }
-    assert!(
-        broken.is_empty(),
-        "{} cases:\n{}",
-        broken.len(),
-        broken.join("\n")
-    );
+        Ok(())
+    });
 }
 
-fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(otherwise)
+#[test]
+fn the_verdict_on_an_arbitrary_check_is_that_of_the_naive_enumeration() {
+    const FAILS: &str = "a state of the naive enumeration fails";
+    let bounds = [
+        (FAILS, 55..=90),
+        (MISSING_SYNC, 45..=100),
+        (UNPREVENTABLE, 20..=100),
+        (GARBAGE, 0..=100),
+        (UNEXPLAINED, 0..=5),
+    ];
+    for_each_case(Property::ArbitraryCheck, &bounds, |case, reached| {
+        let recording = case.recording(NAMES, false);
+        let moments = naive::moments(&recording, case.profile);
+        let initial = moments[0].disk.image_hash();
+        let passes = |disk: &SimFs, acks: usize| {
+            let image = disk.image_hash();
+            image == initial || !hash(&[case.seed, image, acks as u64]).is_multiple_of(25)
+        };
+        let outcome = Check::new(&passes).search(&recording, on(case.profile));
+        let findings = &outcome.explained.findings;
+        let fails = naive::states(&moments).any(|(disk, acks)| !passes(&disk, acks));
+        reached.extend(fails.then_some(FAILS));
+        ensure(!fails || !findings.is_empty(), || "a false pass".to_owned())?;
+        findings
+            .iter()
+            .try_for_each(|found| is_true(&recording, found, &passes, reached))
+    });
 }
 
-/// A random check that reads some of the three files. Each must be as it was at the last
-/// acknowledgement or later. Some checks also reject a version that the program writes.
-fn check_for(seed: u64, names: [&'static str; 3]) -> impl Fn(&SimFs, usize) -> bool + Sync {
-    let moments = naive::moments(&random(seed, names, false), Profile::POSIX_WORST);
-    let versions: Vec<(Files, usize)> = moments
-        .iter()
-        .map(|(disk, acks)| (files(disk), *acks))
-        .collect();
-    let mut rng = SimRng::new(seed, "check");
-    let (read, rejects_empty) = (1 + rng.below(7), rng.below(4) == 0);
-    move |disk, acks| {
-        let found = files(disk);
-        let mut read = (0..3)
-            .filter(|index| read >> index & 1 == 1)
-            .map(|index| names[index]);
-        read.all(|name| {
-            let is_rejected = rejects_empty && found.get(name).is_some_and(|(len, _)| *len == 0);
-            let mut later = versions.iter().filter(|(_, then)| *then >= acks);
-            !is_rejected && later.any(|(version, _)| version.get(name) == found.get(name))
-        })
-    }
-}
-
-/// Whether anything is found, and what is to be synced: a file by its index in `names`.
+/// Whether anything is found, and what is to be synced, with the files called as in `NAMES`.
 fn verdict(
     recording: &Recording,
     outcome: &SearchOutcome,
-    names: [&str; 3],
+    names: Names,
 ) -> (bool, BTreeSet<String>) {
     let (findings, outline) = (&outcome.explained.findings, Outline::of(recording));
     let paths = findings.iter().flat_map(|found| {
-        let named = found
-            .missing
-            .iter()
-            .take(
-                found
-                    .missing
-                    .len()
-                    .min(if found.one_is_enough { 1 } else { usize::MAX }),
-            );
+        let named = found.missing.iter();
+        let named = named.take(if found.one_is_enough { 1 } else { usize::MAX });
         named
             .map(|sync| sync.path.clone())
             .chain(found.other_paths(recording, &outline))
     });
     let neutral = |path: &str| {
-        names
-            .iter()
-            .position(|name| *name == path)
-            .map_or(path, |index| NAMES[index])
-            .to_owned()
+        let parts = path.split('/').map(|part| {
+            let index = names.iter().position(|name| *name == part);
+            index.map_or(part, |index| NAMES[index])
+        });
+        Vec::from_iter(parts).join("/")
     };
     (
         !findings.is_empty(),
@@ -109,185 +110,97 @@ fn verdict(
 }
 
 #[test]
-fn a_complete_search_checks_every_state_of_the_naive_enumeration() {
-    for_each_case(|seed, profile| {
-        let recording = random(seed, NAMES, false);
-        let checked = Mutex::new(BTreeSet::new());
-        let passes = |disk: &SimFs, acks| {
-            checked.lock().unwrap().insert((disk.image_hash(), acks));
-            true
-        };
-        let coverage = Check::new(&passes).search(&recording, on(profile)).coverage;
-        assert!(coverage.is_complete() && !coverage.tested_nothing());
-        assert_eq!(
-            coverage.acknowledgements_tested,
-            recording.printed().count() as u64
-        );
-        let checked = checked.into_inner().unwrap();
-        let mut states = naive::states(&recording, profile).into_iter();
-        let missed = states.find(|(disk, acks)| !checked.contains(&(disk.image_hash(), *acks)));
-        missed.map_or(Ok(()), |(disk, acks)| {
-            Err(format!("missed {:?}, {acks}", files(&disk)))
-        })
-    });
-}
-
-#[test]
-fn the_verdict_on_an_arbitrary_check_is_that_of_the_naive_enumeration() {
-    for_each_case(|seed, profile| {
-        let recording = random(seed, NAMES, false);
-        let initial = naive::moments(&recording, profile)[0].0.image_hash();
-        let passes = |disk: &SimFs, acks: usize| {
-            let image = disk.image_hash();
-            image == initial || !hash(&[seed, image, acks as u64]).is_multiple_of(25)
-        };
-        let outcome = Check::new(&passes).search(&recording, on(profile));
-        let findings = &outcome.explained.findings;
-        let fails = naive::states(&recording, profile)
-            .iter()
-            .any(|(disk, acks)| !passes(disk, *acks));
-        ensure(!fails || !findings.is_empty(), || "a false pass".to_owned())?;
-        findings
-            .iter()
-            .try_for_each(|found| is_true(&recording, found, &passes))
-    });
-}
-
-#[test]
 fn the_verdict_and_its_syncs_do_not_depend_on_what_is_irrelevant() {
-    const OTHER_NAMES: [&str; 3] = ["wal", "index", "manifest"];
-    for_each_case(|seed, profile| {
+    const OTHER_NAMES: Names = ["wal", "index", "manifest"];
+    let bounds = [(PASS, 4..=30), (MISSING_SYNC, 60..=100)];
+    for_each_case(Property::Irrelevance, &bounds, |case, reached| {
         let search = |names, with_log, is_verbose, jobs| {
-            let (recording, passes) = (random(seed, names, with_log), check_for(seed, names));
+            let (recording, passes) = (case.recording(names, with_log), case.check(names));
             let check = Check {
                 is_verbose,
                 ..Check::new(&passes)
             };
-            let outcome = check.search(
-                &recording,
-                Options {
-                    jobs,
-                    ..on(profile)
-                },
-            );
-            verdict(&recording, &outcome, names)
+            let options = Options {
+                jobs,
+                ..on(case.profile)
+            };
+            verdict(&recording, &check.search(&recording, options), names)
         };
         let plain = search(NAMES, false, false, 1);
-        assert_eq!(search(SERIES, false, false, 1).0, plain.0);
+        reached.extend((!plain.0).then_some(PASS));
+        reached.extend((!plain.1.is_empty()).then_some(MISSING_SYNC));
         let variants = [
             ("an unrelated log", search(NAMES, true, false, 1)),
             ("other names", search(OTHER_NAMES, false, false, 1)),
+            ("names of a series", search(SERIES, false, false, 1)),
             ("other messages", search(NAMES, false, true, 1)),
             ("more jobs", search(NAMES, false, false, 3)),
         ];
-        variants.into_iter().try_for_each(|(what, other)| {
-            ensure(other == plain, || {
-                format!("{plain:?}, but with {what} {other:?}")
-            })
+        let differ = variants.into_iter().filter(|(_, other)| *other != plain);
+        let differ = Vec::from_iter(differ);
+        ensure(differ.is_empty(), || {
+            format!("{plain:?}, but with {differ:?}")
         })
     });
 }
 
-/// The recording with everything synced before each of these events.
-fn synced_before(recording: &Recording, is_place: impl Fn(usize) -> bool) -> Recording {
-    let mut synced = recording.clone();
-    for place in (0..recording.events.len())
-        .rev()
-        .filter(|place| is_place(*place))
-    {
-        synced.events.insert(place, event(Op::SyncAll));
-    }
-    synced
-}
-
-/// Whether a finding describes the state that its crash ID gives, and its advice holds.
-fn is_true(
-    recording: &Recording,
-    found: &Finding,
-    passes: super::Passes<'_>,
-) -> Result<(), String> {
-    let (crash, kind) = (&found.crash, found.kind_name());
-    assert_eq!(crash, &found.smallest);
-    assert!([found.profile, Profile::POSIX_WORST].contains(&crash.profile));
-    let state = CrashState::of(recording, &crash.to_string().parse().unwrap()).unwrap();
-    ensure(!passes(&state.disk, state.promised), || {
-        format!("{crash} ({kind}) passes")
-    })?;
-    let left = files(&state.disk);
-    for loss in &found.lost {
-        let len = left.get(&*loss.path).map(|(len, _)| *len);
-        let holds = match loss.state {
-            "is missing" => len.is_none(),
-            "is empty" => len == Some(0),
-            _ => len.is_some(),
-        };
-        ensure(holds, || {
-            format!("{crash}: {loss:?}, but it leaves {left:?}")
-        })?;
-    }
-    // Garbage is drawn from the number of its operation, so the syncs would change its bytes.
-    if found.kind == Kind::MissingSync || found.unexplained || !crash.garbage.is_empty() {
-        return Ok(());
-    }
-    // Event n is event 2n + 1 there.
-    let synced = synced_before(recording, |_| true);
-    let mut same = crash.clone();
-    same.at *= 2;
-    for effects in [&mut same.lost, &mut same.garbage] {
-        let moved = std::mem::take(effects).into_iter().map(|mut effect| {
-            effect.event = 2 * effect.event + 1;
-            effect
-        });
-        effects.extend(moved);
-    }
-    let state = CrashState::of(&synced, &same).unwrap();
-    ensure(!passes(&state.disk, state.promised), || {
-        format!("syncs prevent {crash} ({kind})")
-    })
-}
-
 #[test]
 fn explanations_and_proofs_are_true() {
-    for_each_case(|seed, profile| {
-        let names = if seed % 5 < 2 { SERIES } else { NAMES };
-        let (recording, passes) = (random(seed, names, seed % 3 == 0), check_for(seed, names));
+    const PROOF: &str = "a proof that the syncs are enough";
+    const NO_CURE: &str = "left out: syncs cannot make every state pass";
+    let bounds = [
+        (PASS, 4..=30),
+        (PROOF, 15..=100),
+        (NO_CURE, 0..=72),
+        (MISSING_SYNC, 65..=100),
+        (UNPREVENTABLE, 55..=100),
+        (GARBAGE, 1..=100),
+        (UNEXPLAINED, 0..=8),
+    ];
+    for_each_case(Property::Explanations, &bounds, |case, reached| {
+        let names = if case.seed % 5 < 2 { SERIES } else { NAMES };
+        let (recording, passes) = (case.recording(names, case.seed % 7 < 2), case.check(names));
         let options = Options {
             then_posix: true,
-            ..on(profile)
+            ..on(case.profile)
         };
         let explained = Check::new(&passes).search(&recording, options).explained;
-        explained
-            .findings
-            .iter()
-            .try_for_each(|found| is_true(&recording, found, &passes))?;
         let mut findings = explained.findings;
-        findings.retain(|found| found.profile == profile);
+        findings
+            .iter()
+            .try_for_each(|found| is_true(&recording, found, &passes, reached))?;
+        findings.retain(|found| found.profile == case.profile);
         if findings.iter().any(|found| found.kind != Kind::MissingSync) {
+            reached.insert(NO_CURE);
             return Ok(());
         }
-        assert_eq!(
-            explained.proof.is_some(),
-            !findings.is_empty(),
-            "seed {seed}"
-        );
-        let cured = synced_before(&recording, |at| {
-            findings.iter().any(|found| found.places.contains(&at))
-        });
-        let mut states = naive::states(&cured, profile).into_iter();
-        ensure(states.all(|(disk, acks)| passes(&disk, acks)), || {
-            "the syncs are not enough".to_owned()
-        })
+        reached.insert(if findings.is_empty() { PASS } else { PROOF });
+        ensure(explained.proof.is_some() != findings.is_empty(), || {
+            format!(
+                "{} findings, and the proof {:?}",
+                findings.len(),
+                explained.proof
+            )
+        })?;
+        are_enough(&recording, case.profile, &findings, &passes)
     });
 }
 
 #[test]
 fn a_search_stops_before_any_check_and_claims_no_more_than_it_has_shown() {
-    for_each_case(|seed, profile| {
-        let (recording, passes) = (random(seed, NAMES, false), check_for(seed, NAMES));
+    let bounds = [
+        (PASS, 5..=35),
+        (MISSING_SYNC, 40..=100),
+        (UNPREVENTABLE, 25..=100),
+        (GARBAGE, 0..=100),
+        (UNEXPLAINED, 0..=40),
+    ];
+    for_each_case(Property::Stopped, &bounds, |case, reached| {
+        let (recording, passes) = (case.recording(NAMES, false), case.check(NAMES));
         let whole = Check::new(&passes)
-            .search(&recording, on(profile))
+            .search(&recording, on(case.profile))
             .explained;
-        let checks_max = SimRng::new(seed, "stop").below(whole.progress.checks);
+        let checks_max = SimRng::new(case.seed, "stop").below(whole.progress.checks);
         let check = Check {
             checks_max,
             ..Check::new(&passes)
@@ -296,10 +209,11 @@ fn a_search_stops_before_any_check_and_claims_no_more_than_it_has_shown() {
             explained,
             coverage,
             ..
-        } = check.search(&recording, on(profile));
+        } = check.search(&recording, on(case.profile));
         assert_eq!(check.checks.load(Ordering::Relaxed), checks_max);
         assert!(checks_max > 0 || coverage.tested_nothing());
         let is_pass = explained.findings.is_empty();
+        reached.extend(is_pass.then_some(PASS));
         let is_hidden = coverage.left_out.is_empty() && coverage.extras_left_out.is_empty();
         ensure(!is_pass || !is_hidden, || {
             "nothing is said to be left out".to_owned()
@@ -307,15 +221,16 @@ fn a_search_stops_before_any_check_and_claims_no_more_than_it_has_shown() {
         explained
             .findings
             .iter()
-            .try_for_each(|found| is_true(&recording, found, &passes))
+            .try_for_each(|found| is_true(&recording, found, &passes, reached))
     });
 }
 
 #[test]
 fn a_resumed_search_ends_like_one_that_was_never_stopped_and_repeats_no_pass() {
-    for_each_case(|seed, profile| {
-        let (recording, passes) = (random(seed, NAMES, false), check_for(seed, NAMES));
-        let whole = Check::new(&passes).search(&recording, on(profile));
+    const SAVED: &str = "a state passed before the stop";
+    for_each_case(Property::Resumed, &[(SAVED, 90..=100)], |case, reached| {
+        let (recording, passes) = (case.recording(NAMES, false), case.check(NAMES));
+        let whole = Check::new(&passes).search(&recording, on(case.profile));
         let passed = Mutex::new(BTreeSet::new());
         let passes_once = |disk: &SimFs, acks| {
             let is_pass = passes(disk, acks);
@@ -327,10 +242,11 @@ fn a_resumed_search_ends_like_one_that_was_never_stopped_and_repeats_no_pass() {
                 checks_max,
                 ..Check::new(&passes_once)
             };
-            resume_search(&recording, on(profile), &check, earlier)
+            resume_search(&recording, on(case.profile), &check, earlier)
         };
         let half = whole.explained.progress.checks / 2;
         let stopped = resume(half, &Checkpoint::default()).checkpoint.unwrap();
+        reached.extend((!passed.lock().unwrap().is_empty()).then_some(SAVED));
         let resumed = resume(u64::MAX, &stopped);
         assert!(stopped.is_reached(&resumed.explained.progress));
         ensure(format!("{resumed:?}") == format!("{whole:?}"), || {
