@@ -55,7 +55,11 @@ impl Run<'_, '_> {
             let cause = &self.causes[index];
             let is_own = cause.smallest.crash.profile == self.timelines.chosen.profile;
             let other_syncs = self.syncs_of_others(index, |cause| self.is_on_chosen(cause));
+            // `are_enough` passes over losses within one step, such as a write-back of mapped
+            // pages. Only a sync among those pages prevents one.
+            let is_among_pages = self.search.is_within_last_step(&cause.smallest.crash);
             if is_own
+                && !is_among_pages
                 && !cause.needs.is_empty()
                 && (is_any_unpreventable || !other_syncs.is_empty())
                 && self.are_enough(&other_syncs, strategies)?
