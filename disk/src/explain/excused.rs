@@ -180,6 +180,10 @@ impl Search<'_> {
             {
                 return false;
             }
+            // No other loss forces garbage to show.
+            if !loss.garbage.is_empty() {
+                return true;
+            }
             // An earlier loss may force this one, and leave quite other files than it does alone.
             let earlier = events.iter().filter(|event| Some(*event) < of_loss.first());
             let mut parts = earlier.flat_map(|event| PARTS.map(|class| (*event, class)));
