@@ -4,7 +4,7 @@
 //! Events are given by their index in the recording. The *fatal* event is the one that makes a
 //! loss harmful, for example a rename that persists without the content of the renamed file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -130,26 +130,36 @@ impl Finding {
             return Vec::new();
         };
         let first_role = role(&first.path);
-        let synced_path = |event: usize| {
-            let (op, path) = (&recording.events[event].op, &*outline.steps[event].path);
-            let paths = match (first.dir, op) {
-                (false, op) if changes_content(op) => vec![path],
-                (true, Op::Rename { from, .. }) => vec![parent(path), parent(from)],
-                (true, op) if changes_name(op) => vec![parent(path)],
-                _ => Vec::new(),
-            };
-            paths.into_iter().find(|path| role(path) == first_role)
-        };
+        let is_alike = |path: &&str| role(path) == first_role;
+        let places = BTreeSet::from_iter(&self.places);
         let mut seen: BTreeSet<&str> = self.missing.iter().map(|sync| &*sync.path).collect();
-        // A place is right after the last change that its sync covers.
-        let paths = self
-            .places
-            .iter()
-            .filter_map(|place| synced_path(place.checked_sub(1)?));
-        paths
-            .filter(|path| seen.insert(path))
-            .map(Arc::from)
-            .collect()
+        // By the time of its sync, a file may have been renamed to a path that is not alike.
+        let mut alike_paths = BTreeMap::new();
+        let mut others = Vec::new();
+        for (index, (event, step)) in recording.events.iter().zip(&outline.steps).enumerate() {
+            let path = &*step.path;
+            let (alike, synced) = match (first.dir, &event.op) {
+                (false, op) if changes_content(op) => {
+                    alike_paths.extend(is_alike(&path).then_some((op.file(), path)));
+                    (alike_paths.get(&op.file()).copied(), Some(path))
+                }
+                (true, Op::Rename { from, .. }) => {
+                    let dirs = [parent(path), parent(from)];
+                    (dirs.into_iter().find(is_alike), None)
+                }
+                (true, op) if changes_name(op) => (Some(parent(path)).filter(is_alike), None),
+                _ => continue,
+            };
+            // A place is right after the last change that its sync covers.
+            if let Some(alike) = alike
+                && places.contains(&(index + 1))
+                && seen.insert(alike)
+            {
+                let synced = synced.unwrap_or(alike);
+                others.extend((synced == alike || seen.insert(synced)).then(|| synced.into()));
+            }
+        }
+        others
     }
 
     /// How many different syncs have to be added.
