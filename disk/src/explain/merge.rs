@@ -17,16 +17,18 @@ use super::places::{parent, syncs_for};
 use super::search::Search;
 use super::teller::frame_of;
 use super::timeline::Timelines;
+use crate::disk::Profile;
 use crate::recording::{FileNames, Op, Scope, role};
 
 impl<'a> Search<'a> {
-    /// One finding for each cause, however often it was found. Also returns whether a cause is left
-    /// out, because its files can't be written out until the missing syncs are added.
+    /// One finding for each cause, however often it was found. Also returns the profile of each
+    /// cause that is left out, because its files can't be written out until the missing syncs are
+    /// added.
     pub fn findings(
         &mut self,
         timelines: &Timelines<'a>,
         causes: Vec<Cause>,
-    ) -> io::Result<(Vec<Finding>, bool)> {
+    ) -> io::Result<(Vec<Finding>, Vec<Profile>)> {
         let path_of = |cause: &Cause| self.path_of(cause);
         let in_place = causes.iter().filter(|one| one.reason == Reason::InPlace);
         let changed_in_place: BTreeSet<_> = in_place.map(path_of).collect();
@@ -59,12 +61,12 @@ impl<'a> Search<'a> {
             }
         }
         let all_syncs = syncs_for(shown.iter().flat_map(|(_, cause)| &cause.needs));
-        let (mut findings, mut is_any_left_out) = (Vec::new(), false);
+        let (mut findings, mut left_out) = (Vec::new(), Vec::new());
         let mut has_sync = false;
         for (_, mut cause) in shown {
             let profile = cause.smallest.crash.profile;
             if !self.make_replayable(&mut cause, timelines)? && has_sync {
-                is_any_left_out = true;
+                left_out.push(profile);
                 continue;
             }
             has_sync |= cause.is_missing_sync() && profile == self.options.profile;
@@ -72,7 +74,7 @@ impl<'a> Search<'a> {
         }
         // In the order of the program's operations.
         findings.sort_by_key(|found| found.missing.first().map(|first| first.after));
-        Ok((findings, is_any_left_out))
+        Ok((findings, left_out))
     }
 
     /// Adds a cause to a known one with the same key. The better example of the two is kept.

@@ -102,10 +102,13 @@ impl<'s, 'a> Run<'s, 'a> {
         self.prove()?;
         self.prove_alternatives(&self.strategies())?;
         let (mut proof, mut coverage) = (self.proof(), self.coverage());
-        let (findings, is_any_left_out) = self.search.findings(&self.timelines, self.causes)?;
-        if is_any_left_out {
+        let (findings, left_out) = self.search.findings(&self.timelines, self.causes)?;
+        let what = "a failure that needs the missing syncs: add them, and test again";
+        if left_out.contains(&self.search.options.profile) {
             proof = None;
-            coverage.leave_out("a failure that needs the missing syncs: add them, and test again");
+            coverage.leave_out(what);
+        } else if !left_out.is_empty() {
+            coverage.extras_left_out.push(only_posix(what));
         }
         Ok((findings, self.passes, proof, coverage))
     }
@@ -411,8 +414,7 @@ impl Run<'_, '_> {
                 )],
                 (_, Some(caps)) => caps.iter().map(|cap| cap.describe(level)).collect(),
             };
-            let describe = |what| format!("a part of what only POSIX permits: {what}");
-            extras.extend(left_out.into_iter().map(describe));
+            extras.extend(left_out.iter().map(|what| only_posix(what)));
         }
         coverage
     }
@@ -430,4 +432,8 @@ impl Run<'_, '_> {
             grouped(events as u64)
         )
     }
+}
+
+fn only_posix(what: &str) -> String {
+    format!("a part of what only POSIX permits: {what}")
 }
