@@ -108,6 +108,13 @@ impl Run<'_, '_> {
         if self.needs().len() > NEEDS_MAX {
             return Ok(());
         }
+        // Other files first. With a shared journal, their syncs can stand in for those of the file
+        // that is known to matter.
+        self.drop_harmless_where(|is_other_file| is_other_file)?;
+        self.drop_harmless_where(|is_other_file| !is_other_file)
+    }
+
+    fn drop_harmless_where(&mut self, is_tried: fn(bool) -> bool) -> io::Result<()> {
         let first = self.search.options.safe_events;
         let events = &self.search.recording.events;
         for index in 0..self.causes.len() {
@@ -125,7 +132,8 @@ impl Run<'_, '_> {
                     && syncs.iter().any(|(scope, _)| *scope == need.scope);
                 let is_other_file = matches!(need.scope, Scope::File(_))
                     && self.search.outline.steps[need.after].path != path;
-                if is_explained || !is_acknowledgement && !is_other_file {
+                if is_explained || !is_tried(is_other_file) || !is_acknowledgement && !is_other_file
+                {
                     next += 1;
                     continue;
                 }
