@@ -14,10 +14,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::outcome::{Campaigned, Failure};
 use self::outcome::{REPLAY, replay_command};
+use crate::check::available::CHECKED;
 use crate::disk::Profile;
 use crate::member::{Member, interned};
 use crate::plan::Plan;
-use crate::plan::generate::{Fault, generate_with};
+use crate::plan::generate::{Fault, add_lasting_faults, generate_with};
 use crate::runner::{Runner, SeedRun};
 use crate::verdict::Verdict;
 
@@ -52,6 +53,7 @@ pub struct Campaign {
     profile: Profile,
     report_dir: Option<PathBuf>,
     mutant: Option<String>,
+    deadline_us: Option<u64>,
 }
 
 impl Default for Campaign {
@@ -73,6 +75,7 @@ impl Campaign {
             profile: Profile::default(),
             report_dir: None,
             mutant: None,
+            deadline_us: None,
         }
     }
 
@@ -126,6 +129,25 @@ impl Campaign {
         self
     }
 
+    /// Checks availability during the faults too: while a majority of the members is up, able to
+    /// write and linked pairwise, each call must be answered within `deadline`, whatever the others
+    /// suffer. Time that the majority spends on its disks does not count. Half of the seeds then
+    /// also get faults that never end. The campaign fails as vacuous if no seed had a healthy
+    /// majority beside a faulty member for that long.
+    ///
+    /// # Panics
+    ///
+    /// If `deadline` is not between a second and ten minutes.
+    #[track_caller]
+    pub fn available_within(mut self, deadline: Duration) -> Self {
+        assert!(
+            (Duration::from_secs(1)..=Duration::from_mins(10)).contains(&deadline),
+            "the deadline must be between a second and ten minutes"
+        );
+        self.deadline_us = Some(deadline.as_micros() as u64);
+        self
+    }
+
     /// Where the HTML report of a failure is written. The default is `afterimage` in Cargo's target
     /// directory.
     pub fn report_dir(mut self, dir: impl Into<PathBuf>) -> Self {
@@ -167,6 +189,7 @@ impl Campaign {
         };
         let mut campaigned = Campaigned::default();
         let (mut failed, mut vacuous) = (None, Vec::new());
+        let mut checked_ms = 0;
         let Ok(()) = runner.campaign(
             self.seeds.or(self.time.is_none().then_some(SEEDS_DEFAULT)),
             self.time,
@@ -174,6 +197,8 @@ impl Campaign {
             |plan, run| Ok(runner.spot_check(plan, run)),
             |run| {
                 campaigned.count(&run.report);
+                checked_ms =
+                    checked_ms.max(run.report.watermarks.get(CHECKED).copied().unwrap_or(0));
                 match run.verdict() {
                     Verdict::Pass => {}
                     Verdict::Vacuous => vacuous.push(run.seed),
@@ -197,6 +222,14 @@ impl Campaign {
             }
             (None, None) if campaigned.seeds == 0 => {
                 let what = outcome::NO_SEEDS.to_owned();
+                Some(Failure::vacuous(self.plan::<M>(self.first_seed), what))
+            }
+            (None, None) if self.deadline_us.is_some_and(|us| checked_ms < us / 1000) => {
+                let what = format!(
+                    "a healthy majority had a faulty member beside it for at most {checked_ms} ms, \
+                     less than the deadline, so availability was not tested. It needs at least \
+                     three members, and kills, partitions, or full or slow disks."
+                );
                 Some(Failure::vacuous(self.plan::<M>(self.first_seed), what))
             }
             (None, None) => None,
@@ -224,12 +257,15 @@ impl Campaign {
             let known = M::MUTANTS.iter().find(|mutant| mutant.name == name);
             known.unwrap_or_else(|| panic!("{} has no mutant {name}", M::NAME))
         });
-        Runner::of::<M>(mutant).jobs(self.jobs)
+        Runner::of::<M>(mutant, self.deadline_us).jobs(self.jobs)
     }
 
     fn plan<M: Member>(&self, seed: u64) -> Plan {
         let mut plan = generate_with(M::NAME, M::HAS_LEADER, self.members, seed, &self.faults);
         plan.disk.profile = self.profile;
+        if let Some(deadline_us) = self.deadline_us {
+            add_lasting_faults(&mut plan, &self.faults, deadline_us / 1000);
+        }
         plan
     }
 

@@ -4,6 +4,7 @@
 
 use afterimage_engine::{Event, NodeId, Role};
 
+use crate::check::available::{Condition, Resources};
 use crate::check::{Checkers, ClusterModel};
 use crate::disk::OpOutcome;
 use crate::plan::{Plan, STORE, Step};
@@ -75,6 +76,16 @@ impl Recorder {
         if let Some(walkthrough) = &mut self.walkthrough {
             walkthrough.record(record, broken);
         }
+    }
+
+    pub fn check_availability(&mut self, resources: Resources) {
+        self.checkers.check_availability(resources);
+    }
+
+    /// Passes a condition to the checkers. Returns whether it shows the run's first violation.
+    #[inline]
+    pub fn condition(&mut self, now_us: u64, condition: Condition) -> bool {
+        self.own_violation.is_none() && self.checkers.condition(now_us, condition)
     }
 
     /// Adds details to the next record, for the explanation of a failure. The checkers and the

@@ -41,7 +41,7 @@ pub fn run(plan: &Plan, options: &RunOptions) -> RunReport {
     } else if plan.scenario == STORE {
         crate::single::run(plan, options)
     } else {
-        crate::world::run::<crate::engine::Engine>(plan, options)
+        crate::engine::run(plan, options)
     }
 }
 

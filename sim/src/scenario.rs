@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use afterimage_engine::sometimes::Spot;
 
 use crate::member::interned;
-use crate::plan::generate::{STORM, SWARM};
+use crate::plan::generate::{SERVING, STORM, SWARM};
 use crate::plan::{STORE, STORIES, WORKLOADS};
 use crate::protocol;
 use crate::trace::sometimes::LABELS;
@@ -118,6 +118,11 @@ pub static SCENARIOS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
         scenario(
             SWARM,
             "one to seven members; each seed draws its own sizes, timeouts and mix of faults",
+            by_default,
+        ),
+        scenario(
+            SERVING,
+            "a majority that must keep serving: faults that never end, long and thin links, mistaken operators",
             by_default,
         ),
         scenario(

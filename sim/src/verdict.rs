@@ -81,9 +81,9 @@ invariants! {
     /// The clients' history has a linearization.
     Linearizable = "linearizable"
         "Clients see one copy of the data, on which each operation takes effect at one moment.",
-    /// Once the faults end, one leader serves and all members agree, in time.
+    /// A healthy majority serves during the faults; once they end, all members agree, in time.
     Converges = "converges"
-        "Once the faults have ended, the cluster works again.",
+        "The cluster works while a majority is healthy, and once the faults have ended.",
     /// The run ends: no panic, no endless loop.
     NoPanic = "no-panic"
         "The program neither crashes nor hangs.",

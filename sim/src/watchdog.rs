@@ -79,11 +79,20 @@ pub type Run = fn(&Plan, &RunOptions) -> RunReport;
 
 /// Carries out `plan` on a thread of its own. std draws the keys of its hash maps once per thread,
 /// so on a used thread a run would depend on the runs before it.
-pub(crate) fn run_fresh(run: Run, plan: &Plan, options: RunOptions) -> RunReport {
+pub(crate) fn run_fresh(
+    run: impl FnOnce(&Plan, &RunOptions) -> RunReport + Send + 'static,
+    plan: &Plan,
+    options: RunOptions,
+) -> RunReport {
     run_within(CALL_MAX, run, plan, options)
 }
 
-fn run_within(call_max: Duration, run: Run, plan: &Plan, options: RunOptions) -> RunReport {
+fn run_within(
+    call_max: Duration,
+    run: impl FnOnce(&Plan, &RunOptions) -> RunReport + Send + 'static,
+    plan: &Plan,
+    options: RunOptions,
+) -> RunReport {
     let (sender, receiver) = mpsc::channel();
     let calls = Arc::new(Calls::default());
     let (own_plan, own_calls) = (plan.clone(), calls.clone());

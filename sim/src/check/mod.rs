@@ -6,6 +6,7 @@
 //! shared [`ClusterModel`], built from the same records.
 
 mod acked_durable;
+pub(crate) mod available;
 mod converges;
 mod corruption_reported;
 mod detail;
@@ -40,6 +41,7 @@ pub use store_model::{Snapshot, StoreModel};
 use afterimage_engine::{Event, NodeId};
 use xxhash_rust::xxh3::Xxh3;
 
+use self::available::{Availability, Condition, Resources};
 use self::detail::{CheckResult, ViolationDetail, broken};
 use crate::trace::names::short;
 use crate::trace::{Record, TraceEvent};
@@ -134,6 +136,7 @@ checkers! {
 pub struct Checkers {
     of_stores: StoreCheckers,
     of_cluster: Option<Box<ClusterCheckers>>,
+    availability: Option<Box<Availability>>,
     model: ClusterModel,
     violation: Option<Violation>,
 }
@@ -162,6 +165,7 @@ impl Checkers {
         Checkers {
             of_stores: StoreCheckers::default(),
             of_cluster: None,
+            availability: None,
             model: ClusterModel::default(),
             violation: None,
         }
@@ -189,6 +193,10 @@ impl Checkers {
         if self.violation.is_some() {
             return self.violation.as_ref();
         }
+        let available = match &mut self.availability {
+            Some(availability) => availability.record(record, &self.model),
+            None => Ok(()),
+        };
         // Messages, file operations and phases are most of the records. Few checkers need them, and
         // they do not change the model.
         let checked = match &record.event {
@@ -202,12 +210,34 @@ impl Checkers {
                 .ask_all(|checker, model| checker.record(record, model))
                 .map(|()| self.model.apply(record)),
         };
-        let mut violation = *checked.err()?;
+        let mut violation = *checked.and(available).err()?;
         let about = particulars(record);
         // Prefer the entry that the checker named to the record's own.
         let entry = violation.about.entry.or(about.entry);
         *violation.about = Particulars { entry, ..about };
         Some(self.violation.insert(violation))
+    }
+
+    /// From now on, a healthy majority must keep serving.
+    pub(crate) fn check_availability(&mut self, resources: Resources) {
+        self.availability = Some(Box::new(Availability::new(resources)));
+    }
+
+    pub(crate) fn availability(&self) -> Option<&Availability> {
+        self.availability.as_deref()
+    }
+
+    /// Returns whether this is the run's first violation.
+    #[inline]
+    pub(crate) fn condition(&mut self, now_us: u64, condition: Condition) -> bool {
+        let (Some(availability), None) = (&mut self.availability, &self.violation) else {
+            return false;
+        };
+        let Err(violation) = availability.condition(now_us, condition, &self.model) else {
+            return false;
+        };
+        self.violation = Some(*violation);
+        true
     }
 
     /// Ends the run. Returns its first violation.

@@ -135,16 +135,23 @@ impl ClusterModel {
     /// Whether `belongs` holds for a majority of the voters in each membership that may be in
     /// force: the committed one, and every newer one that an undamaged node knows.
     pub fn is_quorum(&self, belongs: impl Fn(NodeId) -> bool) -> bool {
-        let Some((committed_at, committed)) = &self.members else {
+        if self.members.is_none() {
             let these = self.nodes.keys().filter(|id| belongs(**id));
             return these.count() * 2 > self.nodes.len();
-        };
-        let healthy = self.nodes.iter().filter(|(id, _)| self.is_healthy(**id));
-        let newer = healthy
-            .flat_map(|(_, node)| node.membership.iter().chain(&node.membership_before_boot))
-            .filter(|(at, _)| at > committed_at);
-        let mut memberships = newer.map(|(_, membership)| membership).chain([committed]);
-        memberships.all(|membership| is_majority(membership, &belongs))
+        }
+        self.memberships()
+            .all(|membership| is_majority(membership, &belongs))
+    }
+
+    /// The memberships that may be in force: see [`ClusterModel::is_quorum`].
+    pub(super) fn memberships(&self) -> impl Iterator<Item = &Membership> {
+        self.members.iter().flat_map(|(committed_at, committed)| {
+            let healthy = self.nodes.iter().filter(|(id, _)| self.is_healthy(**id));
+            let newer = healthy
+                .flat_map(|(_, node)| node.membership.iter().chain(&node.membership_before_boot))
+                .filter(move |(at, _)| at > committed_at);
+            newer.map(|(_, membership)| membership).chain([committed])
+        })
     }
 
     pub fn apply(&mut self, record: &Record) {

@@ -1,29 +1,72 @@
 //! Adapts the engine's Raft `Node`, with a key-value state machine, to the trait `Member`, through
 //! which the simulated cluster drives any protocol.
 
+mod machine;
 mod message;
+mod setup;
 
 use std::path::Path;
 
 use afterimage_engine::job::yield_now;
-use afterimage_engine::node::{self, Node, NodeConfig, Task};
+use afterimage_engine::node::{self, Loan, Node, NodeBuilder, NodeConfig, Task};
 use afterimage_engine::raft::{self, Message};
 use afterimage_engine::store::{Options, Store};
 use afterimage_engine::{Host, Membership, Step};
 
-use crate::kv::Kv;
+pub(crate) use self::machine::take_machine_us;
+
+use self::machine::TimedKv;
+use self::setup::Setup;
+use crate::check::available::DEADLINE_TIMEOUTS;
 use crate::member::{Answer, Error, Input, Member, Operate, Out, Start, Status};
-use crate::plan::Cluster;
+use crate::plan::{Cluster, Plan};
+use crate::report::RunReport;
+use crate::run_options::RunOptions;
 use crate::trace::Contents;
+use crate::world;
 
 /// Where a node keeps its files.
 pub(crate) const DIR: &str = "/raft";
 
-pub struct Engine(Node<Kv>);
+/// The task after those of the node, which runs a lent state machine.
+pub(crate) const MACHINE_TASK: usize = Task::ALL.len();
+/// A loan is given back after this many steps at the latest.
+const LOAN_STEPS_MAX: u32 = 4;
+
+/// Carries out a plan with the engine's nodes.
+pub(crate) fn run(plan: &Plan, options: &RunOptions) -> RunReport {
+    let setup = Setup::of(plan);
+    setup.make_current();
+    let deadline_us = DEADLINE_TIMEOUTS * world::timeout_us(plan);
+    world::run_with_deadline::<Engine>(plan, options, setup.keeps_serving.then_some(deadline_us))
+}
+
+pub struct Engine {
+    node: Node<TimedKv>,
+    machine: TimedKv,
+    /// With the number of steps that it may still take.
+    loan: Option<(Loan<TimedKv>, u32)>,
+}
 
 impl Engine {
+    /// The step's time passes after it, so a finished loan is given back only in the next one.
+    fn step_machine(&mut self) -> afterimage_engine::Result<Step> {
+        if let Some((loan, _)) = self.loan.take_if(|(_, steps)| *steps == 0) {
+            self.node.take_machine_back(loan)?;
+            return Ok(Step::Ran);
+        }
+        if self.loan.is_none() {
+            self.loan = self.node.lend_machine()?.map(|loan| (loan, LOAN_STEPS_MAX));
+        }
+        let Some((loan, steps)) = &mut self.loan else {
+            return Ok(Step::Idle);
+        };
+        *steps = if loan.step() { *steps - 1 } else { 0 };
+        Ok(Step::Ran)
+    }
+
     fn pass_on_outputs(&mut self, out: &mut Out<Message>) {
-        for output in self.0.drain_outputs() {
+        for output in self.node.drain_outputs() {
             match output {
                 node::Output::Send(message) => out.send(message.to, message),
                 node::Output::Reply {
@@ -39,12 +82,23 @@ impl Engine {
 impl Member for Engine {
     const NAME: &'static str = "raft";
     type Message = Message;
-    const TASKS: usize = Task::ALL.len();
+    const TASKS: usize = MACHINE_TASK + 1;
 
     async fn open(start: Start) -> Result<Self, Error> {
-        let config = config(&start);
-        let (node, _report) = Node::open(start.host, Path::new(DIR), config, Kv::new()).await?;
-        Ok(Engine(node))
+        let mut builder = NodeBuilder::new(config(&start));
+        let setup = Setup::current();
+        if let Some(backlog_max) = setup.backlog_max {
+            builder = builder.lend_machine(backlog_max);
+        }
+        let machine = TimedKv::new(setup.apply_us);
+        let (node, _report) = builder
+            .open(start.host, Path::new(DIR), machine.clone())
+            .await?;
+        Ok(Engine {
+            node,
+            machine,
+            loan: None,
+        })
     }
 
     async fn recover(start: Start) -> Result<Contents, Error> {
@@ -52,7 +106,7 @@ impl Member for Engine {
     }
 
     fn handle(&mut self, input: Input<Message>, out: &mut Out<Message>) -> Result<(), Error> {
-        self.0.handle(match input {
+        self.node.handle(match input {
             Input::Tick => node::Input::Tick,
             Input::Message { message, .. } => node::Input::Message(message),
             Input::Request(request) => node::Input::Request(request),
@@ -63,36 +117,42 @@ impl Member for Engine {
 
     fn status(&self) -> Status {
         Status {
-            leader: self.0.is_leader(),
-            term: self.0.term(),
-            commit: self.0.commit_index(),
-            applied: self.0.applied_index(),
+            leader: self.node.is_leader(),
+            term: self.node.term(),
+            commit: self.node.commit_index(),
+            applied: self.node.applied_index(),
         }
     }
 
     fn digest(&self) -> u64 {
-        self.0.machine().digest()
+        self.machine.kv().digest()
     }
 
     #[inline]
     fn has_work(&self, task: usize) -> bool {
-        self.0.has_work(Task::ALL[task])
+        match Task::ALL.get(task) {
+            Some(task) => self.node.has_work(*task),
+            None => self.loan.is_some() || self.node.has_machine_work(),
+        }
     }
 
     fn step(&mut self, task: usize, out: &mut Out<Message>) -> Result<Step, Error> {
-        let step = self.0.step(Task::ALL[task])?;
+        let step = match Task::ALL.get(task) {
+            Some(task) => self.node.step(*task)?,
+            None => self.step_machine()?,
+        };
         self.pass_on_outputs(out);
         Ok(step)
     }
 
     fn contents(&self) -> Result<Option<Contents>, Error> {
-        Ok(Some(Contents::read(self.0.store())?))
+        Ok(Some(Contents::read(self.node.store())?))
     }
 
     fn operate(&mut self, ask: Operate, out: &mut Out<Message>) -> Result<Option<Answer>, Error> {
         let answer = match ask {
-            Operate::Change(change) => self.0.change_membership(change)?.map(Some),
-            Operate::Transfer(to) => self.0.transfer_leadership(to)?.map(|()| None),
+            Operate::Change(change) => self.node.change_membership(change)?.map(Some),
+            Operate::Transfer(to) => self.node.transfer_leadership(to)?.map(|()| None),
         };
         self.pass_on_outputs(out);
         Ok(Some(answer))

@@ -13,10 +13,12 @@ mod disks;
 mod faults;
 mod generator;
 mod kind;
+mod lasting;
 mod members;
 mod partitions;
 mod protocol;
 mod rivals;
+mod serving;
 mod settings;
 mod store;
 mod storm;
@@ -24,7 +26,8 @@ mod swarm;
 mod workload;
 
 pub use self::protocol::Fault;
-pub(crate) use self::protocol::generate_with;
+pub(crate) use self::protocol::{add_lasting_faults, generate_with};
+pub(crate) use self::serving::{SERVING, has_slow_machine};
 pub use self::storm::STORM;
 
 use self::generator::Focus;
@@ -57,7 +60,7 @@ fn known_names() -> String {
         return format!("{}-3, and other numbers of members", protocol.name);
     }
     let mut names = CLUSTERS.map(|(name, ..)| name).to_vec();
-    names.extend([SWARM, STORM, STORE]);
+    names.extend([SWARM, SERVING, STORM, STORE]);
     let by_hand = STORIES.iter().chain(WORKLOADS);
     names.extend(by_hand.map(|plan| plan.name));
     names.join(", ")
@@ -101,6 +104,7 @@ fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, Unkn
     Ok(match scenario {
         STORE => store::draw(seed),
         SWARM => swarm::draw(seed, unbounded),
+        SERVING => serving::draw(seed),
         STORM => storm::draw(seed, unbounded),
         _ => {
             let found = CLUSTERS.into_iter().find(|(name, ..)| *name == scenario);

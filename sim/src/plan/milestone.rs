@@ -46,9 +46,9 @@ impl Milestone {
                 Milestone::Dies,
                 TraceEvent::PowerCut(_) | TraceEvent::Killed | TraceEvent::Died { .. },
             ) => true,
-            (Milestone::Sends(kind), TraceEvent::Sent(sent)) => sent.message.kind() == kind.name(),
+            (Milestone::Sends(kind), TraceEvent::Sent(sent)) => kind.covers(sent.message.kind()),
             (Milestone::Receives(kind), TraceEvent::Delivered { kind: seen, .. }) => {
-                *seen == kind.name()
+                kind.covers(seen)
             }
             (milestone, TraceEvent::Engine(event)) => milestone.matches_engine(event),
             _ => false,
@@ -80,6 +80,12 @@ pub struct MessageKind(&'static str);
 
 impl MessageKind {
     pub(super) const APPEND: MessageKind = MessageKind("append");
+    pub(crate) const ANY: MessageKind = MessageKind("*");
+
+    /// Whether a message with this name is of this kind.
+    pub(crate) fn covers(self, name: &str) -> bool {
+        self == Self::ANY || self.0 == name
+    }
 
     pub fn name(self) -> &'static str {
         self.0
@@ -92,10 +98,12 @@ impl Word for MessageKind {
     }
     fn read(text: &str) -> Result<Self, String> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-        if !text.is_empty() && text.len() <= NAME_BYTES_MAX && text.chars().all(is_name) {
+        let is_valid =
+            !text.is_empty() && text.len() <= NAME_BYTES_MAX && text.chars().all(is_name);
+        if is_valid || text == Self::ANY.0 {
             Ok(MessageKind(interned(text)))
         } else {
-            Err("the name of a message, as traces have it: append, say".to_owned())
+            Err("the name of a message, as traces have it: append, say, or * for any".to_owned())
         }
     }
 }

@@ -15,13 +15,15 @@ use crate::mutants::MutantInfo;
 use crate::plan::Plan;
 use crate::report::RunReport;
 use crate::run_options::{Detail, RunOptions};
-use crate::watchdog::{Run, run_fresh};
+use crate::watchdog::run_fresh;
 use crate::{protocol, run, world};
 
 /// Runs plans with the members of one protocol, and one seeded bug or none.
 #[derive(Debug, Clone, Copy)]
 pub struct Runner {
-    run: Run,
+    run: fn(&Plan, &RunOptions, Option<u64>) -> RunReport,
+    /// Within which a healthy majority of a user's members must answer.
+    deadline_us: Option<u64>,
     is_engine: bool,
     mutant: Option<&'static MutantInfo>,
     jobs: usize,
@@ -32,7 +34,8 @@ impl Runner {
     /// For the protocol of this program: the engine, unless [`run::set_protocol`] was called.
     pub fn new(mutant: Option<&'static MutantInfo>) -> Self {
         Runner {
-            run: run::run,
+            run: |plan, options, _| run::run(plan, options),
+            deadline_us: None,
             is_engine: protocol::custom().is_none(),
             mutant,
             jobs: 1,
@@ -40,9 +43,13 @@ impl Runner {
         }
     }
 
-    pub(crate) fn of<M: Member>(mutant: Option<&'static MutantInfo>) -> Self {
+    pub(crate) fn of<M: Member>(
+        mutant: Option<&'static MutantInfo>,
+        deadline_us: Option<u64>,
+    ) -> Self {
         Runner {
-            run: world::run::<M>,
+            run: world::run_with_deadline::<M>,
+            deadline_us,
             is_engine: false,
             ..Runner::new(mutant)
         }
@@ -65,7 +72,14 @@ impl Runner {
     }
 
     fn run_with(&self, plan: &Plan, options: RunOptions) -> RunReport {
-        run_fresh(self.run, plan, options)
+        let Runner {
+            run, deadline_us, ..
+        } = *self;
+        run_fresh(
+            move |plan, options| run(plan, options, deadline_us),
+            plan,
+            options,
+        )
     }
 
     fn run(&self, plan: &Plan) -> RunReport {

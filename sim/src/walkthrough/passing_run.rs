@@ -7,15 +7,17 @@ use super::events::{TraceLine, Walkthrough};
 use crate::mutants::MutantInfo;
 use crate::plan::Plan;
 use crate::report::RunReport;
-use crate::run::{Detail, RunOptions};
+use crate::run::{Detail, RunOptions, run_fresh};
 use crate::trace::TraceEvent;
 use crate::verdict::Verdict;
-use crate::watchdog::{Run, run_fresh};
 
 /// A plan with more steps was probably not shrunk, so leaving one out explains little.
 const STEPS_MAX: usize = 8;
 /// How many events of the passing run are kept, from the first difference on.
 const EVENTS_KEPT: usize = 8;
+
+/// Carries out a plan on a thread of its own.
+type Run<'a> = &'a dyn Fn(&Plan, RunOptions) -> RunReport;
 
 /// A run that passes because one thing was left out.
 #[derive(Debug, Clone)]
@@ -32,7 +34,7 @@ impl PassingRun {
     /// Reruns the plan without the planted bug or, if there is none, without each step in turn.
     /// Returns the passing run that diverges last. `None` if none passes, or with too many steps.
     pub fn nearest(failed: &RunReport, mutant: Option<&'static MutantInfo>) -> Option<PassingRun> {
-        PassingRun::nearest_by(crate::run::run, failed, mutant)
+        PassingRun::nearest_by(&run_fresh, failed, mutant)
     }
 
     /// The same for the protocol that `run` simulates.
@@ -66,7 +68,7 @@ impl PassingRun {
             trace: Some(Detail::Story),
             ..RunOptions::default()
         };
-        let passed = run_fresh(run, plan, options);
+        let passed = run(plan, options);
         if matches!(passed.verdict, Verdict::Fail(_)) {
             return None;
         }

@@ -5,9 +5,11 @@ use std::mem;
 
 use afterimage_engine::{NodeId, Term};
 
-use super::World;
 use super::process::{CallResult, Command};
+use super::{SimEvent, World};
+use crate::check::available::Condition;
 use crate::disk::{OpKind, OpRecord};
+use crate::engine::{MACHINE_TASK, take_machine_us};
 use crate::member::{Input, Member, Output, Status};
 use crate::plan::CountFrom;
 use crate::rng::hash;
@@ -76,7 +78,7 @@ impl<M: Member> World<M> {
     /// Acts on the outcome of a call: ends the process if it crashed, or else sends its outputs and
     /// schedules its tasks. `ran` is the background task that the call stepped, if any.
     pub(super) fn after_call(&mut self, node: NodeId, outcome: CallResult<M>, ran: Option<usize>) {
-        let took_us = self.take_records(node);
+        let took_us = self.take_records(node) + self.charge_machine(node, ran);
         if self.machine(node).disk.crash_fired() {
             // What the process did and sent after the power cut is lost, including a panic.
             let step_index = self.machine(node).armed_crash.take();
@@ -121,6 +123,24 @@ impl<M: Member> World<M> {
             };
             self.queue_for(node, delay_us, ProcessEvent::TaskStep(task));
         }
+    }
+
+    /// Returns the time that the engine's state machine took in the last call. Outside its own
+    /// task, the whole node waits for it.
+    fn charge_machine(&mut self, node: NodeId, ran: Option<usize>) -> u64 {
+        let (us, now_us) = (take_machine_us(), self.now_us);
+        if us == 0 {
+            return 0;
+        }
+        let machine = self.machine(node);
+        if ran != Some(MACHINE_TASK) {
+            machine.busy_until_us = machine.busy_until_us.max(now_us) + us;
+        }
+        // Only a leader must apply before a call can complete.
+        if machine.status.leader {
+            self.report_condition(Condition::Waits { node, us });
+        }
+        us
     }
 
     /// `message` is from `panics::caught`.
@@ -177,10 +197,41 @@ impl<M: Member> World<M> {
         let (took_us, stalled_us) = if self.ops.is_empty() {
             (0, 0)
         } else {
-            self.record_ops(node)
+            let (took_us, stalled_us) = self.record_ops(node);
+            let us = took_us + stalled_us;
+            self.report_condition(Condition::Waits { node, us });
+            (took_us, stalled_us)
         };
         // Stalls are not multiplied: they could then outlast the phase of the run that has faults.
         took_us.max(WAKE_US) * self.machine(node).slow_factor() + stalled_us
+    }
+
+    /// The disk was `old_factor` times slower than normal. What is left of the operations in flight
+    /// goes on at its present speed.
+    pub(super) fn speed_up_disk(&mut self, node: NodeId, old_factor: u64) {
+        let now_us = self.now_us;
+        let machine = &mut self.machines[node.0 as usize - 1];
+        let factor = machine.slow_factor();
+        if factor >= old_factor {
+            return;
+        }
+        let sooner = |due_us: u64| now_us + due_us.saturating_sub(now_us) / old_factor * factor;
+        let busy_until_us = machine.busy_until_us;
+        machine.busy_until_us = sooner(busy_until_us);
+        self.queue.reschedule(|due_us, event| {
+            let waits_for_disk = match event {
+                _ if due_us == busy_until_us && event.machine() == Some(node) => true,
+                SimEvent::Process(of, _, event) => {
+                    *of == node && !matches!(event, ProcessEvent::Tick)
+                }
+                _ => false,
+            };
+            if waits_for_disk {
+                sooner(due_us)
+            } else {
+                due_us
+            }
+        });
     }
 
     fn record_events(&mut self, node: NodeId) {

@@ -169,6 +169,13 @@ impl<M: Member> World<M> {
         self.send_request(index);
     }
 
+    /// The client repeats its call at this member now. `client` is its id, which counts from 1.
+    pub(super) fn redirect(&mut self, client: u64, node: NodeId) {
+        let index = client as usize - 1;
+        self.clients[index].leader = Some(node);
+        self.retry(index);
+    }
+
     fn retry(&mut self, index: usize) {
         let client = &mut self.clients[index];
         if !M::DEDUPLICATES

@@ -56,8 +56,10 @@ impl<M: Member> World<M> {
             if machine.duty != Duty::Active {
                 continue;
             }
+            let factor = machine.slow_factor();
             machine.end_faults();
-            if machine.disk.is_read_only() {
+            self.speed_up_disk(id, factor);
+            if self.machine(id).disk.is_read_only() {
                 // Only a reboot makes the filesystem writable again. The trace shows it as a kill.
                 self.end_process(id, TraceEvent::Killed);
                 self.machine(id).disk.power_cut(&Fates::Lose);

@@ -7,6 +7,7 @@ use afterimage_engine::NodeId;
 
 use super::net::Link;
 use super::{SimEvent, World};
+use crate::check::available::Condition;
 use crate::member::{Claim, Input, Member, Sent, Wire};
 use crate::run_options::Safeguard;
 use crate::trace::TraceEvent;
@@ -49,6 +50,14 @@ impl<M: Member> World<M> {
         }
         if let Some(why) = fate.dropped {
             self.record_drop(number, (from, to), kind, why);
+        }
+        // Random faults delay the members through no fault of theirs, unlike an overloaded link.
+        let is_unlucky = fate.reordered || fate.dropped.is_some_and(|why| why != "queue");
+        if is_unlucky && !kind.starts_with("heartbeat") {
+            let us = fate.delay_us.unwrap_or(super::timeout_us(&self.plan));
+            for node in [from, to] {
+                self.report_condition(Condition::Waits { node, us });
+            }
         }
         if fate.queued {
             self.recorder.fault("net-queue");

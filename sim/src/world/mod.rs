@@ -11,6 +11,7 @@
 mod calls;
 mod clients;
 mod converge;
+mod health;
 mod lifecycle;
 mod machine;
 mod mail;
@@ -32,6 +33,7 @@ use afterimage_engine::{Event, Membership, NodeId};
 
 use self::calls::ProcessEvent;
 use self::clients::{Client, ClientEvent};
+pub(crate) use self::health::timeout_us;
 use self::machine::Machine;
 use self::mail::Mail;
 use self::nemesis::Followup;
@@ -73,6 +75,7 @@ enum SimEvent<W> {
     /// The simulated operator retries a request, such as a membership change.
     Ask(PendingAsk),
     Heal,
+    CheckAvailable,
     CheckConverged,
 }
 
@@ -95,9 +98,21 @@ impl<W> SimEvent<W> {
 
 /// Carries out `plan` with members of this kind, on this thread.
 pub fn run<M: Member>(plan: &Plan, options: &RunOptions) -> RunReport {
+    run_with_deadline::<M>(plan, options, None)
+}
+
+/// With a deadline, a healthy majority must answer each call within it, also during the faults.
+pub(crate) fn run_with_deadline<M: Member>(
+    plan: &Plan,
+    options: &RunOptions,
+    deadline_us: Option<u64>,
+) -> RunReport {
     // If a bug is planted in the engine, it is active as long as this guard lives.
     let _mutant_guard = options.mutant.and_then(|mutant| mutant.broken());
     let mut world = World::<M>::new(plan, options);
+    if let Some(deadline_us) = deadline_us {
+        world.check_availability(deadline_us);
+    }
     world.run();
     world.report()
 }
@@ -216,12 +231,19 @@ impl<M: Member> World<M> {
                 }
             }
             SimEvent::Client { index, event } => self.handle_client(index, event),
-            SimEvent::Step(step_index) => self.begin_step(step_index),
-            SimEvent::Followup(followup) => self.follow_up(followup),
+            SimEvent::Step(step_index) => {
+                self.begin_step(step_index);
+                self.report_faults();
+            }
+            SimEvent::Followup(followup) => {
+                self.follow_up(followup);
+                self.report_faults();
+            }
             SimEvent::Ask(pending) => self.attempt_ask(pending),
             // A step of the plan may have healed the cluster already.
             SimEvent::Heal if self.is_healed() => {}
             SimEvent::Heal => self.end_faults(),
+            SimEvent::CheckAvailable => self.check_available(),
             SimEvent::CheckConverged => self.check_converged(),
         }
     }

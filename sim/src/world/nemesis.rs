@@ -160,8 +160,10 @@ impl<M: Member> World<M> {
         if self.net.mend(step_id) {
             return format!("what s{step_id} did to links is over");
         }
-        for machine in &mut self.machines {
-            if machine.mend(step_id) {
+        for node in self.ids() {
+            let factor = self.machine(node).slow_factor();
+            if self.machine(node).mend(step_id) {
+                self.speed_up_disk(node, factor);
                 return format!("what s{step_id} did to the disk is over");
             }
         }

@@ -126,7 +126,25 @@ impl SimNet {
     pub fn loses(&self, from: NodeId, to: NodeId, kind: &str) -> bool {
         self.losses
             .values()
-            .any(|(lost, links)| lost.name() == kind && links.contains(&(from, to)))
+            .any(|(lost, links)| lost.covers(kind) && links.contains(&(from, to)))
+    }
+
+    /// Whether a step of the plan makes this link lose messages.
+    pub fn is_broken(&self, link: Link) -> bool {
+        let mut losses = self.losses.values();
+        self.is_cut(link.0, link.1) || losses.any(|(_, links)| links.contains(&link))
+    }
+
+    /// How many times longer than the plan's latency this link takes.
+    fn factor(&self, (from, to): Link) -> u64 {
+        match self.settings.uneven {
+            1 => 1,
+            factor_max => 1 + hash(&[self.seed, from.0, to.0]) % factor_max,
+        }
+    }
+
+    pub fn latency_us_max(&self, link: Link) -> u64 {
+        self.factor(link) * self.settings.latency_us_max
     }
 
     /// Restores the links of an intermittent partition, or cuts them again. Returns whether the
@@ -168,10 +186,7 @@ impl SimNet {
             fate.dropped = Some("corrupt");
             return fate;
         }
-        let factor = match self.settings.uneven {
-            1 => 1,
-            factor_max => 1 + hash(&[self.seed, from.0, to.0]) % factor_max,
-        };
+        let factor = self.factor(link);
         let (low, high) = (self.settings.latency_us_min, self.settings.latency_us_max);
         let latency = |d| factor * (low + draw(d) % (high.saturating_sub(low) + 1));
         let mut delay = wait_us + latency(Draw::Latency);

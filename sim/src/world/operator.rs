@@ -17,6 +17,7 @@ use super::nemesis::TOO_FEW;
 use super::process::Command;
 use super::{SimEvent, World};
 use crate::check::DISK_LOST;
+use crate::check::available::Condition;
 use crate::member::{Member, Operate};
 use crate::mutants::{OperatorBug, Plant};
 use crate::plan::{Action, Ask};
@@ -160,6 +161,10 @@ impl<M: Member> World<M> {
             (Some(Err(Refused::NotMember(_))), Ask::Remove) => self.finish_removal(pending, leader),
             (Some(Err(refused @ (Refused::LastVoter(_) | Refused::NotVoter(_)))), _) => {
                 Attempt::Over(format!("given up: {refused}"))
+            }
+            (Some(Err(Refused::NotCaughtUp(learner))), _) => {
+                self.report_condition(Condition::PromotionRefused { leader, learner });
+                Attempt::Failed
             }
             // Without an answer, the call failed, or the protocol has no such request.
             (Some(Err(_)) | None, _) => Attempt::Failed,

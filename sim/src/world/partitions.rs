@@ -93,6 +93,13 @@ impl<M: Member> World<M> {
         let step_id = self.plan.steps[step_index].id;
         self.net.lose(step_id, kind, links.collect());
         self.follow_up_in(for_ms, Followup::Mend { step_id });
+        if kind == MessageKind::ANY {
+            return format!(
+                "{}: every message to {} is lost",
+                names(&senders),
+                names(&receivers)
+            );
+        }
         format!("{}: every {} is lost", names(&senders), kind.name())
     }
 

@@ -37,6 +37,18 @@ impl<T> Queue<T> {
         self.heap.push(Reverse(entry));
     }
 
+    /// Gives each event a new time. Ties still go by the order of insertion.
+    pub fn reschedule(&mut self, new_time_us: impl Fn(u64, &T) -> u64) {
+        let entries = std::mem::take(&mut self.heap).into_iter();
+        let moved = entries.map(|Reverse(entry)| {
+            let event = self.slots[entry as u32 as usize].as_ref();
+            let event = event.expect("each entry of the heap has a slot");
+            let time_us = new_time_us((entry >> 64) as u64, event);
+            Reverse(u128::from(time_us) << 64 | u128::from(entry as u64))
+        });
+        self.heap = moved.collect();
+    }
+
     pub fn len(&self) -> usize {
         self.heap.len()
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use afterimage_sim::disk::Profile;
 use afterimage_sim::member::{Error, Input, Member, Out, Start, Status};
 use afterimage_sim::verdict::Verdict;
-use afterimage_sim::{Campaign, Campaigned};
+use afterimage_sim::{Campaign, Campaigned, Fault};
 
 use super::primary_backup::{Message, NEVER_SYNCS, Replica};
 
@@ -119,4 +119,34 @@ fn an_abort_names_its_seed() {
     assert_eq!(child.status.signal(), Some(libc::SIGABRT), "{stderr}");
     let named = "greedy-3, seed 17: the run aborted the process";
     assert!(stderr.contains(named), "{stderr}");
+}
+
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// The primary waits for every backup, so one that is dead for good stops it.
+#[test]
+fn availability_is_checked_only_on_request() {
+    let campaign = Campaign::new().seeds(6).faults([Fault::Kill]);
+    campaign.run::<Replica>().assert();
+    let checked = campaign.available_within(DEADLINE).run::<Replica>();
+    let failure = checked.failure.unwrap();
+    assert_eq!(failure.verdict.to_string(), "fail(converges)");
+    assert_eq!(failure.plan.steps.len(), 1, "{failure}");
+    let message = failure.to_string();
+    assert!(message.contains("has had no answer for"), "{message}");
+}
+
+#[test]
+fn a_protocol_with_quorums_is_available() {
+    let campaign = Campaign::new().seeds(10).available_within(DEADLINE);
+    campaign.run::<super::abd::Abd>().assert();
+}
+
+#[test]
+fn availability_without_a_majority_to_spare_is_not_a_pass() {
+    let campaign = Campaign::new().members(2).seeds(2).faults([Fault::Kill]);
+    let checked = campaign.available_within(DEADLINE).run::<Replica>();
+    let failure = checked.failure.unwrap();
+    assert_eq!(failure.verdict, Verdict::Vacuous);
+    assert!(failure.to_string().contains("availability was not tested"));
 }

@@ -32,21 +32,20 @@ pub(super) fn draw(
     // to kind, so that each adds different spares.
     let mut last_spare = u64::from(cluster.nodes);
     for &kind in kinds {
-        let mut generator = FaultGenerator {
-            rng: SimRng::new(seed, &format!("plan/faults/{}", kind.name())),
-            nodes: u64::from(cluster.nodes),
-            machines: u64::from(cluster.nodes + cluster.spares),
-            last_spare,
-            focus,
-            victims: Vec::new(),
-            planned: Vec::new(),
-        };
+        let rng = SimRng::new(seed, &format!("plan/faults/{}", kind.name()));
+        let mut generator = FaultGenerator::new(rng, cluster, focus);
+        generator.last_spare = last_spare;
         generator.plan_series(kind, gap, cluster);
         last_spare = generator.last_spare;
         planned.extend(generator.planned);
     }
+    numbered(planned, cluster.duration_ms)
+}
+
+/// The steps for these actions, sorted by time.
+pub(super) fn numbered(mut planned: Vec<(u64, Action)>, duration_ms: u64) -> Vec<Step> {
     // Some faults have several steps, and the later ones may come after the end of the faults.
-    planned.retain(|(at_ms, _)| *at_ms < cluster.duration_ms);
+    planned.retain(|(at_ms, _)| *at_ms < duration_ms);
     planned.sort_by_key(|(at_ms, _)| *at_ms);
     (1..)
         .zip(planned)
@@ -80,7 +79,7 @@ impl FaultGenerator {
 
     /// Most of these methods are in `crashes.rs`, `disks.rs`, `members.rs` and `partitions.rs`.
     /// `WORK` and `RARE` list the file operations at which a power cut may come.
-    fn plan_fault(&mut self, kind: Kind, at_ms: u64) {
+    pub(super) fn plan_fault(&mut self, kind: Kind, at_ms: u64) {
         match kind {
             Kind::Partition => self.partition(at_ms),
             Kind::Crash => self.single_crash(at_ms, WORK),

@@ -5,7 +5,7 @@
 use afterimage_engine::NodeId;
 
 use super::ratio;
-use crate::plan::{Action, Target};
+use crate::plan::{Action, Cluster, Target};
 use crate::rng::SimRng;
 
 pub(super) struct FaultGenerator {
@@ -40,6 +40,18 @@ pub(super) enum Focus {
 }
 
 impl FaultGenerator {
+    pub(super) fn new(rng: SimRng, cluster: &Cluster, focus: Focus) -> Self {
+        FaultGenerator {
+            rng,
+            nodes: u64::from(cluster.nodes),
+            machines: u64::from(cluster.nodes + cluster.spares),
+            last_spare: u64::from(cluster.nodes),
+            focus,
+            victims: Vec::new(),
+            planned: Vec::new(),
+        }
+    }
+
     pub(super) fn push(&mut self, at_ms: u64, action: Action) {
         self.planned.push((at_ms, action));
     }

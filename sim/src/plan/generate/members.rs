@@ -100,7 +100,7 @@ impl FaultGenerator {
         self.ask(at_ms, Ask::Remove, target);
     }
 
-    fn ask(&mut self, at_ms: u64, ask: Ask, target: Target) {
+    pub(super) fn ask(&mut self, at_ms: u64, ask: Ask, target: Target) {
         let action = Action::Ask {
             ask,
             target,

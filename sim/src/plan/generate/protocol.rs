@@ -1,13 +1,18 @@
 //! Generates the plans for a user's protocol, with the kinds of faults that the user has chosen.
 
-use super::generator::Focus;
+use super::generator::{FaultGenerator, Focus};
 use super::kind::{self, Kind};
 use super::{draw_plan, faults, ratio, rivals};
+use crate::plan::words::HOUR_MS;
 use crate::plan::{Action, Plan, Step};
-use crate::rng::Ratio;
+use crate::rng::{Ratio, SimRng};
 
 /// The seeds that are multiples of this have the steps of `rivals.rs`.
 const RIVALS_EVERY: u64 = 4;
+/// Lasting faults are drawn until all are of the chosen kinds, but there may be no such kind.
+const LASTING_DRAWS_MAX: usize = 100;
+/// By this time after the usual faults, the last of them has ended and the lasting ones have begun.
+const SETTLE_MS: u64 = 6000;
 
 /// A kind of fault that a [`Campaign`](crate::Campaign) can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -49,7 +54,7 @@ impl Fault {
     fn of(action: &Action) -> Option<Fault> {
         Some(match action {
             Action::Kill { .. } => Fault::Kill,
-            Action::Partition { .. } => Fault::Partition,
+            Action::Partition { .. } | Action::Lose { .. } => Fault::Partition,
             Action::Crash { .. } => Fault::PowerCut,
             Action::Fail { trigger, .. } if trigger.fault.is_latent() => return None,
             Action::Fail { .. } | Action::Evict { .. } => Fault::IoError,
@@ -107,6 +112,32 @@ pub(crate) fn generate_with(
         rivals::draw_leaderless(&mut plan, chosen);
     }
     plan
+}
+
+/// In every other seed, a minority gets faults that never end, after the usual ones. The run then
+/// goes on for long enough that the deadline can pass.
+pub(crate) fn add_lasting_faults(plan: &mut Plan, chosen: &[Fault], deadline_ms: u64) {
+    if plan.seed.is_multiple_of(2) {
+        return;
+    }
+    let rng = SimRng::new(plan.seed, "plan/lasting");
+    let mut generator = FaultGenerator::new(rng, &plan.cluster, Focus::None);
+    let at_ms = plan.cluster.duration_ms;
+    let is_chosen =
+        |(_, action): &(u64, Action)| Fault::of(action).is_some_and(|of| chosen.contains(&of));
+    for _ in 0..LASTING_DRAWS_MAX {
+        generator.lasting_faults(at_ms);
+        if generator.planned.iter().all(is_chosen) {
+            break;
+        }
+        generator.planned.clear();
+    }
+    plan.cluster.duration_ms = (at_ms + SETTLE_MS + 3 * deadline_ms).min(HOUR_MS);
+    let last_id = plan.steps.iter().map(|step| step.id).max().unwrap_or(0);
+    for step in faults::numbered(generator.planned, plan.cluster.duration_ms) {
+        let id = last_id + step.id;
+        plan.steps.push(Step { id, ..step });
+    }
 }
 
 fn draw_series(plan: &mut Plan, chosen: &[Fault]) {

@@ -1,0 +1,151 @@
+//! Whole runs of written plans: the rules of the checker against those of the engine.
+
+use super::CHECKED;
+use crate::mutants;
+use crate::report::RunReport;
+use crate::run::{Detail, RunOptions, run_fresh};
+use crate::verdict::{Invariant, Verdict};
+
+fn run(steps: &str, bug: Option<&str>) -> RunReport {
+    let plan = format!("plan 1\nscenario raft-3\n{steps}").parse().unwrap();
+    let mutant = bug.map(|name| mutants::find(name).unwrap());
+    run_fresh(&plan, RunOptions::with_mutant(mutant).traced(Detail::Story))
+}
+
+fn passes(steps: &str) -> RunReport {
+    let report = run(steps, None);
+    assert_eq!(
+        report.verdict,
+        Verdict::Pass,
+        "{steps}: {:?}",
+        report.violation
+    );
+    report
+}
+
+/// The plan passes, and fails with the bug. Returns the explanation.
+#[cfg(feature = "mutants")]
+fn fails_only_with(bug: &str, steps: &str) -> String {
+    passes(steps);
+    let report = run(steps, Some(bug));
+    assert_eq!(
+        report.verdict,
+        Verdict::Fail(Invariant::Converges),
+        "{steps}"
+    );
+    let story = report.walkthrough.as_ref().unwrap().story(&report).unwrap();
+    format!("{} {}", story.finding, story.reason)
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_leader_with_a_bad_disk_is_named() {
+    for (fault, sickness) in [
+        ("full leader bytes=0", "which has a full disk"),
+        ("slow leader factor=1000000", "which has a slow disk"),
+    ] {
+        let steps = format!("cluster duration_ms=8000\ns1 @1000 {fault} for=15000");
+        let text = fails_only_with("stalled-leader-stays", &steps);
+        for part in [
+            "has had no answer for 3",
+            "a majority, have been healthy and linked since",
+            sickness,
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_leader_that_only_the_stalled_hear_gives_way() {
+    // n1 leads with n2, whose disk is full, and n3. n3, n4 and n5 could serve.
+    let steps = "cluster nodes=5 duration_ms=9000\ns1 @1000 transfer n1\n\
+                 s2 @2000 full n2 bytes=0 for=9000\n\
+                 s3 @2000 lose n1 to=n4,n5 kind=* for=9000";
+    let text = fails_only_with("stuck-leader-stays", steps);
+    assert!(text.contains("n3, n4 and n5, a majority"), "{text}");
+    assert!(
+        text.contains("n1, which has no working link with n4 and n5"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_leader_stays_if_nobody_could_do_better() {
+    // Reads go on, which an election would end: no vote can be written.
+    for others in ["n2", "n1"] {
+        let report = passes(&format!(
+            "cluster duration_ms=8000\nworkload readers=1\ns1 @1000 transfer n1\n\
+             s2 @2000 full {others} bytes=0 for=9000\ns3 @2000 full n3 bytes=0 for=9000\n\
+             s4 @2000 full n2 bytes=0 for=9000"
+        ));
+        let before = passes("cluster duration_ms=2000\ns1 @1000 transfer n1");
+        assert_eq!(
+            report.activity.elections, before.activity.elections,
+            "{others}"
+        );
+    }
+}
+
+#[test]
+fn without_a_healthy_majority_nothing_is_demanded() {
+    for second in [
+        "kill n2 down=9000",
+        "full n2 bytes=0 for=9000",
+        "slow n2 factor=1000000 for=9000",
+        "pause n2 for=7000",
+        "lose n2 to=n3 kind=*",
+        "partition n3 for=9000 flap=40",
+    ] {
+        let steps = "cluster duration_ms=8000\ns1 @1000 kill n1 down=9000";
+        let report = passes(&format!("{steps}\ns2 @1000 {second}"));
+        assert!(report.watermarks[CHECKED] < 100, "{second}");
+    }
+}
+
+#[test]
+fn the_report_says_for_how_long_a_majority_was_checked() {
+    let report = passes("cluster duration_ms=8000\ns1 @1000 kill n1 down=5000");
+    assert!((4000..=5000).contains(&report.watermarks[CHECKED]));
+}
+
+#[test]
+fn a_hung_disk_works_again_when_its_fault_ends() {
+    let alone = "cluster nodes=1 duration_ms=3000";
+    let hung = passes(&format!("{alone}\ns1 @1000 slow n1 factor=1000000 for=500"));
+    let healthy = passes(&format!("{alone}\ns1 @1000 slow n1 factor=2 for=1"));
+    let (hung, healthy) = (hung.activity.client_ops, healthy.activity.client_ops);
+    assert!(
+        hung < healthy && hung > healthy * 3 / 4,
+        "{hung} of {healthy}"
+    );
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn the_removal_of_a_live_voter_beside_a_dead_one_is_refused() {
+    let steps = "cluster duration_ms=6000\ns1 @500 transfer n1\ns2 @1000 kill n2 down=9000\n\
+                 s3 @3000 remove n3";
+    let text = fails_only_with("live-voter-removed", steps);
+    assert!(
+        text.starts_with("The leader n1 makes n1 and n2 the voters"),
+        "{text}"
+    );
+    let right = passes(&steps.replace("remove n3", "remove n2"));
+    assert_eq!(right.faults["member-remove"], 1);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn a_removed_member_is_told_even_if_it_was_away() {
+    for away in ["", "\ns3 @900 kill n3 down=2000"] {
+        let steps =
+            format!("cluster duration_ms=9000\ns1 @500 transfer n1\ns2 @1500 remove n3{away}");
+        let text = fails_only_with("removed-never-told", &steps);
+        assert!(
+            text.starts_with("n3 is no member, and has campaigned"),
+            "{text}"
+        );
+    }
+}

@@ -1,0 +1,69 @@
+//! The key-value state machine, with calls that take simulated time.
+
+use std::cell::Cell;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use afterimage_engine::Index;
+use afterimage_engine::node::StateMachine;
+use afterimage_engine::store::SnapshotSource;
+
+use crate::kv::Kv;
+
+/// Freezing the state takes as long as this many commands: several election timeouts.
+const SNAPSHOT_COMMANDS: u64 = 30;
+
+thread_local! {
+    static SPENT_US: Cell<u64> = const { Cell::new(0) };
+}
+
+/// The time that state machines have taken on this thread since the last call.
+pub(crate) fn take_machine_us() -> u64 {
+    SPENT_US.take()
+}
+
+/// Clones share the state, so that it can be looked at while the node has lent it.
+#[derive(Clone)]
+pub(super) struct TimedKv {
+    kv: Arc<Mutex<Kv>>,
+    apply_us: u64,
+}
+
+impl TimedKv {
+    pub fn new(apply_us: u64) -> Self {
+        TimedKv {
+            kv: Arc::new(Mutex::new(Kv::new())),
+            apply_us,
+        }
+    }
+
+    pub fn kv(&self) -> MutexGuard<'_, Kv> {
+        self.kv.lock().expect("a panic ends the run")
+    }
+
+    fn spend(&self, commands: u64) {
+        SPENT_US.set(SPENT_US.get() + commands * self.apply_us);
+    }
+}
+
+impl StateMachine for TimedKv {
+    fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8> {
+        self.spend(1);
+        self.kv().apply(index, command)
+    }
+    fn query(&self, request: &[u8]) -> Vec<u8> {
+        self.kv().query(request)
+    }
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        self.spend(SNAPSHOT_COMMANDS);
+        self.kv().snapshot()
+    }
+    fn reset(&mut self) {
+        self.kv().reset();
+    }
+    fn restore(&mut self, piece: &[u8]) {
+        self.kv().restore(piece);
+    }
+    fn restored(&mut self) -> Result<(), String> {
+        self.kv().restored()
+    }
+}
