@@ -17,6 +17,7 @@ use super::{Node, NodeConfig, StateMachine};
 pub struct NodeBuilder {
     pub(super) config: NodeConfig,
     pub(super) backlog_max: Option<u64>,
+    pub(super) keeps_serving: bool,
 }
 
 impl NodeBuilder {
@@ -25,6 +26,7 @@ impl NodeBuilder {
         NodeBuilder {
             config,
             backlog_max: None,
+            keeps_serving: false,
         }
     }
 
@@ -35,6 +37,20 @@ impl NodeBuilder {
     /// ones only as fast as it applies them. An entry counts once more for each 16 KiB of its data.
     pub fn lend_machine(mut self, backlog_max: u64) -> Self {
         self.backlog_max = rule!(MachinesRunOutsideTheNode).then_some(backlog_max);
+        self
+    }
+
+    /// Switches on the rules by which a healthy majority keeps serving. Nodes with and without them
+    /// work together.
+    ///
+    /// - A leader whose disk is full or hangs, or whose entries reach no majority, gives way.
+    /// - The bytes in flight to a follower follow its link. A piece of a snapshot may then have up
+    ///   to 4 MiB, or a chunk if that is larger.
+    /// - The log after a snapshot is kept while a follower receives the snapshot.
+    /// - A learner can be promoted once it is less than an election timeout behind.
+    /// - A removed member is told so: the node also sends messages to servers that are no members.
+    pub fn keep_serving(mut self) -> Self {
+        self.keeps_serving = true;
         self
     }
 

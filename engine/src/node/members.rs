@@ -5,7 +5,7 @@
 use crate::error::Result;
 use crate::ids::{Index, NodeId, Term};
 use crate::membership::Membership;
-use crate::raft::{Change, Refused};
+use crate::raft::{Change, MajorityAtRisk, Refused};
 
 use super::{Node, StateMachine};
 
@@ -19,6 +19,18 @@ impl<S: StateMachine> Node<S> {
         let answer = self.raft.change_membership(change, now_ms, &self.store)?;
         self.drain()?; // carries out what Raft has decided
         Ok(answer)
+    }
+
+    /// Refuses the removal of a voter if no majority of the others would be working: answering this
+    /// leader, and keeping up with it. Call this just before [`Node::change_membership`], which
+    /// would accept the removal. A member that died within the last three heartbeats still counts.
+    pub fn check_removal(&self, id: NodeId) -> Result<(), MajorityAtRisk> {
+        self.raft.check_removal(id)
+    }
+
+    /// Whether this node knows that it is no longer a member.
+    pub fn is_removed(&self) -> bool {
+        self.raft.is_removed()
     }
 
     /// Hands the leadership to `to`. Commands are refused until `to` leads, or for an election

@@ -116,6 +116,8 @@ pub struct Node<S> {
     saved_index: Index,
     receiving: Receiving,
     transfers: Transfers,
+    /// What the store was last told to keep for followers that are catching up.
+    retained_from: Option<Index>,
     clients: Clients,
     outputs: Vec<Output>,
 }
@@ -156,6 +158,9 @@ impl<S: StateMachine> Node<S> {
         } else {
             Receiving::Nothing
         };
+        if settings.keeps_serving {
+            raft.keep_serving(settings.config.store.chunk_bytes);
+        }
         let mut node = Node {
             tasks: store.tasks(),
             raft,
@@ -167,6 +172,7 @@ impl<S: StateMachine> Node<S> {
             save_delay_ticks: 0,
             receiving,
             transfers: Transfers::default(),
+            retained_from: None,
             clients: Clients::default(),
             outputs: Vec::new(),
             settings,
@@ -186,6 +192,7 @@ impl<S: StateMachine> Node<S> {
                 self.receiving.tick();
                 self.save_delay_ticks = self.save_delay_ticks.saturating_sub(1);
                 self.raft.tick(&self.store, self.host.env.random())?;
+                self.retain_log();
             }
             Input::Message(message) => {
                 if let Some(message) = self.admit(message) {
@@ -324,6 +331,11 @@ impl<S: StateMachine> Node<S> {
     /// its state is incomplete. Panics while it is [lent](Node::lend_machine).
     pub fn machine(&self) -> &S {
         self.replica.get().machine()
+    }
+    /// Whether a write has been waiting for the disk, which is full or hangs, for two election
+    /// timeouts.
+    pub fn is_disk_stalled(&self) -> bool {
+        self.raft.is_stalled()
     }
     pub fn term(&self) -> Term {
         self.raft.term()

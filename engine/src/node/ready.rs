@@ -92,9 +92,9 @@ impl<S: StateMachine> Node<S> {
         self.outputs
             .extend(ready.messages.drain(..).map(Output::Send));
         for read in ready.snapshot_reads.drain(..) {
-            let message = self
-                .transfers
-                .read(&self.store, self.settings.config.raft.id, &read)?;
+            let (id, bytes) = (self.settings.config.raft.id, self.raft.piece_bytes(read.to));
+            let message = self.transfers.read(&self.store, id, &read, bytes)?;
+            self.retain_log();
             self.outputs.push(Output::Send(message));
         }
         for read in ready.reads.drain(..) {

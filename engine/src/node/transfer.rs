@@ -8,6 +8,19 @@ use crate::raft::message::Body;
 use crate::raft::{Message, SnapshotRead};
 use crate::store::{SnapshotReader, Store};
 
+use super::{Node, StateMachine};
+
+impl<S: StateMachine> Node<S> {
+    /// Keeps the cleaner from purging what a follower needs after its snapshot.
+    pub(super) fn retain_log(&mut self) {
+        let needed_from = self.raft.needed_from();
+        if needed_from != self.retained_from {
+            self.retained_from = needed_from;
+            self.store.retain_from(needed_from);
+        }
+    }
+}
+
 /// The snapshots that followers are reading. Each follower's snapshot is kept open, so that a
 /// newer one does not make the follower start again. There is at most one per member.
 #[derive(Debug, Default)]
@@ -22,9 +35,16 @@ struct Transfer {
 }
 
 impl Transfers {
-    /// Builds the `Snapshot` message that the Raft core asked for, with one chunk of data. If the
-    /// requested snapshot is no longer available, starts the current one from offset 0.
-    pub fn read(&mut self, store: &Store, from: NodeId, read: &SnapshotRead) -> Result<Message> {
+    /// Builds the `Snapshot` message that the Raft core asked for, with `bytes` of data, or else
+    /// one chunk. If the requested snapshot is no longer available, starts the current one from
+    /// offset 0.
+    pub fn read(
+        &mut self,
+        store: &Store,
+        from: NodeId,
+        read: &SnapshotRead,
+        bytes: Option<usize>,
+    ) -> Result<Message> {
         let held = self
             .open
             .remove(&read.to)
@@ -40,7 +60,13 @@ impl Transfers {
         let can_resume =
             reader.meta().last_index == read.last_index && read.offset <= reader.data_len();
         let offset = if can_resume { read.offset } else { 0 };
-        let data = reader.read(offset)?;
+        let mut data = reader.read(offset)?;
+        if let Some(bytes) = bytes {
+            while data.len() < bytes && offset + (data.len() as u64) < reader.data_len() {
+                data.extend(reader.read(offset + data.len() as u64)?);
+            }
+            data.truncate(bytes);
+        }
         let body = Body::Snapshot {
             meta: reader.meta().clone(),
             offset,

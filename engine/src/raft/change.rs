@@ -19,9 +19,9 @@
 //!   {1,2,3,4,5}, and leader 2 to {1,2,3}. Then 1 leads again with the votes of {1,5,4}, and
 //!   contradicts what 2 has decided with {2,3}. (Ongaro's mail "bug in single-server membership
 //!   changes" of 2015.)
-//! * A new server is a learner first, and votes only once it has everything that is committed.
-//!   Otherwise a quorum that needs it would have to wait for it (4.2.1). Learners change no
-//!   quorum, but they are added by the same kind of change.
+//! * A new server is a learner first, and votes only once it has caught up. Otherwise a quorum
+//!   that needs it would have to wait for it (4.2.1). Learners change no quorum, but they are
+//!   added by the same kind of change.
 //! * A member that is asked for a vote decides only by the candidate's log. It votes even for a
 //!   candidate that is not in its own membership, and even if it is not a voter itself: the log
 //!   entry that changes this may still be on its way (4.1; etcd #8501). The candidate counts only
@@ -29,11 +29,13 @@
 //! * A leader that removes itself continues to lead, without counting itself, until that change
 //!   is committed (4.2.2). A server whose removal is not committed may still have the only log
 //!   that can win, so it still campaigns.
-//! * A removed server does not learn of its removal, and campaigns in vain: members that hear
-//!   from a leader ignore it, and a pre-vote raises no member's term (4.2.3).
+//! * A removed server that does not learn of its removal campaigns in vain: members that hear
+//!   from a leader ignore it, and a pre-vote raises no member's term (4.2.3). With the rules of
+//!   `serving.rs`, the leader tells it.
+
+use std::collections::BTreeMap;
 
 use super::core::{Raft, State};
-use super::progress::Progress;
 use super::quorum;
 use super::{Body, LogView, NotLeader};
 use crate::entry::EntryKind;
@@ -107,6 +109,10 @@ impl Raft {
             Ok(next) => next,
             Err(refused) => return Ok(Err(refused)),
         };
+        // A server that is added again may have been told of its removal until now.
+        if let (Change::AddLearner(id), State::Leader(leader)) = (change, &mut self.state) {
+            leader.progress.remove(&id);
+        }
         let data = encode_membership(&next).into();
         let index = self.append_own(EntryKind::Membership, data, timestamp_ms, log)?;
         self.replicate_to_members(index.next());
@@ -162,8 +168,12 @@ impl Raft {
         Ok(next)
     }
 
-    /// Whether all committed entries are durable on member `id`.
+    /// Whether all committed entries are durable on member `id`. Under load that is never true of
+    /// a distant member, so the rules of `serving.rs` only ask that it keeps up.
     fn has_caught_up(&self, id: NodeId) -> bool {
+        if self.serving.is_some() && rule!(LearnersThatKeepUpArePromoted) {
+            return self.keeps_up(id);
+        }
         let State::Leader(leader) = &self.state else {
             return false;
         };
@@ -173,15 +183,18 @@ impl Raft {
 
     /// Makes the leader replicate to the new members. Added ones start at `next_index`.
     pub(super) fn replicate_to_members(&mut self, next_index: Index) {
-        let others: Vec<NodeId> = quorum::others(self.members.current(), self.config.id).collect();
+        let others = quorum::others(self.members.current(), self.config.id);
+        let mut others: BTreeMap<_, _> = others
+            .map(|id| (id, self.new_progress(next_index)))
+            .collect();
+        let tells_removed = self.tells_removed();
         let State::Leader(leader) = &mut self.state else {
             unreachable!("it has just proposed");
         };
-        leader.progress.retain(|id, _| others.contains(id));
-        for id in others {
-            let progress = leader.progress.entry(id);
-            progress.or_insert_with(|| Progress::new(next_index));
-        }
+        leader
+            .progress
+            .retain(|id, _| others.remove(id).is_some() || tells_removed);
+        leader.progress.extend(others);
     }
 
     /// A leader that has removed itself steps down once that is committed. The voter with the

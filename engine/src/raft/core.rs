@@ -12,6 +12,7 @@ use std::mem;
 use super::durability::Durability;
 use super::leader::Leader;
 use super::members::Members;
+use super::serving::Serving;
 use super::transfer::Receiving;
 use super::view::View;
 use super::{Body, Config, LogView, Message, Ready};
@@ -53,6 +54,10 @@ pub struct Raft {
     /// The leader's snapshot, while it arrives.
     pub(super) receiving: Option<Receiving>,
     pub(super) timer: Timer,
+    /// Set if the rules of `serving.rs` apply.
+    pub(super) serving: Option<Serving>,
+    /// Ticks until this node may campaign again, after it has resigned.
+    pub(super) abstain_ticks: u64,
     /// The content of the next `Ready`.
     pub(super) pending: Box<Ready>,
     /// An empty `Ready`, to replace `pending` with.
@@ -129,6 +134,8 @@ impl Raft {
                 timeout_ticks: 0,
                 entropy,
             },
+            serving: None,
+            abstain_ticks: 0,
             pending: Box::default(),
             spare: None,
             held: Vec::new(),
@@ -157,8 +164,11 @@ impl Raft {
     pub fn tick(&mut self, log: &dyn LogView, entropy: u64) -> Result<()> {
         self.timer.entropy = entropy;
         self.timer.elapsed_ticks = self.timer.elapsed_ticks.saturating_add(1);
+        self.durability.tick();
+        self.abstain_ticks = self.abstain_ticks.saturating_sub(1);
         if self.is_leader() {
             self.tick_leader();
+            self.tick_serving(log);
         } else if self.timer.elapsed_ticks >= self.timer.timeout_ticks && self.may_campaign() {
             self.start_pre_vote(log)?;
         }
@@ -440,7 +450,7 @@ impl Raft {
     }
 
     /// Tells the observer about this node's role, if it has changed.
-    pub(super) fn report_role(&mut self, why: Why) {
+    pub(super) fn report_role(&mut self, why: impl Into<Option<Why>>) {
         let (term, role, leader) = (self.term(), self.role(), self.leader);
         if self.reported_role != (term, role, leader) {
             self.reported_role = (term, role, leader);
@@ -448,7 +458,7 @@ impl Raft {
                 term,
                 role,
                 leader,
-                why: Some(why),
+                why: why.into(),
             });
         }
     }

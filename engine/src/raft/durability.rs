@@ -13,10 +13,18 @@ pub(super) struct Durability {
     persisted_seq: u64,
     /// The batch that carries the current hard state; `next_seq` if no batch does yet.
     hard_state_seq: u64,
-    /// For each batch being written: its number, and the highest index of the *current* log that it
-    /// will make durable.
-    in_flight: VecDeque<(u64, Index)>,
+    in_flight: VecDeque<Batch>,
     durable_index: Index,
+    ticks: u64,
+}
+
+/// A batch that is being written.
+#[derive(Debug)]
+struct Batch {
+    seq: u64,
+    /// The highest index of the *current* log that it will make durable.
+    last: Index,
+    submitted_tick: u64,
 }
 
 impl Durability {
@@ -27,7 +35,18 @@ impl Durability {
             hard_state_seq: 0,
             in_flight: VecDeque::new(),
             durable_index,
+            ticks: 0,
         }
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.ticks += 1;
+    }
+
+    /// For how long the oldest batch has been in flight.
+    pub(super) fn waited_ticks(&self) -> u64 {
+        let oldest = self.in_flight.front();
+        oldest.map_or(0, |batch| self.ticks - batch.submitted_tick)
     }
 
     pub(super) fn durable_index(&self) -> Index {
@@ -54,8 +73,8 @@ impl Durability {
     pub(super) fn truncate_suffix(&mut self, from: Index) {
         let kept = from.prev();
         self.durable_index = self.durable_index.min(kept);
-        for (_, last) in &mut self.in_flight {
-            *last = (*last).min(kept);
+        for batch in &mut self.in_flight {
+            batch.last = batch.last.min(kept);
         }
     }
 
@@ -63,7 +82,11 @@ impl Durability {
     pub(super) fn submit(&mut self, last: Index) -> u64 {
         let seq = self.next_seq;
         self.next_seq += 1;
-        self.in_flight.push_back((seq, last));
+        self.in_flight.push_back(Batch {
+            seq,
+            last,
+            submitted_tick: self.ticks,
+        });
         seq
     }
 
@@ -74,8 +97,8 @@ impl Durability {
             "batch {seq} is not in flight"
         );
         self.persisted_seq = seq;
-        while let Some((_, last)) = self.in_flight.pop_front_if(|(batch, _)| *batch <= seq) {
-            self.durable_index = self.durable_index.max(last);
+        while let Some(batch) = self.in_flight.pop_front_if(|batch| batch.seq <= seq) {
+            self.durable_index = self.durable_index.max(batch.last);
         }
     }
 

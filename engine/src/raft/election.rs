@@ -26,6 +26,7 @@ impl Raft {
             && !self.is_finishing_install()
             // If the disk is slower than the timeout, elections would raise the term for nothing.
             && self.durability.hard_state_waits_for().is_none()
+            && !self.abstains()
     }
 
     /// Whether this node is a voter, or one whose removal may still be undone: its log may be the
@@ -84,7 +85,8 @@ impl Raft {
         assert!(self.durability.hard_state_waits_for().is_none());
         let next_index = self.view(log).last_index().next();
         let others = quorum::others(self.membership(), self.config.id);
-        self.state = State::Leader(Leader::new(next_index, others));
+        let progress = others.map(|id| (id, self.new_progress(next_index)));
+        self.state = State::Leader(Leader::new(next_index, progress.collect()));
         self.leader = Some(self.config.id);
         self.reset_timer();
         self.report_role(Why::Majority);
@@ -95,7 +97,12 @@ impl Raft {
     }
 
     /// Enters `term` if it is newer, and follows its `leader` if known.
-    pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>, why: Why) {
+    pub(super) fn become_follower(
+        &mut self,
+        term: Term,
+        leader: Option<NodeId>,
+        why: impl Into<Option<Why>>,
+    ) {
         assert!(term >= self.term());
         if let State::Leader(old) = mem::replace(&mut self.state, State::Follower) {
             self.pending.failed_reads.extend(old.reads.fail());
@@ -193,6 +200,7 @@ impl Raft {
         log: &dyn LogView,
     ) -> Result<()> {
         if self.is_in_lease() {
+            self.tell_if_removed(from, term, log);
             return Ok(());
         }
         if term > self.term() && self.is_up_to_date(last_index, last_term, log)? {

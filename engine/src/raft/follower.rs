@@ -41,7 +41,7 @@ impl Raft {
             self.view(log).last_index()
         };
         self.commit_to(leader_commit.min(commit_limit), log)?;
-        if last_new <= self.acknowledgeable_index() {
+        if last_new <= self.acknowledgeable_index() || self.answers_early() {
             self.acknowledge(from);
         }
         // Otherwise it is acknowledged once it is durable: see `acknowledge_progress`.

@@ -11,6 +11,7 @@ use super::handover::Handover;
 use super::progress::Progress;
 use super::quorum;
 use super::reads::Reads;
+use super::serving::Pace;
 use super::view::View;
 use super::{Body, LogView, Message, SnapshotRead};
 use crate::entry::{Entry, EntryKind};
@@ -23,24 +24,26 @@ use crate::sometimes::sometimes;
 /// The state that only a leader has. It is dropped when the leadership ends.
 #[derive(Debug)]
 pub(super) struct Leader {
-    /// All members except the leader itself.
+    /// All members except the leader itself, and removed ones that are being told so.
     pub(super) progress: BTreeMap<NodeId, Progress>,
     pub(super) reads: Reads,
     /// The index of the leader's first entry. Once that is committed, the leader knows the commit
     /// index.
     pub(super) first_own_index: Index,
     pub(super) handover: Option<Handover>,
+    pub(super) pace: Pace,
     heartbeat_elapsed_ticks: u32,
     heartbeat_is_due: bool,
 }
 
 impl Leader {
-    pub(super) fn new(next_index: Index, others: impl Iterator<Item = NodeId>) -> Self {
+    pub(super) fn new(next_index: Index, progress: BTreeMap<NodeId, Progress>) -> Self {
         Leader {
-            progress: others.map(|id| (id, Progress::new(next_index))).collect(),
+            progress,
             reads: Reads::default(),
             first_own_index: next_index,
             handover: None,
+            pace: Pace::default(),
             heartbeat_elapsed_ticks: 0,
             heartbeat_is_due: true,
         }
@@ -55,7 +58,7 @@ impl State {
             return None;
         };
         let progress = leader.progress.get_mut(&member)?;
-        progress.was_heard = true;
+        progress.heard();
         Some(progress)
     }
 }
@@ -192,7 +195,7 @@ impl Raft {
                 });
             }
             while progress.append_is_due(last_index, self.config.inflight_max) {
-                let bytes_max = self.config.append_bytes_max;
+                let bytes_max = progress.append_bytes(self.config.append_bytes_max);
                 // Probes (appends that look for where the logs match) carry entries too. They are
                 // empty if a test breaks this rule of `follower.rs`, or that bug would not show.
                 let with_entries = progress.has_room(self.config.inflight_max)
@@ -256,6 +259,7 @@ impl Raft {
         let Some(progress) = self.state.heard_from(from) else {
             return Ok(());
         };
+        progress.answered();
         if progress.rejection_is_current(prev_index) {
             // The follower's log can match at most up to `hint_index`, where it has `hint_term`. So
             // the leader's entries of higher terms can't match either, and are skipped.

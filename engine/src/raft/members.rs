@@ -55,6 +55,11 @@ impl Members {
         self.by_index.values().nth_back(1)
     }
 
+    /// Those of the snapshot and the log.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Membership> {
+        self.by_index.values()
+    }
+
     /// The membership in effect at `index`. Panics if that one was forgotten after a snapshot.
     pub(super) fn at(&self, index: Index) -> &Membership {
         let upto = self.by_index.range(..=index).next_back();

@@ -6,6 +6,7 @@
 //! must be written. Persistence is asynchronous: the host continues to call the core while a
 //! batch is being written, and reports each batch with [`Raft::persisted`], in order.
 
+mod catch_up;
 mod change;
 mod check;
 mod config;
@@ -20,13 +21,16 @@ pub mod message;
 mod progress;
 mod quorum;
 mod reads;
+mod serving;
 mod transfer;
 mod view;
+mod window;
 
 pub use self::change::{Change, Refused};
 pub use self::check::InvalidMessage;
 pub use self::config::Config;
 pub use self::core::{NotLeader, Raft};
+pub use self::serving::MajorityAtRisk;
 pub use message::{Body, Message};
 
 use crate::entry::{Entry, HardState, SnapshotMeta};

@@ -3,8 +3,11 @@
 
 use std::collections::VecDeque;
 
+use super::catch_up::CatchUp;
+use super::window::{Stamp, Window};
 use crate::entry::Entry;
 use crate::ids::Index;
+use crate::rule::rule;
 
 #[derive(Debug)]
 pub(super) struct Progress {
@@ -17,6 +20,22 @@ pub(super) struct Progress {
     pub(super) was_heard: bool,
     /// The newest heartbeat round that the member answered. A quorum of answers confirms reads.
     pub(super) round: u64,
+    /// Since this was created.
+    ticks: u64,
+    heard_tick: u64,
+    /// When the member last answered something other than a heartbeat.
+    answered_tick: u64,
+    /// Both only with the rules of `serving.rs`.
+    window: Option<Window>,
+    catch_up: Option<CatchUp>,
+}
+
+/// An `Append` that was not answered yet.
+#[derive(Debug)]
+struct Unanswered {
+    last: Index,
+    bytes: usize,
+    stamp: Option<Stamp>,
 }
 
 #[derive(Debug)]
@@ -24,12 +43,12 @@ enum Mode {
     /// It is not known up to where the member's log equals the leader's. One `Append` is sent at
     /// a time. The next one follows when it is answered, or when the answer to a heartbeat shows
     /// that it may be lost.
-    Probe { sent: bool },
-    /// `Append`s are pipelined. `inflight` holds the last index of each unanswered one. `nudge`
-    /// forces one more `Append`, even an empty one: if the member rejects it, the leader learns
-    /// that an earlier one was lost.
+    Probe { sent: bool, is_repeat: bool },
+    /// `Append`s are pipelined. `nudge` forces one more `Append`, even an empty one: if the member
+    /// rejects it, the leader learns that an earlier one was lost.
     Replicate {
-        inflight: VecDeque<Index>,
+        inflight: VecDeque<Unanswered>,
+        inflight_bytes: usize,
         nudge: bool,
     },
     /// The entries that the member needs are no longer in the log.
@@ -47,18 +66,62 @@ struct Transfer {
     is_due: bool,
     /// Ticks since the last piece was sent.
     waited_ticks: u32,
+    /// Of the last piece, unless that was sent twice: the answer could then be to either.
+    stamp: Option<Stamp>,
+    is_repeat: bool,
 }
 
 impl Progress {
     /// For the start of a leadership: the first guess is that the member lacks nothing.
-    pub(super) fn new(next_index: Index) -> Self {
+    pub(super) fn new(next_index: Index, window: Option<Window>) -> Self {
         Progress {
             match_index: Index(0),
             next_index,
-            mode: Mode::Probe { sent: false },
+            mode: Mode::Probe {
+                sent: false,
+                is_repeat: false,
+            },
             was_heard: false,
             round: 0,
+            ticks: 0,
+            heard_tick: 0,
+            answered_tick: 0,
+            window,
+            catch_up: None,
         }
+    }
+
+    pub(super) fn heard(&mut self) {
+        self.was_heard = true;
+        self.heard_tick = self.ticks;
+    }
+
+    /// The member has answered an `Append` or a piece of a snapshot.
+    pub(super) fn answered(&mut self) {
+        self.answered_tick = self.ticks;
+    }
+
+    pub(super) fn silent_ticks(&self) -> u64 {
+        self.ticks - self.heard_tick
+    }
+
+    pub(super) fn unanswered_ticks(&self) -> u64 {
+        self.ticks - self.answered_tick
+    }
+
+    pub(super) fn window_bytes(&self) -> Option<usize> {
+        self.window.as_ref().map(Window::bytes)
+    }
+
+    /// The most data of entries in flight.
+    fn inflight_bytes_max(&self) -> usize {
+        let window = self.window_bytes().filter(|_| rule!(AppendsFollowTheLink));
+        window.unwrap_or(usize::MAX)
+    }
+
+    /// The most data in the next `Append`. Two fit into the window, so the link is never idle.
+    pub(super) fn append_bytes(&self, bytes_max: usize) -> usize {
+        bytes_max.min(self.inflight_bytes_max() / 2)
     }
 
     pub(super) fn match_index(&self) -> Index {
@@ -76,9 +139,9 @@ impl Progress {
     /// Whether an `Append` should be sent now, if the leader's log ends at `last`.
     pub(super) fn append_is_due(&self, last: Index, inflight_max: usize) -> bool {
         match &self.mode {
-            Mode::Probe { sent } => !sent,
-            Mode::Replicate { inflight, nudge } => {
-                *nudge || (inflight.len() < inflight_max && self.next_index <= last)
+            Mode::Probe { sent, .. } => !sent,
+            Mode::Replicate { nudge, .. } => {
+                *nudge || (self.next_index <= last && self.has_room(inflight_max))
             }
             Mode::Snapshot(_) => false,
         }
@@ -87,20 +150,39 @@ impl Progress {
     /// Whether the next `Append` may carry entries. With `inflight_max` unanswered, it is empty.
     pub(super) fn has_room(&self, inflight_max: usize) -> bool {
         match &self.mode {
-            Mode::Replicate { inflight, .. } => inflight.len() < inflight_max,
-            Mode::Probe { .. } | Mode::Snapshot(_) => true,
+            Mode::Replicate {
+                inflight,
+                inflight_bytes,
+                ..
+            } => inflight.len() < inflight_max && *inflight_bytes < self.inflight_bytes_max(),
+            // The first probe may only be slow: heartbeats are answered without waiting for a sync.
+            Mode::Probe { is_repeat, .. } => {
+                !(*is_repeat && self.window.is_some() && rule!(ProbesAreRepeatedEmpty))
+            }
+            Mode::Snapshot(_) => true,
         }
     }
 
     /// An `Append` with these entries, from `next_index` on, was sent.
     pub(super) fn append_sent(&mut self, entries: &[Entry]) {
         match &mut self.mode {
-            Mode::Probe { sent } => *sent = true,
-            Mode::Replicate { inflight, nudge } => {
+            Mode::Probe { sent, is_repeat } => (*sent, *is_repeat) = (true, true),
+            Mode::Replicate {
+                inflight,
+                inflight_bytes,
+                nudge,
+            } => {
                 *nudge = false;
                 if let Some(last) = entries.last() {
                     assert_eq!(entries[0].index, self.next_index);
-                    inflight.push_back(last.index);
+                    let bytes = Entry::bytes_of(entries);
+                    *inflight_bytes += bytes;
+                    let stamp = |window: &Window| window.stamp(self.ticks, *inflight_bytes);
+                    inflight.push_back(Unanswered {
+                        last: last.index,
+                        bytes,
+                        stamp: self.window.as_ref().map(stamp),
+                    });
                     self.next_index = last.index.next();
                 }
             }
@@ -111,12 +193,22 @@ impl Progress {
     /// The member has everything up to `match_index`. Late and repeated messages are harmless,
     /// because within a term this index only rises.
     pub(super) fn accepted(&mut self, match_index: Index) {
+        self.answered();
         self.match_index = self.match_index.max(match_index);
         self.next_index = self.next_index.max(self.match_index.next());
         match &mut self.mode {
             Mode::Probe { .. } => self.replicate(),
-            Mode::Replicate { inflight, .. } => {
-                inflight.retain(|last| *last > self.match_index);
+            Mode::Replicate {
+                inflight,
+                inflight_bytes,
+                ..
+            } => {
+                while let Some(sent) = inflight.pop_front_if(|sent| sent.last <= self.match_index) {
+                    *inflight_bytes -= sent.bytes;
+                    if let (Some(window), Some(stamp)) = (&mut self.window, sent.stamp) {
+                        window.answered(stamp, self.ticks);
+                    }
+                }
             }
             // The caller knows whether the log can continue from there.
             Mode::Snapshot(_) => {}
@@ -128,6 +220,7 @@ impl Progress {
         self.next_index = self.match_index.next();
         self.mode = Mode::Replicate {
             inflight: VecDeque::new(),
+            inflight_bytes: 0,
             nudge: false,
         };
     }
@@ -147,18 +240,21 @@ impl Progress {
         assert!(self.rejection_is_current(prev_index));
         // Go back at least one entry, whatever `guess` is, but never into entries that match.
         self.next_index = guess.next().min(prev_index).max(self.match_index.next());
-        self.mode = Mode::Probe { sent: false };
+        self.mode = Mode::Probe {
+            sent: false,
+            is_repeat: false,
+        };
     }
 
     /// The member is alive. Messages that were sent before and not answered may be lost.
     pub(super) fn heartbeat_answered(&mut self, round: u64, retry_ticks: u32) {
         self.round = self.round.max(round);
         match &mut self.mode {
-            Mode::Probe { sent } => *sent = false,
+            Mode::Probe { sent, .. } => *sent = false,
             Mode::Replicate { nudge, .. } => *nudge = self.match_index.next() < self.next_index,
             Mode::Snapshot(transfer) => {
                 if transfer.waited_ticks >= retry_ticks {
-                    transfer.is_due = true;
+                    (transfer.is_due, transfer.is_repeat) = (true, true);
                 }
             }
         }
@@ -181,21 +277,33 @@ impl Progress {
             offset: 0,
             is_due: true,
             waited_ticks: 0,
+            stamp: None,
+            is_repeat: false,
         });
+        self.catch_up = self.window.is_some().then(|| CatchUp::new(self.ticks));
     }
 
     /// The member asks for a piece of a snapshot. The offset may go backwards, because a member
     /// that has restarted may have lost earlier pieces.
     pub(super) fn piece_wanted(&mut self, last_index: Index, offset: u64) {
+        self.answered();
         let Mode::Snapshot(transfer) = &mut self.mode else {
             return;
         };
         // The same request again is taken for a duplicate. If it is not one, the piece is sent
         // again later.
         if (transfer.last_index, transfer.offset) != (last_index, offset) {
+            if let (Some(window), Some(stamp)) = (&mut self.window, transfer.stamp.take())
+                && offset > transfer.offset
+            {
+                window.answered(stamp, self.ticks);
+            }
+            if let Some(catch_up) = &mut self.catch_up {
+                catch_up.wants(offset, self.ticks);
+            }
             transfer.last_index = last_index;
             transfer.offset = offset;
-            transfer.is_due = true;
+            (transfer.is_due, transfer.is_repeat) = (true, false);
         }
     }
 
@@ -205,13 +313,49 @@ impl Progress {
             Mode::Snapshot(transfer) if transfer.is_due => {
                 transfer.is_due = false;
                 transfer.waited_ticks = 0;
+                if let Some(window) = &mut self.window {
+                    if transfer.is_repeat {
+                        window.timed_out();
+                    }
+                    let stamp = window.stamp(self.ticks, window.bytes());
+                    transfer.stamp = (!transfer.is_repeat).then_some(stamp);
+                }
                 Some((transfer.last_index, transfer.offset))
             }
             _ => None,
         }
     }
 
+    /// Stops keeping the log for a member that has `recent_commit`, or will never have it.
+    pub(super) fn review_catch_up(
+        &mut self,
+        recent_commit: Index,
+        last: Index,
+        election_ticks: u32,
+    ) {
+        let is_transfer = self.is_transfer();
+        self.catch_up.take_if(|catch_up| {
+            if !is_transfer {
+                catch_up.replicates(self.match_index, last, self.ticks);
+            }
+            // Up to `next_index`, the entries are on their way.
+            let is_done =
+                !is_transfer && self.match_index >= recent_commit && self.next_index > last;
+            is_done || catch_up.is_hopeless(self.ticks, election_ticks)
+        });
+    }
+
+    /// The first entry that the member needs while it catches up: the one whose term precedes
+    /// its next `Append`. 0 until it has said which snapshot it is reading.
+    pub(super) fn needed_from(&self) -> Option<Index> {
+        self.catch_up.as_ref().map(|_| match &self.mode {
+            Mode::Snapshot(transfer) => transfer.last_index,
+            _ => self.match_index,
+        })
+    }
+
     pub(super) fn tick(&mut self) {
+        self.ticks += 1;
         if let Mode::Snapshot(transfer) = &mut self.mode {
             transfer.waited_ticks = transfer.waited_ticks.saturating_add(1);
         }

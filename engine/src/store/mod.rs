@@ -313,7 +313,6 @@ impl Store {
     /// Keeps the entries from `from` on, even if the snapshot covers them and the trail is
     /// shorter, until the next call. Unlike a reader's, they are purged if the disk is short of
     /// space.
-    #[allow(dead_code, reason = "for a leader whose followers catch up")]
     pub(crate) fn retain_from(&self, from: Option<Index>) {
         self.shared.state().retained = from;
     }

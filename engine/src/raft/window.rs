@@ -1,0 +1,155 @@
+//! Decides how many bytes a leader has in flight to one member: enough to fill a long link, and
+//! few enough that heartbeats do not wait behind them on a thin one.
+//!
+//! The signal is delay, as in TCP Vegas: an answer that takes longer than the quickest one so far
+//! has waited in a queue.
+
+use super::Config;
+
+/// The window starts at this part of the largest message, and shrinks to this part at most.
+const INITIAL_DIVISOR: usize = 4;
+const MIN_DIVISOR: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct Window {
+    bytes: usize,
+    bytes_min: usize,
+    bytes_max: usize,
+    election_ticks: u64,
+    /// The quickest answer so far.
+    base_ticks: u64,
+    /// Counts the changes of `bytes`. Only what was sent since the last one can judge it.
+    generation: u64,
+}
+
+/// What was true when a message was sent.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stamp {
+    tick: u64,
+    generation: u64,
+    /// The bytes in flight, with this message.
+    bytes: usize,
+}
+
+impl Window {
+    /// It can grow to all that the settings allow in flight, or to a chunk of a snapshot.
+    pub(super) fn new(config: &Config, chunk_bytes: usize) -> Self {
+        let pipeline_bytes = config.append_bytes_max.saturating_mul(config.inflight_max);
+        let message_bytes = config.append_bytes_max.max(chunk_bytes);
+        Window {
+            bytes: message_bytes.div_ceil(INITIAL_DIVISOR).max(1),
+            bytes_min: message_bytes.div_ceil(MIN_DIVISOR).max(1),
+            bytes_max: pipeline_bytes.max(message_bytes).max(1),
+            election_ticks: config.election_ticks.into(),
+            base_ticks: u64::MAX,
+            generation: 0,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn stamp(&self, tick: u64, bytes: usize) -> Stamp {
+        Stamp {
+            tick,
+            generation: self.generation,
+            bytes,
+        }
+    }
+
+    pub(super) fn answered(&mut self, sent: Stamp, tick: u64) {
+        let took_ticks = tick - sent.tick;
+        self.base_ticks = self.base_ticks.min(took_ticks);
+        if sent.generation != self.generation {
+            return;
+        }
+        let queued_ticks = took_ticks - self.base_ticks;
+        if queued_ticks > self.election_ticks / 2 {
+            if self.bytes == self.bytes_min {
+                // So little can't have filled a queue: the link or the disk has become slower.
+                self.base_ticks = took_ticks;
+            }
+            self.resize(self.bytes.min(sent.bytes) / 2);
+        } else if queued_ticks <= self.election_ticks / 4
+            // However long the link is, an answer must come before its message is given up.
+            && (queued_ticks == 0 || took_ticks < self.election_ticks)
+            && sent.bytes >= self.bytes / 2
+        {
+            self.resize(self.bytes.saturating_mul(2));
+        }
+    }
+
+    /// A message got no answer in time, and is sent again.
+    pub(super) fn timed_out(&mut self) {
+        self.resize(self.bytes / 2);
+    }
+
+    fn resize(&mut self, bytes: usize) {
+        self.bytes = bytes.clamp(self.bytes_min, self.bytes_max);
+        self.generation += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    /// Sends a full window `rounds` times over a link, and returns the ticks of the last round.
+    fn settle(window: &mut Window, rounds: u32, latency_ticks: u64, bytes_per_tick: usize) -> u64 {
+        let mut took_ticks = 0;
+        for _ in 0..rounds {
+            took_ticks = latency_ticks + (window.bytes() / bytes_per_tick) as u64;
+            window.answered(window.stamp(0, window.bytes()), took_ticks);
+        }
+        took_ticks
+    }
+
+    fn window() -> Window {
+        let config = Config {
+            election_ticks: 20,
+            ..Config::default()
+        };
+        Window::new(&config, 256 << 10)
+    }
+
+    #[test]
+    fn it_fills_a_long_link() {
+        for latency_ticks in [0, 8, 30] {
+            let mut window = window();
+            settle(&mut window, 6, latency_ticks, 100 * MIB);
+            assert_eq!(window.bytes(), 16 * MIB, "{latency_ticks}");
+        }
+    }
+
+    #[test]
+    fn it_follows_a_link_that_becomes_thin_and_wide_again() {
+        let mut window = window();
+        settle(&mut window, 10, 1, 100 * MIB);
+        let took_ticks = settle(&mut window, 10, 1, MIB / 20);
+        assert!((5..=11).contains(&took_ticks), "{took_ticks}");
+        settle(&mut window, 10, 1, 100 * MIB);
+        assert_eq!(window.bytes(), 16 * MIB);
+    }
+
+    #[test]
+    fn it_recovers_when_the_latency_has_risen_for_good() {
+        let mut window = window();
+        settle(&mut window, 10, 1, 100 * MIB);
+        settle(&mut window, 25, 15, 100 * MIB);
+        assert_eq!(window.bytes(), 16 * MIB);
+    }
+
+    #[test]
+    fn it_grows_only_if_it_was_used_and_once_per_round_trip() {
+        let mut window = window();
+        window.answered(window.stamp(0, 100), 0);
+        assert_eq!(window.bytes(), MIB / 4);
+        let full = window.stamp(0, MIB / 4);
+        window.answered(full, 0);
+        window.answered(full, 0);
+        assert_eq!(window.bytes(), MIB / 2);
+    }
+}
