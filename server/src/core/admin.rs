@@ -67,6 +67,14 @@ impl Core {
     }
 
     pub(super) fn remove(&mut self, id: NodeId, caller: Caller) -> Result<()> {
+        if let Err(risk) = self.node.check_removal(id) {
+            let _ = caller.send(if risk.lagging.is_empty() {
+                Answer::Refused(risk.to_string())
+            } else {
+                Answer::Busy(risk.to_string())
+            });
+            return Ok(());
+        }
         self.change(Change::Remove(id), !self.is_member(id), caller)
     }
 

@@ -10,6 +10,7 @@ use afterimage_engine::node::{Input, Node, Output, Reply, Request, RequestKind};
 use afterimage_engine::raft::Message;
 use afterimage_engine::{Result, Term};
 use tokio::sync::{mpsc, oneshot};
+use tracing::{info, warn};
 
 use self::admin::Pending;
 use crate::call::{Answer, Call, READ_CLIENT, Session};
@@ -37,6 +38,9 @@ pub struct Core {
     /// The term in which this server led at the last `flush`.
     leading: Option<Term>,
     ticks: u64,
+    /// As of the last tick.
+    was_stalled: bool,
+    was_removed: bool,
 }
 
 impl Core {
@@ -55,6 +59,8 @@ impl Core {
             },
             leading: None,
             ticks: 0,
+            was_stalled: false,
+            was_removed: false,
         }
     }
 
@@ -77,7 +83,34 @@ impl Core {
             self.links
                 .retain(self.node.membership(), self.node.leader());
         }
-        self.node.handle(Input::Tick)
+        self.node.handle(Input::Tick)?;
+        self.notice_changes();
+        Ok(())
+    }
+
+    /// Acts on the changes that no event of the engine shows.
+    fn notice_changes(&mut self) {
+        let node = self.shared.config.id.0;
+        let is_stalled = self.node.is_disk_stalled();
+        self.shared.inbox.set_log_stalled(is_stalled);
+        match (
+            std::mem::replace(&mut self.was_stalled, is_stalled),
+            is_stalled,
+        ) {
+            (false, true) => warn!(
+                node,
+                "a write has waited for two election timeouts: the disk is full or hangs"
+            ),
+            (true, false) => info!(node, "the disk works again"),
+            _ => {}
+        }
+        let is_removed = self.node.is_removed();
+        if !std::mem::replace(&mut self.was_removed, is_removed) && is_removed {
+            warn!(
+                node,
+                "this server was removed from the cluster, and can be shut down"
+            );
+        }
     }
 
     fn message(&mut self, message: Message, refuse: &mpsc::Sender<String>) -> Result<()> {
@@ -196,8 +229,8 @@ impl Core {
             applied_index: self.node.applied_index(),
             snapshot_index: store.snapshot_index,
             is_disk_full: store.is_stalled,
-            is_disk_stalled: false,
-            is_removed: false,
+            is_disk_stalled: self.node.is_disk_stalled(),
+            is_removed: self.node.is_removed(),
             metrics: self.shared.counters.read(),
         }
     }

@@ -1,6 +1,7 @@
 //! The bounded queues into the threads. A sender waits while one is full, and with it its socket.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use afterimage_engine::raft::{Body, Message};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -59,6 +60,7 @@ pub struct Inbox {
     log: Sender,
     control: Sender,
     lanes: Arc<Lanes>,
+    is_log_stalled: AtomicBool,
 }
 
 /// The receiving ends. They are closed when this is dropped.
@@ -89,12 +91,19 @@ impl Inbox {
             log: to_log,
             control: to_control,
             lanes: lanes.clone(),
+            is_log_stalled: AtomicBool::new(false),
         };
         (inbox, Queues(lanes))
     }
 
+    /// While the log's thread hangs in a sync, its work goes to the other queue. Clients are then
+    /// sent on to the new leader, and a full queue does not block the heartbeats on its socket.
+    pub fn set_log_stalled(&self, is_stalled: bool) {
+        self.is_log_stalled.store(is_stalled, Ordering::Relaxed);
+    }
+
     pub async fn send(&self, work: Work) -> Result<(), Error> {
-        let to = if work.needs_sync() {
+        let to = if work.needs_sync() && !self.is_log_stalled.load(Ordering::Relaxed) {
             &self.log
         } else {
             &self.control

@@ -93,6 +93,7 @@ fn open_node(
     };
     let machine = Machine::new(machine, shared.addresses.clone());
     let (node, report) = NodeBuilder::new(config.for_node(&identity.founders))
+        .keep_serving()
         .lend_machine(config.backlog_max)
         .open(host, dir, machine)
         .run()?;

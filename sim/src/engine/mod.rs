@@ -9,7 +9,7 @@ use std::path::Path;
 
 use afterimage_engine::job::yield_now;
 use afterimage_engine::node::{self, Loan, Node, NodeBuilder, NodeConfig, Task};
-use afterimage_engine::raft::{self, Message};
+use afterimage_engine::raft::{self, Change, Message};
 use afterimage_engine::store::{Options, Store};
 use afterimage_engine::{Host, Membership, Step};
 
@@ -87,6 +87,9 @@ impl Member for Engine {
     async fn open(start: Start) -> Result<Self, Error> {
         let mut builder = NodeBuilder::new(config(&start));
         let setup = Setup::current();
+        if setup.keeps_serving {
+            builder = builder.keep_serving();
+        }
         if let Some(backlog_max) = setup.backlog_max {
             builder = builder.lend_machine(backlog_max);
         }
@@ -150,6 +153,13 @@ impl Member for Engine {
     }
 
     fn operate(&mut self, ask: Operate, out: &mut Out<Message>) -> Result<Option<Answer>, Error> {
+        // `Refused` has no variant for this. Without an answer, the operator asks again.
+        if let Operate::Change(Change::Remove(id)) = ask
+            && Setup::current().keeps_serving
+            && self.node.check_removal(id).is_err()
+        {
+            return Ok(None);
+        }
         let answer = match ask {
             Operate::Change(change) => self.node.change_membership(change)?.map(Some),
             Operate::Transfer(to) => self.node.transfer_leadership(to)?.map(|()| None),

@@ -4,5 +4,112 @@
 use afterimage_engine::__private::LaterRule;
 
 use super::MutantInfo;
+use crate::plan::generate::SERVING;
 
-pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[];
+pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
+    (
+        LaterRule::MachinesRunOutsideTheNode,
+        in_serving(
+            "applies-inside-the-node",
+            "heartbeats and votes wait while the state machine works",
+            "role",
+            29,
+        ),
+    ),
+    (
+        LaterRule::StalledLeadersHandOver,
+        in_serving(
+            "stalled-leader-stays",
+            "a leader whose disk is full or hangs goes on leading, and answers nobody",
+            "durable",
+            1,
+        ),
+    ),
+    (
+        LaterRule::StuckLeadersStepDown,
+        in_serving(
+            "stuck-leader-stays",
+            "a leader whose entries reach no majority keeps the others from electing one",
+            "role leader",
+            57,
+        ),
+    ),
+    (
+        LaterRule::PiecesFollowTheLink,
+        in_serving(
+            "one-chunk-a-round-trip",
+            "a snapshot is sent one chunk per round trip, however long the link is",
+            "durable",
+            10,
+        ),
+    ),
+    (
+        LaterRule::LogsAreKeptForCatchingUp,
+        in_serving(
+            "purged-during-transfer",
+            "the log after a snapshot is purged while a follower receives that snapshot",
+            "installed",
+            38,
+        ),
+    ),
+    (
+        LaterRule::ProbesAreRepeatedEmpty,
+        in_serving(
+            "probe-repeated-whole",
+            "each answer to a heartbeat repeats a probe with all its entries",
+            "durable",
+            0,
+        ),
+    ),
+    (
+        LaterRule::AppendsFollowTheLink,
+        in_serving(
+            "thin-link-flooded",
+            "more entries are sent than a thin link can queue, and then sent again",
+            "durable",
+            23,
+        ),
+    ),
+    (
+        LaterRule::LearnersThatKeepUpArePromoted,
+        in_serving(
+            "promotion-needs-no-lag",
+            "a learner is promoted only at a moment when it has every committed entry",
+            "durable",
+            35,
+        ),
+    ),
+    (
+        LaterRule::ChangesKeepAWorkingMajority,
+        in_serving(
+            "live-voter-removed",
+            "a live voter is removed although the majority then needs a dead one",
+            "role leader",
+            13,
+        ),
+    ),
+    (
+        LaterRule::RemovedMembersAreTold,
+        in_serving(
+            "removed-never-told",
+            "a removed member never learns of its removal, and campaigns forever",
+            "durable",
+            54,
+        ),
+    ),
+];
+
+const fn in_serving(
+    name: &'static str,
+    what: &'static str,
+    cause: &'static str,
+    seeds: u64,
+) -> MutantInfo {
+    MutantInfo {
+        source: "this engine",
+        cause,
+        scenario: SERVING,
+        seeds,
+        ..MutantInfo::of_member(name, what)
+    }
+}
