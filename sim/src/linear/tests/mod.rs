@@ -4,6 +4,7 @@
 mod brute;
 mod generate;
 mod known;
+mod numbers;
 mod parse;
 mod properties;
 mod read;

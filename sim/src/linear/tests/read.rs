@@ -236,7 +236,7 @@ fn what_is_not_understood_is_refused() {
         (("write", "1", "fail", "2"), "another `value`"),
         (("write", "1", "done", "1"), "not invoke, ok, fail or info"),
         (
-            ("write", "99999999999999999999", "ok", "nil"),
+            ("write", "0x99999999999999999999", "ok", "nil"),
             "exceeds 64 bits",
         ),
     ] {
