@@ -17,6 +17,7 @@ mod explain;
 mod history;
 mod lines;
 mod lookahead;
+mod numbers;
 mod parse;
 mod problem;
 mod read;

@@ -4,10 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use serde_json::{Number, Value};
 
 use super::Unit;
 use super::history::{Call, Done, History, Model, Operation};
+use super::numbers::{Numbers, is_integer};
+use super::read::Syntax;
 
 /// A line that is not part of a valid history, and why.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -70,11 +72,11 @@ impl History {
     /// Reads JSON lines. Empty lines are skipped, and unknown fields are ignored.
     /// [`HistoryFile::read`](super::HistoryFile::read) reads Jepsen's other forms too.
     pub fn parse(text: &str, model: Model) -> Result<Self, InputError> {
-        let mut reader = Reader::new(model);
+        let mut reader = Reader::new(model, Numbers::default());
         for (line, text) in (1..).zip(text.lines()) {
             let text = text.trim_start_matches('\u{feff}');
             if !text.trim().is_empty() {
-                serde_json::from_str(text)
+                serde_json::from_str(&reader.numbers.extract(text, Syntax::Json))
                     .map_err(|error| Wrong::NotJson(error.to_string()))
                     .and_then(|entry| reader.entry(line, entry))
                     .map_err(|wrong| InputError { line, wrong })?;
@@ -92,6 +94,8 @@ pub(super) struct Reader {
     /// Keys, and the values of `kv`, are kept as bare text.
     keys: Spellings,
     values: Spellings,
+    /// What the numbers in the entries stand for.
+    numbers: Numbers,
     pub nemesis_entries: usize,
 }
 
@@ -109,10 +113,15 @@ struct Open {
 struct Spellings(BTreeMap<String, bool>);
 
 impl Spellings {
-    fn text(&mut self, field: &'static str, value: &Value) -> Result<String, Wrong> {
+    fn text(
+        &mut self,
+        field: &'static str,
+        value: &Value,
+        numbers: &Numbers,
+    ) -> Result<String, Wrong> {
         let text = match value {
             Value::String(text) => text.clone(),
-            Value::Number(number) => numeral(number),
+            Value::Number(number) => numeral(field, number, numbers)?,
             Value::Null if field == "value" => String::new(),
             _ => return Err(bad_field(field, value, "a string or a number")),
         };
@@ -132,13 +141,14 @@ impl Spellings {
 type Object = serde_json::Map<String, Value>;
 
 impl Reader {
-    pub fn new(model: Model) -> Self {
+    pub fn new(model: Model, numbers: Numbers) -> Self {
         Reader {
             model,
             operations: Vec::new(),
             open: BTreeMap::new(),
             keys: Spellings::default(),
             values: Spellings::default(),
+            numbers,
             nemesis_entries: 0,
         }
     }
@@ -153,10 +163,22 @@ impl Reader {
 
     /// `line` must be higher than that of the previous entry.
     pub fn entry(&mut self, line: usize, entry: Value) -> Result<(), Wrong> {
+        self.add(line, entry).map_err(|mut wrong| {
+            if let Wrong::Field { got, .. } = &mut wrong {
+                *got = self.numbers.restore(got);
+                if got.chars().count() > 40 {
+                    *got = got.chars().take(40).collect::<String>() + "...";
+                }
+            }
+            wrong
+        })
+    }
+
+    fn add(&mut self, line: usize, entry: Value) -> Result<(), Wrong> {
         let Value::Object(event) = entry else {
             return Err(Wrong::NotAnObject);
         };
-        let process = process(&event)?;
+        let process = process(&event, &self.numbers)?;
         let types = "invoke, ok, fail or info";
         let done = match name_of(&event, "type", types)? {
             "invoke" => None,
@@ -199,7 +221,9 @@ impl Reader {
         let keyed_pair = value.and_then(pair).filter(is_keyed);
         let (key, value) = keyed_pair.map_or((key, value), |(k, v)| (Some(k), Some(v)));
         let call = self.call(f, value)?;
-        let key = key.map(|key| self.keys.text("key", key)).transpose()?;
+        let key = key
+            .map(|key| self.keys.text("key", key, &self.numbers))
+            .transpose()?;
         let others_have_keys = self.operations.first().map(|first| first.key.is_some());
         match (&key, others_have_keys) {
             (Some(_), Some(false)) => return Err(Wrong::KeyOfRegister),
@@ -257,7 +281,9 @@ impl Reader {
                 None => {}
             }
         }
-        if let Some(key) = key.map(|key| self.keys.text("key", key)).transpose()?
+        if let Some(key) = key
+            .map(|key| self.keys.text("key", key, &self.numbers))
+            .transpose()?
             && began.key.as_ref() != Some(&key)
         {
             return Err(differs("key", key, began.key.as_deref().unwrap_or("none")));
@@ -326,20 +352,20 @@ impl Reader {
 
     fn value(&mut self, value: &Value) -> Result<String, Wrong> {
         match self.model {
-            Model::Register => register_value(value),
-            Model::Kv => self.values.text("value", value),
+            Model::Register => register_value(value, &self.numbers),
+            Model::Kv => self.values.text("value", value, &self.numbers),
         }
     }
 }
 
 /// The value as a register holds it.
-pub(super) fn register_value(value: &Value) -> Result<String, Wrong> {
+pub(super) fn register_value(value: &Value, numbers: &Numbers) -> Result<String, Wrong> {
     match value {
         Value::Array(_) | Value::Object(_) => {
             let expected = "null, a number, a string or a boolean";
             Err(bad_field("value", value, expected))
         }
-        Value::Number(number) => Ok(numeral(number)),
+        Value::Number(number) => numeral("value", number, numbers),
         _ => Ok(value.to_string()),
     }
 }
@@ -355,13 +381,14 @@ fn pair(value: &Value) -> Option<(&Value, &Value)> {
     }
 }
 
-fn process(event: &Object) -> Result<String, Wrong> {
-    match event.get("process") {
-        None => Err(Wrong::Missing("process")),
-        Some(Value::Number(number)) if !number.is_f64() => Ok(number.to_string()),
-        Some(name @ Value::String(_)) => Ok(name.to_string()),
-        Some(other) => Err(bad_field("process", other, "an integer or a string")),
-    }
+fn process(event: &Object, numbers: &Numbers) -> Result<String, Wrong> {
+    let process = event.get("process").ok_or(Wrong::Missing("process"))?;
+    let name = match process {
+        Value::Number(number) => numbers.numeral(number).filter(|text| is_integer(text)),
+        Value::String(_) => Some(process.to_string()),
+        _ => None,
+    };
+    name.ok_or_else(|| bad_field("process", process, "an integer or a string"))
 }
 
 /// A field that is a string or a keyword, without the keyword's colon.
@@ -377,25 +404,20 @@ fn name_of<'a>(
     }
 }
 
-/// Normalises a number, so that `1` and `1.0` compare as equal.
-fn numeral(number: &serde_json::Number) -> String {
-    const EXACT: f64 = 9_007_199_254_740_992.0; // 2^53
-    match number.as_f64() {
-        Some(float) if number.is_f64() && float.fract() == 0.0 && float.abs() < EXACT => {
-            (float as i64).to_string()
-        }
-        _ => number.to_string(),
-    }
+/// The one spelling of a number, so that `1` and `1.0` compare as equal.
+fn numeral(field: &'static str, number: &Number, numbers: &Numbers) -> Result<String, Wrong> {
+    numbers.numeral(number).ok_or_else(|| Wrong::Field {
+        field,
+        got: "out of range".to_owned(),
+        expected: "a number whose exponent fits in 64 bits",
+    })
 }
 
+/// [`Reader::entry`] puts the numbers back into `got`, and shortens it.
 fn bad_field(field: &'static str, got: &Value, expected: &'static str) -> Wrong {
-    let mut got = got.to_string();
-    if got.chars().count() > 40 {
-        got = got.chars().take(40).collect::<String>() + "...";
-    }
     Wrong::Field {
         field,
-        got,
+        got: got.to_string(),
         expected,
     }
 }

@@ -3,7 +3,9 @@
 use serde_json::Value;
 
 use super::history::Model;
+use super::numbers::Numbers;
 use super::parse::register_value;
+use super::read::Syntax;
 
 /// How [`check_with`](super::check_with) interprets a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,9 +35,10 @@ impl Semantics {
     /// Lets each register start with this value instead of null. `None` if `json` is not null, a
     /// number, a string or a boolean. The model `kv` is not affected.
     pub fn with_initial_register(self, json: &str) -> Option<Self> {
-        let value: Value = serde_json::from_str(json).ok()?;
+        let mut numbers = Numbers::default();
+        let value: Value = serde_json::from_str(&numbers.extract(json, Syntax::Json)).ok()?;
         Some(Semantics {
-            initial_register: Some(register_value(&value).ok()?),
+            initial_register: Some(register_value(&value, &numbers).ok()?),
             ..self
         })
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use clojure_reader::edn::{self, Edn};
 use clojure_reader::error::{Code, Error};
-use serde_json::{Map, Number, Value, json};
+use serde_json::{Map, Value, json};
 
 use super::ReadError;
 
@@ -58,9 +58,8 @@ impl EdnReader {
             Edn::Nil => Value::Null,
             Edn::Bool(truth) => (*truth).into(),
             Edn::Int(number) => (*number).into(),
-            Edn::Double(number) => {
-                Number::from_f64(number.0).map_or_else(|| opaque("infinity"), Value::Number)
-            }
+            // `Numbers` has replaced each decimal that it can keep exactly.
+            Edn::Double(_) => opaque("number out of range"),
             Edn::Str(text) if text.starts_with([':', '#']) => self.text(text.to_string(), true)?,
             Edn::Str(text) => text.as_ref().into(),
             Edn::Key(name) => self.text(format!(":{name}"), false)?,
@@ -123,7 +122,9 @@ fn not_edn(error: Error) -> ReadError {
         Code::UnexpectedEOF => return ReadError::in_line(1, "not EDN: a form is incomplete"),
         Code::UnmatchedDelimiter(bracket) => &format!("unmatched `{bracket}`"),
         Code::HashMapDuplicateKey | Code::SetDuplicateKey => "a duplicate key",
-        Code::InvalidNumber | Code::InvalidRadix(_) => "a number is invalid or exceeds 64 bits",
+        Code::InvalidNumber | Code::InvalidRadix(_) => {
+            "a number is invalid, or has a radix and exceeds 64 bits"
+        }
         Code::InvalidEscape => r#"an escape other than \t, \r, \n, \\ and \""#,
         _ => "an invalid character, keyword or tag",
     };

@@ -7,7 +7,8 @@
 use serde_json::{Value, json};
 
 use super::edn::EdnReader;
-use super::{Entry, ReadError, is_blank};
+use super::{Entry, ReadError, Syntax, is_blank};
+use crate::linear::numbers::{Numbers, is_integer};
 
 const TYPES: [&str; 4] = [":invoke", ":ok", ":fail", ":info"];
 
@@ -15,12 +16,12 @@ const TYPES: [&str; 4] = [":invoke", ":ok", ":fail", ":info"];
 const LOGGERS: [&str; 2] = ["jepsen.util", "jepsen.print"];
 
 /// The entries, and the number of other lines that are not blank.
-pub(super) fn entries(text: &str) -> Result<(Vec<Entry>, usize), ReadError> {
+pub(super) fn entries(text: &str, numbers: &mut Numbers) -> Result<(Vec<Entry>, usize), ReadError> {
     let mut edn = EdnReader::default();
     let (mut entries, mut others) = (Vec::new(), 0);
     let lines = text.lines().flat_map(|line| line.split('\r'));
     for (line, text) in (1..).zip(lines) {
-        match entry(text, &mut edn).map_err(|what| ReadError::in_line(line, what))? {
+        match entry(text, &mut edn, numbers).map_err(|what| ReadError::in_line(line, what))? {
             Some(fields) => entries.push(Entry { line, fields }),
             None => others += usize::from(!text.chars().all(is_blank)),
         }
@@ -33,7 +34,7 @@ pub(super) fn entries(text: &str) -> Result<(Vec<Entry>, usize), ReadError> {
     Ok((entries, others))
 }
 
-fn entry(line: &str, edn: &mut EdnReader) -> Result<Option<Value>, String> {
+fn entry(line: &str, edn: &mut EdnReader, numbers: &mut Numbers) -> Result<Option<Value>, String> {
     let damaged = || "not an operation of the form `PROCESS :TYPE :F VALUE`".to_owned();
     let Some((process, kind, rest)) = find_entry(line) else {
         return if begins_like_entry(line) {
@@ -44,20 +45,21 @@ fn entry(line: &str, edn: &mut EdnReader) -> Result<Option<Value>, String> {
     };
     let (f, rest) = word(rest).ok_or_else(damaged)?;
     // Threads that print at the same time can leave two entries on a line.
-    if find_entry(rest).is_some_and(|(process, ..)| process.parse::<i64>().is_ok()) {
+    if find_entry(rest).is_some_and(|(process, ..)| is_integer(process)) {
         return Err("two operations on one line".to_owned());
     }
     if process == ":nemesis" && kind == ":info" {
         // Its value is arbitrary, and need not be EDN.
         return Ok(Some(json!({"process": process, "type": kind, "f": f})));
     }
-    let process = match process.parse::<i64>() {
-        Ok(number) => Value::from(number),
-        Err(_) if process.starts_with(':') => process.into(),
-        Err(_) => return Err(damaged()),
+    let process = match numbers.integer(process) {
+        Some(number) => Value::from(number),
+        None if process.starts_with(':') => process.into(),
+        None => return Err(damaged()),
     };
     word(rest).ok_or_else(damaged)?;
-    let (value, message) = edn.value(rest).map_err(|error| error.what)?;
+    let rest = numbers.extract(rest, Syntax::Edn);
+    let (value, message) = edn.value(&rest).map_err(|error| error.what)?;
     // Only a tab separates a message from a value that counts: `1 000` must not be read as 1.
     let has_failed = matches!(kind, ":fail" | ":info");
     if !has_failed && !message.starts_with('\t') && word(message).is_some() {
@@ -74,7 +76,7 @@ fn find_entry(text: &str) -> Option<(&str, &str, &str)> {
     loop {
         let (kind, after) = word(rest)?;
         if TYPES.contains(&kind) && !before.ends_with(":type") {
-            let is_number = before.parse::<i64>().is_ok();
+            let is_number = is_integer(before);
             if is_number || word(after).is_some_and(|(f, _)| f.starts_with(':')) {
                 return Some((before, kind, after));
             }
@@ -94,8 +96,7 @@ fn begins_like_entry(line: &str) -> bool {
     };
     word(message).is_some_and(|(first, rest)| {
         let mut next = rest.split_whitespace().take(2);
-        first.parse::<i64>().is_ok()
-            && (word(rest).is_none() || next.any(|word| word.contains(':')))
+        is_integer(first) && (word(rest).is_none() || next.any(|word| word.contains(':')))
     })
 }
 

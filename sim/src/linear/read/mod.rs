@@ -10,8 +10,9 @@ use std::fmt;
 use serde_json::Value;
 
 use super::history::{History, Model, Operation};
+use super::numbers::Numbers;
 use super::parse::Reader;
-use sequence::Syntax;
+pub(super) use sequence::Syntax;
 
 /// A history, and how it relates to the text that it was read from.
 #[derive(Debug, Clone)]
@@ -66,9 +67,13 @@ impl HistoryFile {
     /// # Ok::<(), afterimage_sim::linear::ReadError>(())
     /// ```
     pub fn read(text: &str, model: Model) -> Result<Self, ReadError> {
+        let mut numbers = Numbers::default();
         let (entries, other_lines) = match Syntax::of(text) {
-            Some(syntax) => (sequence::entries(text, syntax)?, 0),
-            None => log::entries(text)?,
+            Some(syntax) => (
+                sequence::entries(&numbers.extract(text, syntax), syntax)?,
+                0,
+            ),
+            None => log::entries(text, &mut numbers)?,
         };
         // Positions serve as time, so no two may be equal.
         let unit = if entries.is_sorted_by(|a, b| a.line < b.line) {
@@ -76,7 +81,7 @@ impl HistoryFile {
         } else {
             Unit::Entry
         };
-        let mut reader = Reader::new(model);
+        let mut reader = Reader::new(model, numbers);
         let mut position = 0;
         for entry in entries {
             position = match unit {

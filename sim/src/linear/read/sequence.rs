@@ -7,7 +7,7 @@ use super::edn::{self, EdnReader};
 use super::{Entry, ReadError, is_blank};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Syntax {
+pub(in crate::linear) enum Syntax {
     Json,
     Edn,
 }
