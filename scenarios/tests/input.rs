@@ -35,7 +35,129 @@ fn every_command_takes_a_byte_order_mark() {
         }
     }
     fs::write(shell.path("bad"), b"\n\xe9").unwrap();
+    shell.refuses("merge bad", "line 2: not valid UTF-8");
+    fs::write(shell.path("bad"), b"\n\xe9\0").unwrap();
     shell.refuses("check bad --model kv", "line 2: not valid UTF-8");
+    shell.refuses("replay bad", "not a plan: line 2: not valid UTF-8");
+    fs::write(shell.path("bad"), b"\xff\xfe\0\0p\0\0\0").unwrap();
+    shell.refuses("replay bad", "UTF-32");
+}
+
+fn latin_1(text: &str) -> Vec<u8> {
+    text.chars().map(|c| u8::try_from(c).unwrap()).collect()
+}
+
+/// The text in other encodings, and with other line ends.
+fn variants(text: &str) -> [Vec<u8>; 7] {
+    [
+        latin_1(text),
+        ["\u{feff}".as_bytes(), &latin_1(text)].concat(),
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        text.replace('\n', "\r\n").into(),
+        text.replace('\n', "\r").into(),
+        text.trim_end().into(),
+    ]
+}
+
+#[test]
+fn a_plan_gives_the_same_run_however_it_was_saved() {
+    let shell = Shell::new();
+    let plan = format!("# caf\u{e9}\n{PLAN}");
+    let seed_file = format!(
+        "# caf\u{e9}\nabout = 'caf\u{e9}'\nexpect = [{{ verdict = 'pass' }}]\nplan = '''\n{plan}'''\n"
+    );
+    shell.put("in.toml", PLAN);
+    let digest = shell.json("replay in.toml", 0)["digest"].clone();
+    for bytes in [plan, seed_file].iter().flat_map(|text| variants(text)) {
+        fs::write(shell.path("in.toml"), bytes).unwrap();
+        assert_eq!(shell.json("replay in.toml", 0)["digest"], digest);
+        assert_eq!(shell.json("regress .", 0)["passed"], 1);
+        check_error(&shell.run("shrink in.toml"), "nothing to shrink");
+        check_error(&shell.run("keep in.toml"), "nothing to keep");
+    }
+}
+
+#[test]
+fn no_encoding_hides_a_wrong_value() {
+    let shell = Shell::new();
+    let write = "; caf\u{e9}\n{:process 0 :type :invoke :f :write :value \"\u{e9}\"}\n";
+    let read = |seen| {
+        format!(
+            "{{:process 1 :type :invoke :f :read}}\n{{:process 1 :type :ok :f :read :value \"{seen}\"}}"
+        )
+    };
+    for (seen, status) in [('\u{e9}', 0), ('\u{e8}', 1)] {
+        for bytes in variants(&format!("{write}{}", read(seen))) {
+            fs::write(shell.path("in"), bytes).unwrap();
+            shell.text("check in --model register", status);
+        }
+    }
+    // One letter in two encodings is two values.
+    fs::write(
+        shell.path("in"),
+        [latin_1(write), read('\u{e9}').into()].concat(),
+    )
+    .unwrap();
+    shell.text("check in --model register", 1);
+}
+
+#[test]
+fn a_rounded_number_is_a_wrong_value() {
+    let shell = Shell::new();
+    shell.put(
+        "in",
+        r#"{"process":0,"type":"invoke","f":"write","value":18446744073709551617}
+           {"process":1,"type":"invoke","f":"read"}
+           {"process":1,"type":"ok","f":"read","value":18446744073709551618}"#,
+    );
+    let output = shell.text("check in --model register", 1);
+    let note = "18446744073709551618 is not the written 18446744073709551617";
+    assert!(output.contains(note), "{output}");
+}
+
+#[test]
+fn a_plan_without_its_first_line_is_told_so() {
+    let shell = Shell::new();
+    shell.put("in.plan", PLAN.trim_start_matches("plan 1\n"));
+    for line in [
+        "replay in.plan",
+        "shrink in.plan",
+        "keep in.plan",
+        "regress .",
+    ] {
+        shell.refuses(line, "line 1: expected `plan 1`, found `scenario store`");
+    }
+}
+
+#[test]
+fn regress_runs_or_names_each_file() {
+    let shell = Shell::new();
+    fs::create_dir_all(shell.path("seeds/old")).unwrap();
+    for name in [
+        "a.toml",
+        "c.Plan",
+        "d.toml.txt",
+        "e",
+        "README.md",
+        ".gitkeep",
+    ] {
+        shell.put(&format!("seeds/{name}"), PLAN);
+    }
+    let fails = format!("about = ''\nexpect = [{{ verdict = 'vacuous' }}]\nplan = '''\n{PLAN}'''");
+    shell.put("seeds/B.TOML", &fails);
+    let report = shell.json("regress", 1);
+    assert_eq!(report["failures"][0]["file"], "seeds/B.TOML");
+    assert_eq!(
+        report["skipped"],
+        serde_json::json!(["seeds/d.toml.txt", "seeds/e", "seeds/old"])
+    );
+    let output = shell.text("regress", 1);
+    assert!(output.contains("skip seeds/old: a directory"), "{output}");
+    assert!(
+        output.ends_with("3 files: 2 passed, 1 failed; 3 more skipped\n"),
+        "{output}"
+    );
 }
 
 #[test]

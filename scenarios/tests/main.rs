@@ -4,6 +4,7 @@
 mod cli;
 mod docs;
 mod golden;
+mod idle_steps;
 mod input;
 mod log;
 mod machine;

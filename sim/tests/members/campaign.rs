@@ -36,7 +36,7 @@ fn the_number_of_seeds_still_counts_with_a_time_limit() {
 
 #[test]
 fn a_plan_whose_faults_never_happen_does_not_pass() {
-    let replay = |step| {
+    let replay = |step: &str| {
         let plan = format!("plan 1\nscenario pair-2\ncluster nodes=2 duration_ms=300\n{step}");
         verdict(Campaign::new().replay::<Replica>(&plan))
     };
@@ -44,6 +44,8 @@ fn a_plan_whose_faults_never_happen_does_not_pass() {
     assert_eq!(replay(never), Some(Verdict::Vacuous));
     assert_eq!(replay("s1 @200 crash n1 op=* nth=0"), None);
     assert_eq!(replay(""), None);
+    let with_a_kill = format!("{never}\ns2 @100 kill n2 down=10");
+    assert_eq!(replay(&with_a_kill), Some(Verdict::Vacuous));
 }
 
 #[test]

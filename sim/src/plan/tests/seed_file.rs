@@ -68,6 +68,14 @@ fn refusals_of_seed_files() {
          corrupt, uneven, bandwidth",
     );
 
+    for first in ["scenario raft-3", "net loss=1/9", "Plan 1", "plan1", "plan"] {
+        assert_refused(
+            &format!("# why\n{first}\ns1 kill n1"),
+            &format!("line 2: expected `plan 1`, found `{first}`"),
+        );
+    }
+    assert_refused("", "line 1: expected `plan 1`, found nothing");
+
     assert_refused(pass, "line 1: missing field `plan`");
     assert_refused(plan, "line 1: missing field `about`");
     assert_refused(
