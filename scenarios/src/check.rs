@@ -6,7 +6,7 @@ use std::path::Path;
 
 use afterimage_disk::numbers::{plural, seconds};
 use afterimage_sim::linear::{
-    self, Call, Done, Explanation, HistoryFile, Judgement, Model, Semantics,
+    self, Call, Done, Explanation, HistoryFile, Judgement, Model, Operation, Semantics,
 };
 use serde::Serialize;
 
@@ -130,14 +130,14 @@ fn semantics(args: &CheckArgs) -> Result<Semantics, Error> {
 
 /// Reads the whole history; `-` is standard input.
 fn read(path: &Path) -> Result<String, Error> {
-    if path != Path::new("-") {
-        return files::read_text(path);
-    }
     let mut bytes = Vec::new();
-    io::stdin()
-        .read_to_end(&mut bytes)
-        .map_err(Error::io("read", path))?;
-    files::decode(bytes).map_err(|what| Error::in_file(path, what))
+    if path == Path::new("-") {
+        let read = io::stdin().read_to_end(&mut bytes);
+        read.map_err(Error::io("read", path))?;
+    } else {
+        bytes = files::read(path)?;
+    }
+    files::decode_leniently(bytes).map_err(|what| Error::in_file(path, what))
 }
 
 /// Says what the verdict does not rest on.
@@ -182,7 +182,32 @@ fn print(out: &mut Out, input: &HistoryFile, explanation: &Explanation) -> Resul
             "  note      a read of null saw no value; Knossos would let it match any"
         )?;
     }
+    if let Some((seen, written)) = same_as_floats(input, &explanation.last) {
+        writeln!(
+            out,
+            "  note      {seen} is not the written {written}, though both round to one float"
+        )?;
+    }
     Ok(())
+}
+
+/// The number that a read saw, and another one that was written and has the same 64-bit float. The
+/// client or the store may have rounded it.
+fn same_as_floats<'a>(input: &'a HistoryFile, read: &'a Operation) -> Option<(&'a str, &'a str)> {
+    let Call::Read { seen: Some(seen) } = &read.call else {
+        return None;
+    };
+    let float = |text: &str| text.parse::<f64>().ok().filter(|float| float.is_finite());
+    let rounded = float(seen)?;
+    let mut operations = input.history.operations.iter();
+    operations.find_map(|operation| match &operation.call {
+        Call::Write { value } | Call::Cas { to: value, .. }
+            if operation.key == read.key && value != seen && float(value) == Some(rounded) =>
+        {
+            Some((seen.as_str(), value.as_str()))
+        }
+        _ => None,
+    })
 }
 
 fn prefix<'a>(input: &HistoryFile, explanation: &'a Explanation) -> Prefix<'a> {

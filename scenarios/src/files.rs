@@ -30,23 +30,55 @@ pub fn read_text(path: &Path) -> Result<String, Error> {
     decode(read(path)?).map_err(|what| Error::in_file(path, what))
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it. Removes the mark.
+/// Decodes UTF-8, or UTF-16 as PowerShell writes it. Removes a byte order mark.
 pub fn decode(bytes: Vec<u8>) -> Result<String, String> {
     let unit = match bytes[..] {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
+            return Err("it is UTF-32; save it as UTF-8".to_owned());
+        }
+        // Without a mark, the zeros in the first two characters give UTF-16 away.
+        [0xff, 0xfe, ..] | [1..0x80, 0, 1..0x80, 0, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] | [0, 1..0x80, 0, 1..0x80, ..] => u16::from_be_bytes,
         _ => {
-            let mut text = String::from_utf8(bytes).map_err(|error| {
+            return String::from_utf8(bytes).map(unmarked).map_err(|error| {
                 let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
                 let line = valid.split(|byte| *byte == b'\n').count();
                 format!("line {line}: not valid UTF-8")
-            })?;
-            text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
-            return Ok(text);
+            });
         }
     };
-    let (pairs, odd) = bytes[2..].as_chunks();
+    let (pairs, odd) = bytes.as_chunks();
     let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
     let text = String::from_utf16(&units).ok().filter(|_| odd.is_empty());
-    text.ok_or_else(|| "it has the byte order mark of UTF-16, but is not valid UTF-16".to_owned())
+    text.map(unmarked)
+        .ok_or_else(|| "it begins like UTF-16, but is not valid UTF-16".to_owned())
+}
+
+/// Like [`decode`], for the files that people edit and other programs write: these may be Latin-1.
+///
+/// Different bytes never become the same text, which could hide a wrong value in a history. So in
+/// a file that has UTF-8 too, a stray byte becomes a private-use character. So does a byte that is
+/// no visible character in Latin-1.
+pub fn decode_leniently(bytes: Vec<u8>) -> Result<String, String> {
+    const PRIVATE_USE: u32 = 0x10_fe00;
+    let is_8_bit_text = !bytes.contains(&0) && !matches!(bytes[..], [0xfe | 0xff, 0xfe | 0xff, ..]);
+    if !is_8_bit_text || str::from_utf8(&bytes).is_ok() {
+        return decode(bytes);
+    }
+    let is_latin_1 = bytes.utf8_chunks().all(|chunk| chunk.valid().is_ascii());
+    let character = |&byte: &u8| match byte {
+        0xa1.. if is_latin_1 => char::from(byte),
+        _ => char::from_u32(PRIVATE_USE + u32::from(byte)).expect("it is in the last plane"),
+    };
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text += chunk.valid();
+        text.extend(chunk.invalid().iter().map(character));
+    }
+    Ok(unmarked(text))
+}
+
+fn unmarked(mut text: String) -> String {
+    text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
+    text
 }

@@ -111,16 +111,19 @@ impl SeedFile {
     }
 }
 
-/// Whether the text begins with the header of a plan. In a seed file, the key `plan` is followed by
-/// `=`.
+/// Whether the text begins like a plan, even one whose header is missing or misspelt: the parser of
+/// plans has the better error for that. In a seed file, the first word is a key, and `=` follows.
 fn is_bare_plan(text: &str) -> bool {
-    text.lines()
-        .map(str::trim)
-        .find(|line| !line.is_empty() && !line.starts_with('#'))
-        .and_then(|line| line.strip_prefix("plan"))
-        .is_some_and(|rest| {
-            rest.starts_with(char::is_whitespace) && !rest.trim_start().starts_with('=')
-        })
+    let mut lines = text.lines().map(str::trim);
+    let Some(line) = lines.find(|line| !line.is_empty() && !line.starts_with('#')) else {
+        return true;
+    };
+    let before_value = line.split('=').next().unwrap_or_default().trim_end();
+    let is_assignment = line.contains('=') && !before_value.contains(char::is_whitespace);
+    let begins_like_toml = ["[", "about", "expect"]
+        .iter()
+        .any(|start| line.starts_with(start));
+    !is_assignment && !begins_like_toml
 }
 
 fn line_of(text: &str, offset: usize) -> usize {
