@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 
-use crate::shell::{Shell, same_fields};
+use crate::shell::{Shell, root, same_fields};
 
 #[test]
 fn the_shards_of_a_campaign_add_up_to_it() {
@@ -132,6 +132,26 @@ fn an_interrupted_shard_is_status_3_until_it_is_run_again() {
         );
         shell.text("merge 0.json 1.json again.json", 0);
     }
+}
+
+/// Slurm counts only the tasks of the array that was submitted. `.ci/schedulers` has a real Slurm.
+#[test]
+fn the_slurm_template_runs_one_shard_again() {
+    let shell = Shell::new();
+    let output = std::process::Command::new("bash")
+        .arg(root().join("docs/campaigns/slurm.sh"))
+        .env("AFTERIMAGE", env!("CARGO_BIN_EXE_afterimage"))
+        .envs([
+            ("SLURM_ARRAY_TASK_ID", "1"),
+            ("SLURM_ARRAY_TASK_COUNT", "1"),
+        ])
+        .envs([("SHARDS", "8"), ("SEEDS", "2")])
+        .current_dir(shell.path(""))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let report: Value = serde_json::from_str(&shell.read("part-1.json")).unwrap();
+    assert_eq!(report["shard"]["of"], 8);
 }
 
 #[test]
