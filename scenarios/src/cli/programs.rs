@@ -78,8 +78,8 @@ pub struct ExploreArgs {
     pub search: SearchArgs,
     #[command(flatten)]
     pub storage: StorageArgs,
-    /// Without a check, run the command stored in a recording that you did not make
-    /// on this machine
+    /// Run the command stored in a recording that you did not make on this machine.
+    /// It is run with --faults, or without a check
     #[arg(long)]
     pub trust_recording: bool,
     #[command(flatten)]
