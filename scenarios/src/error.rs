@@ -29,7 +29,7 @@ pub enum Error {
     },
     #[error("{}: {what}", .path.display())]
     File { path: PathBuf, what: String },
-    #[error("no *.toml file in {}", .0.display())]
+    #[error("no *.toml or *.plan file in {}", .0.display())]
     NoSeedFiles(PathBuf),
     #[error("the file is a plan for {of}, not for {asked}: remove --scenario")]
     OtherScenario { of: String, asked: String },

@@ -61,7 +61,7 @@ fn scenarios_of_files(args: &[OsString]) -> impl Iterator<Item = String> {
     // The command itself reports what is wrong with its arguments and files.
     let sources: Vec<SeedOrFile> = match cli::seed_argument(args) {
         Some(("regress", dir)) => {
-            let paths = file::paths_in(Path::new(&dir)).unwrap_or_default();
+            let paths = file::list(Path::new(&dir)).unwrap_or_default().seed_files;
             paths.into_iter().map(SeedOrFile::File).collect()
         }
         Some((_, word)) => word.to_string_lossy().parse().into_iter().collect(),

@@ -16,10 +16,11 @@ pub use self::outcome::{Campaigned, Failure};
 use self::outcome::{REPLAY, replay_command};
 use crate::check::available::CHECKED;
 use crate::disk::Profile;
+use crate::idle_steps::{idle_steps, is_hand_written, require_effects};
 use crate::member::{Member, interned};
 use crate::plan::Plan;
 use crate::plan::generate::{Fault, add_lasting_faults, generate_with};
-use crate::runner::{Runner, SeedRun};
+use crate::runner::{Explained, Runner, SeedRun};
 use crate::verdict::Verdict;
 
 /// The number of seeds, unless a number or a time is given.
@@ -181,7 +182,8 @@ impl Campaign {
             let Ok(seed) = seed.parse() else {
                 panic!("{REPLAY}={seed}: the seed must be a decimal number");
             };
-            return self.run_plan(runner, &self.plan::<M>(seed), replay_command(Some(seed)));
+            return self
+                .conclude(runner.explain(&self.plan::<M>(seed), replay_command(Some(seed))));
         }
         let plan_of = |number| {
             let plan = self.plan::<M>(self.first_seed.wrapping_add(number));
@@ -238,17 +240,23 @@ impl Campaign {
     }
 
     /// Runs a single plan instead, for example the smallest one of an earlier failure. It fails
-    /// as vacuous if it has faults and none of them happens.
+    /// as vacuous if it has faults and none of them happens. A hand-written plan does so if one of
+    /// its steps has no effect (see `docs/faults.md`).
     ///
     /// # Panics
     ///
     /// If `plan` can't be parsed, or the protocol does not have the chosen mutant.
     #[track_caller]
     pub fn replay<M: Member>(&self, plan: &str) -> Campaigned {
-        match plan.trim().parse() {
-            Ok(plan) => self.run_plan(self.runner::<M>(), &plan, replay_command(None)),
+        let parsed = match plan.trim().parse() {
+            Ok(parsed) => parsed,
             Err(error) => panic!("invalid plan: {error}"),
+        };
+        let mut explained = self.runner::<M>().explain(&parsed, replay_command(None));
+        if is_hand_written(plan) {
+            require_effects(&mut explained.report);
         }
+        self.conclude(explained)
     }
 
     #[track_caller]
@@ -289,11 +297,17 @@ impl Campaign {
         }
     }
 
-    /// Runs the plan, and prints its whole trace to standard output.
-    fn run_plan(&self, runner: Runner, plan: &Plan, replay: String) -> Campaigned {
-        let explained = runner.explain(plan, replay);
+    /// The result of a single run. Prints its whole trace and its idle steps to standard output.
+    fn conclude(&self, explained: Explained) -> Campaigned {
         let report = &explained.report;
-        print!("{}", report.trace.as_deref().unwrap_or_default());
+        let idle: String = idle_steps(report)
+            .iter()
+            .map(|step| format!("\n{step}"))
+            .collect();
+        println!(
+            "{}{idle}",
+            report.trace.as_deref().unwrap_or_default().trim_end()
+        );
         let mut campaigned = Campaigned::default();
         campaigned.count(report);
         campaigned.failure = match report.verdict {
@@ -302,9 +316,16 @@ impl Campaign {
                 Some(Failure::explained(explained, report_file))
             }
             // The plan of a bug that has been fixed need not have any faults.
-            Verdict::Vacuous if !report.kinds.is_empty() => {
-                let what = "none of the plan's faults had an effect, so it tested nothing.";
-                Some(Failure::vacuous(plan.clone(), what.to_owned()))
+            Verdict::Vacuous if !report.kinds.is_empty() || !report.faults.is_empty() => {
+                let what = if report.faults.is_empty() {
+                    "none of the plan's faults had an effect, so it tested nothing."
+                } else {
+                    "the run did not go as the plan says."
+                };
+                Some(Failure::vacuous(
+                    report.resolved.clone(),
+                    format!("{what}{idle}"),
+                ))
             }
             _ => None,
         };

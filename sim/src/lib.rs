@@ -1,5 +1,7 @@
 #![doc = include_str!("../README.md")]
 
+#[doc(hidden)]
+pub mod __private;
 mod abort;
 mod ambient;
 mod blame;
@@ -14,6 +16,7 @@ mod engine;
 mod env;
 #[doc(hidden)]
 pub mod explore;
+mod idle_steps;
 pub mod kv;
 #[doc(hidden)]
 pub mod linear;

@@ -7,6 +7,7 @@ use afterimage_engine::{Event, NodeId, Role};
 use crate::check::available::{Condition, Resources};
 use crate::check::{Checkers, ClusterModel};
 use crate::disk::OpOutcome;
+use crate::idle_steps::StepEffects;
 use crate::plan::{Plan, STORE, Step};
 use crate::report::{Activity, RunReport};
 use crate::run_options::{Detail, RunOptions};
@@ -101,6 +102,18 @@ impl Recorder {
         self.walkthrough.as_mut()
     }
 
+    /// The account of what the plan's steps have done, if the events are kept.
+    pub fn step_effects(&mut self) -> Option<&mut StepEffects> {
+        Some(&mut self.walkthrough.as_mut()?.effects)
+    }
+
+    /// Notes that the step with this id had an effect.
+    pub fn credit_step(&mut self, id: u32) {
+        if let Some(effects) = self.step_effects() {
+            effects.credit([id]);
+        }
+    }
+
     /// Whether details are kept with which a failure can be explained.
     pub fn has_walkthrough(&self) -> bool {
         self.walkthrough.is_some()
@@ -135,6 +148,7 @@ impl Recorder {
         self.add_line(&text);
         if let Some(walkthrough) = &mut self.walkthrough {
             walkthrough.step(step.id, &text, time_us, node);
+            walkthrough.effects.begin(step);
         }
     }
 

@@ -163,7 +163,7 @@ pub struct KeepArgs {
 
 #[derive(Debug, Args)]
 pub struct RegressArgs {
-    /// Directory of seed files (*.toml)
+    /// Directory of seed files (*.toml) and plans (*.plan)
     #[arg(default_value = "seeds")]
     pub dir: PathBuf,
     /// Number of files to run in parallel [default: one per core]

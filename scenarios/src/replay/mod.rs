@@ -8,6 +8,7 @@ use std::io::Write;
 use std::path::Path;
 
 use afterimage_disk::numbers::{grouped, seconds};
+use afterimage_sim::__private::{IdleStep, idle_steps, require_effects};
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::Expectation;
@@ -58,8 +59,11 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let mut options = RunOptions::with_mutant(mutant).traced(Detail::Story);
     options.history = history.is_some();
     let clock = Stopwatch::start();
-    let report = run_fresh(&loaded.plan, options);
+    let mut report = run_fresh(&loaded.plan, options);
     let wall = clock.elapsed();
+    if loaded.is_hand_written {
+        require_effects(&mut report);
+    }
 
     if let (Some(sink), Some(history)) = (history, &report.history) {
         sink.write(history.to_string().as_bytes())?;
@@ -90,11 +94,9 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
     let applies = |expected: &&Expectation| expected.mutant.as_deref() == mutant_name;
     let expected = loaded.expect.iter().find(applies).map(|e| e.verdict);
     print(&mut out, report, expected, &seconds(wall))?;
-    let fails = |expected: &&Expectation| matches!(expected.verdict, Verdict::Fail(_));
-    let expected_failure = loaded.expect.iter().find(fails);
     if mutant.is_none()
         && report.verdict == Verdict::Pass
-        && let Some(mutant) = expected_failure.and_then(|e| e.mutant.as_ref())
+        && let Some(mutant) = failing_mutant(&loaded.expect)
     {
         writeln!(
             out,
@@ -131,6 +133,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Status, Error> {
         mutant: mutant_name,
         simulated_s: json::us_to_seconds(report.simulated_us),
         wall_s: json::seconds(wall),
+        idle_steps: idle_steps(report),
     };
     json::write(json, &json_report)?;
     Ok(Status::of(report.verdict))
@@ -150,6 +153,13 @@ struct JsonReport<'a> {
     mutant: Option<&'static str>,
     simulated_s: f64,
     wall_s: f64,
+    idle_steps: Vec<IdleStep>,
+}
+
+/// The seeded bug with which a file expects its plan to fail.
+fn failing_mutant(expect: &[Expectation]) -> Option<&str> {
+    let fails = |expected: &&Expectation| matches!(expected.verdict, Verdict::Fail(_));
+    expect.iter().find(fails)?.mutant.as_deref()
 }
 
 /// Rebuilds the user's command line, without the options for output.
@@ -224,7 +234,22 @@ fn print(
     };
     let (scenario, seed) = (&report.resolved.scenario, report.resolved.seed);
     let verdict = styled(style, &report.verdict.to_string());
-    writeln!(out, "{scenario} {seed:#x}: {verdict}")?;
+    let idle = idle_steps(report);
+    let caveat = match &idle[..] {
+        [] => String::new(),
+        [step] => format!("; {step}"),
+        steps => format!(
+            "; {} of {} steps had no effect",
+            steps.len(),
+            report.resolved.steps.len()
+        ),
+    };
+    writeln!(out, "{scenario} {seed:#x}: {verdict}{caveat}")?;
+    if idle.len() > 1 {
+        for step in &idle {
+            writeln!(out, "  step      {step}")?;
+        }
+    }
     if let Some(violation) = &report.violation {
         writeln!(out, "  observed  {}", violation.detail)?;
     }

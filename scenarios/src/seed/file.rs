@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use afterimage_disk::disk::Profile;
 use afterimage_disk::recording;
+use afterimage_sim::__private::is_hand_written;
 use afterimage_sim::mutants::MutantInfo;
 use afterimage_sim::plan::Plan;
 use afterimage_sim::plan::seed_file::{Expectation, SeedFile};
@@ -17,7 +18,14 @@ use crate::error::{Error, one_line};
 use crate::files;
 use crate::out::packed;
 
-pub fn read(path: &Path) -> Result<SeedFile, Error> {
+/// A seed file or a bare plan, as read from a file.
+pub struct PlanFile {
+    pub file: SeedFile,
+    /// Whether a step without an effect makes its run vacuous.
+    pub is_hand_written: bool,
+}
+
+pub fn read(path: &Path) -> Result<PlanFile, Error> {
     parse(&text_of(path)?, path)
 }
 
@@ -31,7 +39,10 @@ fn text_of(path: &Path) -> Result<String, Error> {
                    `replay FILE --crash ID --into DIR`",
         ));
     }
-    files::decode(bytes).map_err(|what| Error::in_file(path, format!("this is not a plan: {what}")))
+    let text = files::decode_leniently(bytes);
+    let text = text.map_err(|what| Error::in_file(path, format!("this is not a plan: {what}")))?;
+    // A carriage return alone ends a line too.
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// The scenario of a seed file, even one that this program lacks. `None` if it cannot be read;
@@ -46,40 +57,59 @@ pub fn scenario_of(source: &SeedOrFile) -> Option<String> {
     Some(SeedFile::parse(&text).ok()?.plan.scenario)
 }
 
-/// The seed files of a directory, in the order of their names.
-pub fn paths_in(dir: &Path) -> Result<Vec<PathBuf>, Error> {
+/// What a directory of seed files holds, in the order of the names.
+#[derive(Default)]
+pub struct Listing {
+    /// Named `*.toml` or `*.plan`, in any case.
+    pub seed_files: Vec<PathBuf>,
+    /// Subdirectories and other files, except for hidden ones and `*.md`.
+    pub others: Vec<PathBuf>,
+}
+
+pub fn list(dir: &Path) -> Result<Listing, Error> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(dir).map_err(Error::io("read", dir))? {
         paths.push(entry.map_err(Error::io("read", dir))?.path());
     }
-    paths.retain(|path| path.extension().is_some_and(|end| end == "toml"));
     paths.sort();
-    if paths.is_empty() {
+    let mut listing = Listing::default();
+    for path in paths {
+        let has_extension = |end| {
+            path.extension()
+                .is_some_and(|own| own.eq_ignore_ascii_case(end))
+        };
+        let is_hidden = path
+            .file_name()
+            .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+        if (has_extension("toml") || has_extension("plan")) && !path.is_dir() {
+            listing.seed_files.push(path);
+        } else if !is_hidden && !has_extension("md") {
+            listing.others.push(path);
+        }
+    }
+    if listing.seed_files.is_empty() {
         return Err(Error::NoSeedFiles(dir.to_owned()));
     }
-    Ok(paths)
-}
-
-pub fn read_all(dir: &Path) -> Result<Vec<(PathBuf, SeedFile)>, Error> {
-    paths_in(dir)?
-        .into_iter()
-        .map(|path| read(&path).map(|file| (path, file)))
-        .collect()
+    Ok(listing)
 }
 
 /// Decodes a seed file packed into one command-line argument, as printed for other machines.
-pub fn unpack(word: &str) -> Result<SeedFile, Error> {
+pub fn unpack(word: &str) -> Result<PlanFile, Error> {
     let name = Path::new("the plan");
     let text = packed::unpack(word).map_err(Error::io("read", name))?;
     parse(&text, name)
 }
 
-fn parse(text: &str, path: &Path) -> Result<SeedFile, Error> {
+fn parse(text: &str, path: &Path) -> Result<PlanFile, Error> {
     let bad = |what: String| Error::in_file(path, what);
     let file = SeedFile::parse(text).map_err(|error| bad(error.to_string()))?;
     let scenario = &file.plan.scenario;
     if is_known(scenario) {
-        Ok(file)
+        let is_hand_written = is_hand_written(text);
+        Ok(PlanFile {
+            file,
+            is_hand_written,
+        })
     } else {
         Err(bad(format!("this program has no scenario `{scenario}`")))
     }

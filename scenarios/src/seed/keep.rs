@@ -111,11 +111,12 @@ fn find_duplicate(dir: &Path, file: &SeedFile) -> Result<Option<PathBuf>, Error>
     if !dir.exists() {
         return Ok(None);
     }
-    let existing = match file::read_all(dir) {
+    let existing = match file::list(dir) {
         Err(Error::NoSeedFiles(_)) => return Ok(None),
         result => result?,
     };
-    for (path, mut other) in existing {
+    for path in existing.seed_files {
+        let mut other = file::read(&path)?.file;
         other.plan.seed = file.plan.seed;
         if other.plan == file.plan && file.expect.iter().all(|e| other.expect.contains(e)) {
             return Ok(Some(path));

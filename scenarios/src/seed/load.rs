@@ -9,6 +9,7 @@ use afterimage_sim::plan::generate::{generate, generate_unbounded};
 use afterimage_sim::plan::seed_file::Expectation;
 use afterimage_sim::run::SCENARIOS;
 
+use super::file::PlanFile;
 use super::{Seed, SeedOrFile, file};
 use crate::error::Error;
 
@@ -20,6 +21,8 @@ pub struct LoadedPlan {
     /// The seed file's description, and the verdicts that it expects. Both are empty for a seed.
     pub about: String,
     pub expect: Vec<Expectation>,
+    /// See [`PlanFile`].
+    pub is_hand_written: bool,
 }
 
 /// `scenario` and `profile` are `--scenario` and `--profile`. With a seed file, the scenario must
@@ -29,7 +32,13 @@ pub fn load_plan(
     scenario: Option<&str>,
     profile: Option<Profile>,
 ) -> Result<LoadedPlan, Error> {
-    let (mut file, path) = match source {
+    let (
+        PlanFile {
+            mut file,
+            is_hand_written,
+        },
+        path,
+    ) = match source {
         SeedOrFile::File(path) => (file::read(path)?, Some(path.clone())),
         SeedOrFile::Packed(word) => (file::unpack(word)?, None),
         SeedOrFile::Seed(seed) => {
@@ -41,6 +50,7 @@ pub fn load_plan(
                 file: None,
                 about: String::new(),
                 expect: Vec::new(),
+                is_hand_written: false,
             });
         }
     };
@@ -61,6 +71,7 @@ pub fn load_plan(
         file: path,
         about: file.about,
         expect: file.expect,
+        is_hand_written,
     })
 }
 

@@ -6,26 +6,26 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use afterimage_disk::numbers::plural;
+use afterimage_sim::__private::{IdleStep, idle_steps, require_effects};
 use afterimage_sim::mutants::{self, MutantInfo};
-use afterimage_sim::plan::seed_file::SeedFile;
-use afterimage_sim::run::{RunOptions, run_fresh};
+use afterimage_sim::run::{Detail, RunOptions, run_fresh};
 use afterimage_sim::runner::pool;
 use afterimage_sim::verdict::Verdict;
 use serde::Serialize;
 
-use super::file;
+use super::file::{self, PlanFile};
 use crate::cli::{self, RegressArgs};
 use crate::error::Error;
 use crate::interrupt;
 use crate::json;
 use crate::out::progress::Progress;
-use crate::out::style::{GREEN, RED, styled};
+use crate::out::style::{GREEN, RED, YELLOW, styled};
 use crate::status::Status;
 
 /// One expectation of one file.
 struct Case<'a> {
     path: &'a Path,
-    file: &'a SeedFile,
+    file: &'a PlanFile,
     mutant: Option<&'static MutantInfo>,
     expected: Verdict,
     is_last_of_file: bool,
@@ -33,23 +33,36 @@ struct Case<'a> {
 
 pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
     // Parse all files before running any, so that a malformed one is reported at once.
-    let files = file::read_all(&args.dir)?;
+    let listing = file::list(&args.dir)?;
+    let read = |path: PathBuf| file::read(&path).map(|file| (path, file));
+    let files = listing
+        .seed_files
+        .into_iter()
+        .map(read)
+        .collect::<Result<Vec<_>, _>>()?;
     let cases = cases(&files)?;
     let (json, mut out) = args.json.open()?;
 
     let mut report = JsonReport::default();
+    for path in &listing.others {
+        let why = if path.is_dir() {
+            "a directory"
+        } else {
+            "not named *.toml or *.plan"
+        };
+        writeln!(out, "{} {}: {why}", styled(YELLOW, "skip"), path.display())?;
+        report.skipped.push(path.to_string_lossy().into_owned());
+    }
     let mut progress = Progress::new("expectations", Some(cases.len() as u64));
-    let mut missed = Vec::new();
+    let (mut missed, mut idle) = (Vec::new(), Vec::new());
     let write_error = pool::in_order(
         cli::jobs(args.jobs),
         cases.len() as u64,
         || !interrupt::requested(),
-        |number| {
+        |number| cases[number as usize].run(),
+        |number, (got, idle_steps)| {
             let case = &cases[number as usize];
-            run_fresh(&case.file.plan, RunOptions::with_mutant(case.mutant)).verdict
-        },
-        |number, got| {
-            let case = &cases[number as usize];
+            idle.extend(idle_steps.into_iter().map(|step| case.idle(step)));
             if got != case.expected {
                 missed.push(case.missed(got));
             }
@@ -59,7 +72,8 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
             }
             report.files += 1;
             report.passed += u64::from(missed.is_empty());
-            let text = result_of_file(case, &missed);
+            let text = result_of_file(case, &missed, &idle);
+            report.idle_steps.append(&mut idle);
             report.failures.append(&mut missed);
             match progress.suspend(|| writeln!(out, "{text}")) {
                 Ok(()) => ControlFlow::Continue(()),
@@ -70,9 +84,13 @@ pub fn regress(args: &RegressArgs) -> Result<Status, Error> {
     drop(progress);
     write_error.map_or(Ok(()), Err)?;
 
+    let skipped = match report.skipped.len() {
+        0 => String::new(),
+        count => format!("; {count} more skipped"),
+    };
     writeln!(
         out,
-        "{}: {} passed, {} failed",
+        "{}: {} passed, {} failed{skipped}",
         plural(report.files, "file"),
         report.passed,
         report.files - report.passed
@@ -89,6 +107,17 @@ struct JsonReport {
     /// Files whose expectations were all met.
     passed: u64,
     failures: Vec<Missed>,
+    /// What the directory has besides seed files.
+    skipped: Vec<String>,
+    idle_steps: Vec<IdleStepOfFile>,
+}
+
+#[derive(Serialize)]
+struct IdleStepOfFile {
+    file: String,
+    mutant: Option<&'static str>,
+    #[serde(flatten)]
+    step: IdleStep,
 }
 
 #[derive(Serialize)]
@@ -101,6 +130,27 @@ struct Missed {
 }
 
 impl Case<'_> {
+    fn run(&self) -> (Verdict, Vec<IdleStep>) {
+        let mut options = RunOptions::with_mutant(self.mutant);
+        // Only a traced run knows its idle steps, and a run that fails has none.
+        if !matches!(self.expected, Verdict::Fail(_)) {
+            options = options.traced(Detail::Story);
+        }
+        let mut report = run_fresh(&self.file.file.plan, options);
+        if self.file.is_hand_written {
+            require_effects(&mut report);
+        }
+        (report.verdict, idle_steps(&report))
+    }
+
+    fn idle(&self, step: IdleStep) -> IdleStepOfFile {
+        IdleStepOfFile {
+            file: self.path.to_string_lossy().into_owned(),
+            mutant: self.mutant.map(|mutant| mutant.name),
+            step,
+        }
+    }
+
     fn missed(&self, got: Verdict) -> Missed {
         Missed {
             file: self.path.to_string_lossy().into_owned(),
@@ -111,11 +161,16 @@ impl Case<'_> {
     }
 }
 
-fn result_of_file(case: &Case, missed: &[Missed]) -> String {
-    if missed.is_empty() {
-        return format!("{}   {}", styled(GREEN, "ok"), case.path.display());
+fn result_of_file(case: &Case, missed: &[Missed], idle: &[IdleStepOfFile]) -> String {
+    let mut text = if missed.is_empty() {
+        format!("{}   {}", styled(GREEN, "ok"), case.path.display())
+    } else {
+        format!("{} {}", styled(RED, "FAIL"), case.path.display())
+    };
+    for IdleStepOfFile { mutant, step, .. } in idle {
+        let with = mutant.map_or(String::new(), |mutant| format!("with {mutant}, "));
+        text += &format!("\n     {with}{step}");
     }
-    let mut text = format!("{} {}", styled(RED, "FAIL"), case.path.display());
     for missed in missed {
         let on = missed.mutant.as_deref().unwrap_or("the engine");
         text += &format!(
@@ -128,21 +183,22 @@ fn result_of_file(case: &Case, missed: &[Missed]) -> String {
     text
 }
 
-fn cases(files: &[(PathBuf, SeedFile)]) -> Result<Vec<Case<'_>>, Error> {
+fn cases(files: &[(PathBuf, PlanFile)]) -> Result<Vec<Case<'_>>, Error> {
     let mut cases = Vec::new();
     for (path, file) in files {
         let find_mutant = |name: &str| {
             let unknown = format!("unknown mutant `{name}`; see `list mutants`");
             mutants::find(name).ok_or_else(|| Error::in_file(path, unknown))
         };
-        assert!(!file.expect.is_empty(), "a seed file expects something");
-        for (i, expectation) in file.expect.iter().enumerate() {
+        let expect = &file.file.expect;
+        assert!(!expect.is_empty(), "a seed file expects something");
+        for (i, expectation) in expect.iter().enumerate() {
             cases.push(Case {
                 path,
                 file,
                 mutant: expectation.mutant.as_deref().map(find_mutant).transpose()?,
                 expected: expectation.verdict,
-                is_last_of_file: i + 1 == file.expect.len(),
+                is_last_of_file: i + 1 == expect.len(),
             });
         }
     }

@@ -12,6 +12,7 @@ mod open_store;
 mod operate;
 mod tasks;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use afterimage_engine::Index;
@@ -165,11 +166,15 @@ impl Single {
         if let (TapeState::On(_), TraceEvent::Engine(event)) = (&self.tape, &event) {
             self.promises.extend(checkpoint::promise(event));
         }
-        self.recorder.record(&Record {
+        let record = Record {
             time_us: self.ops,
             node: Some(NODE),
             event,
-        });
+        };
+        self.recorder.record(&record);
+        if let Some(effects) = self.recorder.step_effects() {
+            effects.record(&record, &BTreeSet::new());
+        }
     }
 
     /// Records what the store and its disk did since the last call. Events come before file

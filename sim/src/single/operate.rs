@@ -109,7 +109,9 @@ impl Single {
                 self.run_to_end(Task::Writer); // Writes the batches that waited for space.
             }
             StoreOp::Evict => {
-                self.disk.evict();
+                if self.disk.evict() {
+                    self.recorder.credit_step(self.step_id);
+                }
             }
             StoreOp::Damage(damage) => self.damage(step_index, &damage)?,
             StoreOp::Check => self.check()?,

@@ -12,6 +12,7 @@ use super::passing_run::PassingRun;
 use super::spans::spans;
 use super::story::{Note, Story};
 use crate::disk::{OpOutcome, OpRecord};
+use crate::idle_steps::idle_steps;
 use crate::kv::{Operation, answered_value};
 use crate::member::{Claim, Sent};
 use crate::report::RunReport;
@@ -47,9 +48,11 @@ impl Walkthrough {
         let violation = report.violation.as_ref();
         let clients: BTreeSet<u64> = links.asked.keys().map(|(client, _)| *client).collect();
         let notes = story.map_or(&[][..], |story| &story.notes[..]);
+        let idle = idle_steps(report);
+        let sentences: Vec<String> = idle.iter().map(|step| format!("Step {step}.")).collect();
         let title = match story {
             Some(story) => json!([story.finding, story.reason]),
-            None => json!(["No rule was broken.", ""]),
+            None => json!(["No rule was broken.", sentences.join(" ")]),
         };
         let entry = story.and_then(|story| story.entry);
         let disk = story.is_some_and(|story| story.on_disk);
@@ -60,6 +63,7 @@ impl Walkthrough {
                 "scenario": report.resolved.scenario,
                 "seed": format!("{:#x}", report.resolved.seed),
                 "verdict": report.verdict.to_string(),
+                "idle_steps": idle,
                 "invariant": violation.map(|found| found.invariant.name()),
                 "promise": violation.map(promise),
                 "seen": violation.map(|found| &found.detail),

@@ -6,6 +6,7 @@
 use afterimage_engine::NodeId;
 
 use super::calls::Calls;
+use crate::idle_steps::StepEffects;
 use crate::trace::text::line;
 use crate::trace::{Record, Style, TraceEvent};
 
@@ -60,6 +61,7 @@ pub struct Walkthrough {
     /// The members are those of a user's protocol, for which the engine's rules need not hold.
     pub(crate) is_foreign: bool,
     pub(super) calls: Calls,
+    pub(crate) effects: StepEffects,
 }
 
 impl Walkthrough {

@@ -45,6 +45,8 @@ pub(super) struct Machine<M> {
     pub paused_until_us: u64,
     /// False until the current pause first delays an event. Only then is it recorded as a fault.
     pub pause_recorded: bool,
+    /// The id of the latest `pause` step.
+    pub pause_step: Option<u32>,
     /// A member without background tasks waits for its disk until this time.
     pub busy_until_us: u64,
     /// The length of one of its ticks, in microseconds of simulated time.
@@ -103,6 +105,7 @@ impl<M> Machine<M> {
             slow_steps: BTreeMap::new(),
             paused_until_us: 0,
             pause_recorded: true,
+            pause_step: None,
             busy_until_us: 0,
             tick_us: tick_us(plan, id),
             clock_ahead_ms: 0,

@@ -11,6 +11,7 @@
 mod calls;
 mod clients;
 mod converge;
+mod effects;
 mod health;
 mod lifecycle;
 mod machine;
@@ -321,6 +322,9 @@ impl<M: Member> World<M> {
         };
         self.watch_milestone(node, &record.event); // an `await` step may be waiting for it
         self.recorder.record(&record);
+        if self.recorder.has_walkthrough() {
+            self.track_effects(&record);
+        }
     }
 
     fn report(mut self) -> RunReport {

@@ -108,6 +108,9 @@ impl<M: Member> World<M> {
                 let cache_differed = machine.disk.evict();
                 // An open in progress may have read the evicted data, so its failure is excused.
                 machine.cache_misled_open |= cache_differed;
+                if cache_differed {
+                    self.credit_step(step_index);
+                }
                 format!("n{node}: cache evicted")
             }
             Action::Damage { damage, .. } => self.damage(step_index, node, &damage),
@@ -117,7 +120,10 @@ impl<M: Member> World<M> {
                 self.follow_up_in(for_ms, Followup::Mend { step_id });
                 format!("n{node}: disk {factor} times as slow")
             }
-            Action::Pause { for_ms, .. } => self.pause(node, for_ms),
+            Action::Pause { for_ms, .. } => {
+                self.machine(node).pause_step = Some(step_id);
+                self.pause(node, for_ms)
+            }
             Action::Jump { by_ms, back, .. } => {
                 self.jump_clock(node, if back { -(by_ms as i64) } else { by_ms as i64 })
             }

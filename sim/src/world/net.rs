@@ -124,9 +124,15 @@ impl SimNet {
 
     /// Whether a message of this kind is lost on this link.
     pub fn loses(&self, from: NodeId, to: NodeId, kind: &str) -> bool {
-        self.losses
-            .values()
-            .any(|(lost, links)| lost.covers(kind) && links.contains(&(from, to)))
+        self.losing_steps((from, to), kind).next().is_some()
+    }
+
+    /// The steps that make this link lose messages of this kind.
+    pub fn losing_steps(&self, link: Link, kind: &str) -> impl Iterator<Item = u32> {
+        let losses = self.losses.iter();
+        losses
+            .filter(move |(_, (lost, links))| lost.covers(kind) && links.contains(&link))
+            .map(|(id, _)| *id)
     }
 
     /// Whether a step of the plan makes this link lose messages.
@@ -159,9 +165,14 @@ impl SimNet {
 
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         let link = (from, to);
-        let mut cuts = self.cuts.values();
-        cuts.any(|cut| !cut.is_suspended && cut.links.contains(&link))
-            || self.severed.contains(&link)
+        self.cutting_steps(link).next().is_some() || self.severed.contains(&link)
+    }
+
+    /// The steps that cut this link at the moment.
+    pub fn cutting_steps(&self, link: Link) -> impl Iterator<Item = u32> {
+        let cuts = self.cuts.iter();
+        cuts.filter(move |(_, cut)| !cut.is_suspended && cut.links.contains(&link))
+            .map(|(id, _)| *id)
     }
 
     /// Decides the fate of the next message on this link. The caller checks `is_cut` and `loses`.

@@ -101,6 +101,7 @@ impl<M: Member> World<M> {
             }
             Attempt::Agreed(note) if !pending.agreed => {
                 pending.agreed = true;
+                self.recorder.credit_step(id);
                 self.record(None, TraceEvent::Step { id, note });
                 let kind = pending.ask.observed();
                 self.record(None, TraceEvent::Fault { kind });

@@ -114,6 +114,9 @@ impl<M: Member> World<M> {
             Some(step_index) => self.plan.fates(step_index),
             None => Fates::Random(hash(&[self.plan.seed, node.0, self.now_us])),
         };
+        if let Some(step_index) = step_index {
+            self.credit_step(step_index);
+        }
         let was_running = !self.machine(node).is_down();
         self.stop_process(node);
         let machine = self.machine(node);

@@ -64,6 +64,7 @@ impl<M: Member> World<M> {
             _ => false,
         };
         if holds_already && nth == 1 {
+            self.credit_step(step_index);
             self.queue_steps(step_index + 1);
             return format!("n{node}: so it is");
         }
@@ -89,6 +90,8 @@ impl<M: Member> World<M> {
         }
         awaited.left -= 1;
         if awaited.left == 0 {
+            let step_index = awaited.step_index;
+            self.credit_step(step_index);
             self.end_wait();
         }
     }
