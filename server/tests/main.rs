@@ -2,6 +2,7 @@
 #![cfg(not(madsim))]
 
 mod cluster;
+mod golden;
 mod logs;
 mod processes;
 mod refusing;

@@ -1,0 +1,187 @@
+//! The directories of a founder (`node-1`) and of a voter that joined it (`node-2`). Their snapshots
+//! have a session and the learner 3, and the log after them has another session and the learner 4.
+//!
+//! With `AFTERIMAGE_WRITE_GOLDEN=DIR`, the tests keep in DIR what this version writes.
+
+use std::path::Path;
+use std::time::Duration;
+
+use afterimage_server::{Client, ClientConfig, Error, Index, NodeId, Server, Status};
+
+use super::socket::{Socket, sized};
+use super::{config, copy, golden, nowhere, patiently};
+use crate::cluster::{Chain, PATIENCE, Port};
+
+const NODES: [&str; 2] = ["node-1", "node-2"];
+const POLL: Duration = Duration::from_millis(5);
+
+/// A client's ID and sequence number, its command, and the answer of [`Chain`].
+struct Command(u8, u8, &'static str, &'static str);
+
+const IN_SNAPSHOT: Command = Command(7, 1, "in the snapshot,", "16");
+const IN_LOG: Command = Command(8, 5, " in the log", "27");
+
+struct Pair {
+    ports: [Port; 2],
+    servers: Vec<Server>,
+}
+
+impl Pair {
+    fn new() -> Self {
+        Pair {
+            ports: [Port::new(), Port::new()],
+            servers: Vec::new(),
+        }
+    }
+
+    /// Starts the next server, which is told of the first `known` ones.
+    async fn start(&mut self, parent: &Path, known: usize, snapshot_every: u64) {
+        let port = &self.ports[self.servers.len()];
+        let id = self.servers.len() as u64 + 1;
+        let addresses = self.ports.each_ref().map(Port::address);
+        let mut config = config(parent, id, &addresses[..known]);
+        config.joins = id == 2;
+        config.election_timeout = Duration::from_millis(300);
+        config.snapshot_every = snapshot_every;
+        let server = Server::start_on(port.listen(), config, Chain::default()).await;
+        self.servers.push(server.unwrap());
+    }
+
+    async fn stop(&mut self) {
+        for server in self.servers.drain(..) {
+            server.shutdown().await.unwrap();
+        }
+    }
+
+    fn client(&self) -> Client {
+        let running = self.ports.iter().take(self.servers.len());
+        let members = (1..).map(NodeId).zip(running.map(Port::address));
+        let mut config = ClientConfig::new("golden", members);
+        config.timeout = PATIENCE;
+        Client::new(config).unwrap()
+    }
+
+    /// Sends the command until a leader answers it. `Client` would choose a session of its own.
+    async fn command(&self, Command(client, sequence, body, expected): Command) {
+        let call = [vec![0, client, sequence], sized(body.as_bytes())].concat();
+        let ask_in_turn = async {
+            loop {
+                for (id, port) in (1..).zip(&self.ports).take(self.servers.len()) {
+                    let mut socket = Socket::client(&port.address(), id).await;
+                    socket.send(&call).await;
+                    if let [0, answer @ ..] = &socket.receive().await.unwrap()[..] {
+                        return answer.to_vec();
+                    }
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        let answer = patiently("a leader", ask_in_turn).await;
+        assert_eq!(answer, sized(expected.as_bytes()), "{body}");
+    }
+
+    async fn until_all(&self, what: &str, is_wanted: impl Fn(&Status) -> bool) {
+        let poll = async {
+            for server in &self.servers {
+                while !is_wanted(&server.status().await.unwrap()) {
+                    tokio::time::sleep(POLL).await;
+                }
+            }
+        };
+        patiently(what, poll).await;
+    }
+
+    async fn last_index(&self) -> Index {
+        self.servers[0].status().await.unwrap().last_index
+    }
+}
+
+async fn write(parent: &Path) {
+    let mut pair = Pair::new();
+    pair.start(parent, 1, 1).await;
+    pair.command(IN_SNAPSHOT).await;
+    // A restart begins a new segment, so that a snapshot can purge the start of the log.
+    pair.stop().await;
+    pair.start(parent, 1, 1).await;
+    let mut client = pair.client();
+    client.add_learner(NodeId(3), nowhere(3)).await.unwrap();
+    pair.start(parent, 2, 1).await;
+    let address = pair.ports[1].address();
+    client.add_learner(NodeId(2), address).await.unwrap();
+    client.promote(NodeId(2)).await.unwrap();
+    let last = pair.last_index().await;
+    (pair.until_all("the snapshots", |status| status.snapshot_index >= last)).await;
+    pair.stop().await;
+
+    pair.start(parent, 2, u64::MAX).await;
+    pair.start(parent, 2, u64::MAX).await;
+    pair.command(IN_LOG).await;
+    let mut client = pair.client();
+    client.add_learner(NodeId(4), nowhere(4)).await.unwrap();
+    let last = pair.last_index().await;
+    (pair.until_all("the log", |status| status.applied_index >= last)).await;
+    pair.stop().await;
+}
+
+async fn check(source: &Path) {
+    let parent = tempfile::tempdir().unwrap();
+    for node in NODES {
+        copy(&source.join(node), &parent.path().join(node));
+    }
+    let mut pair = Pair::new();
+    for _ in NODES {
+        pair.start(parent.path(), 2, u64::MAX).await;
+    }
+    for server in &pair.servers {
+        let status = server.status().await.unwrap();
+        assert!(Index(0) < status.snapshot_index && status.snapshot_index < status.last_index);
+        assert_eq!(status.membership.voters, [1, 2].map(NodeId));
+        assert_eq!(status.membership.learners, [3, 4].map(NodeId));
+    }
+
+    let mut client = pair.client();
+    for leader in [1, 2].map(NodeId) {
+        client.transfer_leadership(leader).await.unwrap();
+        // Retries get the first answer, and change nothing.
+        pair.command(IN_SNAPSHOT).await;
+        pair.command(IN_LOG).await;
+        let state = client.read("").await.unwrap();
+        assert_eq!(state, b"in the snapshot, in the log");
+        // Only a server that has kept a member's address can refuse another one.
+        for id in [3, 4] {
+            client.add_learner(NodeId(id), nowhere(id)).await.unwrap();
+            let moved = client.add_learner(NodeId(id), nowhere(9)).await;
+            assert!(matches!(moved, Err(Error::Refused(_))), "{moved:?}");
+        }
+    }
+    pair.command(Command(7, 2, "!", "28")).await;
+    pair.stop().await;
+}
+
+#[tokio::test]
+async fn released_directories_keep_their_state_sessions_and_members() {
+    check(&golden("")).await;
+}
+
+#[tokio::test]
+async fn new_directories_have_the_same_contents() {
+    let parent = tempfile::tempdir().unwrap();
+    write(parent.path()).await;
+    check(parent.path()).await;
+    if let Some(kept) = std::env::var_os("AFTERIMAGE_WRITE_GOLDEN") {
+        std::fs::create_dir(&kept).expect("a new directory");
+        for node in NODES {
+            copy(&parent.path().join(node), &Path::new(&kept).join(node));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_released_directory_is_refused_to_another_server() {
+    let (parent, port) = (tempfile::tempdir().unwrap(), Port::new());
+    copy(&golden("node-2"), &parent.path().join("node-1"));
+    let config = config(parent.path(), 1, &[port.address()]);
+    let started = Server::start_on(port.listen(), config, Chain::default()).await;
+    let why = started.unwrap_err().to_string();
+    assert!(why.contains("node 2 of cluster `golden`"), "{why}");
+}
