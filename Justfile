@@ -100,9 +100,13 @@ cargo-mutants *args:
     -cargo mutants {{args}} -- the_engine_survives_one_crash
     cargo mutants --iterate {{args}} -- --test exhaustive the_engine_survives_every_crash
 
-# A long campaign, to the end whatever it finds: 20,000 seeds.
+# A long campaign, to the end whatever it finds: 10,000 seeds of each scenario.
 campaign *args:
     cargo sim run --seeds 10000 --keep-going {{args}}
+
+# The campaign templates on a real Slurm and a real Kubernetes API server. For root.
+schedulers *args:
+    .ci/schedulers {{args}}
 
 # The engine against bare loops and other logs: see docs/performance.md.
 bench *args:
