@@ -42,7 +42,7 @@ properties cases="100000":
 
 # The verdicts of the search for missing syncs against a naive enumeration. Takes a count or a range of seeds.
 verdicts cases="2000":
-    AFTERIMAGE_VERDICT_CASES={{cases}} cargo test --package afterimage-disk --test integration verdicts::properties
+    AFTERIMAGE_VERDICT_SEED=$(date +%s) AFTERIMAGE_VERDICT_CASES={{cases}} cargo test --package afterimage-disk --test integration verdicts::properties
 
 # Arbitrary bytes into a decoder, for as long as you like: `just fuzz segment`.
 fuzz target *args:

@@ -3,8 +3,8 @@
 
 use std::cell::Cell;
 
-use crate::plan::Plan;
 use crate::plan::generate::{SERVING, SWARM, has_slow_machine};
+use crate::plan::{NamedPlan, Plan};
 use crate::world::timeout_us;
 
 thread_local! {
@@ -33,16 +33,19 @@ impl Setup {
             backlog_max: Some(backlog_max),
             ..Setup::USUAL
         };
+        let plain = Setup {
+            keeps_serving: false,
+            ..Setup::USUAL
+        };
         match (plan.scenario.as_str(), plan.seed % 8) {
             (SERVING, _) if has_slow_machine(plan.seed) => Setup {
                 apply_us: timeout_us(plan) / 10,
                 ..lending(10_000)
             },
             (SERVING, _) | (SWARM, 3 | 5) => lending(16),
-            (SWARM, 7) => Setup {
-                keeps_serving: false,
-                ..Setup::USUAL
-            },
+            (SWARM, 7) => plain,
+            // Their steps wait for the messages of that protocol, and their traces pin it.
+            (name, _) if NamedPlan::story(name).is_some() => plain,
             _ => Setup::USUAL,
         }
     }

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use super::{Runner, pool};
+use crate::check::available::is_unavailability;
 use crate::mutants::MutantInfo;
 use crate::plan::Plan;
 use crate::report::RunReport;
@@ -63,10 +64,14 @@ impl Runner {
     }
 }
 
-/// A broken expectation shares its verdict with another kind of failure, so the verdict alone would
-/// let shrinking drift from one to the other.
-fn kind_of_failure(report: &RunReport) -> (Verdict, bool) {
+/// A broken expectation shares its verdict with another kind of failure, and so does unavailability.
+/// The verdict alone would let shrinking drift from one to the other.
+fn kind_of_failure(report: &RunReport) -> (Verdict, bool, bool) {
     let violation = report.violation.as_ref();
     let breaks_expectation = violation.is_some_and(|found| found.breaks_expectation);
-    (report.verdict, breaks_expectation)
+    (
+        report.verdict,
+        breaks_expectation,
+        violation.is_some_and(is_unavailability),
+    )
 }

@@ -78,7 +78,11 @@ impl<M: Member> World<M> {
     /// Acts on the outcome of a call: ends the process if it crashed, or else sends its outputs and
     /// schedules its tasks. `ran` is the background task that the call stepped, if any.
     pub(super) fn after_call(&mut self, node: NodeId, outcome: CallResult<M>, ran: Option<usize>) {
-        let took_us = self.take_records(node) + self.charge_machine(node, ran);
+        let fs_ops = self.fs_ops;
+        let mut took_us = self.take_records(node);
+        if !Self::is_foreign() {
+            took_us = self.charge_machine(node, ran, took_us, self.fs_ops > fs_ops);
+        }
         if self.machine(node).disk.crash_fired() {
             // What the process did and sent after the power cut is lost, including a panic.
             let step_index = self.machine(node).armed_crash.take();
@@ -125,22 +129,32 @@ impl<M: Member> World<M> {
         }
     }
 
-    /// Returns the time that the engine's state machine took in the last call. Outside its own
-    /// task, the whole node waits for it.
-    fn charge_machine(&mut self, node: NodeId, ran: Option<usize>) -> u64 {
-        let (us, now_us) = (take_machine_us(), self.now_us);
-        if us == 0 {
-            return 0;
-        }
+    /// Adds the time of the engine's state machine to `disk_us`, the time of the last call.
+    fn charge_machine(
+        &mut self,
+        node: NodeId,
+        ran: Option<usize>,
+        disk_us: u64,
+        used_disk: bool,
+    ) -> u64 {
+        let (machine_us, now_us) = (take_machine_us(), self.now_us);
+        // The whole node waits for a state machine that it has not lent, and while it reads the
+        // entries for one that it lends.
+        let (disk_us, blocked_us) = match (ran, used_disk) {
+            (Some(MACHINE_TASK), true) => (disk_us, disk_us),
+            (Some(MACHINE_TASK), false) => (WAKE_US, 0),
+            _ => (disk_us, machine_us),
+        };
         let machine = self.machine(node);
-        if ran != Some(MACHINE_TASK) {
-            machine.busy_until_us = machine.busy_until_us.max(now_us) + us;
+        if blocked_us > 0 {
+            machine.busy_until_us = machine.busy_until_us.max(now_us) + blocked_us;
         }
         // Only a leader must apply before a call can complete.
-        if machine.status.leader {
+        if machine_us > 0 && machine.status.leader {
+            let us = machine_us;
             self.report_condition(Condition::Waits { node, us });
         }
-        us
+        disk_us + machine_us
     }
 
     /// `message` is from `panics::caught`.

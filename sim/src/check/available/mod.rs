@@ -146,6 +146,13 @@ fn unavailable(node: Option<NodeId>, detail: String) -> Box<Violation> {
     Box::new(violation)
 }
 
+/// Whether a violation comes from this checker. It always names a member or a call, which a
+/// failure to converge after the faults never does.
+pub(crate) fn is_unavailability(violation: &Violation) -> bool {
+    let about = &violation.about;
+    violation.invariant == Invariant::Converges && (about.node.is_some() || about.request.is_some())
+}
+
 #[derive(Clone)]
 pub(crate) struct Availability {
     resources: Resources,

@@ -284,7 +284,7 @@ fn refusals_of_steps() {
           ! line 3: kind is missing
         s1 await n1 until=sends:a/b
           ! line 3: until is `sends:a/b`; allowed: the name of a message, as traces have it: \
-            append, say
+            append, say, or * for any
         s1 crash n1 point=never
           ! line 3: point is `never`; allowed: one of before mid after
         s1 crash n1 op=smash

@@ -42,6 +42,7 @@ use self::explanation::Explanation;
 use self::history::{EventIndex, History};
 use self::words::{capital, ordinal};
 use super::Walkthrough;
+use crate::check::available::is_unavailability;
 use crate::plan::{Plan, STORE};
 use crate::trace::TraceEvent;
 use crate::trace::names::EntryName;
@@ -158,7 +159,7 @@ fn explain(run: &History, violation: &Violation) -> Option<Explanation> {
     match run.event(run.failed_at) {
         // A panic, or a protocol's own invariant, may be unrelated to the last event.
         _ if violation.invariant == Invariant::NoPanic || violation.breaks_expectation => None,
-        _ if unavailable::applies(run, violation) => Some(unavailable::explain(run, violation)),
+        _ if is_unavailability(violation) => Some(unavailable::explain(run, violation)),
         _ if run.is_foreign && is_about_answers => outside::explain_answers(run, violation),
         TraceEvent::Leads { term } => leaders::explain_two_leaders(run, node?, *term),
         TraceEvent::Reply { .. } => reads::explain_stale_read(run, violation),

@@ -9,17 +9,7 @@ use super::history::{Events, History};
 use super::note::{Note, Tone};
 use super::words::capital;
 use crate::trace::TraceEvent;
-use crate::verdict::{Invariant, Violation};
-
-/// Whether the violation comes from `check/available`, which stops when the faults end.
-pub(super) fn applies(run: &History, violation: &Violation) -> bool {
-    let is_healing = |event: &TraceEvent| matches!(event, TraceEvent::Healed { .. });
-    violation.invariant == Invariant::Converges
-        && run
-            .events(0..run.failed_at + 1)
-            .last_that(is_healing)
-            .is_none()
-}
+use crate::verdict::Violation;
 
 pub(super) fn explain(run: &History, violation: &Violation) -> Explanation {
     let (finding, reason) = match violation.detail.split_once(". ") {
