@@ -438,3 +438,17 @@ fn no_sync_is_advised_for_a_file_of_a_series_that_the_check_does_not_read() {
         "{text}"
     );
 }
+
+#[test]
+fn a_file_in_both_directories_is_found_right_after_the_sync_of_the_new_one() {
+    let mut program = Program::default();
+    program.existing_dir("dir").existing("dir/f", 10);
+    program
+        .rename("dir/f", "f")
+        .sync_dir("")
+        .sync_dir("dir")
+        .ack();
+    let passes = |disk: &SimFs, _| files(disk).len() == 1;
+    let outcome = Check::new(&passes).search(&program.recording, on(Profile::BTRFS));
+    assert!(!outcome.explained.findings.is_empty());
+}
