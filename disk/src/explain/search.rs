@@ -20,6 +20,7 @@ use super::excused::Excused;
 use super::inert::InertWrites;
 use super::lineup::Lineup;
 use super::outcome::SearchError;
+use super::places::parent;
 use super::setup::Setup;
 use super::states::{Cap, Choices, Pending, SinceLast};
 use super::timeline::{ReplayedDisk, Syncs, Timeline};
@@ -230,8 +231,21 @@ impl<'a> Search<'a> {
             let pending = moment.pending();
             let old = pending.iter().filter(|effect| effect.event < first_event);
             let mut events = self.recording.events[first_event..moment.at].iter();
+            // A sync of the new directory persists half of a move, which then is still pending.
+            let is_move = |effect: &Effect| {
+                matches!(
+                    &self.recording.events[effect.event].op,
+                    Op::Rename { from, to } | Op::Exchange { a: from, b: to }
+                        if parent(from) != parent(to)
+                )
+            };
+            let changes_pending = |event: &Event| match event.op {
+                Op::SyncFailed { .. } => true,
+                Op::SyncDir { .. } => pending.iter().any(is_move),
+                _ => false,
+            };
             has_sync = old.count() != std::mem::replace(&mut previous.pending, pending.len())
-                || events.any(|event| matches!(event.op, Op::SyncFailed { .. }));
+                || events.any(changes_pending);
         }
         // A change of permissions is durable at once, so it changes every state.
         let mut events = self.recording.events[first_event..moment.at].iter();
