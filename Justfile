@@ -40,7 +40,7 @@ interleave rounds="100000":
 properties cases="100000":
     PROPTEST_RNG_SEED=$(date +%s) PROPTEST_CASES={{cases}} cargo test --package afterimage-disk --lib properties
 
-# The verdicts of the search for missing syncs against a naive enumeration. Takes a count or a range of seeds.
+# The verdicts of the search for missing syncs against a naive enumeration, with new random cases.
 verdicts cases="2000":
     AFTERIMAGE_VERDICT_SEED=$(date +%s) AFTERIMAGE_VERDICT_CASES={{cases}} cargo test --package afterimage-disk --test integration verdicts::properties
 
