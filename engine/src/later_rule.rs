@@ -5,6 +5,14 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LaterRule {
+    // --- space
+    /// A snapshot is saved before the log has filled the disk, and when it has.
+    SnapshotsFollowFreeSpace,
+    /// Entries that the snapshot covers are purged when their space is needed.
+    TrailsFollowFreeSpace,
+    /// A full log takes the entries that a commit needs, from the reserve.
+    FullLogsCanCommit,
+
     // --- Raft
     /// A leader whose own log is stalled hands over to a follower that is ahead of it.
     StalledLeadersHandOver,

@@ -59,6 +59,10 @@ pub struct Config {
     pub election_timeout: Duration,
     /// A snapshot is saved after this many entries. Default: 100,000.
     pub snapshot_every: u64,
+    /// A snapshot is also saved after this many bytes of log, or twice the size of the last
+    /// snapshot if that is more, and earlier if the disk is short of space. The entries that are
+    /// kept before a snapshot have the same limits. Default: 256 MiB.
+    pub snapshot_bytes: u64,
     /// Once the state machine has fallen behind by this many entries, the server takes further ones
     /// only as fast as it applies them. An entry counts once more for each 16 KiB. Default: 8,192.
     pub backlog_max: u64,
@@ -90,6 +94,7 @@ impl Config {
             security: Security::default(),
             election_timeout: Duration::from_secs(1),
             snapshot_every: 100_000,
+            snapshot_bytes: 256 << 20,
             backlog_max: 8192,
             append_bytes_max: 1 << 20,
             clients_max: 1024,

@@ -4,6 +4,7 @@
 //! next record must continue. The format is in `segment.rs`. `rule!` is always true in production.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::places::Places;
 use super::record::{self, RecordHeader, Seed};
@@ -31,6 +32,7 @@ pub(crate) struct Segment {
     pub header: SegmentHeader,
     pub file: Handle,
     places: Mutex<Places>,
+    bytes: AtomicU64,
 }
 
 pub(crate) type SharedSegment = Arc<Segment>;
@@ -69,7 +71,17 @@ impl Segment {
             header,
             file,
             places: Mutex::new(places),
+            bytes: AtomicU64::new(0),
         }
+    }
+
+    /// The space that the file takes, as far as [`Segment::grown_to`] was told.
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn grown_to(&self, bytes: u64) {
+        self.bytes.fetch_max(bytes, Ordering::Relaxed);
     }
 
     fn places(&self) -> MutexGuard<'_, Places> {

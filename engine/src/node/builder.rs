@@ -18,6 +18,7 @@ pub struct NodeBuilder {
     pub(super) config: NodeConfig,
     pub(super) backlog_max: Option<u64>,
     pub(super) keeps_serving: bool,
+    snapshot_bytes: Option<u64>,
 }
 
 impl NodeBuilder {
@@ -27,6 +28,7 @@ impl NodeBuilder {
             config,
             backlog_max: None,
             keeps_serving: false,
+            snapshot_bytes: None,
         }
     }
 
@@ -54,6 +56,19 @@ impl NodeBuilder {
         self
     }
 
+    /// Makes snapshots and the log follow bytes and free space, and not only numbers of entries.
+    ///
+    /// - A snapshot is also saved after `snapshot_bytes` of log, or twice the size of the last
+    ///   snapshot if that is more. The trailing entries take no more than that either.
+    /// - When the disk has little room for the next snapshot, trailing entries are purged, and then
+    ///   a snapshot is saved. Segments are smaller on a small disk.
+    /// - A log that has filled its disk may use a quarter of the reserve, to commit the entries
+    ///   that the next snapshot covers. So a cluster whose disks are all full recovers.
+    pub fn follow_space(mut self, snapshot_bytes: u64) -> Self {
+        self.snapshot_bytes = Some(snapshot_bytes);
+        self
+    }
+
     /// Like [`Node::open`].
     pub fn open<S: StateMachine>(
         self,
@@ -65,6 +80,9 @@ impl NodeBuilder {
         Job::new(async move {
             let options = self.config.store.clone();
             let (store, report) = Store::open(host.clone(), &dir, options).await?;
+            if let Some(snapshot_bytes) = self.snapshot_bytes {
+                store.follow_space(snapshot_bytes).await;
+            }
             let mut replica = Replica::new(machine);
             if report.snapshot.is_some() && self.backlog_max.is_none() {
                 let mut restore = Restore::new();

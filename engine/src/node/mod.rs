@@ -29,6 +29,7 @@ mod replica;
 mod request;
 mod save;
 pub mod session;
+mod space;
 mod transfer;
 
 pub use self::builder::NodeBuilder;
@@ -44,6 +45,7 @@ use self::receive::Receiving;
 use self::replica::{Replica, Restore};
 use self::save::Saving;
 use self::session::Command;
+use self::space::SpaceWatch;
 use self::transfer::Transfers;
 
 /// A snapshot transfer is abandoned after this many election timeouts without activity.
@@ -112,6 +114,7 @@ pub struct Node<S> {
     save: Saving,
     /// Ticks until a failed save is tried again.
     save_delay_ticks: u32,
+    space: SpaceWatch,
     /// The current snapshot's last index.
     saved_index: Index,
     receiving: Receiving,
@@ -170,6 +173,7 @@ impl<S: StateMachine> Node<S> {
             in_flight: VecDeque::new(),
             save: Saving::Nothing,
             save_delay_ticks: 0,
+            space: SpaceWatch::default(),
             receiving,
             transfers: Transfers::default(),
             retained_from: None,
@@ -191,6 +195,7 @@ impl<S: StateMachine> Node<S> {
                     .tick(self.settings.config.transfer_idle_ticks());
                 self.receiving.tick();
                 self.save_delay_ticks = self.save_delay_ticks.saturating_sub(1);
+                self.watch_space()?;
                 self.raft.tick(&self.store, self.host.env.random())?;
                 self.retain_log();
             }

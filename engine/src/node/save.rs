@@ -1,7 +1,7 @@
 //! Saves snapshots of the local state, in steps of `Task::Save` or as a job that the host runs.
 
 use crate::entry::SnapshotMeta;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::job::{Job, Step};
 
 use super::receive::Receiving;
@@ -24,6 +24,7 @@ impl<S: StateMachine> Node<S> {
             return None;
         }
         self.save = Saving::AtHost;
+        self.space.save_begins();
         let last_index = self.replica.applied_index();
         let meta = SnapshotMeta {
             last_index,
@@ -38,6 +39,12 @@ impl<S: StateMachine> Node<S> {
     /// due again later. An error is fatal for this node.
     pub fn end_save(&mut self, result: Result<bool>) -> Result<Step> {
         self.save = Saving::Nothing;
+        let found_no_space = result.as_ref().is_err_and(Error::is_no_space);
+        let timeouts = self.space.save_ended(found_no_space);
+        // Writing a failed snapshot again from its beginning is expensive, so it is not tried
+        // again at once.
+        let timeouts = timeouts.max(result.is_err().into());
+        self.save_delay_ticks = timeouts.saturating_mul(self.settings.config.raft.election_ticks);
         match result {
             // Either this snapshot was saved, or one at least as new was installed first.
             Ok(_) => {
@@ -47,11 +54,9 @@ impl<S: StateMachine> Node<S> {
                 }
                 Ok(Step::Ran)
             }
-            // The previous snapshot is still there. Writing this one again from its beginning is
-            // expensive, so it is not tried again at once.
+            // The previous snapshot is still there.
             Err(error) => {
                 self.report_if_retryable(error)?;
-                self.save_delay_ticks = self.settings.config.raft.election_ticks;
                 Ok(Step::Stalled)
             }
         }
@@ -61,14 +66,15 @@ impl<S: StateMachine> Node<S> {
         matches!(self.save, Saving::Here(_)) || (self.is_save_due() && self.can_snapshot())
     }
 
-    /// Whether enough entries were applied since the last snapshot. Never while another snapshot
-    /// arrives, because that one would be newer.
+    /// Whether enough entries were applied since the last snapshot, or their space is needed. Never
+    /// while another snapshot arrives, because that one would be newer.
     pub(super) fn is_save_due(&self) -> bool {
+        let unsaved = self.applied_index().0.saturating_sub(self.saved_index.0);
         matches!(self.save, Saving::Nothing)
             && matches!(self.receiving, Receiving::Nothing)
             && self.save_delay_ticks == 0
-            && self.replica.applied_index() - self.saved_index
-                >= self.settings.config.snapshot_every.max(1)
+            && unsaved > 0
+            && (unsaved >= self.settings.config.snapshot_every || self.space.wants_snapshot())
     }
 
     pub(super) fn step_save(&mut self) -> Result<Step> {

@@ -6,6 +6,7 @@ mod entries;
 mod garbage;
 mod pins;
 pub(crate) mod reserve;
+pub(crate) mod space;
 mod state;
 mod unsynced;
 
@@ -65,6 +66,11 @@ impl Shared {
     #[inline]
     pub fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
+    }
+
+    /// The size at which a segment is closed, in bytes.
+    pub fn segment_bytes(&self) -> u64 {
+        self.state().space.segment_bytes(self.options.segment_bytes)
     }
 
     pub fn observe(&self, event: Event) {

@@ -12,15 +12,18 @@
 //! 3. An open removes the file, as it does every unfinished one, and creates it again once the
 //!    last records are written.
 //!
-//! Rule 1 has one exception: the entry right after the snapshot, if it begins a new segment. The
-//! last segment is never purged, so only a new one lets the purge free the space of the old one.
+//! Rule 1 has two exceptions:
+//!
+//! - The entry right after the snapshot, if it begins a new segment. The last segment is never
+//!   purged, so only a new one lets the purge free the space of the old one.
+//! - An [`Overdraft`]: a snapshot covers only committed entries, and a commit may need a write.
 //!
 //! [`Options::reserve_bytes`]: crate::store::Options::reserve_bytes
 
 use std::ops::Deref;
 use std::sync::Arc;
 
-use super::Shared;
+use super::{Shared, space};
 use crate::dir::Handle;
 use crate::error::{Error, Result};
 use crate::ids::Index;
@@ -49,9 +52,40 @@ pub(crate) struct Reserve {
     is_claimed: bool,
     /// The disk is nearly full, see [`update_is_nearly_full`].
     is_nearly_full: bool,
+    /// Granted to the writer's next group.
+    pub overdraft: Option<Overdraft>,
+}
+
+/// Lets one group of the log use a part of the reserve. All overdrafts together take at most a
+/// quarter, so a snapshot can still borrow half.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Overdraft {
+    /// Leaves a part of that quarter for the next term.
+    Ordinary,
+    /// For the entries up to the first one of the current term.
+    NewTerm,
+}
+
+impl Overdraft {
+    /// What must stay of a reserve of this size.
+    fn floor(self, size: u64) -> u64 {
+        match self {
+            Overdraft::Ordinary => size - size / 8,
+            Overdraft::NewTerm => size - size / 4,
+        }
+    }
 }
 
 impl Reserve {
+    pub fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// How much of a whole reserve a snapshot can borrow.
+    pub fn lendable(&self) -> u64 {
+        self.size - self.size / OPEN_DIVISOR
+    }
+
     pub fn held(&self) -> u64 {
         self.held
     }
@@ -104,9 +138,10 @@ pub(crate) async fn begin(shared: &Shared) -> Result<()> {
         // The exact size does not matter: if a length is unknown, less is held back.
         space = space.saturating_add(segment.file.len().await.unwrap_or(0));
     }
-    shared.state().reserve.size = wanted.min(space / DISK_DIVISOR);
+    let size = wanted.min(space / DISK_DIVISOR);
+    shared.state().reserve.size = size;
     update_is_nearly_full(shared);
-    match refill(shared).await {
+    match refill(shared, size).await {
         Err(e) if e.is_shortage() => Ok(()), // the writer will wait for the space
         result => result,
     }
@@ -118,28 +153,56 @@ pub(crate) async fn begin(shared: &Shared) -> Result<()> {
 ///
 /// There is no space for that: the log has to wait.
 pub(crate) async fn refill_before_append(shared: &Shared, base: Index) -> Result<()> {
-    {
-        let state = shared.state();
+    let (size, overdraft) = {
+        let mut state = shared.state();
+        let overdraft = state.reserve.overdraft.take();
         let follows_snapshot = base.prev() <= state.snapshot_index();
-        // The exception to rule 1. Without an active segment, this append begins a new one.
-        if state.active.is_none() && follows_snapshot {
-            sometimes!(BegunAfterSnapshot, !state.reserve.is_whole());
-            return Ok(());
+        // The first exception to rule 1. Without an active segment, this append begins a new one.
+        let is_exempt = state.active.is_none() && follows_snapshot;
+        sometimes!(BegunAfterSnapshot, is_exempt && !state.reserve.is_whole());
+        let size = if is_exempt { 0 } else { state.reserve.size };
+        let floor = overdraft.map(|overdraft| overdraft.floor(state.reserve.size));
+        (size, floor)
+    };
+    let Some(floor) = overdraft else {
+        return refill(shared, size).await;
+    };
+    if let Some(_claim) = Claim::new(shared) {
+        match shrink(shared, floor).await {
+            // As in `refill`, no acknowledged entry depends on the reserve.
+            Err(e) if !e.is_shortage() => drop(shared.or_stall(Err(e))?),
+            result => drop(result?),
         }
     }
-    refill(shared).await
+    refill(shared, size.min(floor)).await
 }
 
-/// Grows the file towards its full size. Fails with "no space" if it can't be reached now.
-async fn refill(shared: &Shared) -> Result<()> {
-    if shared.state().reserve.is_whole() {
+/// Gives up what the file has above `to`. Returns whether that was anything. Needs the [`Claim`].
+async fn shrink(shared: &Shared, to: u64) -> Result<bool> {
+    let (file, held) = {
+        let reserve = &shared.state().reserve;
+        (reserve.file.clone(), reserve.held)
+    };
+    let Some(file) = file.filter(|_| held > to) else {
+        return Ok(false);
+    };
+    // Recorded before `set_len`, because the job may be dropped at that `await`.
+    shared.state().reserve.held = to;
+    let result = file.set_len(to).await;
+    result.inspect_err(|_| shared.state().reserve.held = held)?;
+    Ok(true)
+}
+
+/// Grows the file towards `size`. Fails with "no space" if that can't be reached now.
+async fn refill(shared: &Shared, size: u64) -> Result<()> {
+    if shared.state().reserve.held >= size {
         return Ok(());
     }
     let no_space = || shared.dir.no_space(NAME);
     let _claim = Claim::new(shared).ok_or_else(no_space)?;
-    let (file, size, held) = {
+    let (file, held) = {
         let reserve = &shared.state().reserve;
-        (reserve.file.clone(), reserve.size, reserve.held)
+        (reserve.file.clone(), reserve.held)
     };
     if file.is_some() && !rule!(ReservesAreHeldAgain) {
         return Ok(());
@@ -187,6 +250,14 @@ async fn extend(shared: &Shared, file: Option<Handle>, from: u64, to: u64) -> Re
 pub(crate) struct Loan {
     shared: Arc<Shared>,
     claim: Option<Claim<Arc<Shared>>>,
+    /// The size of the snapshot's file so far.
+    bytes: u64,
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        self.shared.state().space.unfinished_bytes -= self.bytes;
+    }
 }
 
 impl Loan {
@@ -194,6 +265,7 @@ impl Loan {
         Loan {
             shared: shared.clone(),
             claim: None,
+            bytes: 0,
         }
     }
 
@@ -201,10 +273,15 @@ impl Loan {
     pub async fn write_all(&mut self, file: &Handle, buf: &[u8], offset: u64) -> Result<()> {
         let written = file.write_all(buf, offset).await;
         if self.make_room_after(&written).await? {
-            file.write_all(buf, offset).await
+            file.write_all(buf, offset).await?;
         } else {
-            written
+            written?;
         }
+        let added = (offset + buf.len() as u64).saturating_sub(self.bytes);
+        self.bytes += added;
+        self.shared.state().space.unfinished_bytes += added;
+        space::measure(&self.shared);
+        Ok(())
     }
 
     /// If the operation with this result found no space, gives up reserved space. Returns whether
@@ -217,21 +294,11 @@ impl Loan {
         let Some(claim) = Claim::new(self.shared.clone()) else {
             return Ok(false);
         };
-        let (file, held, kept) = {
-            let reserve = &self.shared.state().reserve;
-            let kept = reserve.size / OPEN_DIVISOR;
-            (reserve.file.clone(), reserve.held, kept)
-        };
-        let Some(file) = file.filter(|_| held > kept) else {
+        let kept = self.shared.state().reserve.size / OPEN_DIVISOR;
+        if !shrink(&self.shared, kept).await? {
             return Ok(false);
-        };
-        // Recorded before `set_len`, because the job may be dropped at that `await`.
-        self.shared.state().reserve.held = kept;
-        self.claim = Some(claim);
-        if let Err(e) = file.set_len(kept).await {
-            self.shared.state().reserve.held = held;
-            return Err(e);
         }
+        self.claim = Some(claim);
         sometimes!(ReserveLent);
         Ok(true)
     }

@@ -11,6 +11,7 @@ use super::cache::Cache;
 use super::garbage::Garbage;
 use super::pins::Pins;
 use super::reserve::Reserve;
+use super::space::Space;
 use super::unsynced::Unsynced;
 use crate::dir::Handle;
 use crate::entry::{Entry, HardState};
@@ -51,6 +52,7 @@ pub(crate) struct Active {
 pub(crate) struct Prepared {
     pub name: String,
     pub file: Handle,
+    pub bytes: u64,
 }
 
 /// Everything that changes in an open store. Readers see what was submitted, whether it is on the
@@ -103,6 +105,7 @@ pub(crate) struct State {
     pub prepared: Option<Prepared>,
     /// Disk space that is held back, so that a snapshot can be saved on a full disk.
     pub reserve: Reserve,
+    pub space: Space,
     /// Obsolete files, which the cleaner will remove.
     pub garbage: Garbage,
 
@@ -176,6 +179,7 @@ impl State {
             generation: recovered.generation,
             prepared: None,
             reserve: Reserve::default(),
+            space: Space::default(),
             garbage: Garbage::default(),
             publishers: Publishers::default(),
             is_writing: false,

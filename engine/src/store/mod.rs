@@ -35,6 +35,8 @@ use crate::ids::{Index, Term};
 use crate::job::Job;
 use crate::raft::LogView;
 use crate::rule::rule;
+use crate::shared::reserve::Overdraft;
+use crate::shared::space::{self, Usage};
 use crate::shared::{QueuedBatch, Shared, State, Watcher};
 use crate::sync::lock;
 use crate::{recovery, tasks};
@@ -315,6 +317,21 @@ impl Store {
     /// space.
     pub(crate) fn retain_from(&self, from: Option<Index>) {
         self.shared.state().retained = from;
+    }
+
+    /// See [`space::begin`].
+    pub(crate) async fn follow_space(&self, snapshot_bytes: u64) {
+        space::begin(&self.shared, snapshot_bytes).await;
+    }
+
+    /// See [`space::review`].
+    pub(crate) fn review_space(&self, applied: Index, is_saving: bool) -> Option<Usage> {
+        space::review(&self.shared, applied, is_saving)
+    }
+
+    /// Lets the writer's next group use a part of the reserve, or with `None` withdraws that.
+    pub(crate) fn allow_overdraft(&self, overdraft: Option<Overdraft>) {
+        self.shared.state().reserve.overdraft = overdraft;
     }
 
     /// Reads the log from `from` on, in order. Entries that the reader has not read yet are not

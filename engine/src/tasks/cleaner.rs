@@ -9,6 +9,7 @@
 //! - segments that the snapshot covers, once the snapshot's name is durable. It keeps those with
 //!   entries that open readers need, and with the *trail*: the last
 //!   [`trailing_entries`](crate::store::Options::trailing_entries) before the snapshot's end.
+//!   `shared/space.rs` may shorten the trail.
 //!
 //! A segment goes in three stages: it is *purged* from the list in memory, its name is unlinked,
 //! and its space is *freed*.
@@ -26,7 +27,7 @@ use crate::ids::Index;
 use crate::job::{Job, Step, run_now};
 use crate::log::open_segment::SharedSegment;
 use crate::rule::rule;
-use crate::shared::{Shared, State};
+use crate::shared::{Shared, State, space};
 use crate::sometimes::sometimes;
 
 /// Removes covered segments and garbage.
@@ -53,7 +54,9 @@ impl Cleaner {
         self.running.is_some() || {
             let state = self.shared.state();
             // Space is freed even in a poisoned store: a caller may be waiting for it.
-            !state.garbage.files.is_empty() || self.can_clean(&state)
+            // `shared/space.rs` counts a replaced snapshot as free.
+            let has_replaced = state.space.is_followed() && !state.garbage.snapshots.is_empty();
+            has_replaced || !state.garbage.files.is_empty() || self.can_clean(&state)
         }
     }
 
@@ -70,15 +73,20 @@ impl Cleaner {
         self.shared.state().cache.take_evicted(&mut self.spare);
         self.spare.clear();
         let unlinked = std::mem::take(&mut self.shared.state().garbage.files);
+        let mut has_freed = !unlinked.is_empty();
         for file in unlinked {
             run_now(file.free(self.shared.options.segment_bytes));
         }
         let replaced = std::mem::take(&mut self.shared.state().garbage.snapshots);
+        has_freed |= !replaced.is_empty();
         for snapshot in replaced {
             let bytes = snapshot.data_len();
             if let Some(file) = snapshot.into_file() {
                 run_now(file.free(bytes));
             }
+        }
+        if has_freed {
+            space::measure(&self.shared);
         }
     }
 
@@ -99,7 +107,12 @@ impl Cleaner {
                 return Ok(Step::Ran);
             }
             let shared = self.shared.clone();
-            self.running = Some(Job::new(async move { clean(&shared).await }));
+            self.running = Some(Job::new(async move {
+                let result = clean(&shared).await;
+                shared.state().space.purged_bytes = 0;
+                space::measure(&shared);
+                result
+            }));
         }
         // `or_stall` turns an error into `Stalled`, unless the store is poisoned.
         step_running(&mut self.running).map_or(Ok(Step::Ran), |done| self.shared.or_stall(done))
@@ -123,15 +136,20 @@ fn purgeable(shared: &Shared, state: &State) -> usize {
     // A purged segment may hide truncated records in an older file, whose unlink a crash may undo.
     // Then the first remaining segment must hide them. So its name must be durable, which is
     // certain once one of its records is durable.
-    if rule!(PurgesStopAtTheDurableIndex) {
-        end = end.min(state.durable_index);
-    }
-    end = trail_start(shared, end);
+    let durable = |end: Index| {
+        if rule!(PurgesStopAtTheDurableIndex) {
+            end.min(state.durable_index)
+        } else {
+            end
+        }
+    };
+    end = trail_start(shared, durable(end)).max(durable(state.space.trail_from));
     let is_short = state.stalled.is_some() || !state.reserve.is_whole();
     if let Some(retained) = state.retained.filter(|_| !is_short) {
         // A leader also needs the term of the entry before the first one that it sends.
         end = end.min(Index(retained.0.saturating_sub(1)));
     }
+    end = end.max(durable(state.space.needed_below));
     if let Some(next_to_read) = state.pins.lowest()
         && rule!(ReadersHoldTheCleanerBack)
     {
@@ -165,6 +183,7 @@ fn purge(shared: &Shared, state: &mut State) {
     sometimes!(PurgeHeldByReader, purged < below_trail());
     for segment in state.live.drain(..purged) {
         state.garbage.names.push(segment.header.file_name());
+        state.space.purged_bytes += segment.bytes();
         state.garbage.segments.push(segment);
     }
     state.garbage.purged += purged;

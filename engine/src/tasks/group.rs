@@ -45,8 +45,9 @@ impl Group {
             floor: state.durable_index,
             ..Group::default()
         };
+        let segment_bytes = state.space.segment_bytes(options.segment_bytes);
         let room = match &state.active {
-            Some(active) => options.segment_bytes.saturating_sub(active.end.offset),
+            Some(active) => segment_bytes.saturating_sub(active.end.offset),
             None => 0,
         };
         // `Some` on a nearly full disk. The next open must have space to rewrite what may be

@@ -35,6 +35,8 @@ pub(crate) struct NewSegment<'a> {
     /// Encodes and buffers the records. The header is the first thing in its buffer.
     frames: Frames<'a>,
     places: Places,
+    /// The size of the preallocator's file, or 0.
+    prepared_bytes: u64,
 }
 
 impl<'a> NewSegment<'a> {
@@ -49,6 +51,7 @@ impl<'a> NewSegment<'a> {
         buf: &'a mut Vec<u8>,
     ) -> Result<Self> {
         let prepared = shared.state().prepared.take();
+        let prepared_bytes = prepared.as_ref().map_or(0, |p| p.bytes);
         // In a statement of its own, so that the lock is released before `env` is called.
         let generation = shared.state().next_generation();
         let header = SegmentHeader {
@@ -102,6 +105,7 @@ impl<'a> NewSegment<'a> {
                 writeback: Some(EarlyWriteback::new(start.offset, WRITE_BACK)),
             },
             places: Places::new(start),
+            prepared_bytes,
         })
     }
 
@@ -152,6 +156,7 @@ impl<'a> NewSegment<'a> {
             .renamed(shared.dir.join(&name))
             .pooled(&shared.files, name);
         let segment = Segment::with_places(header, file, self.places);
+        segment.grown_to(end.offset.max(self.prepared_bytes));
         Ok((Arc::new(segment), end))
     }
 }
@@ -159,7 +164,7 @@ impl<'a> NewSegment<'a> {
 /// Preallocates a whole segment, if there is space. Otherwise block allocation takes a sixth of
 /// each write's time, and a sync may find the disk full, which stops the store until a reopen.
 async fn preallocate(shared: &Shared, file: &Handle) -> Result<()> {
-    match file.allocate(0, shared.options.segment_bytes).await {
+    match file.allocate(0, shared.segment_bytes()).await {
         Err(e) if !e.is_no_space() => Err(e),
         _ => Ok(()),
     }

@@ -86,7 +86,8 @@ impl Preallocator {
 #[inline]
 fn may_prepare(state: &State) -> bool {
     // The reserve, the space that the store holds back for a full disk, is refilled first.
-    state.prepared.is_none() && state.reserve.is_whole() && !state.is_poisoned
+    let has_room = state.reserve.is_whole() && !state.space.is_tight;
+    state.prepared.is_none() && has_room && !state.is_poisoned
 }
 
 async fn prepare(shared: &Shared, allocates: bool) -> Result<()> {
@@ -105,7 +106,7 @@ async fn prepare(shared: &Shared, allocates: bool) -> Result<()> {
 
 async fn fill(shared: &Shared, name: &str, allocates: bool) -> Result<Prepared> {
     let file = shared.dir.create_new(name).await?;
-    let len = shared.options.segment_bytes;
+    let len = shared.segment_bytes();
     if allocates {
         file.allocate(0, len).await?;
     }
@@ -130,5 +131,6 @@ async fn fill(shared: &Shared, name: &str, allocates: bool) -> Result<Prepared> 
     Ok(Prepared {
         name: name.to_owned(),
         file,
+        bytes: len,
     })
 }

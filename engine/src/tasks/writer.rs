@@ -34,7 +34,7 @@ use crate::job::{Job, Step};
 use crate::log::record::Seed;
 use crate::planted;
 use crate::rule::rule;
-use crate::shared::{Active, Shared, reserve};
+use crate::shared::{Active, Shared, reserve, space};
 use crate::sometimes::sometimes;
 
 /// Writes submitted batches to the disk, in order.
@@ -85,6 +85,7 @@ impl Writer {
             self.running = Some(Job::new(async move {
                 let mut result = write(&shared, &mut group).await;
                 if result.as_ref().is_err_and(Error::is_shortage) {
+                    space::measure(&shared);
                     // The result stays the shortage, unless this sync fails.
                     result = sync_earlier_groups(&shared, &mut group).await.and(result);
                 }
@@ -195,11 +196,15 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
         }
         return Ok(());
     };
-    let active = shared.state().active.clone();
+    let (active, segment_bytes) = {
+        let state = shared.state();
+        let segment_bytes = state.space.segment_bytes(shared.options.segment_bytes);
+        (state.active.clone(), segment_bytes)
+    };
     // Fails with a shortage if the space that is held back for a snapshot can't be allocated.
     reserve::refill_before_append(shared, base).await?;
     match active {
-        Some(active) if group.cut.is_none() && active.end.offset < shared.options.segment_bytes => {
+        Some(active) if group.cut.is_none() && active.end.offset < segment_bytes => {
             shared.observe(Event::Begin(Phase::Append));
             append(shared, active, group).await?;
             shared.observe(Event::End(Phase::Append));
@@ -216,6 +221,7 @@ async fn write(shared: &Shared, group: &mut Group) -> Result<()> {
             shared.observe(Event::End(Phase::Truncate));
         }
         _ => {
+            space::check_new_segment(shared)?;
             let phase = if group.cut.is_some() {
                 Phase::Truncate
             } else {
@@ -317,7 +323,7 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
         sometimes!(WrittenThrough);
     } else {
         frames.flush(&segment.file).await?;
-        let rolls_next = frames.end.offset >= shared.options.segment_bytes;
+        let rolls_next = frames.end.offset >= shared.segment_bytes();
         if !group.needs_sync {
             let bytes = frames.end.offset - start.offset;
             shared.state().unsynced.add(&segment, bytes);
@@ -332,6 +338,7 @@ async fn append(shared: &Shared, active: Active, group: &mut Group) -> Result<()
     }
     let Frames { end, marks, .. } = frames;
     segment.remember_places(&marks);
+    segment.grown_to(end.offset);
     let mut state = shared.state();
     state.written_index = end.index.prev();
     state.active = Some(Active { segment, end });

@@ -7,6 +7,8 @@
 mod cluster;
 mod lending;
 mod messages;
+mod small_disks;
+mod space;
 
 use afterimage_engine::NodeId;
 use afterimage_engine::node::{Reply, RequestKind};

@@ -95,6 +95,7 @@ fn open_node(
     let (node, report) = NodeBuilder::new(config.for_node(&identity.founders))
         .keep_serving()
         .lend_machine(config.backlog_max)
+        .follow_space(config.snapshot_bytes)
         .open(host, dir, machine)
         .run()?;
 
