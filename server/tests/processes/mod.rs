@@ -1,10 +1,15 @@
-//! The examples as real processes on loopback.
+//! The examples, and servers under faults, as real processes on loopback.
 //!
 //! A plain `cargo test` builds the examples first. With `--test`, run `cargo build --examples`
 //! before it.
+#![allow(clippy::disallowed_methods, reason = "real processes have real files")]
 
+mod availability;
+mod cluster;
+mod disk;
 mod kill;
 mod kv;
+mod node;
 mod tutorial;
 
 use std::path::PathBuf;
