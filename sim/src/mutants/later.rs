@@ -53,15 +53,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         ),
     ),
     (
-        LaterRule::ProbesAreRepeatedEmpty,
-        in_serving(
-            "probe-repeated-whole",
-            "each answer to a heartbeat repeats a probe with all its entries",
-            "durable",
-            0,
-        ),
-    ),
-    (
         LaterRule::AppendsFollowTheLink,
         in_serving(
             "thin-link-flooded",

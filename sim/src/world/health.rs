@@ -44,14 +44,18 @@ impl<M: Member> World<M> {
             }
         }
         let rates = [net.loss, net.duplicate, net.reorder, net.corrupt];
+        let entry_bytes = ENTRY_BYTES + u64::from(workload.value_bytes_max) / 2;
+        let inflight_max = u64::from(cluster.inflight_max);
         let resources = Resources {
             timeout_us,
             deadline_us,
             round_trips_us,
             bandwidth: net.bandwidth,
-            pipeline_bytes: cluster.append_bytes_max * u64::from(cluster.inflight_max),
+            // A message has at least one entry.
+            pipeline_bytes: cluster.append_bytes_max.max(entry_bytes) * inflight_max,
+            piece_bytes: (cluster.append_bytes_max * inflight_max).max(cluster.chunk_bytes),
             largest_bytes: cluster.chunk_bytes.max(entry_bytes_max),
-            entry_bytes: ENTRY_BYTES + u64::from(workload.value_bytes_max) / 2,
+            entry_bytes,
             late_us: if net.reorder.is_never() {
                 0
             } else {

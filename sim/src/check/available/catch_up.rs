@@ -133,7 +133,9 @@ impl Behind {
         let elapsed_us = scene.now_us - self.since_us;
         let commit = scene.commits.at(scene.now_us);
         let load_bytes = (commit - self.commit) * resources.entry_bytes;
-        if LOAD_SHARE * resources.transfer_us((leader, id), load_bytes) > elapsed_us {
+        if LOAD_SHARE * resources.transfer_us((leader, id), load_bytes, resources.pipeline_bytes)
+            > elapsed_us
+        {
             return None;
         }
         let (sent, needed) = (self.sent_bytes, self.needed_bytes);

@@ -49,6 +49,11 @@ pub(super) fn check_proposal(scene: &Scene, id: NodeId, proposed: &Membership) -
 }
 
 impl Changes {
+    /// A learner that is removed and added again must show anew that it keeps up.
+    pub fn membership_changed(&mut self) {
+        self.refused_us.clear();
+    }
+
     pub fn promotion_refused(&mut self, scene: &Scene, leader: NodeId, learner: NodeId) -> Checked {
         let (now_us, timeout_us) = (scene.now_us, scene.resources.timeout_us);
         let series = self.refused_us.remove(&learner);

@@ -25,6 +25,7 @@ use self::catch_up::CatchUp;
 use self::changes::Changes;
 use self::health::Health;
 use super::ClusterModel;
+use crate::member::Claim;
 use crate::trace::{Record, TraceEvent};
 use crate::verdict::{Invariant, Violation};
 
@@ -66,8 +67,9 @@ pub(crate) struct Resources {
     pub round_trips_us: BTreeMap<Link, u64>,
     /// In bytes per millisecond; 0: no limit.
     pub bandwidth: u64,
-    /// The most bytes that the settings allow in flight to one member.
+    /// The most bytes of entries, and of a snapshot, that the settings allow in flight to a member.
     pub pipeline_bytes: u64,
+    pub piece_bytes: u64,
     /// The size of the largest entry or chunk.
     pub largest_bytes: u64,
     /// The mean size of an entry in a message.
@@ -82,10 +84,10 @@ pub(crate) struct Resources {
 
 impl Resources {
     /// The time that these bytes need on a link, by its bandwidth and by its round trip.
-    fn transfer_us(&self, link: Link, bytes: u64) -> u64 {
+    fn transfer_us(&self, link: Link, bytes: u64, inflight_bytes: u64) -> u64 {
         let round_trip_us = self.round_trips_us.get(&link).copied().unwrap_or(0);
         (bytes * 1000).checked_div(self.bandwidth).unwrap_or(0)
-            + bytes * round_trip_us / self.pipeline_bytes
+            + bytes * round_trip_us / inflight_bytes
     }
 }
 
@@ -195,8 +197,16 @@ impl Availability {
         match (&record.event, record.node) {
             (TraceEvent::Sent(sent), _) => {
                 if let Some(new_bytes) = self.catch_up.sent(sent) {
+                    let inflight_bytes = match sent.claim {
+                        Claim::Leads(_, None) => self.resources.piece_bytes,
+                        _ => self.resources.pipeline_bytes,
+                    };
                     // A sender that probes for the link's speed can't keep it busy all the time.
-                    let us = 3 * self.resources.transfer_us((sent.from, sent.to), new_bytes);
+                    let us = 3 * self.resources.transfer_us(
+                        (sent.from, sent.to),
+                        new_bytes,
+                        inflight_bytes,
+                    );
                     self.health.waits(sent.to, now_us, us);
                 }
             }
@@ -223,6 +233,7 @@ impl Availability {
                 self.commits.add(now_us, index)
             }
             (TraceEvent::Engine(Event::MembershipChanged { membership, .. }), Some(id)) => {
+                self.changes.membership_changed();
                 return changes::check_proposal(scene!(self, now_us, model), id, membership);
             }
             (event, Some(id)) => self.health.record(id, event, now_us),

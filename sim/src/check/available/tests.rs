@@ -149,3 +149,41 @@ fn a_removed_member_is_told_even_if_it_was_away() {
         );
     }
 }
+
+/// The checker does not see this waste, because it ends within an election timeout.
+#[cfg(feature = "mutants")]
+#[test]
+fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
+    use afterimage_engine::__private::LaterRule;
+
+    let most_sends = || {
+        let plan = "plan 1\nscenario raft-3\ncluster duration_ms=3000 snapshot_every=9999\n\
+                    s1 @500 transfer n1\ns2 @1000 kill n3 down=1000\n\
+                    s3 @1500 slow n3 factor=40 for=2000";
+        let options = RunOptions::default().traced(Detail::Story);
+        let trace = crate::engine::run(&plan.parse().unwrap(), &options)
+            .trace
+            .unwrap();
+        let mut sends = std::collections::BTreeMap::new();
+        for line in trace
+            .lines()
+            .filter(|line| line.contains(" n3 append term="))
+        {
+            let entries = line.rsplit(' ').next().filter(|last| last.contains(".."));
+            *sends.entry(entries).or_insert(0) += u32::from(entries.is_some());
+        }
+        sends.into_values().max().unwrap()
+    };
+    assert!(most_sends() <= 2);
+    let _bug = LaterRule::ProbesAreRepeatedEmpty.broken();
+    assert!(most_sends() > 2);
+}
+
+#[test]
+fn a_distant_follower_catches_up_with_one_entry_in_each_message() {
+    passes(
+        "cluster duration_ms=12000 snapshot_every=9999 append_bytes_max=1 chunk_bytes=16 \
+         inflight_max=16\nnet latency_us=25000..25000\n\
+         workload clients=3 reads=0/1 think_ms_max=5\ns1 @1000 kill follower.0 down=2000",
+    );
+}

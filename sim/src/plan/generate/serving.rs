@@ -95,6 +95,10 @@ fn long_links(plan: &mut Plan, generator: &mut FaultGenerator) {
     plan.workload.value_bytes_max = *rng.pick(&[500, 1000]);
     plan.cluster.append_bytes_max = 2 * u64::from(plan.workload.value_bytes_max);
     plan.cluster.inflight_max = *rng.pick(&[4, 4, 16]);
+    if plan.cluster.inflight_max == 16 && rng.chance(ratio(1, 2)) {
+        // Each entry gets a message of its own.
+        plan.cluster.append_bytes_max = 1;
+    }
     let down_ms = rng.between(3000, 9000);
     absence(plan, generator, down_ms);
 }
