@@ -109,14 +109,14 @@ impl Progress {
         self.ticks - self.answered_tick
     }
 
-    pub(super) fn window_bytes(&self) -> Option<usize> {
-        self.window.as_ref().map(Window::bytes)
+    pub(super) fn piece_bytes(&self) -> Option<usize> {
+        self.window.as_ref().map(Window::piece_bytes)
     }
 
     /// The most data of entries in flight.
     fn inflight_bytes_max(&self) -> usize {
-        let window = self.window_bytes().filter(|_| rule!(AppendsFollowTheLink));
-        window.unwrap_or(usize::MAX)
+        let window = self.window.as_ref().filter(|_| rule!(AppendsFollowTheLink));
+        window.map_or(usize::MAX, Window::bytes)
     }
 
     /// The most data in the next `Append`. Two fit into the window, so the link is never idle.
@@ -317,7 +317,7 @@ impl Progress {
                     if transfer.is_repeat {
                         window.timed_out();
                     }
-                    let stamp = window.stamp(self.ticks, window.bytes());
+                    let stamp = window.stamp(self.ticks, window.piece_bytes());
                     transfer.stamp = (!transfer.is_repeat).then_some(stamp);
                 }
                 Some((transfer.last_index, transfer.offset))

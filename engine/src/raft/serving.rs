@@ -24,9 +24,6 @@ const STALLED_TIMEOUTS: u64 = 2;
 /// next election to the others for as long.
 const STUCK_TIMEOUTS: u64 = 4;
 
-/// The most data in one piece of a snapshot, unless a chunk is larger.
-const PIECE_BYTES_MAX: usize = 4 << 20;
-
 /// What the rules need to know of the store.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Serving {
@@ -296,8 +293,7 @@ impl Raft {
         let State::Leader(leader) = &self.state else {
             return None;
         };
-        let bytes = leader.progress.get(&to)?.window_bytes()?;
-        let bytes_max = PIECE_BYTES_MAX.max(self.serving?.chunk_bytes);
-        rule!(PiecesFollowTheLink).then_some(bytes.min(bytes_max))
+        let bytes = leader.progress.get(&to)?.piece_bytes();
+        bytes.filter(|_| rule!(PiecesFollowTheLink))
     }
 }

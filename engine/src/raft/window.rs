@@ -6,6 +6,8 @@
 
 use super::Config;
 
+/// The most data in one piece of a snapshot, unless a chunk is larger.
+const PIECE_BYTES_MAX: usize = 4 << 20;
 /// The window starts at this part of the largest message, and shrinks to this part at most.
 const INITIAL_DIVISOR: usize = 4;
 const MIN_DIVISOR: usize = 64;
@@ -14,7 +16,7 @@ const MIN_DIVISOR: usize = 64;
 pub(super) struct Window {
     bytes: usize,
     bytes_min: usize,
-    bytes_max: usize,
+    piece_bytes_max: usize,
     election_ticks: u64,
     /// The quickest answer so far.
     base_ticks: u64,
@@ -32,14 +34,15 @@ pub(super) struct Stamp {
 }
 
 impl Window {
-    /// It can grow to all that the settings allow in flight, or to a chunk of a snapshot.
+    /// It grows only while it is used, so the settings bound it: a message may exceed
+    /// `append_bytes_max`, because it has at least one entry.
     pub(super) fn new(config: &Config, chunk_bytes: usize) -> Self {
         let pipeline_bytes = config.append_bytes_max.saturating_mul(config.inflight_max);
         let message_bytes = config.append_bytes_max.max(chunk_bytes);
         Window {
             bytes: message_bytes.div_ceil(INITIAL_DIVISOR).max(1),
             bytes_min: message_bytes.div_ceil(MIN_DIVISOR).max(1),
-            bytes_max: pipeline_bytes.max(message_bytes).max(1),
+            piece_bytes_max: pipeline_bytes.min(PIECE_BYTES_MAX).max(chunk_bytes),
             election_ticks: config.election_ticks.into(),
             base_ticks: u64::MAX,
             generation: 0,
@@ -48,6 +51,11 @@ impl Window {
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The size of the next piece of a snapshot. Only one is in flight.
+    pub(super) fn piece_bytes(&self) -> usize {
+        self.bytes.min(self.piece_bytes_max)
     }
 
     pub(super) fn stamp(&self, tick: u64, bytes: usize) -> Stamp {
@@ -80,13 +88,13 @@ impl Window {
         }
     }
 
-    /// A message got no answer in time, and is sent again.
+    /// A piece got no answer in time, and is sent again.
     pub(super) fn timed_out(&mut self) {
-        self.resize(self.bytes / 2);
+        self.resize(self.piece_bytes() / 2);
     }
 
     fn resize(&mut self, bytes: usize) {
-        self.bytes = bytes.clamp(self.bytes_min, self.bytes_max);
+        self.bytes = bytes.max(self.bytes_min);
         self.generation += 1;
     }
 }
@@ -101,8 +109,9 @@ mod tests {
     fn settle(window: &mut Window, rounds: u32, latency_ticks: u64, bytes_per_tick: usize) -> u64 {
         let mut took_ticks = 0;
         for _ in 0..rounds {
-            took_ticks = latency_ticks + (window.bytes() / bytes_per_tick) as u64;
-            window.answered(window.stamp(0, window.bytes()), took_ticks);
+            let bytes = window.bytes().min(16 * MIB);
+            took_ticks = latency_ticks + (bytes / bytes_per_tick) as u64;
+            window.answered(window.stamp(0, bytes), took_ticks);
         }
         took_ticks
     }
@@ -121,6 +130,7 @@ mod tests {
             let mut window = window();
             settle(&mut window, 6, latency_ticks, 100 * MIB);
             assert_eq!(window.bytes(), 16 * MIB, "{latency_ticks}");
+            assert_eq!(window.piece_bytes(), 4 * MIB);
         }
     }
 
@@ -131,7 +141,7 @@ mod tests {
         let took_ticks = settle(&mut window, 10, 1, MIB / 20);
         assert!((5..=11).contains(&took_ticks), "{took_ticks}");
         settle(&mut window, 10, 1, 100 * MIB);
-        assert_eq!(window.bytes(), 16 * MIB);
+        assert!(window.bytes() >= 16 * MIB);
     }
 
     #[test]
@@ -139,7 +149,18 @@ mod tests {
         let mut window = window();
         settle(&mut window, 10, 1, 100 * MIB);
         settle(&mut window, 25, 15, 100 * MIB);
-        assert_eq!(window.bytes(), 16 * MIB);
+        assert!(window.bytes() >= 16 * MIB);
+    }
+
+    #[test]
+    fn it_holds_entries_that_are_larger_than_a_message_may_be() {
+        let config = Config {
+            append_bytes_max: 1,
+            ..Config::default()
+        };
+        let mut window = Window::new(&config, 16);
+        settle(&mut window, 20, 1, 100 * MIB);
+        assert!(window.bytes() >= MIB && window.piece_bytes() == 16);
     }
 
     #[test]
