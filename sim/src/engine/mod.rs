@@ -88,7 +88,7 @@ impl Member for Engine {
         let mut builder = NodeBuilder::new(config(&start));
         let setup = Setup::current();
         if setup.keeps_serving {
-            builder = builder.keep_serving();
+            builder = builder.keep_serving().follow_space(setup.snapshot_bytes);
         }
         if let Some(backlog_max) = setup.backlog_max {
             builder = builder.lend_machine(backlog_max);

@@ -15,6 +15,8 @@ thread_local! {
 pub(super) struct Setup {
     /// Without it, the nodes are those of `Node::open`, and need not serve during the faults.
     pub keeps_serving: bool,
+    /// For `NodeBuilder::follow_space`, which is called together with `keep_serving`.
+    pub snapshot_bytes: u64,
     /// If set, the state machine runs beside the node, as in the server, with this backlog.
     pub backlog_max: Option<u64>,
     /// The time that the state machine takes for a command.
@@ -24,6 +26,7 @@ pub(super) struct Setup {
 impl Setup {
     const USUAL: Setup = Setup {
         keeps_serving: true,
+        snapshot_bytes: 256 << 20,
         backlog_max: None,
         apply_us: 0,
     };
@@ -43,6 +46,10 @@ impl Setup {
                 ..lending(10_000)
             },
             (SERVING, _) | (SWARM, 3 | 5) => lending(16),
+            (SWARM, 1) => Setup {
+                snapshot_bytes: 4096,
+                ..Setup::USUAL
+            },
             (SWARM, 7) => plain,
             // Their steps wait for the messages of that protocol, and their traces pin it.
             (name, _) if NamedPlan::story(name).is_some() => plain,

@@ -20,6 +20,7 @@ mod protocol;
 mod rivals;
 mod serving;
 mod settings;
+mod small_disks;
 mod store;
 mod storm;
 mod swarm;

@@ -101,7 +101,7 @@ impl<M: Member> World<M> {
     fn sickness(&self, machine: &Machine<M>) -> Option<&'static str> {
         if machine.paused_until_us > self.now_us {
             Some("is paused")
-        } else if !machine.full_steps.is_empty() {
+        } else if !machine.full_steps.is_empty() && !machine.has_enough_space {
             Some("has a full disk")
         } else if machine.slow_factor() > 1 {
             Some("has a slow disk")

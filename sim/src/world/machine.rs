@@ -39,6 +39,8 @@ pub(super) struct Machine<M> {
     pub waiting_crash: Option<(usize, CountFrom)>,
     /// The ids of the `full` steps in force. The disk has space again when the last one ends.
     pub full_steps: BTreeSet<u32>,
+    /// The last `full` step has left the disk large enough to serve: see `capacity.rs`.
+    pub has_enough_space: bool,
     /// The `slow` steps in force: each one's id, and how many times slower it makes the disk.
     pub slow_steps: BTreeMap<u32, u64>,
     /// The machine is paused until this time, in microseconds.
@@ -102,6 +104,7 @@ impl<M> Machine<M> {
             recovery_crashes: VecDeque::new(),
             waiting_crash: None,
             full_steps: BTreeSet::new(),
+            has_enough_space: false,
             slow_steps: BTreeMap::new(),
             paused_until_us: 0,
             pause_recorded: true,

@@ -9,6 +9,7 @@
 //! the members must *converge* on one state. The first violation of an invariant stops the run.
 
 mod calls;
+pub(crate) mod capacity;
 mod clients;
 mod converge;
 mod effects;

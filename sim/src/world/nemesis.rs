@@ -10,6 +10,7 @@
 
 use afterimage_engine::NodeId;
 
+use super::capacity::Needs;
 use super::machine::Duty;
 use super::{SimEvent, World};
 use crate::disk::Damage;
@@ -97,7 +98,10 @@ impl<M: Member> World<M> {
                 format!("n{node}: a file operation will fail")
             }
             Action::Full { bytes, for_ms, .. } => {
+                let needs = Needs::of(&self.plan);
                 let machine = self.machine(node);
+                machine.has_enough_space =
+                    !Self::is_foreign() && needs.are_met(&machine.disk, bytes);
                 machine.full_steps.insert(step_id);
                 machine.disk.limit_space(Some(bytes));
                 self.follow_up_in(for_ms, Followup::Mend { step_id });

@@ -61,7 +61,9 @@ impl Health {
             TraceEvent::Up(_) => true,
             TraceEvent::Killed | TraceEvent::Died { .. } | TraceEvent::PowerCut(_) => false,
             TraceEvent::Disk(op) => {
-                if matches!(op.outcome, OpOutcome::Injected(fault) if fault != FaultKind::Short) {
+                // Whether a lack of space is an excuse is for `set_faults` to say.
+                let is_excuse = |fault| !matches!(fault, FaultKind::Short | FaultKind::Enospc);
+                if matches!(op.outcome, OpOutcome::Injected(fault) if is_excuse(fault)) {
                     self.node_mut(id).recovered_us = now_us;
                 }
                 return;

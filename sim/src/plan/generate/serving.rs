@@ -7,7 +7,7 @@ use afterimage_engine::NodeId;
 use super::generator::{FaultGenerator, Focus};
 use super::kind::Kind;
 use super::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
-use super::{faults, ratio};
+use super::{faults, ratio, small_disks};
 use crate::plan::words::HOUR_MS;
 use crate::plan::{Action, Ask, Cluster, Net, Plan, Target, Workload};
 use crate::rng::{Ratio, SimRng};
@@ -36,10 +36,11 @@ pub(super) fn draw(seed: u64) -> Plan {
     let mut rng = stream("hardship");
     let nodes = *rng.pick(&[3, 3, 4, 5]);
     let hardship = *rng.pick(HARDSHIPS);
-    let hardship = if has_slow_machine(seed) {
-        slow_machine
-    } else {
-        hardship
+    let hardship = match seed % 10 {
+        _ if has_slow_machine(seed) => slow_machine,
+        2 => small_disks::filling,
+        6 => small_disks::filled,
+        _ => hardship,
     };
     let mut plan = Plan {
         scenario: SERVING.to_owned(),
