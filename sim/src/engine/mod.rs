@@ -35,7 +35,7 @@ const LOAN_STEPS_MAX: u32 = 4;
 
 /// Carries out a plan with the engine's nodes.
 pub(crate) fn run(plan: &Plan, options: &RunOptions) -> RunReport {
-    let setup = Setup::of(plan);
+    let setup = Setup::of(plan, options.mutant);
     setup.make_current();
     let deadline_us = DEADLINE_TIMEOUTS * world::timeout_us(plan);
     world::run_with_deadline::<Engine>(plan, options, setup.keeps_serving.then_some(deadline_us))

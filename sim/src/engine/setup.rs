@@ -3,6 +3,9 @@
 
 use std::cell::Cell;
 
+use afterimage_engine::rule::Rule;
+
+use crate::mutants::{MutantInfo, Plant};
 use crate::plan::generate::{SERVING, SWARM, has_slow_machine};
 use crate::plan::{NamedPlan, Plan};
 use crate::world::timeout_us;
@@ -31,7 +34,7 @@ impl Setup {
         apply_us: 0,
     };
 
-    pub fn of(plan: &Plan) -> Setup {
+    pub fn of(plan: &Plan, mutant: Option<&MutantInfo>) -> Setup {
         let lending = |backlog_max| Setup {
             backlog_max: Some(backlog_max),
             ..Setup::USUAL
@@ -40,7 +43,15 @@ impl Setup {
             keeps_serving: false,
             ..Setup::USUAL
         };
+        // The rules for serving are a second defence against these, and would hide them.
+        let is_hidden = matches!(
+            mutant.map(|mutant| mutant.plant),
+            Some(Plant::Rule(
+                Rule::OutdatedTransfersBeginAgain | Rule::AbandonedSnapshotsAreDropped
+            ))
+        );
         match (plan.scenario.as_str(), plan.seed % 8) {
+            _ if is_hidden => plain,
             (SERVING, _) if has_slow_machine(plan.seed) => Setup {
                 apply_us: timeout_us(plan) / 10,
                 ..lending(10_000)
