@@ -40,7 +40,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             "one-chunk-a-round-trip",
             "a snapshot is sent one chunk per round trip, however long the link is",
             "durable",
-            10,
+            7,
         ),
     ),
     (
@@ -85,7 +85,7 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             "removed-never-told",
             "a removed member never learns of its removal, and campaigns forever",
             "durable",
-            54,
+            31,
         ),
     ),
     (
