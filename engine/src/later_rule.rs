@@ -38,4 +38,16 @@ pub enum LaterRule {
     MachinesRunOutsideTheNode,
     /// A node takes entries no faster than it applies them, once it is far behind.
     BacklogsAreBounded,
+
+    // --- the server's network and sessions
+    /// A command is refused if its session has expired, or has had it before.
+    ForgottenSessionsAreRefused,
+    /// Servers with different first members refuse each other.
+    FoundersAreCompared,
+    /// Servers with different cluster IDs refuse each other.
+    ClusterIdsAreCompared,
+    /// The status and the changes are served when all slots for clients are taken.
+    OperatorsNeedNoSlot,
+    /// A client does not wait for the handshake of one server alone.
+    ClientsDialPastASilentServer,
 }

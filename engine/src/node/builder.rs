@@ -9,6 +9,7 @@ use crate::rule::rule;
 use crate::store::{Report, Store};
 
 use super::replica::{Replica, Restore};
+use super::session::Limits;
 use super::{Node, NodeConfig, StateMachine};
 
 /// Opens a [`Node`] with settings that a [`NodeConfig`] has no field for. Each is off until its
@@ -19,6 +20,7 @@ pub struct NodeBuilder {
     pub(super) backlog_max: Option<u64>,
     pub(super) keeps_serving: bool,
     snapshot_bytes: Option<u64>,
+    session_limits: Limits,
 }
 
 impl NodeBuilder {
@@ -29,6 +31,7 @@ impl NodeBuilder {
             backlog_max: None,
             keeps_serving: false,
             snapshot_bytes: None,
+            session_limits: Limits::DEFAULT,
         }
     }
 
@@ -69,6 +72,13 @@ impl NodeBuilder {
         self
     }
 
+    /// How many clients' last answers are remembered. This decides what the log does, so it must be
+    /// the same on all members, and must never change. Default: [`Limits::DEFAULT`].
+    pub fn session_limits(mut self, limits: Limits) -> Self {
+        self.session_limits = limits;
+        self
+    }
+
     /// Like [`Node::open`].
     pub fn open<S: StateMachine>(
         self,
@@ -83,7 +93,7 @@ impl NodeBuilder {
             if let Some(snapshot_bytes) = self.snapshot_bytes {
                 store.follow_space(snapshot_bytes).await;
             }
-            let mut replica = Replica::new(machine);
+            let mut replica = Replica::new(machine, self.session_limits);
             if report.snapshot.is_some() && self.backlog_max.is_none() {
                 let mut restore = Restore::new();
                 while !restore.step(&mut replica, &store)? {

@@ -23,10 +23,10 @@ pub(super) struct Replica<S> {
 
 impl<S: StateMachine> Replica<S> {
     /// `machine` must be in its initial state.
-    pub fn new(machine: S) -> Self {
+    pub fn new(machine: S, limits: Limits) -> Self {
         Replica {
             machine,
-            sessions: Sessions::new(Limits::DEFAULT),
+            sessions: Sessions::new(limits),
             applied_index: Index(0),
             applied_term: Term(0),
         }
@@ -144,6 +144,7 @@ impl Restore {
             let reader = store.open_snapshot()?;
             assert!(reader.is_some(), "only an existing snapshot is restored");
             self.reader = reader;
+            self.sessions = Decoder::new(replica.sessions.limits());
             replica.machine.reset();
             return Ok(false);
         };

@@ -58,7 +58,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The limits that every node uses. Changing them changes the replicated state.
+    /// The limits of a node that sets none. Changing them changes the replicated state.
     pub const DEFAULT: Limits = Limits {
         clients_max: 1 << 16,
         answer_bytes_max: 64 << 20,
@@ -116,6 +116,10 @@ impl Sessions {
 
     pub fn is_empty(&self) -> bool {
         self.by_client.is_empty()
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        self.limits
     }
 
     /// The index of the newest command that the table has seen; 0 if it is empty.
