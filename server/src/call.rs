@@ -9,7 +9,7 @@ use crate::{Error, NodeId, REQUEST_BYTES_MAX, Status, rt};
 
 /// The engine's client ID for all reads, which have no session.
 pub const READ_CLIENT: u64 = 0;
-/// The engine's client ID for the commands that store addresses.
+/// The engine's client ID for the commands of the server itself, such as addresses.
 pub const ADDRESS_CLIENT: u64 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,23 +25,65 @@ pub enum Call {
     Promote(u64),
     Remove(u64),
     TransferLeadership(u64),
+    // From version 2 on.
+    /// Begins the session of this client ID, which must never be sent in this call again.
+    Register(u64),
+    /// Postpones the end of a session, as each of its commands does.
+    Renew(Session),
+    CommandInSession {
+        session: Session,
+        #[serde(with = "serde_bytes")]
+        body: Vec<u8>,
+    },
 }
 
 impl Call {
     pub fn validate(&self) -> Result<(), String> {
+        validate_body(self.body())?;
         match self {
-            Call::Command { body, .. } | Call::Read(body) if body.len() > REQUEST_BYTES_MAX => {
-                Err(format!(
-                    "{} bytes are above the limit of {REQUEST_BYTES_MAX}",
-                    body.len()
-                ))
+            Call::Command {
+                session: Session { client, .. },
+                ..
             }
-            Call::Command { session, .. } if session.client <= ADDRESS_CLIENT => {
-                Err(format!("the client ID {} is reserved", session.client))
+            | Call::CommandInSession {
+                session: Session { client, .. },
+                ..
+            }
+            | Call::Renew(Session { client, .. })
+            | Call::Register(client)
+                if *client <= ADDRESS_CLIENT =>
+            {
+                Err(format!("the client ID {client} is reserved"))
             }
             Call::AddLearner(_, address) => validate_address(address),
             _ => Ok(()),
         }
+    }
+
+    /// The user's bytes.
+    pub fn body(&self) -> &[u8] {
+        match self {
+            Call::Command { body, .. } | Call::CommandInSession { body, .. } | Call::Read(body) => {
+                body
+            }
+            _ => &[],
+        }
+    }
+
+    pub fn needs_sessions(&self) -> bool {
+        matches!(
+            self,
+            Call::Register(_) | Call::Renew(_) | Call::CommandInSession { .. }
+        )
+    }
+
+    pub fn is_command(&self) -> bool {
+        matches!(self, Call::Command { .. }) || self.needs_sessions()
+    }
+
+    /// Whether it is served even if all slots for clients are taken.
+    pub fn is_of_operator(&self) -> bool {
+        !self.is_command() && !matches!(self, Call::Read(_))
     }
 
     /// The error for a call that was sent and not answered.
@@ -50,6 +92,15 @@ impl Call {
             Call::Read(_) | Call::Status => Error::Unavailable,
             _ => Error::Unknown,
         }
+    }
+}
+
+pub fn validate_body(body: &[u8]) -> Result<(), String> {
+    match body.len() {
+        len if len > REQUEST_BYTES_MAX => Err(format!(
+            "{len} bytes are above the limit of {REQUEST_BYTES_MAX}"
+        )),
+        _ => Ok(()),
     }
 }
 
@@ -86,6 +137,14 @@ pub enum Answer {
     Unknown(String),
     TooLarge(u64),
     Status(#[serde(with = "crate::wire::status")] Box<Status>),
+    // From version 2 on, for the calls of sessions.
+    Registered,
+    /// The cluster has not switched them on.
+    NoSessions,
+    /// This attempt has had no effect. An earlier one may have had.
+    Expired,
+    /// An earlier attempt has had the effect, and its answer is gone.
+    Forgotten,
 }
 
 impl Answer {
@@ -116,7 +175,15 @@ impl Answer {
             Answer::Refused(why) => Error::Refused(why),
             Answer::Unknown(why) => unanswered(why),
             Answer::TooLarge(bytes) => Error::AnswerTooLarge(bytes),
-            Answer::Status(_) => unanswered("the answer is that of another call".to_owned()),
+            Answer::Expired => {
+                unanswered("its session has expired, so no retry can tell".to_owned())
+            }
+            Answer::Forgotten => {
+                unanswered("the command took effect, but its answer is forgotten".to_owned())
+            }
+            Answer::Status(_) | Answer::Registered | Answer::NoSessions => {
+                unanswered("the answer is that of another call".to_owned())
+            }
         })
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use afterimage_engine::node::NodeConfig;
+use afterimage_engine::node::session::Limits;
 use afterimage_engine::store::Options;
 use afterimage_engine::{Event, Membership, NodeId, raft};
 
@@ -44,12 +45,15 @@ pub struct Config {
     /// Where the log and the snapshot are. It is created if its parent exists.
     pub dir: PathBuf,
     /// The `host:port` of this server and of the others. At the first start they are the voters,
-    /// and must be the same on all of them. Later this only gives addresses, which override those
+    /// and a server stops if it finds that they differ. Later this only gives addresses, which override those
     /// that the cluster has stored.
     pub members: BTreeMap<NodeId, String>,
     /// At the first start, wait for [`add_learner`](crate::Client::add_learner) instead of founding
     /// a cluster. Default: `false`.
     pub joins: bool,
+    /// Whether an empty directory may found a cluster. Clear it once the cluster runs: a server
+    /// whose disk is lost or not mounted then refuses to start, unless it `joins`. Default: `true`.
+    pub may_found: bool,
     /// Where to listen. Default: this server's address in `members`.
     pub listen: Option<String>,
     /// Default: [`Security::Loopback`].
@@ -68,12 +72,17 @@ pub struct Config {
     pub backlog_max: u64,
     /// The most data of entries in one message, but at least one entry. Default: 1 MiB.
     pub append_bytes_max: usize,
-    /// The most clients that are connected at once. Default: 1,024.
+    /// The most clients that are connected at once. Beyond it, only `status` and the changes of
+    /// members and leader are served. Default: 1,024.
     pub clients_max: usize,
     /// Default: the engine's, but 5,000 entries are kept before a snapshot for slow followers.
     pub store: Options,
     /// Sees the decisions of Raft and of the store. Default: none.
     pub observer: Option<Observer>,
+    /// How many sessions a cluster keeps if this server switches them on.
+    pub(crate) sessions_max: u64,
+    /// The engine's table of last answers.
+    pub(crate) answers: Limits,
 }
 
 impl Config {
@@ -90,6 +99,7 @@ impl Config {
             dir: dir.into(),
             members: collect_members(members),
             joins: false,
+            may_found: true,
             listen: None,
             security: Security::default(),
             election_timeout: Duration::from_secs(1),
@@ -103,6 +113,8 @@ impl Config {
                 ..Options::default()
             },
             observer: None,
+            sessions_max: 1 << 16,
+            answers: Limits::DEFAULT,
         }
     }
 
@@ -173,8 +185,8 @@ pub struct ClientConfig {
     pub security: Security,
     /// How long a call may take, with its retries. Default: 10 s.
     pub timeout: Duration,
-    /// How long to wait for one server before trying the next. Within a call, it doubles for a
-    /// server each time that it runs out. Default: 2 s.
+    /// How long to wait for one server's answer before trying the next. Within a call, it doubles
+    /// for a server each time that it runs out. A slow handshake is not waited for. Default: 2 s.
     pub attempt_timeout: Duration,
 }
 

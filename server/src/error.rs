@@ -47,6 +47,13 @@ pub enum Error {
         /// What was found there.
         why: String,
     },
+    /// The server has stopped, because it met a server of another cluster with the same name
+    /// before it had any entries.
+    #[error(
+        "two clusters have one name: {0}. This server has no entries: give it the same first \
+         `members` as the others, or set `joins` and add it"
+    )]
+    OtherCluster(String),
     /// The operating system has refused something other than the store's work.
     #[error("{what}: {source}")]
     Io {

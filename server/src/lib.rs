@@ -5,8 +5,11 @@
 // `workers` are four threads that share the `core`: the engine's node, and the calls that wait for
 // it. `rt` is the only module that differs under `--cfg madsim`.
 mod addresses;
+mod buffers;
 mod call;
+mod caller;
 mod client;
+mod cluster;
 mod config;
 mod core;
 mod error;
@@ -33,6 +36,17 @@ pub use server::Server;
 pub use status::{Metrics, Status};
 #[cfg(feature = "tls")]
 pub use tls::Tls;
+
+/// For the tests of Afterimage. The promise of compatibility does not cover it.
+#[doc(hidden)]
+pub mod __private {
+    /// Makes the tables of registered sessions and of last answers small enough to overflow. All
+    /// servers of a cluster need the same limits.
+    pub fn limit_sessions(config: &mut crate::Config, sessions_max: u64, answers_max: usize) {
+        config.sessions_max = sessions_max;
+        config.answers.clients_max = answers_max;
+    }
+}
 
 /// The largest command or query, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;

@@ -8,6 +8,7 @@ pub use platform::*;
 #[cfg(not(madsim))]
 mod platform {
     use std::io;
+    use std::net::SocketAddr;
     use std::sync::{Arc, Mutex};
 
     use afterimage_engine::Job;
@@ -15,6 +16,21 @@ mod platform {
     pub use tokio::net::{TcpListener, TcpStream, lookup_host};
     pub use tokio::task::{JoinHandle, spawn};
     pub use tokio::time::{Instant, sleep, timeout};
+
+    /// The kernel drops the connections beyond its backlog, and their clients wait a second or more
+    /// to try again. It lowers this to `net.core.somaxconn`.
+    const BACKLOG: u32 = 4096;
+
+    pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+        let socket = match address {
+            SocketAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
+            SocketAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
+        };
+        // Or a restart would have to wait for the connections of the last run to time out.
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    }
 
     pub async fn disk() -> Arc<dyn Fs> {
         Arc::new(OsFs)
@@ -66,6 +82,10 @@ mod platform {
     pub use madsim::task::{JoinHandle, spawn};
     pub use madsim::time::{Instant, sleep, timeout};
     use tokio::sync::Mutex;
+
+    pub async fn listen(address: std::net::SocketAddr) -> std::io::Result<TcpListener> {
+        TcpListener::bind(address).await
+    }
 
     pub fn spawn_thread(
         _name: &str,

@@ -8,7 +8,8 @@ use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::addresses::Addresses;
-use crate::call::{Answer, Call, Session};
+use crate::call::{Call, Session};
+use crate::cluster::Cluster;
 use crate::net::{self, Links, Shared};
 use crate::rt::{self, TcpListener};
 use crate::workers::{self, Inbox, Thread};
@@ -52,11 +53,18 @@ impl Server {
         for candidate in &resolved {
             check_listens_safely(&config, *candidate)?;
         }
-        let listener = TcpListener::bind(&resolved[..]).await.map_err(failed())?;
-        Server::start_on(listener, config, machine).await
+        let mut listener = Err(std::io::Error::other("the name has no address"));
+        for candidate in resolved {
+            listener = rt::listen(candidate).await;
+            if listener.is_ok() {
+                break;
+            }
+        }
+        Server::start_on(listener.map_err(failed())?, config, machine).await
     }
 
-    /// Like [`Server::start`], with a socket that is already bound, for example to port 0.
+    /// Like [`Server::start`], with a socket that is already bound, for example to port 0. Give
+    /// it a long backlog: that of `TcpListener::bind` may be only 128.
     pub async fn start_on(
         listener: TcpListener,
         config: Config,
@@ -67,11 +75,16 @@ impl Server {
         check_listens_safely(&config, local_addr)?;
         let (inbox, queues) = Inbox::new();
         let (links, new_links) = Links::new();
+        let (probes, new_probes) = tokio::sync::mpsc::channel(1);
         let shared = Arc::new(Shared {
             addresses: Arc::new(Addresses::new(config.members.clone())),
+            cluster: Arc::new(Cluster::new(config.id)),
             config,
+            buffers: Arc::default(),
             counters: Arc::default(),
             inbox,
+            probes,
+            warnings: Mutex::default(),
             stop: CancellationToken::new(),
         });
         // From here on, so that the threads also end if this call is cancelled.
@@ -80,7 +93,7 @@ impl Server {
         let threads =
             workers::open(shared.clone(), Box::new(machine), links, queues, restored).await?;
         let end = Arc::new(End::default());
-        let net = net::run(shared.clone(), listener, new_links);
+        let net = net::run(shared.clone(), listener, new_links, new_probes);
         rt::spawn(supervise(shared.clone(), net, threads, end.clone()));
         let server = Server(Arc::new(Inner {
             shared,
@@ -141,10 +154,7 @@ impl Server {
 
     /// This server's state and counters, whether it leads or not.
     pub async fn status(&self) -> Result<Status, Error> {
-        match self.0.shared.inbox.call(Call::Status).await? {
-            Answer::Status(status) => Ok(*status),
-            _ => Err(Error::Stopped),
-        }
+        self.0.shared.status().await
     }
 
     /// Stops the server, and returns as [`Server::stopped`] does. Calls that still wait end with
@@ -169,12 +179,8 @@ impl Server {
 
     async fn call(&self, call: Call) -> Result<Vec<u8>, Error> {
         let unanswered = call.unanswered();
-        self.0
-            .shared
-            .inbox
-            .call(call)
-            .await?
-            .into_result(unanswered)
+        let held = self.0.shared.call(call, None).await?;
+        held.0.into_result(unanswered)
     }
 }
 
@@ -212,6 +218,15 @@ fn supervise(
         let mut errors = Vec::new();
         for thread in threads {
             errors.extend(thread.join().await.err());
+        }
+        if let Some(mismatch) = shared.cluster.mismatch() {
+            errors.push(Error::OtherCluster(mismatch));
+            if let Err(error) = workers::forget_if_new(shared.clone()).await {
+                tracing::warn!(
+                    node = shared.config.id.0,
+                    "the directory keeps its founders: {error}"
+                );
+            }
         }
         // One thread has met the cause, and the others perhaps its consequences.
         let cause = errors.into_iter().min_by_key(|error| match error {

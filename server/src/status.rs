@@ -32,6 +32,12 @@ pub struct Status {
     pub is_disk_stalled: bool,
     /// It knows that it was removed from the cluster. A server of version 0.1.0 never reports this.
     pub is_removed: bool,
+    /// The random number that tells this cluster from others of its name. `None` until this server
+    /// has learned it, and in a cluster that still has a member of version 0.1.0.
+    pub cluster_id: Option<u64>,
+    /// The cluster has switched on registered sessions, so that a forgotten command's retry gets
+    /// an error. That happens once every member has them.
+    pub has_sessions: bool,
     /// Its counters.
     pub metrics: Metrics,
 }

@@ -13,14 +13,18 @@ use tokio::net::{TcpListener, TcpSocket};
 /// Only a test that fails waits this long.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Concatenates its commands, and answers with the length so far. A query that is a number is
-/// answered with that many bytes, and any other with the whole state.
+/// Concatenates its commands, and answers with the length so far, but `large` with the largest
+/// answer. A query that is a number is answered with that many bytes, and any other with the whole
+/// state.
 #[derive(Default)]
 pub struct Chain(Vec<u8>);
 
 impl StateMachine for Chain {
     fn apply(&mut self, _: Index, command: &[u8]) -> Vec<u8> {
         assert_ne!(command, b"panic", "the test has asked for this panic");
+        if command == b"large" {
+            return vec![0; afterimage_server::ANSWER_BYTES_MAX];
+        }
         self.0.extend(command);
         self.0.len().to_string().into()
     }

@@ -2,6 +2,8 @@
 #![cfg(not(madsim))]
 
 mod cluster;
+mod crowding;
+mod founding;
 mod golden;
 mod logs;
 mod processes;

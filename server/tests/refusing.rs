@@ -1,6 +1,7 @@
 //! Bad input closes the one connection, with a reason in the log, and the server goes on.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use afterimage_server::{Client, Error, NodeId, Role};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -16,11 +17,18 @@ pub fn frame(payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes(), payload].concat()
 }
 
-/// The handshake with node 1 of a client, or of this peer.
+/// The handshake of version 1 with node 1 of a client, or of this peer.
 pub fn hello(peer: Option<u8>) -> Vec<u8> {
     // Nothing can listen on port 0, so the server's answers to the peer go nowhere.
     let from = peer.map_or(vec![0], |id| [&[1, id, 11][..], b"127.0.0.1:0"].concat());
     frame(&[b"aftrimge\x01\x04test\x01", &from[..]].concat())
+}
+
+/// That of version 2, which a cluster of new servers requires of a peer. It has no founders.
+pub fn new_hello(peer: u8) -> Vec<u8> {
+    let mut payload = hello(Some(peer)).split_off(4);
+    payload[8] = 2;
+    frame(&[&payload[..], &[5, 1, 2]].concat())
 }
 
 /// The reasons for which the servers on this thread have closed connections.
@@ -68,7 +76,7 @@ async fn bad_input_closes_only_its_connection() {
     client.propose("a").await.unwrap();
 
     let as_client = |bytes: &[u8]| [&hello(None), bytes].concat();
-    let as_peer = |bytes: &[u8]| [&hello(Some(9)), bytes].concat();
+    let as_peer = |bytes: &[u8]| [&new_hello(9), bytes].concat();
     let cases = [
         (
             b"GET / HTTP/1.1\r\n\r\n".to_vec(),
@@ -86,6 +94,8 @@ async fn bad_input_closes_only_its_connection() {
             "not `host:port`",
         ),
         (hello(Some(1)), "two servers have the ID 1"),
+        (hello(Some(9)), "node 9 speaks only version 1"),
+        (as_client(&frame(&[7, 7])), "version 1 has no such call"),
         (hello(None)[..9].to_vec(), "timed out in the handshake"),
         (as_client(&[0, 0x20, 0, 0]), "above the limit of 1049600"),
         (as_client(&frame(&[99])), "can't be decoded"),
@@ -158,7 +168,14 @@ async fn a_client_learns_why_it_is_refused() {
     cluster.start(config).await;
     let mut first = cluster.client();
     first.propose("a").await.unwrap();
-    let full = cluster.client().status(ID).await.unwrap_err().to_string();
+    let mut impatient = cluster.client_config();
+    impatient.timeout = Duration::from_millis(100);
+    let mut second = Client::new(impatient).unwrap();
+    // A stalled machine may keep one call from getting as far as the refusal.
+    let mut full = "timed out".to_owned();
+    while full.contains("timed out") {
+        full = second.read("").await.unwrap_err().to_string();
+    }
     assert!(full.contains("too many clients"), "{full}");
 
     let mut config = cluster.client_config();

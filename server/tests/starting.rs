@@ -61,8 +61,7 @@ async fn a_directory_serves_only_its_own_server() {
 
     let path = own.dir.join("identity");
     let text = fs::read_to_string(&path).unwrap();
-    let golden = "afterimage-server 1\ncluster test\nnode 1\nfounders 1\ncrc32 643df5de\n";
-    assert_eq!(text, golden);
+    assert!(text.starts_with("afterimage-server 2\ncluster test\nnode 1\nfounders 1\n"));
 
     let (mut other_cluster, mut other_node) = (own.clone(), cluster.config(NodeId(2)));
     other_cluster.cluster = "other".to_owned();
@@ -76,6 +75,8 @@ async fn a_directory_serves_only_its_own_server() {
     }
     fs::write(&path, text.replace("founders 1", "founders 2")).unwrap();
     assert!(refusal(own.clone()).await.to_string().contains("damaged"));
+    fs::write(&path, text.replace("server 2", "server 3")).unwrap();
+    assert!(refusal(own.clone()).await.to_string().contains("version 3"));
     fs::remove_file(&path).unwrap();
     let error = refusal(own.clone()).await.to_string();
     assert!(error.contains("no file `identity`"), "{error}");

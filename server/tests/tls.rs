@@ -16,7 +16,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::{TlsConnector, rustls};
 
 use crate::cluster::{Chain, Cluster};
-use crate::refusing::{Reasons, hello};
+use crate::refusing::{Reasons, hello, new_hello};
 
 const ID: NodeId = NodeId(1);
 
@@ -119,10 +119,10 @@ async fn each_party_must_prove_who_it_is() {
             .await;
     }
     let mut peer = ours.connect(&cluster, Some((&ours, "node-2"))).await;
-    peer.write_all(&hello(Some(2))).await.unwrap();
-    let mut welcome = [9; 5];
+    peer.write_all(&new_hello(2)).await.unwrap();
+    let mut welcome = [9; 6];
     peer.read_exact(&mut welcome).await.unwrap();
-    assert_eq!(welcome, [0, 0, 0, 1, 0]);
+    assert_eq!(welcome[4..], [2, 2], "accepted");
 
     // A client checks the server too: who has signed it, and which node it is.
     let untrusted = other

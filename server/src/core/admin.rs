@@ -1,15 +1,14 @@
 //! Changes of the members and of the leader. Each succeeds if its goal is already reached, so a
 //! client can repeat one whose outcome it did not learn.
 
-use afterimage_engine::node::{Request, RequestKind};
-use afterimage_engine::raft::{Change, LogView, Refused};
+use afterimage_engine::raft::{Change, Refused};
 use afterimage_engine::{Index, Result, Term};
 
 use super::{Caller, Core};
 use crate::NodeId;
-use crate::call::{ADDRESS_CLIENT, Answer};
+use crate::call::Answer;
 use crate::config::ELECTION_TICKS;
-use crate::machine::address_command;
+use crate::machine::Command;
 
 pub enum Pending {
     Change { index: Index, term: Term },
@@ -39,26 +38,13 @@ impl Core {
         }
         if !is_member {
             // It precedes the change in the log, so whoever has the change has the address.
-            if !self.propose_address(id, &address)? {
+            if !self.propose_own(Command::Address(id, &address))? {
                 let _ = caller.send(Answer::Busy("the leader takes no commands now".to_owned()));
                 return Ok(());
             }
             addresses.set_replicated(id, address);
         }
         self.change(Change::AddLearner(id), is_member, caller)
-    }
-
-    /// Returns whether the node has taken the command.
-    fn propose_address(&mut self, id: NodeId, address: &str) -> Result<bool> {
-        let index = self.node.store().last_index().next();
-        self.node.handle_requests([Request {
-            client: ADDRESS_CLIENT,
-            // It rises from leader to leader, as a session requires.
-            sequence: index.0,
-            kind: RequestKind::Command,
-            body: address_command(id, address),
-        }])?;
-        Ok(self.node.store().last_index() == index)
     }
 
     pub(super) fn promote(&mut self, id: NodeId, caller: Caller) -> Result<()> {

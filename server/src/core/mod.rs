@@ -2,6 +2,7 @@
 //! here waits, except for reads of the log and the steps of an install.
 
 mod admin;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,19 +10,18 @@ use std::sync::Arc;
 use afterimage_engine::node::{Input, Node, Output, Reply, Request, RequestKind};
 use afterimage_engine::raft::Message;
 use afterimage_engine::{Result, Term};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tracing::{info, warn};
 
 use self::admin::Pending;
+use self::upgrade::Upgrade;
 use crate::call::{Answer, Call, READ_CLIENT, Session};
+use crate::caller::Caller;
 use crate::config::ELECTION_TICKS;
-use crate::machine::{self, Machine};
+use crate::machine::{self, Command, Machine};
 use crate::net::{Links, Shared};
 use crate::workers::Work;
 use crate::{NodeId, Status};
-
-/// Where the answer to a call goes. A caller that has left needs none, so sends may fail.
-pub type Caller = oneshot::Sender<Answer>;
 
 pub struct Core {
     pub node: Node<Machine>,
@@ -37,6 +37,7 @@ pub struct Core {
     reads: Session,
     /// The term in which this server led at the last `flush`.
     leading: Option<Term>,
+    upgrade: Upgrade,
     ticks: u64,
     /// As of the last tick.
     was_stalled: bool,
@@ -58,6 +59,7 @@ impl Core {
                 sequence: 0,
             },
             leading: None,
+            upgrade: Upgrade::default(),
             ticks: 0,
             was_stalled: false,
             was_removed: false,
@@ -79,6 +81,9 @@ impl Core {
 
     fn tick(&mut self) -> Result<()> {
         self.ticks += 1;
+        if self.ticks.is_multiple_of(u64::from(ELECTION_TICKS)) {
+            self.shared.cluster.store_is_due.notify_one();
+        }
         if self.ticks.is_multiple_of(10 * u64::from(ELECTION_TICKS)) {
             self.links
                 .retain(self.node.membership(), self.node.leader());
@@ -127,10 +132,23 @@ impl Core {
     fn call(&mut self, call: Call, caller: Caller) -> Result<()> {
         match call {
             Call::Command { session, body } => {
-                let body = machine::user_request(body);
+                let body = Command::User(&body).encode();
                 self.request(session, RequestKind::Command, body, caller);
             }
-            Call::Read(body) => self.read(machine::user_request(body), caller),
+            Call::Register(client) => {
+                let name = Session {
+                    client,
+                    sequence: 0,
+                };
+                self.call_in_session(name, Command::Register(client), caller);
+            }
+            Call::Renew(name) => self.call_in_session(name, Command::Renew(name.client), caller),
+            Call::CommandInSession { session, body } => {
+                self.call_in_session(session, Command::InSession(session, &body), caller);
+            }
+            Call::Read(body) => {
+                self.read(machine::user_query(&body, caller.ticket.as_ref()), caller);
+            }
             Call::Status => drop(caller.send(Answer::Status(Box::new(self.status())))),
             Call::AddLearner(id, address) => self.add_learner(NodeId(id), address, caller)?,
             Call::Promote(id) => self.promote(NodeId(id), caller)?,
@@ -162,6 +180,7 @@ impl Core {
 
     /// Proposes the batch, and passes on all that the node has to say.
     pub fn flush(&mut self) -> Result<()> {
+        self.upgrade()?;
         if !self.batch.is_empty() {
             self.node.handle_requests(self.batch.drain(..))?;
         }
@@ -195,11 +214,11 @@ impl Core {
             return;
         };
         let counters = &self.shared.counters;
-        let _ = caller.send(match reply {
+        let answer = match reply {
             Reply::Done(answer) => {
                 match session.client {
                     READ_CLIENT => counters.reads.add(1),
-                    _ => counters.commands.add(1),
+                    _ => counters.commands.add(caller.is_applied(&answer).into()),
                 }
                 Answer::Done(answer)
             }
@@ -208,7 +227,8 @@ impl Core {
             }
             Reply::NotLeader { leader } => self.redirect(leader),
             Reply::Unknown => Answer::Unknown("its entry was replaced or is outdated".to_owned()),
-        });
+        };
+        let _ = caller.send(answer);
     }
 
     fn redirect(&self, leader: Option<NodeId>) -> Answer {
@@ -231,6 +251,8 @@ impl Core {
             is_disk_full: store.is_stalled,
             is_disk_stalled: self.node.is_disk_stalled(),
             is_removed: self.node.is_removed(),
+            cluster_id: self.shared.cluster.id(),
+            has_sessions: self.shared.cluster.has_sessions(),
             metrics: self.shared.counters.read(),
         }
     }

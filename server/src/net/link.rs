@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use afterimage_engine::raft::Message;
-use tokio::sync::mpsc;
+use afterimage_engine::raft::{Body, Message};
+use tokio::sync::mpsc::{self, error::TryRecvError};
 use tracing::{debug, info, warn};
 
-use super::{Shared, Stream, connect};
+use super::{Shared, Stream, handshake};
 use crate::addresses::PEERS_MAX;
-use crate::wire::{Framed, Hello, PeerMessage, WireError};
+use crate::cluster::Origin;
+use crate::wire::{Framed, PeerMessage, WireError};
 use crate::{Membership, NodeId, rt};
 
 const QUEUE_MAX: usize = 256;
@@ -40,6 +41,11 @@ impl Links {
     /// Returns `false` if the message was dropped.
     pub fn send(&mut self, message: Message) -> bool {
         let to = message.to;
+        self.open(to) && self.queues[&to].try_send(message).is_ok()
+    }
+
+    /// Connects to a peer, unless there is a link to it. Returns whether there is one now.
+    pub fn open(&mut self, to: NodeId) -> bool {
         if !self.queues.contains_key(&to) {
             let (sender, queue) = mpsc::channel(QUEUE_MAX);
             if self.new.try_send(NewLink { to, queue }).is_err() {
@@ -47,7 +53,7 @@ impl Links {
             }
             self.queues.insert(to, sender);
         }
-        self.queues[&to].try_send(message).is_ok()
+        true
     }
 
     /// Closes the links to all but the members and the leader, once their queues are empty.
@@ -58,20 +64,21 @@ impl Links {
     }
 }
 
-/// Connects whenever there is something to send.
+/// Connects at once, and again whenever there is something to send.
 pub async fn run(shared: Arc<Shared>, NewLink { to, mut queue }: NewLink) {
     let (node, peer) = (shared.config.id.0, to.0);
     // A peer that has restarted hears from the leader before it starts an election.
     let backoff_max = shared.config.election_timeout / 4;
     let mut backoff = BACKOFF_MIN;
     let mut last_failure = None;
-    while let Some(first) = queue.recv().await {
+    let mut first = None;
+    loop {
         let failure = match dial(&shared, to).await {
-            Ok(framed) => {
+            Ok(connection) => {
                 info!(node, peer, "connected to a peer");
                 last_failure = None;
                 let began = rt::now();
-                let Err(failure) = send(&shared, framed, first, &mut queue).await else {
+                let Err(failure) = send(&shared, to, connection, first, &mut queue).await else {
                     return;
                 };
                 if began.elapsed() > backoff_max {
@@ -85,7 +92,7 @@ pub async fn run(shared: Arc<Shared>, NewLink { to, mut queue }: NewLink) {
                 shared
                     .counters
                     .messages_dropped
-                    .add(1 + queued.count() as u64);
+                    .add(first.into_iter().chain(queued).count() as u64);
                 failure.to_string()
             }
         };
@@ -97,20 +104,24 @@ pub async fn run(shared: Arc<Shared>, NewLink { to, mut queue }: NewLink) {
         last_failure = Some(failure);
         rt::sleep(backoff).await;
         backoff = (2 * backoff).min(backoff_max);
+        first = match queue.try_recv() {
+            Ok(message) => Some(message),
+            // A peer that starts later must be met before the first election too.
+            Err(TryRecvError::Empty) if !shared.cluster.is_used() => None,
+            Err(_) => match queue.recv().await {
+                None => return,
+                message => message,
+            },
+        };
     }
 }
 
-async fn dial(shared: &Shared, to: NodeId) -> Result<Framed<Stream>, WireError> {
+async fn dial(shared: &Shared, to: NodeId) -> Result<(Framed<Stream>, Origin), WireError> {
     let config = &shared.config;
     let Some(address) = shared.addresses.get(to) else {
         return Err(WireError::Refused("its address is not known".to_owned()));
     };
-    let hello = Hello {
-        cluster: config.cluster.clone(),
-        to: to.0,
-        from: Some((config.id.0, config.members[&config.id].clone())),
-    };
-    let connect = connect(&config.security, &address, &hello);
+    let connect = handshake::connect_peer(shared, to, &address);
     let connected = rt::timeout(2 * config.election_timeout, connect).await;
     connected.unwrap_or(Err(WireError::TimedOut("while connecting")))
 }
@@ -118,16 +129,33 @@ async fn dial(shared: &Shared, to: NodeId) -> Result<Framed<Stream>, WireError> 
 /// Returns `Ok` once the queue is closed and empty.
 async fn send(
     shared: &Shared,
-    framed: Framed<Stream>,
-    first: Message,
+    to: NodeId,
+    (framed, mut announced): (Framed<Stream>, Origin),
+    first: Option<Message>,
     queue: &mut mpsc::Receiver<Message>,
 ) -> Result<(), WireError> {
     let (mut reader, mut writer) = framed.split();
+    let mut next = first;
+    // A link that was opened only for its handshake may stay unused.
+    while next.is_none() {
+        tokio::select! {
+            biased;
+            sign = reader.read() => drop(sign?),
+            message = queue.recv() => match message {
+                None => return Ok(()),
+                message => next = message,
+            },
+        }
+    }
     let write = async {
-        let mut next = Some(first);
         while let Some(message) = next {
-            writer.push(&PeerMessage::from(message));
-            shared.counters.messages_sent.add(1);
+            shared.check_version(to, writer.version)?;
+            let is_campaign = matches!(message.body, Body::PreVote { .. } | Body::Vote { .. });
+            if !is_campaign || shared.cluster.may_campaign() {
+                let news = shared.cluster.announce(&mut announced);
+                writer.push_with(&PeerMessage::from(message), &news);
+                shared.counters.messages_sent.add(1);
+            }
             if writer.unflushed_bytes() >= WRITE_BYTES || queue.is_empty() {
                 writer.flush().await?;
             }

@@ -14,8 +14,20 @@ use super::{WireError, decode};
 /// The numbers are part of the format, and are never used again for something else.
 #[derive(Debug, Clone, Copy)]
 pub enum Field {
+    /// In a status.
     IsDiskStalled = 1,
+    /// In a status.
     IsRemoved = 2,
+    /// In a status, and in the origin of a peer: its hello, its welcome, or a message.
+    ClusterId = 3,
+    /// In an origin.
+    Founders = 4,
+    /// In an origin.
+    Format = 5,
+    /// In a status.
+    HasSessions = 6,
+    /// In a client's hello.
+    IsOperator = 7,
 }
 
 /// A frame can't make its reader remember more fields than this.

@@ -17,11 +17,10 @@ mod tests;
 
 use std::io;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio_util::codec::{Decoder, LengthDelimitedCodec};
 
 pub use self::fields::{Field, Fields};
 pub use self::hello::{Hello, Welcome};
@@ -50,6 +49,9 @@ pub enum WireError {
     Garbage(String),
     #[error("{0}")]
     Refused(String),
+    /// The peer is of another cluster, or too old for this one.
+    #[error("{0}")]
+    Incompatible(String),
 }
 
 impl From<postcard::Error> for WireError {
@@ -64,7 +66,7 @@ pub struct Version(u8);
 
 impl Version {
     pub const V1: Version = Version(1);
-    /// Adds the fields.
+    /// Adds the fields, and the calls of registered sessions.
     pub const V2: Version = Version(2);
     pub const NEWEST: Version = Version::V2;
 
@@ -90,27 +92,30 @@ pub struct Framed<S> {
     pub stream: S,
     /// 1 until the handshake has chosen another.
     pub version: Version,
-    codec: LengthDelimitedCodec,
+    frame_bytes_max: usize,
     input: BytesMut,
     output: Vec<u8>,
+    /// How much of `output` the stream has taken.
+    written: usize,
+    bytes_moved: u64,
 }
 
 impl<S> Framed<S> {
     /// It accepts only frames of a handshake, until [`Framed::allow`] is called.
     pub fn new(stream: S) -> Self {
-        let mut codec = LengthDelimitedCodec::new();
-        codec.set_max_frame_length(HELLO_BYTES_MAX);
         Framed {
             stream,
             version: Version::V1,
-            codec,
+            frame_bytes_max: HELLO_BYTES_MAX,
             input: BytesMut::new(),
             output: Vec::new(),
+            written: 0,
+            bytes_moved: 0,
         }
     }
 
     pub fn allow(&mut self, frame_bytes_max: usize) {
-        self.codec.set_max_frame_length(frame_bytes_max);
+        self.frame_bytes_max = frame_bytes_max;
     }
 
     /// Adds a frame to those that the next [`Framed::flush`] writes.
@@ -132,7 +137,17 @@ impl<S> Framed<S> {
     }
 
     pub fn unflushed_bytes(&self) -> usize {
-        self.output.len()
+        self.output.len() - self.written
+    }
+
+    /// All that was read and written so far.
+    pub fn bytes_moved(&self) -> u64 {
+        self.bytes_moved
+    }
+
+    /// Frees what large frames have left of the output buffer.
+    pub fn shrink(&mut self) {
+        self.output.shrink_to(BUFFER_BYTES);
     }
 }
 
@@ -145,32 +160,63 @@ impl<S: AsyncRead + Unpin> Framed<S> {
 
     /// The next frame. Nothing is lost if this is cancelled.
     pub async fn read(&mut self) -> Result<BytesMut, WireError> {
-        loop {
-            let limit = self.codec.max_frame_length();
-            let frame = self.codec.decode(&mut self.input);
-            if let Some(frame) = frame.map_err(|_| WireError::Oversized(limit))? {
-                if frame.len() > 16 * BUFFER_BYTES && self.input.is_empty() {
-                    self.input = BytesMut::new();
-                }
-                return Ok(frame);
+        let len = self.next_len().await?;
+        self.fill().await?;
+        self.input.advance(4);
+        let frame = self.input.split_to(len);
+        if len > BUFFER_BYTES {
+            // The large buffer is then freed with the frame.
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        Ok(frame)
+    }
+
+    /// The length of the next frame. Little of its content is read.
+    pub async fn next_len(&mut self) -> Result<usize, WireError> {
+        self.buffer(4).await?;
+        match (&self.input[..]).get_u32() as usize {
+            len if len > self.frame_bytes_max => Err(WireError::Oversized(self.frame_bytes_max)),
+            len => Ok(len),
+        }
+    }
+
+    /// Waits until all of the next frame is there.
+    pub async fn fill(&mut self) -> Result<(), WireError> {
+        let len = self.next_len().await?;
+        self.buffer(4 + len).await
+    }
+
+    async fn buffer(&mut self, bytes: usize) -> Result<(), WireError> {
+        while self.input.len() < bytes {
+            let missing = bytes - self.input.len();
+            if self.input.capacity() < bytes || self.input.is_empty() {
+                self.input.reserve(missing.max(BUFFER_BYTES));
             }
-            self.input.reserve(BUFFER_BYTES);
-            match self.stream.read_buf(&mut self.input).await {
+            self.bytes_moved += match self.stream.read_buf(&mut self.input).await {
                 Ok(0) => return Err(WireError::Closed),
                 // TLS without a goodbye. Frames show a truncation by themselves.
                 Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => {
                     return Err(WireError::Closed);
                 }
-                read => read?,
+                read => read? as u64,
             };
         }
+        Ok(())
     }
 }
 
 impl<S: AsyncWrite + Unpin> Framed<S> {
-    /// After an error or a cancellation the stream is of no more use.
+    /// After an error the stream is of no more use. Nothing is lost if this is cancelled.
     pub async fn flush(&mut self) -> Result<(), WireError> {
-        self.stream.write_all(&self.output).await?;
+        while self.written < self.output.len() {
+            let written = self.stream.write(&self.output[self.written..]).await?;
+            if written == 0 {
+                return Err(WireError::Closed);
+            }
+            self.written += written;
+            self.bytes_moved += written as u64;
+        }
+        self.written = 0;
         self.output.clear();
         self.output.shrink_to(16 * BUFFER_BYTES);
         Ok(self.stream.flush().await?)
@@ -186,15 +232,9 @@ impl<S: AsyncRead + AsyncWrite> Framed<S> {
         Framed<tokio::io::WriteHalf<S>>,
     ) {
         let (read, write) = tokio::io::split(self.stream);
-        let reader = Framed {
-            stream: read,
-            version: self.version,
-            codec: self.codec,
-            input: self.input,
-            output: Vec::new(),
-        };
-        let mut writer = Framed::new(write);
-        writer.version = self.version;
+        let (mut reader, mut writer) = (Framed::new(read), Framed::new(write));
+        (reader.version, writer.version) = (self.version, self.version);
+        (reader.frame_bytes_max, reader.input) = (self.frame_bytes_max, self.input);
         (reader, writer)
     }
 }

@@ -65,6 +65,8 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<Status>, D:
         is_disk_full: fixed.is_disk_full,
         is_disk_stalled: false,
         is_removed: false,
+        cluster_id: None,
+        has_sessions: false,
         metrics: Metrics::from_values(fixed.metrics),
     }))
 }
@@ -73,10 +75,14 @@ pub fn to_fields(status: &Status) -> Fields {
     Fields::default()
         .with(Field::IsDiskStalled, &status.is_disk_stalled)
         .with(Field::IsRemoved, &status.is_removed)
+        .with(Field::ClusterId, &status.cluster_id)
+        .with(Field::HasSessions, &status.has_sessions)
 }
 
 pub fn complete(status: &mut Status, fields: &Fields) -> Result<(), WireError> {
     status.is_disk_stalled = fields.get(Field::IsDiskStalled)?;
     status.is_removed = fields.get(Field::IsRemoved)?;
+    status.cluster_id = fields.get(Field::ClusterId)?;
+    status.has_sessions = fields.get(Field::HasSessions)?;
     Ok(())
 }

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::*;
 use crate::call::{Answer, Call, Session};
+use crate::cluster::Origin;
 use crate::{Index, Membership, Metrics, NodeId, Role, Status, Term};
 
 fn frame(value: &impl Serialize) -> Vec<u8> {
@@ -146,6 +147,8 @@ fn answers() {
         is_disk_full: true,
         is_disk_stalled: false,
         is_removed: false,
+        cluster_id: None,
+        has_sessions: false,
         metrics: Metrics {
             commands: 1,
             reads: 2,
@@ -168,9 +171,11 @@ fn answers() {
     let answer = Answer::Status(Box::new(Status {
         is_disk_stalled: true,
         is_removed: true,
+        cluster_id: Some(7),
+        has_sessions: true,
         ..status
     }));
-    let golden_v2 = [&golden[..], &[1, 1, 1, 2, 1, 1]].concat();
+    let golden_v2 = [&golden[..], &[1, 1, 1, 2, 1, 1, 3, 2, 1, 7, 6, 1, 1]].concat();
     for (version, golden) in [(Version::V1, &golden), (Version::V2, &golden_v2)] {
         let mut framed = Framed::new(());
         framed.version = version;
@@ -180,6 +185,30 @@ fn answers() {
     let of_a_later_version = [&golden_v2[..], &[99, 2, 7, 7]].concat();
     let (read, fields) = Version::V2.decode::<Answer>(&of_a_later_version).unwrap();
     assert_eq!(read.complete(&fields).unwrap(), answer);
+}
+
+#[test]
+fn sessions_and_origins_of_version_2() {
+    let (client, sequence, body) = (7, 8, vec![42]);
+    let session = Session { client, sequence };
+    check(Call::Register(7), &[7, 7]);
+    check(Call::Renew(session), &[8, 7, 8]);
+    check(Call::CommandInSession { session, body }, &[9, 7, 8, 1, 42]);
+    check(Answer::Registered, &[7]);
+    check(Answer::NoSessions, &[8]);
+    check(Answer::Expired, &[9]);
+    check(Answer::Forgotten, &[10]);
+    let origin = Origin {
+        founders: vec![1, 2],
+        cluster_id: Some(7),
+        format: 2,
+    };
+    let golden = [3, 2, 1, 7, 4, 3, 2, 1, 2, 5, 1, 2];
+    assert_eq!(origin.to_fields().encode(Vec::new()), golden);
+    let read = Origin::from_fields(&Fields::decode(&golden).unwrap());
+    assert_eq!(read.unwrap(), Some(origin));
+    let operator = Fields::default().with(Field::IsOperator, &true);
+    assert_eq!(operator.encode(Vec::new()), [7, 1, 1]);
 }
 
 #[test]

@@ -8,8 +8,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::lanes::{Kind, Lane, Lanes};
 use crate::Error;
+use crate::buffers::{Buffers, Held};
 use crate::call::{Answer, Call};
-use crate::core::Caller;
+use crate::caller::Caller;
 
 const QUEUE_MAX: usize = 1024;
 /// The most data in each queue, in bytes. It is above the largest frame.
@@ -28,7 +29,7 @@ pub enum Work {
 impl Work {
     fn needs_sync(&self) -> bool {
         match self {
-            Work::Call(call, _) => matches!(call, Call::Command { .. }),
+            Work::Call(call, _) => call.is_command(),
             Work::Message(message, _) => matches!(message.body, Body::Append { .. }),
             Work::Tick(_) | Work::Wake => false,
         }
@@ -36,7 +37,7 @@ impl Work {
 
     fn bytes(&self) -> usize {
         match self {
-            Work::Call(Call::Command { body, .. } | Call::Read(body), _) => body.len(),
+            Work::Call(call, _) => call.body().len(),
             Work::Message(message, _) => match &message.body {
                 Body::Append { entries, .. } => afterimage_engine::Entry::bytes_of(entries),
                 Body::Snapshot { data, .. } => data.len(),
@@ -116,13 +117,10 @@ impl Inbox {
     }
 
     /// The error means that the call was not taken.
-    pub async fn call(&self, call: Call) -> Result<Answer, Error> {
-        if let Err(why) = call.validate() {
-            return Ok(Answer::Refused(why));
-        }
-        let (caller, answer) = oneshot::channel();
+    pub async fn call(&self, call: Call, buffers: Option<&Arc<Buffers>>) -> Result<Held, Error> {
+        let (caller, answer) = Caller::new(&call, buffers);
         self.send(Work::Call(call, caller)).await?;
-        let stopped = |_| Answer::Unknown("the server has stopped".to_owned());
+        let stopped = |_| Held(Answer::Unknown("the server has stopped".to_owned()), None);
         Ok(answer.await.unwrap_or_else(stopped))
     }
 

@@ -10,6 +10,7 @@
 //! Each holds the core's lock only between file operations, except for those of an install.
 
 mod background;
+mod identity;
 mod inbox;
 mod lanes;
 mod open;
@@ -23,6 +24,7 @@ use afterimage_engine::store::{Store, Writer};
 use afterimage_engine::{Job, Step};
 use tokio::sync::{Notify, oneshot};
 
+pub use self::identity::forget_if_new;
 pub use self::inbox::{Inbox, Queues, Work};
 pub use self::open::open;
 

@@ -3,18 +3,19 @@
 use std::sync::{Arc, Mutex};
 
 use afterimage_engine::fs::Fs;
-use afterimage_engine::node::session::Command;
 use afterimage_engine::node::{Node, NodeBuilder};
 use afterimage_engine::raft::LogView;
-use afterimage_engine::{EntryKind, HardState, Host, Step};
+use afterimage_engine::store::Report;
+use afterimage_engine::{HardState, Host, Step};
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
+use super::identity::store_id;
 use super::{Queues, Thread, Workers};
 use crate::core::Core;
 use crate::host::ServerEnv;
 use crate::identity::Identity;
-use crate::machine::{Machine, parse_address};
+use crate::machine::{Command, Machine};
 use crate::net::{Links, Shared};
 use crate::{Error, Index, NodeId, StateMachine, lock, rt};
 
@@ -46,15 +47,15 @@ impl Starting {
 pub async fn open(
     shared: Arc<Shared>,
     machine: Box<dyn StateMachine>,
-    links: Links,
+    mut links: Links,
     queues: Queues,
     restored: oneshot::Sender<()>,
 ) -> Result<Vec<Thread<()>>, Error> {
     let open = async move {
         let (fs, for_node) = (rt::disk().await, shared.clone());
-        let (addresses, node) = rt::blocking(move || {
-            let node = open_node(&for_node, fs, machine)?;
-            Ok::<_, Error>((addresses_in_log(&node)?, node))
+        let (addresses, node, identity) = rt::blocking(move || {
+            let (node, identity) = open_node(&for_node, fs, machine)?;
+            Ok::<_, Error>((scan_log(&for_node, &node)?, node, identity))
         })
         .await?;
         let starting = Starting {
@@ -68,47 +69,71 @@ pub async fn open(
             let _ = starting.restored.send(());
             None
         };
+        shared.cluster.set_restoring(starting.is_some());
+        if !shared.cluster.is_used() {
+            // The handshakes show a mismatch before this server can vote or campaign.
+            let founders = identity.founders().into_iter();
+            for id in founders.filter(|id| *id != shared.config.id) {
+                links.open(id);
+            }
+        }
+        let store = node.store().clone();
         let core = Core::new(node, shared.clone(), links);
-        Workers::start(core, shared, queues, starting)
+        let mut threads = Workers::start(core, shared.clone(), queues, starting)?;
+        if identity.origin.cluster_id.is_none() {
+            let store_id = store_id(shared, store, identity);
+            threads.push(Thread::spawn("raft-identity", store_id)?);
+        }
+        Ok(threads)
     };
     Thread::spawn("raft-open", open)?.join().await
+}
+
+pub fn host(shared: &Shared, fs: Arc<dyn Fs>) -> Host {
+    let env = Arc::new(ServerEnv {
+        id: shared.config.id,
+        counters: shared.counters.clone(),
+        observer: shared.config.observer.clone(),
+    });
+    Host { fs, env }
+}
+
+pub fn is_new(report: &Report) -> bool {
+    report.hard_state == HardState::default() && report.last_index == Index(0)
 }
 
 fn open_node(
     shared: &Shared,
     fs: Arc<dyn Fs>,
     machine: Box<dyn StateMachine>,
-) -> Result<Node<Machine>, Error> {
+) -> Result<(Node<Machine>, Identity), Error> {
     let (config, dir) = (&shared.config, &shared.config.dir);
-    // Before the store is opened, so that another server's directory is not even recovered.
-    let identity = Identity::read(&*fs, config)?.unwrap_or_else(|| Identity::new(config));
-    let env = Arc::new(ServerEnv {
-        id: config.id,
-        counters: shared.counters.clone(),
-        observer: config.observer.clone(),
-    });
-    let host = Host {
-        fs: fs.clone(),
-        env,
-    };
-    let machine = Machine::new(machine, shared.addresses.clone());
-    let (node, report) = NodeBuilder::new(config.for_node(&identity.founders))
-        .keep_serving()
-        .lend_machine(config.backlog_max)
-        .follow_space(config.snapshot_bytes)
-        .open(host, dir, machine)
-        .run()?;
-
-    // Again, now that the directory is locked.
     let refuse = |why: &str| Error::Identity {
         dir: dir.clone(),
         why: why.to_owned(),
     };
-    let is_new = report.hard_state == HardState::default() && report.last_index == Index(0);
+    // Before the store is opened, so that another server's directory is not even recovered.
+    let identity = match Identity::read(&*fs, config)? {
+        Some(found) => found,
+        None if config.joins || config.may_found => Identity::new(config),
+        None => return Err(refuse("it has no file `identity`, and `may_found` is off")),
+    };
+    shared.cluster.set_stored(identity.origin.clone());
+    let (addresses, cluster) = (shared.addresses.clone(), shared.cluster.clone());
+    let machine = Machine::new(machine, addresses, cluster, shared.buffers.clone());
+    let (node, report) = NodeBuilder::new(config.for_node(&identity.founders()))
+        .keep_serving()
+        .lend_machine(config.backlog_max)
+        .follow_space(config.snapshot_bytes)
+        .session_limits(config.answers)
+        .open(host(shared, fs.clone()), dir, machine)
+        .run()?;
+
+    // Again, now that the directory is locked.
     let created = match Identity::read(&*fs, config)? {
         Some(found) if found == identity => Ok(()),
         Some(_) => return Err(refuse("another process has just set it up")),
-        None if is_new => identity.create(&*fs, dir),
+        None if is_new(&report) => identity.create(&*fs, dir),
         None => return Err(refuse("it has a log, but no file `identity`")),
     };
     // Also if the file was there: the process that renamed it may have died before this sync.
@@ -125,22 +150,25 @@ fn open_node(
         );
     }
     info!(node = id, term = %node.term(), last_index = %report.last_index, "opened the log");
+    if report.last_index > Index(0) {
+        shared.cluster.set_used();
+    }
     preallocate(&node)?;
-    Ok(node)
+    Ok((node, identity))
 }
 
 /// Reads the addresses in the entries after the snapshot. The votes of their members may be
-/// needed before anything more can be applied.
-fn addresses_in_log(node: &Node<Machine>) -> Result<Vec<(NodeId, String)>, Error> {
+/// needed before anything more can be applied. It also notices an upgrade, which no old peer may get.
+fn scan_log(shared: &Shared, node: &Node<Machine>) -> Result<Vec<(NodeId, String)>, Error> {
     let mut addresses = Vec::new();
     let mut next = node.store().status().snapshot_index.next();
     while next <= node.store().last_index() {
         for entry in node.store().entries(next, SCAN_BYTES)? {
             next = entry.index.next();
-            if entry.kind == EntryKind::Command
-                && let Some(command) = Command::decode(&entry.data)
-            {
-                addresses.extend(parse_address(command.body));
+            match Command::of_entry(&entry) {
+                Some(Command::Address(id, address)) => addresses.push((id, address.to_owned())),
+                Some(Command::Upgrade { .. }) => shared.cluster.set_needs_new_peers(),
+                _ => {}
             }
         }
     }

@@ -4,6 +4,7 @@
 
 mod directory;
 mod socket;
+mod version_2;
 mod wire;
 
 use std::fs;

@@ -1,0 +1,60 @@
+//! The connections that one call is opening. A frozen server accepts a connection and says nothing,
+//! so the call does not wait for it alone. A distant one is not given up for a near one either.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use crate::net::{Stream, connect_client};
+use crate::wire::{Framed, WireError};
+use crate::{ClientConfig, NodeId, rt};
+
+type Dialed = Result<Framed<Stream>, WireError>;
+
+#[derive(Default)]
+pub struct Dials(BTreeMap<NodeId, Pin<Box<dyn Future<Output = Dialed> + Send>>>);
+
+impl Dials {
+    /// Returns `false` if that server is being connected to already.
+    pub fn start(
+        &mut self,
+        config: &ClientConfig,
+        (id, address): (NodeId, &str),
+        is_operator: bool,
+        limit: Duration,
+    ) -> bool {
+        if self.0.contains_key(&id) {
+            return false;
+        }
+        let (cluster, security) = (config.cluster.clone(), config.security.clone());
+        let address = address.to_owned();
+        let dial = async move {
+            let connect = connect_client(&security, cluster, id, &address, is_operator);
+            let result = rt::timeout(limit, connect).await;
+            result.unwrap_or(Err(WireError::TimedOut("while connecting")))
+        };
+        self.0.insert(id, Box::pin(dial));
+        true
+    }
+
+    /// Waits for the first that succeeds or fails. Nothing is lost if this is cancelled.
+    pub async fn next(&mut self) -> (NodeId, Dialed) {
+        let (id, dialed) = poll_fn(|context| {
+            for (id, dial) in &mut self.0 {
+                if let Poll::Ready(dialed) = dial.as_mut().poll(context) {
+                    return Poll::Ready((*id, dialed));
+                }
+            }
+            Poll::Pending
+        })
+        .await;
+        self.0.remove(&id);
+        (id, dialed)
+    }
+
+    pub fn unfinished(&self) -> impl Iterator<Item = NodeId> {
+        self.0.keys().copied()
+    }
+}

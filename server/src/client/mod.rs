@@ -1,0 +1,436 @@
+//! A client that finds the leader and retries.
+
+mod dials;
+mod session;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use afterimage_engine::__private::LaterRule;
+
+use self::dials::Dials;
+use self::session::Sessions;
+use crate::addresses::PEERS_MAX;
+use crate::call::{Answer, Call, validate_body};
+use crate::net::{Stream, connect_client};
+use crate::wire::{self, Framed, Version, WireError};
+use crate::{ClientConfig, Error, NodeId, Status, lock, rt};
+
+const BACKOFF_MIN: Duration = Duration::from_millis(2);
+const BACKOFF_MAX: Duration = Duration::from_millis(50);
+/// If a handshake takes this long, another server is connected to as well. It doubles each time.
+const HEDGE_MIN: Duration = Duration::from_millis(50);
+
+const NO_ANSWER: WireError = WireError::TimedOut("waiting for an answer");
+
+/// One session with a cluster, over one connection. For concurrent calls, make several.
+///
+/// A call is retried until [`ClientConfig::timeout`]. However often a command is sent, it takes
+/// effect at most once. A call may be cancelled: its outcome is then unknown.
+pub struct Client {
+    config: ClientConfig,
+    /// The configured members, and the leaders that they have named.
+    members: BTreeMap<NodeId, String>,
+    /// The server to ask next.
+    target: NodeId,
+    leader: Option<NodeId>,
+    /// The lock only makes the client `Sync`, which madsim's streams are not.
+    connection: Mutex<Option<(NodeId, Framed<Stream>)>>,
+    sessions: Sessions,
+    /// The last command, while its outcome is unknown.
+    unsettled: Option<Unsettled>,
+}
+
+struct Unsettled {
+    body: Vec<u8>,
+    /// The call that may have had effect. Only that may be sent again.
+    sent: Option<Call>,
+    /// The cluster has said that no retry will get the answer.
+    is_lost: bool,
+}
+
+/// What a call keeps from one attempt to the next.
+struct Attempts {
+    began: rt::Instant,
+    is_of_operator: bool,
+    dials: Dials,
+    hedge: Duration,
+    /// How long to wait for each server, where that is no longer `attempt_timeout`.
+    patience: BTreeMap<NodeId, Duration>,
+    problems: BTreeMap<NodeId, String>,
+}
+
+impl Client {
+    /// Checks the settings. It connects at the first call.
+    pub fn new(config: ClientConfig) -> Result<Self, Error> {
+        config.validate()?;
+        let members = config.members.clone();
+        Ok(Client {
+            target: *members.keys().next().expect("validated"),
+            members,
+            config,
+            leader: None,
+            connection: Mutex::default(),
+            sessions: Sessions::new(),
+            unsettled: None,
+        })
+    }
+
+    /// Replicates a command, and returns the state machine's answer once it is durable on a quorum.
+    ///
+    /// After [`Error::Unknown`], call [`Client::retry`] to learn the outcome. Proposing the command
+    /// anew may apply it twice.
+    pub async fn propose(&mut self, command: impl Into<Vec<u8>>) -> Result<Vec<u8>, Error> {
+        let body = command.into();
+        self.unsettled = None;
+        validate_body(&body).map_err(Error::Refused)?;
+        self.unsettled = Some(Unsettled {
+            body,
+            sent: None,
+            is_lost: false,
+        });
+        self.retry().await
+    }
+
+    /// Sends the last command again, after it ended with [`Error::Unknown`] or was cancelled. It
+    /// takes effect now or has done so before, and the answer is the same either way.
+    ///
+    /// If the cluster has forgotten the command meanwhile, this and every further retry fail with
+    /// [`Error::Unknown`]: see [`Client::can_retry`].
+    pub async fn retry(&mut self) -> Result<Vec<u8>, Error> {
+        let Some(unsettled) = &self.unsettled else {
+            return Err(Error::Refused(
+                "no command has an unknown outcome".to_owned(),
+            ));
+        };
+        if unsettled.is_lost {
+            // A caller that retries until it gets an answer must not block its runtime.
+            rt::sleep(BACKOFF_MAX).await;
+            return Err(Error::Unknown(
+                "the cluster has forgotten the command".to_owned(),
+            ));
+        }
+        let result = self.call(None).await;
+        if !matches!(result, Err(Error::Unknown(_))) {
+            self.unsettled = None;
+        }
+        result
+    }
+
+    /// Whether the outcome of the last command is unknown, and [`Client::retry`] may still learn
+    /// it. Once the cluster has forgotten the command, only a read of your own state can.
+    pub fn can_retry(&self) -> bool {
+        self.unsettled.as_ref().is_some_and(|last| !last.is_lost)
+    }
+
+    /// Queries the state machine. The answer reflects every command that was answered before.
+    pub async fn read(&mut self, query: impl Into<Vec<u8>>) -> Result<Vec<u8>, Error> {
+        self.call(Some(&Call::Read(query.into()))).await
+    }
+
+    /// Adds a server that was started with [`Config::joins`](crate::Config::joins). It receives the
+    /// log but does not vote. The cluster stores its `host:port`.
+    ///
+    /// Like the other changes, this returns once the change is committed, and succeeds if there is
+    /// nothing to change.
+    pub async fn add_learner(
+        &mut self,
+        id: NodeId,
+        address: impl Into<String>,
+    ) -> Result<(), Error> {
+        let call = Call::AddLearner(id.0, address.into());
+        self.call(Some(&call)).await.map(drop)
+    }
+
+    /// Makes a learner a voter, as soon as it has caught up.
+    pub async fn promote(&mut self, id: NodeId) -> Result<(), Error> {
+        self.call(Some(&Call::Promote(id.0))).await.map(drop)
+    }
+
+    /// Removes a voter or a learner, which may be the leader. Shut that server down afterwards.
+    pub async fn remove(&mut self, id: NodeId) -> Result<(), Error> {
+        self.call(Some(&Call::Remove(id.0))).await.map(drop)
+    }
+
+    /// Hands the leadership to a voter, and returns once that one leads.
+    pub async fn transfer_leadership(&mut self, to: NodeId) -> Result<(), Error> {
+        let call = Call::TransferLeadership(to.0);
+        self.call(Some(&call)).await.map(drop)
+    }
+
+    /// Asks one server for its state and counters, once.
+    pub async fn status(&mut self, id: NodeId) -> Result<Status, Error> {
+        if !self.members.contains_key(&id) {
+            return Err(Error::Refused(format!("node {id} has no known address")));
+        }
+        let limit = self.config.attempt_timeout.min(self.config.timeout);
+        // The connection may have ended long ago, which says nothing about the server.
+        *lock(&self.connection) = None;
+        let (config, address) = (&self.config, &self.members[&id]);
+        let ask = async {
+            let cluster = config.cluster.clone();
+            let mut framed = connect_client(&config.security, cluster, id, address, true).await?;
+            exchange(&mut framed, &Call::Status).await
+        };
+        let why = match rt::timeout(limit, ask).await.unwrap_or(Err(NO_ANSWER)) {
+            Ok(Answer::Status(status)) => return Ok(*status),
+            Ok(Answer::Busy(why)) => why,
+            Ok(_) => "it is stopping, or has too many clients".to_owned(),
+            Err(failure) => failure.to_string(),
+        };
+        Err(Error::Unavailable(format!("node {id}: {why}")))
+    }
+
+    /// The server that has answered the last successful call.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.leader
+    }
+
+    /// Makes this call, or without one sends the unsettled command.
+    async fn call(&mut self, call: Option<&Call>) -> Result<Vec<u8>, Error> {
+        call.map_or(Ok(()), Call::validate)
+            .map_err(Error::Refused)?;
+        let unanswered = call.map_or(Error::Unknown as fn(String) -> Error, Call::unanswered);
+        let command = self.unsettled.as_ref().filter(|_| call.is_none());
+        let mut may_have_effect = command.is_some_and(|command| command.sent.is_some());
+        let mut attempts = Attempts {
+            began: rt::now(),
+            is_of_operator: call.is_some_and(Call::is_of_operator),
+            dials: Dials::default(),
+            hedge: HEDGE_MIN,
+            patience: BTreeMap::new(),
+            problems: BTreeMap::new(),
+        };
+        let mut backoff = BACKOFF_MIN;
+        let mut may_follow_at_once = true;
+        while let Some((asked, connected)) = self.connect(&mut attempts).await {
+            let left = self.time_left(attempts.began).unwrap_or_default();
+            let patience = self.patience(&attempts, asked);
+            let (mut was_sent, mut is_redirected) = (false, false);
+            let result = match connected {
+                Ok(framed) => {
+                    let attempt = self.attempt(asked, framed, call, &mut was_sent);
+                    let result = rt::timeout(left.min(patience), attempt).await;
+                    result.unwrap_or(Err(NO_ANSWER))
+                }
+                Err(why) => Err(why),
+            };
+            // `follow` may have forgotten a server that was still being connected to.
+            if self.members.contains_key(&asked) {
+                self.target = asked;
+            }
+            let problem = match result {
+                Ok(Answer::NotLeader(leader, address)) => {
+                    let leader = leader.map(NodeId);
+                    is_redirected = self.follow(leader, address);
+                    Error::NotLeader { leader }.to_string()
+                }
+                Ok(Answer::Busy(why)) => why,
+                Ok(Answer::Unknown(why)) => {
+                    may_have_effect = true;
+                    why
+                }
+                Ok(Answer::Expired) if !may_have_effect => "the session had expired".to_owned(),
+                // The refusal is that of this attempt, and says nothing about an earlier one.
+                Ok(Answer::Refused(why)) if may_have_effect => return Err(unanswered(why)),
+                Ok(answer) => {
+                    self.leader = Some(asked);
+                    if let Some(command) = self.unsettled.as_mut().filter(|_| call.is_none()) {
+                        command.is_lost = matches!(answer, Answer::Expired | Answer::Forgotten);
+                    }
+                    return answer.into_result(unanswered);
+                }
+                Err(why) => {
+                    may_have_effect |= was_sent;
+                    self.target = self.member_after(asked);
+                    // Or a leader that is slower than one attempt would never be heard.
+                    if matches!(why, WireError::TimedOut(_)) {
+                        attempts.patience.insert(asked, patience.saturating_mul(2));
+                    }
+                    // An attempt that the call's own deadline has cut short explains little.
+                    let is_over = self.time_left(attempts.began).is_none();
+                    let earlier = attempts.problems.remove(&asked).filter(|_| is_over);
+                    earlier.unwrap_or_else(|| why.to_string())
+                }
+            };
+            attempts.problems.insert(asked, problem);
+            if let Some(command) = &mut self.unsettled
+                && call.is_none()
+                && !may_have_effect
+            {
+                // The next server may have sessions where this one had none.
+                command.sent = None;
+            }
+            // Not twice in a row: two servers may name each other.
+            may_follow_at_once = !(is_redirected && may_follow_at_once);
+            if may_follow_at_once {
+                rt::sleep(backoff.min(self.time_left(attempts.began).unwrap_or_default())).await;
+                backoff = (2 * backoff).min(BACKOFF_MAX);
+            }
+        }
+        let why = format!(
+            "no answer in {:?}{}",
+            self.config.timeout,
+            attempts.explain()
+        );
+        Err(if may_have_effect {
+            unanswered(why)
+        } else {
+            Error::Unavailable(why)
+        })
+    }
+
+    /// Returns the connection to the target, or whichever is opened or fails first. `None` once the
+    /// call's time is over.
+    async fn connect(
+        &mut self,
+        attempts: &mut Attempts,
+    ) -> Option<(NodeId, Result<Framed<Stream>, WireError>)> {
+        self.time_left(attempts.began)?;
+        // It is put back only after an answer, so a late answer never meets another call.
+        let kept = lock(&self.connection).take();
+        if let Some((id, mut framed)) = kept.filter(|(id, _)| *id == self.target) {
+            // A command that is sent after the server has hung up would have an unknown outcome.
+            let has_ended = tokio::select! {
+                biased;
+                _ = framed.next_len() => true,
+                () = std::future::ready(()) => false,
+            };
+            if !has_ended {
+                return Some((id, Ok(framed)));
+            }
+        }
+        self.dial(attempts, self.target);
+        loop {
+            let mut wait = self.time_left(attempts.began)?;
+            if LaterRule::ClientsDialPastASilentServer.is_kept() {
+                wait = wait
+                    .min(attempts.hedge)
+                    .min(self.config.attempt_timeout / 4);
+            }
+            if let Ok(dialed) = rt::timeout(wait, attempts.dials.next()).await {
+                return Some(dialed);
+            }
+            attempts.hedge = attempts.hedge.saturating_mul(2);
+            let (before, after) = (
+                self.members.range(..self.target),
+                self.members.range(self.target..),
+            );
+            after
+                .chain(before)
+                .find(|(id, _)| self.dial(attempts, **id));
+        }
+    }
+
+    fn dial(&self, attempts: &mut Attempts, id: NodeId) -> bool {
+        let (limit, is_operator) = (self.patience(attempts, id), attempts.is_of_operator);
+        let server = (id, &*self.members[&id]);
+        attempts
+            .dials
+            .start(&self.config, server, is_operator, limit)
+    }
+
+    fn patience(&self, attempts: &Attempts, id: NodeId) -> Duration {
+        let raised = attempts.patience.get(&id);
+        *raised.unwrap_or(&self.config.attempt_timeout)
+    }
+
+    fn time_left(&self, began: rt::Instant) -> Option<Duration> {
+        let left = self.config.timeout.saturating_sub(began.elapsed());
+        (!left.is_zero()).then_some(left)
+    }
+
+    /// Chooses whom to ask after a server has said that it does not lead. Returns whether that is
+    /// the leader that it has named.
+    fn follow(&mut self, leader: Option<NodeId>, address: Option<String>) -> bool {
+        if let (Some(leader), Some(address)) = (leader, address)
+            && !self.config.members.contains_key(&leader)
+        {
+            if self.members.len() >= self.config.members.len() + PEERS_MAX {
+                self.members = self.config.members.clone();
+            }
+            self.members.insert(leader, address);
+        }
+        let leader = leader.filter(|id| self.members.contains_key(id));
+        self.target = leader.unwrap_or_else(|| self.member_after(self.target));
+        leader.is_some()
+    }
+
+    fn member_after(&self, id: NodeId) -> NodeId {
+        let later = self.members.keys().find(|other| **other > id);
+        *later.or(self.members.keys().next()).expect("validated")
+    }
+
+    /// Sets `was_sent` once the server may have received the call.
+    async fn attempt(
+        &mut self,
+        to: NodeId,
+        mut framed: Framed<Stream>,
+        call: Option<&Call>,
+        was_sent: &mut bool,
+    ) -> Result<Answer, WireError> {
+        let call = match (call, &mut self.unsettled) {
+            (Some(call), _) => Ok(call),
+            (
+                None,
+                Some(Unsettled {
+                    sent: Some(call), ..
+                }),
+            ) => Ok(&*call),
+            (None, Some(Unsettled { body, sent, .. })) => {
+                let named = self.sessions.name(&mut framed, body).await?;
+                named.map(|call| &*sent.insert(call))
+            }
+            (None, None) => unreachable!("`retry` has checked"),
+        };
+        let answer = match call {
+            Ok(call) if call.needs_sessions() && framed.version == Version::V1 => {
+                return Err(WireError::Refused(
+                    "it is too old to have sessions".to_owned(),
+                ));
+            }
+            Ok(call) => {
+                *was_sent = true;
+                exchange(&mut framed, call).await?
+            }
+            Err(answer) => answer,
+        };
+        if answer == Answer::Expired {
+            self.sessions.expire();
+        }
+        *lock(&self.connection) = Some((to, framed));
+        Ok(answer)
+    }
+}
+
+impl Attempts {
+    /// The last problem with each server.
+    fn explain(mut self) -> String {
+        for id in self.dials.unfinished() {
+            let problem = self.problems.entry(id);
+            problem.or_insert_with(|| WireError::TimedOut("while connecting").to_string());
+        }
+        let each = self.problems.iter();
+        each.map(|(id, why)| format!("; node {id}: {why}"))
+            .collect()
+    }
+}
+
+async fn exchange(framed: &mut Framed<Stream>, call: &Call) -> Result<Answer, WireError> {
+    framed.allow(wire::FRAME_BYTES_MAX);
+    framed.push(call);
+    framed.flush().await?;
+    let (answer, fields) = framed.receive::<Answer>().await?;
+    answer.complete(&fields)
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client")
+            .field("cluster", &self.config.cluster)
+            .field("leader", &self.leader)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,231 @@
+//! Which cluster a server belongs to, and what its peers have said about theirs.
+//!
+//! The founders tell clusters apart from the first start on. The ID also does if the same founders
+//! begin again on empty disks. A leader draws it and commits it (`core/upgrade.rs`). It is announced
+//! only once it is committed, so a server that has none yet may take it from any peer.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use afterimage_engine::__private::LaterRule;
+use tokio::sync::Notify;
+
+use crate::addresses::PEERS_MAX;
+use crate::wire::{Field, Fields, WireError};
+use crate::{NodeId, lock};
+
+/// What a server says about itself in a handshake, and again when it changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// Empty for a server that joined later.
+    pub founders: Vec<u64>,
+    pub cluster_id: Option<u64>,
+    /// The version of its file `identity`. No program that lacks this version opens its directory.
+    pub format: u8,
+}
+
+impl Origin {
+    pub fn to_fields(&self) -> Fields {
+        Fields::default()
+            .with(Field::Founders, &self.founders)
+            .with(Field::ClusterId, &self.cluster_id)
+            .with(Field::Format, &self.format)
+    }
+
+    /// `None` if the frame has none.
+    pub fn from_fields(fields: &Fields) -> Result<Option<Self>, WireError> {
+        let origin = Origin {
+            founders: fields.get(Field::Founders)?,
+            cluster_id: fields.get(Field::ClusterId)?,
+            format: fields.get(Field::Format)?,
+        };
+        Ok((origin.format > 0).then_some(origin))
+    }
+
+    /// Why the two are of different clusters, if they are.
+    fn mismatch(&self, other: &Origin) -> Option<[String; 2]> {
+        let both = [self, other];
+        let are_founders = both.iter().all(|origin| !origin.founders.is_empty());
+        if are_founders
+            && self.founders != other.founders
+            && LaterRule::FoundersAreCompared.is_kept()
+        {
+            return Some(both.map(|origin| format!("the founders {:?}", origin.founders)));
+        }
+        let ids = [self.cluster_id?, other.cluster_id?];
+        (ids[0] != ids[1] && LaterRule::ClusterIdsAreCompared.is_kept())
+            .then(|| ids.map(|id| format!("the cluster ID {id:016x}")))
+    }
+}
+
+/// What a peer has last shown of its version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Peer {
+    /// It speaks only version 1 of the wire format.
+    Old,
+    New {
+        format: u8,
+    },
+}
+
+#[derive(Debug)]
+pub struct Cluster {
+    node: NodeId,
+    own: Mutex<Origin>,
+    peers: Mutex<BTreeMap<NodeId, Peer>>,
+    /// Why this server has had to stop.
+    mismatch: Mutex<Option<String>>,
+    is_used: AtomicBool,
+    needs_new_peers: AtomicBool,
+    is_restoring: AtomicBool,
+    has_sessions: AtomicBool,
+    /// The ID may have to be written to the file `identity`.
+    pub store_is_due: Notify,
+}
+
+impl Cluster {
+    pub fn new(node: NodeId) -> Self {
+        Cluster {
+            node,
+            own: Mutex::default(),
+            peers: Mutex::default(),
+            mismatch: Mutex::default(),
+            is_used: AtomicBool::new(false),
+            needs_new_peers: AtomicBool::new(false),
+            is_restoring: AtomicBool::new(false),
+            has_sessions: AtomicBool::new(false),
+            store_is_due: Notify::new(),
+        }
+    }
+
+    pub fn origin(&self) -> Origin {
+        lock(&self.own).clone()
+    }
+
+    /// Brings `announced` up to date. Returns the fields that say so, if it was not.
+    pub fn announce(&self, announced: &mut Origin) -> Fields {
+        let own = lock(&self.own);
+        if *own == *announced {
+            return Fields::default();
+        }
+        announced.clone_from(&own);
+        own.to_fields()
+    }
+
+    /// Takes what the file `identity` durably says.
+    pub fn set_stored(&self, origin: Origin) {
+        *lock(&self.own) = origin;
+    }
+
+    pub fn id(&self) -> Option<u64> {
+        lock(&self.own).cluster_id
+    }
+
+    /// The first ID that a server learns stays.
+    pub fn learn_id(&self, id: u64) {
+        let mut own = lock(&self.own);
+        if own.cluster_id.is_none() {
+            own.cluster_id = Some(id);
+            self.store_is_due.notify_one();
+        }
+    }
+
+    /// Checks a peer, which has no `origin` if it speaks version 1. The error says why the two must
+    /// not talk.
+    pub fn meet(&self, peer: NodeId, origin: Option<&Origin>) -> Result<(), String> {
+        let Some(origin) = origin else {
+            self.remember(peer, Peer::Old);
+            return self.check_old(peer);
+        };
+        if let Some([own, other]) = self.origin().mismatch(origin) {
+            let node = self.node;
+            let why = format!("node {node} has {own}, but node {peer} has {other}");
+            if !self.is_used() {
+                lock(&self.mismatch).get_or_insert_with(|| why.clone());
+            }
+            return Err(format!("two clusters have one name: {why}"));
+        }
+        if let Some(id) = origin.cluster_id {
+            self.learn_id(id);
+        }
+        let format = origin.format;
+        self.remember(peer, Peer::New { format });
+        Ok(())
+    }
+
+    /// Fails if a peer of version 1 would misread this server's log.
+    pub fn check_old(&self, peer: NodeId) -> Result<(), String> {
+        // Only a cluster with an ID can have switched, and the snapshot will show whether it has.
+        let may_have_switched = self.is_restoring.load(SeqCst) && self.id().is_some();
+        if may_have_switched || self.needs_new_peers.load(SeqCst) {
+            return Err(format!(
+                "node {peer} speaks only version 1 of the wire format, but the cluster has \
+                 switched to version 2: upgrade that server"
+            ));
+        }
+        Ok(())
+    }
+
+    fn remember(&self, id: NodeId, peer: Peer) {
+        let mut peers = lock(&self.peers);
+        match (peers.get(&id), peer) {
+            // A format never falls: the older news has come over the slower of two connections.
+            (Some(Peer::New { format: known }), Peer::New { format }) if *known > format => return,
+            (None, _) if peers.len() >= PEERS_MAX => drop(peers.pop_first()),
+            _ => {}
+        }
+        peers.insert(id, peer);
+    }
+
+    /// `None` if it was not met since this server started.
+    pub fn peer(&self, id: NodeId) -> Option<Peer> {
+        if id == self.node {
+            let format = lock(&self.own).format;
+            return Some(Peer::New { format });
+        }
+        lock(&self.peers).get(&id).copied()
+    }
+
+    /// The mismatch that this server has met while it was unused.
+    pub fn mismatch(&self) -> Option<String> {
+        lock(&self.mismatch).clone()
+    }
+
+    /// Whether this server's log has ever had an entry.
+    pub fn is_used(&self) -> bool {
+        self.is_used.load(SeqCst)
+    }
+
+    pub fn set_used(&self) {
+        if !self.is_used.swap(true, SeqCst) {
+            self.store_is_due.notify_one();
+        }
+    }
+
+    /// An ID shows that the cluster has committed entries. A server that has none could only win
+    /// with the votes of others that have lost theirs, and would found the cluster again.
+    pub fn may_campaign(&self) -> bool {
+        self.is_used() || self.id().is_none()
+    }
+
+    /// The entry that switches on sessions is in the log, and may be sent on.
+    pub fn set_needs_new_peers(&self) {
+        self.needs_new_peers.store(true, SeqCst);
+    }
+
+    pub fn set_restoring(&self, is_restoring: bool) {
+        self.is_restoring.store(is_restoring, SeqCst);
+    }
+
+    /// Whether the entry that switches on sessions is applied.
+    pub fn has_sessions(&self) -> bool {
+        self.has_sessions.load(SeqCst)
+    }
+
+    pub fn set_has_sessions(&self) {
+        self.set_needs_new_peers();
+        self.set_used();
+        self.has_sessions.store(true, SeqCst);
+    }
+}

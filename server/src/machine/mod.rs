@@ -1,0 +1,194 @@
+//! The replicated state: the user's state machine, the addresses of the members that were added,
+//! and the registered sessions. `command` and `head` have its formats.
+
+mod command;
+mod head;
+mod sessions;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io::Cursor;
+use std::sync::Arc;
+
+use afterimage_engine::__private::LaterRule;
+
+pub use self::command::{Command, Outcome};
+
+use self::head::Head;
+use self::sessions::Sessions;
+use crate::addresses::Addresses;
+use crate::buffers::{Buffers, Ticket};
+use crate::cluster::Cluster;
+use crate::{Index, NodeId, SnapshotSource, StateMachine};
+
+const LOCAL_QUERY: u8 = 0;
+const REMOTE_QUERY: u8 = 1;
+
+/// A query for the user's state machine. With a ticket, its answer is left in the [`Buffers`]. An
+/// empty query only confirms the leadership.
+pub fn user_query(body: &[u8], ticket: Option<&Ticket>) -> Vec<u8> {
+    match ticket {
+        None => [&[LOCAL_QUERY], body].concat(),
+        Some(ticket) => [&[REMOTE_QUERY][..], &ticket.number().to_le_bytes(), body].concat(),
+    }
+}
+
+pub struct Machine {
+    user: Box<dyn StateMachine>,
+    added: BTreeMap<u64, String>,
+    /// The cluster's ID and its sessions, once they are switched on.
+    upgraded: Option<(u64, Sessions)>,
+    addresses: Arc<Addresses>,
+    cluster: Arc<Cluster>,
+    buffers: Arc<Buffers>,
+    /// While a snapshot is restored, its bytes until the head is complete, or why it is unreadable.
+    head: Option<Result<Vec<u8>, String>>,
+}
+
+impl Machine {
+    pub fn new(
+        user: Box<dyn StateMachine>,
+        addresses: Arc<Addresses>,
+        cluster: Arc<Cluster>,
+        buffers: Arc<Buffers>,
+    ) -> Self {
+        Machine {
+            user,
+            added: BTreeMap::new(),
+            upgraded: None,
+            addresses,
+            cluster,
+            buffers,
+            head: None,
+        }
+    }
+
+    fn add(&mut self, id: NodeId, address: String) {
+        self.addresses.set_replicated(id, address.clone());
+        self.added.insert(id.0, address);
+    }
+
+    fn upgrade(&mut self, cluster_id: u64, sessions: Sessions) {
+        self.upgraded = Some((cluster_id, sessions));
+        self.cluster.learn_id(cluster_id);
+        self.cluster.set_has_sessions();
+    }
+}
+
+impl StateMachine for Machine {
+    fn apply(&mut self, index: Index, command: &[u8]) -> Vec<u8> {
+        let sessions = self.upgraded.as_mut().map(|(_, sessions)| sessions);
+        match (Command::decode(command), sessions) {
+            (Some(Command::User(body)), _) => return self.user.apply(index, body),
+            (Some(Command::InSession(session, body)), Some(sessions)) => {
+                let outcome = sessions.admit(index, session);
+                if outcome == Outcome::Applied || !LaterRule::ForgottenSessionsAreRefused.is_kept()
+                {
+                    return Outcome::Applied.after(self.user.apply(index, body));
+                }
+                return outcome.after(Vec::new());
+            }
+            (Some(Command::Register(client)), Some(sessions)) => {
+                sessions.register(index, client);
+                return Outcome::Registered.after(Vec::new());
+            }
+            (Some(Command::Renew(client)), Some(sessions)) => {
+                let renewed = sessions.renew(index, client);
+                let outcome = renewed.map_or(Outcome::Expired, |_| Outcome::Registered);
+                return outcome.after(Vec::new());
+            }
+            (Some(Command::Address(id, address)), _) => self.add(id, address.to_owned()),
+            (Some(Command::ClusterId(id)), _) => self.cluster.learn_id(id),
+            (
+                Some(Command::Upgrade {
+                    cluster_id,
+                    sessions_max,
+                }),
+                None,
+            ) => self.upgrade(cluster_id, Sessions::new(sessions_max)),
+            _ => tracing::error!(%index, "skipped an entry that no server has proposed"),
+        }
+        Vec::new()
+    }
+
+    fn query(&self, request: &[u8]) -> Vec<u8> {
+        if let [LOCAL_QUERY, request @ ..] = request {
+            return self.user.query(request);
+        }
+        if let [REMOTE_QUERY, rest @ ..] = request
+            && let Some((ticket, request)) = rest.split_first_chunk()
+        {
+            let query = || self.user.query(request);
+            self.buffers.answer_read(u64::from_le_bytes(*ticket), query);
+        }
+        Vec::new()
+    }
+
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        let head = Head {
+            added: self.added.clone(),
+            upgraded: (self.upgraded.as_ref()).map(|(id, sessions)| (*id, sessions.stored())),
+        };
+        Box::new(Frozen {
+            head: Some(Cursor::new(head.encode())),
+            user: self.user.snapshot(),
+        })
+    }
+
+    fn reset(&mut self) {
+        self.cluster.set_restoring(true);
+        self.added.clear();
+        self.upgraded = None;
+        self.head = Some(Ok(Vec::new()));
+        self.user.reset();
+    }
+
+    fn restore(&mut self, piece: &[u8]) {
+        let mut bytes = match self.head.take() {
+            None => return self.user.restore(piece),
+            Some(Ok(bytes)) => bytes,
+            unreadable => return self.head = unreadable,
+        };
+        bytes.extend_from_slice(piece);
+        let (head, rest) = match Head::split(&bytes) {
+            Ok(Some(split)) => split,
+            Ok(None) => return self.head = Some(Ok(bytes)),
+            Err(why) => return self.head = Some(Err(why)),
+        };
+        for (id, address) in head.added {
+            self.add(NodeId(id), address);
+        }
+        if let Some((cluster_id, sessions)) = head.upgraded {
+            self.upgrade(cluster_id, sessions.into());
+        }
+        if !rest.is_empty() {
+            self.user.restore(rest);
+        }
+    }
+
+    fn restored(&mut self) -> Result<(), String> {
+        if self.head.take().transpose()?.is_some() {
+            return Err("the snapshot does not begin with the members' addresses".to_owned());
+        }
+        self.cluster.set_restoring(false);
+        self.user.restored()
+    }
+}
+
+struct Frozen {
+    head: Option<Cursor<Vec<u8>>>,
+    user: Box<dyn SnapshotSource>,
+}
+
+impl SnapshotSource for Frozen {
+    fn read(&mut self, out: &mut Vec<u8>, max: usize) -> bool {
+        let Some(head) = &mut self.head else {
+            return self.user.read(out, max);
+        };
+        if !head.read(out, max) {
+            self.head = None;
+        }
+        true
+    }
+}

@@ -1,0 +1,119 @@
+//! The limits on the connections that others open.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+
+use afterimage_engine::__private::LaterRule;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
+
+use crate::addresses::PEERS_MAX;
+use crate::{NodeId, lock};
+
+const HANDSHAKES_MAX: usize = 256;
+/// The most guests of each kind that wait for their next call, and the most calls of guests.
+const GUESTS_MAX: usize = 64;
+
+pub const TOO_MANY_CLIENTS: &str = "too many clients";
+
+/// Ends when the connection must make room for another.
+pub type Replaced = oneshot::Receiver<Infallible>;
+
+/// Connections that wait for the other side. A further one replaces the oldest, so that those which
+/// never speak can't lock anybody out.
+#[derive(Default)]
+struct Pool(Mutex<Vec<oneshot::Sender<Infallible>>>);
+
+impl Pool {
+    fn enter(&self, max: usize) -> Replaced {
+        let mut slots = lock(&self.0);
+        slots.retain(|slot| !slot.is_closed());
+        if slots.len() >= max {
+            slots.remove(0);
+        }
+        let (slot, replaced) = oneshot::channel();
+        slots.push(slot);
+        replaced
+    }
+}
+
+/// Who has opened a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Party {
+    Peer(NodeId),
+    /// It has come for a command or a read.
+    Client,
+    /// It has come for the status or a change.
+    Operator,
+    /// A client of version 1, which does not say what for.
+    Undeclared,
+}
+
+pub enum Slot {
+    Peer(NodeId, Replaced),
+    Client {
+        _permit: OwnedSemaphorePermit,
+    },
+    /// All slots are taken, but it may ask for the status and make changes.
+    Guest(Party),
+}
+
+pub struct Slots {
+    handshakes: Pool,
+    clients: Arc<Semaphore>,
+    /// Apart, so that a crowd of old clients replaces no operator.
+    operators: Pool,
+    undeclared: Pool,
+    guest_calls: Semaphore,
+    peers: Mutex<BTreeMap<NodeId, oneshot::Sender<Infallible>>>,
+}
+
+impl Slots {
+    pub fn new(clients_max: usize) -> Self {
+        Slots {
+            handshakes: Pool::default(),
+            clients: Arc::new(Semaphore::new(clients_max.min(Semaphore::MAX_PERMITS))),
+            operators: Pool::default(),
+            undeclared: Pool::default(),
+            guest_calls: Semaphore::new(GUESTS_MAX),
+            peers: Mutex::default(),
+        }
+    }
+
+    pub fn begin_handshake(&self) -> Replaced {
+        self.handshakes.enter(HANDSHAKES_MAX)
+    }
+
+    pub fn admit(&self, party: Party) -> Result<Slot, String> {
+        let Party::Peer(peer) = party else {
+            let may_be_guest = party != Party::Client && LaterRule::OperatorsNeedNoSlot.is_kept();
+            let guest = may_be_guest.then_some(Slot::Guest(party));
+            return (self.client().or(guest)).ok_or_else(|| TOO_MANY_CLIENTS.to_owned());
+        };
+        let mut peers = lock(&self.peers);
+        peers.retain(|id, slot| *id != peer && !slot.is_closed());
+        if peers.len() >= PEERS_MAX {
+            return Err("too many peers".to_owned());
+        }
+        let (slot, replaced) = oneshot::channel();
+        peers.insert(peer, slot);
+        Ok(Slot::Peer(peer, replaced))
+    }
+
+    pub fn client(&self) -> Option<Slot> {
+        let permit = self.clients.clone().try_acquire_owned();
+        permit.ok().map(|_permit| Slot::Client { _permit })
+    }
+
+    /// Lets a guest wait for its next call.
+    pub fn wait_as_guest(&self, party: Party) -> Replaced {
+        match party {
+            Party::Operator => self.operators.enter(GUESTS_MAX),
+            _ => self.undeclared.enter(GUESTS_MAX),
+        }
+    }
+
+    pub fn guest_call(&self) -> Option<SemaphorePermit<'_>> {
+        self.guest_calls.try_acquire().ok()
+    }
+}

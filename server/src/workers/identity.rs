@@ -1,0 +1,68 @@
+//! Changes the file `identity` after the start. Each change has a thread that then ends.
+
+use std::sync::Arc;
+
+use afterimage_engine::store::Store;
+use tracing::{info, warn};
+
+use super::Thread;
+use super::open::{host, is_new};
+use crate::identity::{FORMAT, Identity};
+use crate::net::Shared;
+use crate::{Error, rt};
+
+/// Writes the cluster's ID once it is known. Only a used directory is tied to it. `store` keeps
+/// the directory locked meanwhile.
+pub async fn store_id(
+    shared: Arc<Shared>,
+    store: Store,
+    mut identity: Identity,
+) -> Result<(), Error> {
+    let (cluster, fs) = (&shared.cluster, rt::disk().await);
+    let node = shared.config.id.0;
+    let mut has_warned = false;
+    while (shared
+        .stop
+        .run_until_cancelled(cluster.store_is_due.notified())
+        .await)
+        .is_some()
+    {
+        let Some(id) = cluster.id().filter(|_| cluster.is_used()) else {
+            continue;
+        };
+        (identity.origin.cluster_id, identity.origin.format) = (Some(id), FORMAT);
+        let (new, fs, dir) = (identity.clone(), fs.clone(), store.dir().to_owned());
+        match rt::blocking(move || new.create(&*fs, &dir).and_then(|()| fs.sync_dir(&dir))).await {
+            Ok(()) => {
+                cluster.set_stored(identity.origin);
+                info!(node, "the cluster's ID is {id:016x}");
+                break;
+            }
+            // As on a full disk, which must not stop the server. The clock wakes this again.
+            Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                warn!(node, "can't write the cluster's ID yet: {error}");
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// After a mismatch has stopped the server, lets its next start take the corrected settings as a
+/// first start would. A directory that has taken part in an election stays as it is.
+pub async fn forget_if_new(shared: Arc<Shared>) -> Result<(), Error> {
+    let forget = async move {
+        let fs = rt::disk().await;
+        rt::blocking(move || {
+            let (config, host) = (&shared.config, host(&shared, fs.clone()));
+            let (_lock, report) = Store::open(host, &config.dir, config.store.clone()).run()?;
+            if is_new(&report) {
+                let what = format!("remove the identity of {}", config.dir.display());
+                Identity::remove(&*fs, &config.dir).map_err(Error::io(what))?;
+            }
+            Ok(())
+        })
+        .await
+    };
+    Thread::spawn("raft-identity", forget)?.join().await
+}

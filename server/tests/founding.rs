@@ -1,0 +1,202 @@
+//! Servers that were set up for different clusters of one name.
+#![allow(clippy::disallowed_methods, reason = "these tests change real files")]
+
+use std::fs;
+
+use afterimage_server::{Client, Config, Error, NodeId, Server};
+use tokio::time::timeout;
+
+use crate::cluster::{Chain, Cluster, PATIENCE};
+use crate::refusing::Reasons;
+
+const IDS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+async fn stops(cluster: &mut Cluster, id: NodeId) -> String {
+    let server = cluster.servers.remove(&id).unwrap();
+    match timeout(PATIENCE, server.stopped()).await {
+        Ok(Err(error @ Error::OtherCluster(_))) => error.to_string(),
+        other => panic!("node {id}: {other:?}"),
+    }
+}
+
+fn alone(cluster: &Cluster, id: NodeId) -> Config {
+    let mut config = cluster.config(id);
+    config.members.retain(|other, _| *other == id);
+    config
+}
+
+fn client_of(cluster: &Cluster, ids: &[NodeId]) -> Client {
+    let mut config = cluster.client_config();
+    config.members.retain(|id, _| ids.contains(id));
+    Client::new(config).unwrap()
+}
+
+/// Waits until the directory has the cluster's ID, and returns that.
+async fn stored_id(cluster: &Cluster, id: NodeId) -> u64 {
+    let path = cluster.config(id).dir.join("identity");
+    let is_stored = |id| {
+        fs::read_to_string(&path)
+            .unwrap()
+            .contains(&format!("{id:016x}"))
+    };
+    let status = cluster.until(id, |status| status.cluster_id.is_some_and(is_stored));
+    status.await.cluster_id.unwrap()
+}
+
+#[tokio::test]
+async fn unused_servers_with_other_founders_stop_and_can_be_corrected() {
+    let mut cluster = Cluster::stopped(3);
+    cluster.start(alone(&cluster, IDS[0])).await;
+    let mut client = client_of(&cluster, &IDS[..1]);
+    client.propose("a").await.unwrap();
+    for id in [IDS[1], IDS[2]] {
+        let mut config = cluster.config(id);
+        // It must not take an election to find out.
+        config.election_timeout = 2 * PATIENCE;
+        cluster.start(config).await;
+        let why = stops(&mut cluster, id).await;
+        assert!(
+            why.contains("founders [1, 2, 3], but node 1 has the founders [1]"),
+            "{why}"
+        );
+    }
+
+    let mut config = cluster.config(IDS[1]);
+    config.joins = true;
+    cluster.start(config).await;
+    client
+        .add_learner(IDS[1], cluster.address(IDS[1]))
+        .await
+        .unwrap();
+    client.promote(IDS[1]).await.unwrap();
+    assert_eq!(
+        stored_id(&cluster, IDS[0]).await,
+        stored_id(&cluster, IDS[1]).await
+    );
+}
+
+#[tokio::test]
+async fn a_mismatch_with_a_server_that_starts_later_is_found_without_an_election() {
+    let mut cluster = Cluster::stopped(2);
+    let listener = cluster.ports[&IDS[0]].listen();
+    let mut configs = [cluster.config(IDS[1]), alone(&cluster, IDS[0])];
+    for config in &mut configs {
+        config.election_timeout = 2 * PATIENCE;
+    }
+    let [early, late] = configs;
+    cluster.start(early).await;
+    // Its first attempt fails. The late server knows of no other, and so connects to none.
+    drop((listener.accept().await.unwrap(), listener));
+    cluster.start(late).await;
+    stops(&mut cluster, IDS[0]).await;
+}
+
+#[tokio::test]
+async fn a_server_that_has_founded_its_own_cluster_is_not_added() {
+    let mut cluster = Cluster::stopped(2);
+    for (id, command) in IDS.into_iter().zip(["a", "b"]) {
+        let mut config = alone(&cluster, id);
+        // The leader waits half of this for the handshake.
+        config.election_timeout *= 10;
+        cluster.start(config).await;
+        client_of(&cluster, &[id]).propose(command).await.unwrap();
+    }
+    let added = cluster.servers[&IDS[0]]
+        .add_learner(IDS[1], cluster.address(IDS[1]))
+        .await;
+    assert!(
+        matches!(&added, Err(Error::Refused(why)) if why.contains("two clusters")),
+        "{added:?}"
+    );
+    assert_eq!(cluster.servers[&IDS[1]].read("").await.unwrap(), b"b");
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_founded_again_overwrites_nothing_of_the_first() {
+    let (reasons, mut cluster) = (Reasons::capture(), Cluster::stopped(3));
+    let mut ids = Vec::new();
+    for (command, majority) in [("first", [IDS[0], IDS[1]]), ("second", [IDS[1], IDS[2]])] {
+        for id in majority {
+            cluster.start(cluster.config(id)).await;
+        }
+        cluster.client().propose(command).await.unwrap();
+        ids.push(stored_id(&cluster, majority[0]).await);
+        if command == "first" {
+            cluster.stop(IDS[0]).await;
+            cluster.stop(IDS[1]).await;
+            fs::rename(cluster.config(IDS[1]).dir, cluster.dir.path().join("kept")).unwrap();
+        }
+    }
+    assert_ne!(ids[0], ids[1]);
+    cluster.start(cluster.config(IDS[0])).await;
+    cluster
+        .until(IDS[0], |status| status.metrics.connections_refused > 0)
+        .await;
+    let expected = format!("node 1 has the cluster ID {:016x}", ids[0]);
+    let reasons = reasons.take();
+    assert!(
+        reasons.iter().any(|why| why.contains(&expected)),
+        "{reasons:?}"
+    );
+    assert_eq!(cluster.client().read("").await.unwrap(), b"second");
+
+    cluster.stop(IDS[1]).await;
+    cluster.stop(IDS[2]).await;
+    let mut config = cluster.config(IDS[1]);
+    config.dir = cluster.dir.path().join("kept");
+    cluster.start(config).await;
+    assert_eq!(cluster.client().read("").await.unwrap(), b"first");
+}
+
+#[tokio::test]
+async fn emptied_servers_that_meet_a_survivor_do_not_found_again() {
+    let mut cluster = Cluster::started(3).await;
+    let mut client = cluster.client();
+    client.propose("a").await.unwrap();
+    let last = cluster
+        .until(client.leader().unwrap(), |_| true)
+        .await
+        .applied_index;
+    cluster
+        .until(IDS[0], |status| status.applied_index >= last)
+        .await;
+    stored_id(&cluster, IDS[0]).await;
+    for id in IDS {
+        cluster.stop(id).await;
+    }
+    let mut config = cluster.config(IDS[0]);
+    // The others would campaign long before it.
+    config.election_timeout *= 10;
+    cluster.start(config).await;
+    for id in [IDS[1], IDS[2]] {
+        fs::remove_dir_all(cluster.config(id).dir).unwrap();
+        cluster.start(cluster.config(id)).await;
+        cluster
+            .until(id, |status| status.cluster_id.is_some())
+            .await;
+    }
+    assert_eq!(cluster.client().read("").await.unwrap(), b"a");
+}
+
+#[tokio::test]
+async fn founding_can_be_forbidden() {
+    let mut cluster = Cluster::stopped(1);
+    let mut config = cluster.config(IDS[0]);
+    config.may_found = false;
+    let listener = cluster.ports[&IDS[0]].listen();
+    let refused = Server::start_on(listener, config.clone(), Chain::default()).await;
+    let why = refused.unwrap_err().to_string();
+    assert!(
+        why.contains("`may_found` is off") && !config.dir.exists(),
+        "{why}"
+    );
+
+    cluster.start(cluster.config(IDS[0])).await;
+    cluster.client().propose("a").await.unwrap();
+    cluster.stop(IDS[0]).await;
+    cluster.start(config).await;
+    let mut joiner = cluster.config(IDS[1]);
+    joiner.may_found = false;
+    cluster.start(joiner).await;
+    assert_eq!(cluster.client().read("").await.unwrap(), b"a");
+}
