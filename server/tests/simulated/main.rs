@@ -5,12 +5,16 @@
 //! if the history is not linearizable, or if the cluster does not recover afterwards.
 #![cfg(madsim)]
 
+mod crowding;
+mod founding;
 mod kv;
 #[path = "../logs.rs"]
 mod logs;
 mod monitor;
 mod nemesis;
 mod run;
+mod sessions;
+mod small;
 mod workload;
 mod world;
 
