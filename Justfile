@@ -78,6 +78,11 @@ server:
 server-kill rounds="500":
     AFTERIMAGE_ROUNDS={{rounds}} cargo test --package afterimage-server processes::kill -- --nocapture
 
+# A cluster of the released server, built from the history, is upgraded under load.
+server-upgrade:
+    server/tests/upgrade/build-released
+    cargo test --package afterimage-server --test integration upgrade::
+
 # A long campaign of the server under madsim.
 server-campaign seeds="10000":
     MADSIM_TEST_NUM={{seeds}} cargo server-sim --profile campaign -- --exact campaign --nocapture

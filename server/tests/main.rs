@@ -14,4 +14,6 @@ mod slow_machine;
 mod starting;
 #[cfg(feature = "tls")]
 mod tls;
+#[cfg(feature = "tls")]
+mod upgrade;
 mod versions;

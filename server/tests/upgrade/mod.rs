@@ -1,0 +1,273 @@
+//! A cluster of the released server is upgraded node by node, under load from released and new
+//! clients. The released code runs in processes (`build-released`), and today's in this one.
+
+mod service;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use afterimage_prerequisites::{program, require};
+use afterimage_server::{Client, Error, NodeId, Server, Status};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use self::service::{Journal, Site, append};
+use crate::cluster::{PATIENCE, Port};
+
+const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const SPARE: NodeId = NodeId(4);
+
+fn released_program() -> Result<PathBuf, &'static str> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/released/program");
+    (path.exists().then_some(path)).ok_or("run server/tests/upgrade/build-released")
+}
+
+async fn patiently<T>(what: &str, future: impl Future<Output = T>) -> T {
+    let result = tokio::time::timeout(PATIENCE, future).await;
+    result.unwrap_or_else(|_| panic!("waited in vain for {what}"))
+}
+
+/// A process of the released program.
+struct Released(Child, Lines<BufReader<ChildStdout>>);
+
+impl Released {
+    fn spawn(site: &Site, args: &[&str]) -> Self {
+        let mut command = Command::new(released_program().unwrap());
+        command.arg(&site.dir).arg(site.addresses.join(","));
+        command.args(args).kill_on_drop(true);
+        let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+        let mut child = spawned.unwrap();
+        let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        Released(child, lines)
+    }
+
+    async fn line(&mut self) -> String {
+        let line = patiently("the released program", self.1.next_line()).await;
+        line.unwrap().expect("the released program has ended")
+    }
+
+    async fn ask(&mut self, line: &str) -> String {
+        let input = self.0.stdin.as_mut().unwrap();
+        input
+            .write_all(format!("{line}\n").as_bytes())
+            .await
+            .unwrap();
+        self.line().await
+    }
+}
+
+/// What the writers were told.
+#[derive(Default)]
+struct History {
+    /// Each token, by where it ends.
+    tokens: BTreeMap<usize, String>,
+    counts: [usize; 2],
+    is_over: bool,
+}
+
+async fn write(mut old: Option<Released>, mut new: Client, history: watch::Sender<History>) {
+    let writer = usize::from(old.is_some());
+    for n in (0..).take_while(|_| !history.borrow().is_over) {
+        // The padding fills segments, so that the log is purged and snapshots are sent.
+        let token = format!("{writer}.{n:_<100};");
+        let end = match &mut old {
+            Some(old) => old.ask(&format!("append {token}")).await.parse().unwrap(),
+            None => append(&mut new, &token).await,
+        };
+        history.send_modify(|history| {
+            assert_eq!(history.tokens.insert(end, token), None);
+            history.counts[writer] += 1;
+        });
+    }
+}
+
+struct Mixed {
+    site: Site,
+    old: BTreeMap<NodeId, Released>,
+    new: BTreeMap<NodeId, Server>,
+    history: watch::Sender<History>,
+}
+
+impl Mixed {
+    async fn start_old(&mut self, id: NodeId) -> String {
+        let mut node = Released::spawn(&self.site, &["node", &id.to_string()]);
+        let line = node.line().await;
+        self.old.insert(id, node);
+        line
+    }
+
+    async fn start_new(&mut self, id: NodeId) {
+        let server = Server::start(self.site.config(id), Journal::default()).await;
+        self.new.insert(id, server.unwrap());
+    }
+
+    async fn stop(&mut self, id: NodeId) {
+        match self.old.remove(&id) {
+            Some(mut old) => old.0.kill().await.unwrap(),
+            None => self.new.remove(&id).unwrap().shutdown().await.unwrap(),
+        }
+    }
+
+    /// Waits until both writers have got this many more answers.
+    async fn progress(&self, more: usize) {
+        let before = self.history.borrow().counts;
+        let mut changes = self.history.subscribe();
+        let reached = changes.wait_for(|now| (0..2).all(|n| now.counts[n] >= before[n] + more));
+        patiently("acknowledgements", reached).await.unwrap();
+    }
+
+    async fn until(&self, id: NodeId, is_wanted: impl Fn(&Status) -> bool) -> Status {
+        let mut client = self.site.client();
+        let poll = async {
+            loop {
+                match client.status(id).await {
+                    Ok(status) if is_wanted(&status) => return status,
+                    _ => tokio::time::sleep(Duration::from_millis(20)).await,
+                }
+            }
+        };
+        patiently("a status", poll).await
+    }
+
+    async fn lead(&self, id: NodeId) {
+        self.site.client().transfer_leadership(id).await.unwrap();
+        self.progress(5).await;
+    }
+
+    /// Stops `id` until it needs a snapshot of `leader`, and starts it in the old or new version.
+    async fn restart(&mut self, id: NodeId, leader: NodeId, as_new: bool) {
+        self.lead(leader).await;
+        self.stop(id).await;
+        self.progress(50).await;
+        for server in self.new.values() {
+            let status = server.status().await.unwrap();
+            assert!(!status.has_sessions && status.cluster_id.is_none());
+        }
+        if as_new {
+            self.start_new(id).await;
+        } else {
+            assert_eq!(self.start_old(id).await, "started");
+        }
+        (self.until(id, |status| status.metrics.snapshots_installed > 0)).await;
+        self.lead(id).await;
+    }
+
+    async fn check_old_servers_stay_out(&mut self) {
+        assert_eq!(self.start_old(SPARE).await, "started");
+        let mut client = self.site.client();
+        let mut result = client.add_learner(SPARE, &self.site.addresses[3]).await;
+        // If the handshake was too slow to tell, it is the promotion that is refused.
+        if result.is_ok() {
+            result = client.promote(SPARE).await;
+        }
+        let is_refused = matches!(&result, Err(Error::Refused(why)) if why.contains("version 1"));
+        assert!(is_refused, "{result:?}");
+        self.stop(SPARE).await;
+
+        // One that is added before it runs gets no entry.
+        client
+            .add_learner(SPARE, &self.site.addresses[3])
+            .await
+            .unwrap();
+        assert_eq!(self.start_old(SPARE).await, "started");
+        let promoted = client.promote(SPARE).await;
+        assert!(matches!(promoted, Err(Error::Refused(_))), "{promoted:?}");
+        self.progress(5).await;
+        let mut config = self.site.config(SPARE);
+        self.stop(SPARE).await;
+        config.listen = Some("127.0.0.1:0".to_owned());
+        let spare = Server::start(config, Journal::default()).await.unwrap();
+        assert_eq!(spare.status().await.unwrap().last_index.0, 0);
+
+        self.stop(NODES[0]).await;
+        let refusal = self.start_old(NODES[0]).await;
+        assert!(refusal.contains("newer version"), "{refusal}");
+        self.old.clear();
+        self.start_new(NODES[0]).await;
+    }
+}
+
+async fn upgrade(dir: &Path) {
+    let ports = [(); 4].map(|()| Port::new());
+    let mut cluster = Mixed {
+        site: Site {
+            dir: dir.to_owned(),
+            addresses: ports.iter().map(Port::address).collect(),
+        },
+        old: BTreeMap::new(),
+        new: BTreeMap::new(),
+        history: watch::Sender::default(),
+    };
+    for id in NODES {
+        assert_eq!(cluster.start_old(id).await, "started");
+    }
+    let olds = [None, Some(Released::spawn(&cluster.site, &["client"]))];
+    let writers = olds.map(|old| write(old, cluster.site.client(), cluster.history.clone()));
+    let writers = JoinSet::from_iter(writers);
+
+    let [one, two, three] = NODES;
+    cluster.restart(one, two, true).await;
+    cluster.restart(two, one, true).await;
+    // Until the last is upgraded, a server can go back.
+    cluster.restart(one, two, false).await;
+    cluster.restart(one, three, true).await;
+    cluster.restart(three, one, true).await;
+    let mut ids = Vec::new();
+    for id in NODES {
+        ids.push(
+            cluster
+                .until(id, |status| status.has_sessions)
+                .await
+                .cluster_id,
+        );
+    }
+    assert!(ids[0].is_some() && ids.iter().all(|id| *id == ids[0]));
+    cluster.progress(30).await;
+    cluster.check_old_servers_stay_out().await;
+
+    let mut operator = Released::spawn(&cluster.site, &["client"]);
+    assert_eq!(operator.ask("transfer 2").await, "Ok(())");
+    assert_eq!(operator.ask("status 3").await, "Ok(3)");
+    cluster.progress(5).await;
+    cluster
+        .history
+        .send_modify(|history| history.is_over = true);
+    patiently("the last answers", writers.join_all()).await;
+
+    let tokens = cluster.history.send_replace(History::default()).tokens;
+    let mut expected = String::new();
+    for (end, token) in tokens {
+        expected += &token;
+        assert_eq!(expected.len(), end, "a write took effect twice, or never");
+    }
+    let mut client = cluster.site.client();
+    for id in NODES {
+        while client.leader() != Some(id) {
+            client.transfer_leadership(id).await.unwrap();
+            assert!(client.read("").await.unwrap() == expected.as_bytes());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_released_cluster_is_upgraded_under_load() {
+    require!(released_program());
+    upgrade(tempfile::tempdir().unwrap().path()).await;
+}
+
+#[tokio::test]
+async fn a_released_cluster_with_tls_is_upgraded_under_load() {
+    require!(released_program());
+    require!(program("openssl"));
+    let dir = tempfile::tempdir().unwrap();
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("certificates.sh");
+    let mut command = Command::new(script);
+    command.args(["test", "1", "2", "3", "4"]).current_dir(&dir);
+    let output = command.output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    upgrade(dir.path()).await;
+}
