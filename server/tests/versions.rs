@@ -28,7 +28,7 @@ async fn a_server_answers_in_the_newest_version_that_both_speak() {
     let cases: [(u8, &[u8], &[u8]); 3] = [
         (1, &[], &[0]),
         (2, &[], &[2, 2]),
-        (200, &unknown_field, &[2, 2]),
+        (127, &unknown_field, &[2, 2]),
     ];
     for (offered, fields, welcome) in cases {
         let mut stream = TcpStream::connect(cluster.address(ID)).await.unwrap();

@@ -1,8 +1,9 @@
 //! The two frames of a handshake, in which the sides agree on a version.
 //!
 //! A hello names the newest version of its sender, and the welcome the newest that both speak. So
-//! these frames keep their layout in all later versions, and grow only by fields. A server of
-//! version 1 refuses any other hello, and is then greeted again in its own version.
+//! these frames keep their layout up to version 127, and grow only by fields. Higher numbers are
+//! refused: they are left for another layout. A server of version 1 refuses any other hello, and is
+//! then greeted again in its own version.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +28,8 @@ impl Hello {
     /// The version in which to answer a hello, and the rest of its frame.
     pub fn split_version(frame: &[u8]) -> Result<(Version, &[u8]), WireError> {
         match frame.strip_prefix(&MAGIC) {
-            Some([0, ..]) => Err(WireError::Refused(format!(
-                "the wire format has version 0, but this server speaks 1 to {}",
+            Some([offered @ (0 | 128..), ..]) => Err(WireError::Refused(format!(
+                "the wire format has version {offered}, but this server speaks 1 to {}",
                 Version::NEWEST.0
             ))),
             Some([offered, rest @ ..]) => Ok((Version(*offered).min(Version::NEWEST), rest)),
