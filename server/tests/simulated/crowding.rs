@@ -76,10 +76,10 @@ fn campaign() {
 
 #[test]
 fn seeded_bugs_are_detected() {
-    small::detect(LaterRule::OperatorsNeedNoSlot, 1, "locked out", run);
+    small::detect(LaterRule::OperatorsNeedNoSlot, 2, "locked out", run);
     small::detect(
         LaterRule::ClientsDialPastASilentServer,
-        5,
+        9,
         "frozen member",
         run,
     );

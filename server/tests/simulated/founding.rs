@@ -191,7 +191,7 @@ fn seeded_bugs_are_detected() {
     small::detect(LaterRule::FoundersAreCompared, 2, "runs beside", run);
     small::detect(
         LaterRule::ClusterIdsAreCompared,
-        0,
+        13,
         "different clusters",
         run,
     );

@@ -16,9 +16,11 @@ use crate::small::{self, ELECTION_TIMEOUT, Ledger, Met, draw, pick, sleep_ms};
 
 const SERVERS: [u64; 3] = [1, 2, 3];
 
+type Answered = Result<Vec<u8>, Error>;
+
 #[derive(Default)]
 struct Calls {
-    results: Mutex<Vec<(String, Result<Vec<u8>, Error>)>>,
+    results: Mutex<Vec<(String, Answered)>>,
     met: Mutex<Met>,
     is_over: AtomicBool,
 }
