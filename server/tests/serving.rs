@@ -116,12 +116,15 @@ async fn a_follower_that_does_not_read_stalls_nobody() {
     client.transfer_leadership(leader).await.unwrap();
     client.propose(vec![1; 200_000]).await.unwrap();
 
-    // Each answer to a heartbeat makes the leader send that entry again.
+    // The follower accepts all before that entry. Each rejection then makes the leader send it again.
     let before = cluster.until(leader, |_| true).await;
-    let reply = frame(&[before.term.0 as u8, 8, 0]);
+    let (term, last) = (before.term.0 as u8, before.last_index.0 as u8);
+    let accepted = frame(&[term, 5, last - 1]);
+    let rejected = |prev_index| frame(&[term, 6, prev_index, last - 1, term]);
+    let answers = [accepted, rejected(last), rejected(last - 1).repeat(1000)].concat();
     let mut stream = TcpStream::connect(cluster.address(leader)).await.unwrap();
     stream
-        .write_all(&[hello(Some(3)), reply.repeat(1000)].concat())
+        .write_all(&[hello(Some(3)), answers].concat())
         .await
         .unwrap();
     let dropped = before.metrics.messages_dropped;

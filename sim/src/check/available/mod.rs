@@ -230,7 +230,7 @@ impl Availability {
             }
             (&TraceEvent::Reply { client, .. }, _) => self.calls.answered(client),
             (&TraceEvent::Engine(Event::Committed { index, .. }), _) => {
-                self.commits.add(now_us, index)
+                self.commits.add(now_us, index);
             }
             (TraceEvent::Engine(Event::MembershipChanged { membership, .. }), Some(id)) => {
                 self.changes.membership_changed();
