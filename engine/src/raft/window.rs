@@ -73,11 +73,11 @@ impl Window {
             return;
         }
         let queued_ticks = took_ticks - self.base_ticks;
+        if self.bytes == self.bytes_min && queued_ticks > self.election_ticks / 4 {
+            // So little can't have filled a queue: the link or the disk has become slower.
+            self.base_ticks = took_ticks;
+        }
         if queued_ticks > self.election_ticks / 2 {
-            if self.bytes == self.bytes_min {
-                // So little can't have filled a queue: the link or the disk has become slower.
-                self.base_ticks = took_ticks;
-            }
             self.resize(self.bytes.min(sent.bytes) / 2);
         } else if queued_ticks <= self.election_ticks / 4
             // However long the link is, an answer must come before its message is given up.
@@ -161,6 +161,17 @@ mod tests {
         let mut window = Window::new(&config, 16);
         settle(&mut window, 20, 1, 100 * MIB);
         assert!(window.bytes() >= MIB && window.piece_bytes() == 16);
+    }
+
+    #[test]
+    fn it_leaves_its_minimum_when_the_latency_has_risen_a_little() {
+        let mut window = window();
+        settle(&mut window, 1, 0, 100 * MIB);
+        for _ in 0..10 {
+            window.timed_out();
+        }
+        settle(&mut window, 15, 7, 100 * MIB);
+        assert_eq!(window.bytes(), 16 * MIB);
     }
 
     #[test]
