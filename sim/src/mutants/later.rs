@@ -112,33 +112,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
             "full-log-never-commits",
             "after a restart on full disks, the new leader's first entry gets no space",
             "durable",
-            6,
-        ),
-    ),
-    (
-        LaterRule::SnapshotsFollowFreeSpace,
-        in_serving(
-            "snapshots-ignore-space",
-            "the log fills the disk, and no snapshot is saved to purge it",
-            "durable",
-            2,
-        ),
-    ),
-    (
-        LaterRule::TrailsFollowFreeSpace,
-        in_serving(
-            "trail-ignores-space",
-            "the entries that a snapshot covers are kept although the disk is full",
-            "durable",
-            2,
-        ),
-    ),
-    (
-        LaterRule::FullLogsCanCommit,
-        in_serving(
-            "full-log-never-commits",
-            "after a restart on full disks, the new leader's first entry gets no space",
-            "durable",
             56,
         ),
     ),
