@@ -35,6 +35,8 @@ pub struct Client {
     members: BTreeMap<NodeId, String>,
     /// The server to ask next.
     target: NodeId,
+    /// The last server that was asked without being named by another.
+    turn: NodeId,
     leader: Option<NodeId>,
     /// The lock only makes the client `Sync`, which madsim's streams are not.
     connection: Mutex<Option<(NodeId, Framed<Stream>)>>,
@@ -67,8 +69,10 @@ impl Client {
     pub fn new(config: ClientConfig) -> Result<Self, Error> {
         config.validate()?;
         let members = config.members.clone();
+        let first = *members.keys().next().expect("validated");
         Ok(Client {
-            target: *members.keys().next().expect("validated"),
+            target: first,
+            turn: first,
             members,
             config,
             leader: None,
@@ -358,9 +362,13 @@ impl Client {
         leader.is_some()
     }
 
-    fn member_after(&self, id: NodeId) -> NodeId {
-        let later = self.members.keys().find(|other| **other > id);
-        *later.or(self.members.keys().next()).expect("validated")
+    /// Whom to ask after `failed`. The turn does not follow redirects: a server that names a former
+    /// leader would keep sending the client back to it, and the others would never be asked.
+    fn member_after(&mut self, failed: NodeId) -> NodeId {
+        let in_turn = self.members.keys().filter(|id| **id > self.turn);
+        let mut in_turn = in_turn.chain(self.members.keys());
+        self.turn = in_turn.find(|id| **id != failed).copied().unwrap_or(failed);
+        self.turn
     }
 
     /// Sets `was_sent` once the server may have received the call.
