@@ -1,6 +1,7 @@
 //! Nodes that lend their state machines. Those in `Cluster::stuck` do not get them back.
 
 use afterimage_engine::NodeId;
+use afterimage_engine::node::{Reply, RequestKind};
 use afterimage_engine::raft::LogView;
 
 use super::cluster::Cluster;
@@ -27,6 +28,31 @@ fn lent_machines_apply_answer_save_and_restore() {
     assert_eq!(cluster.query(), applied);
     cluster.run_until_applied(&applied);
     assert_eq!(cluster.restore_count(follower), 1);
+}
+
+#[test]
+fn a_leader_with_a_full_backlog_stays_and_refuses_commands() {
+    let mut cluster = Cluster::lending(3, BACKLOG_MAX);
+    cluster.command(0, 1, b"");
+    let leader = cluster.wait_for_leader();
+    let term = cluster.node(leader).term();
+    cluster.stuck.insert(leader);
+    for client in 1..=50 {
+        cluster.request(leader, (client, 1), RequestKind::Command, b"x");
+        cluster.round();
+    }
+    assert_eq!(
+        (cluster.leader(), cluster.node(leader).term()),
+        (Some(leader), term)
+    );
+    // The first came while there was nothing to apply.
+    let (leader, taken) = (Some(leader), BACKLOG_MAX + 1);
+    for client in 1..=50 {
+        let refusal = (client > taken).then(|| vec![Reply::NotLeader { leader }]);
+        assert_eq!(cluster.replies.get(&(client, 1)), refusal.as_ref());
+    }
+    cluster.stuck.clear();
+    assert_eq!(cluster.query(), vec![b'x'; taken as usize]);
 }
 
 #[test]
