@@ -1,18 +1,28 @@
 //! The unchanged server under madsim, on simulated disks: `cargo server-sim`.
 //!
-//! A run (`run`) starts 3 or 5 servers and a spare one (`world`). Clients and an operator use them
-//! (`workload`) while faults strike (`nemesis`). It fails if Raft's invariants break (`monitor`),
+//! A run (`run`) starts 3 or 5 servers and a spare one (`world`), with finite `resources`. Clients
+//! (`workload`, `load`, `probes`) and an `operator` use them while faults strike (`nemesis`). It
+//! fails if Raft's invariants break (`monitor`), if healthy servers do not serve (`availability`),
 //! if the history is not linearizable, or if the cluster does not recover afterwards.
 #![cfg(madsim)]
 
+mod availability;
 mod crowding;
+mod dice;
 mod founding;
+mod health;
 mod kv;
+mod load;
 #[path = "../logs.rs"]
 mod logs;
 mod monitor;
 mod nemesis;
+mod operator;
+mod probes;
+mod relay;
+mod resources;
 mod run;
+mod seeded_bugs;
 mod sessions;
 mod small;
 mod workload;
@@ -25,23 +35,29 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use afterimage_madsim::{Error, Report, Test};
-use afterimage_server::engine::rule::Rule;
-use afterimage_server::{Client, ClientConfig};
+use afterimage_server::{Client, ClientConfig, NodeId};
 use madsim::net::NetSim;
 
 use monitor::{Coverage, Seen};
+use run::Wanted;
+use seeded_bugs::Bug;
 use world::{World, address};
 
 /// Runs the seeds, unless the `MADSIM_TEST_*` variables choose others, and adds up what they meet.
-fn simulate(seeds: Range<u64>, bug: Option<Rule>, total: &mut Coverage) -> Result<Report, Error> {
+fn simulate(
+    seeds: Range<u64>,
+    bug: Option<&Bug>,
+    is_wanted: Wanted<'_>,
+    total: &mut Coverage,
+) -> Result<Report, Error> {
     let total = Mutex::new(total);
     let test = Test::new()
         .first_seed(seeds.start)
         .seeds(seeds.end - seeds.start);
     // `campaign` checks over all its seeds that the faults have fired.
     test.allow_unfired_faults().try_run(|| async {
-        let _bug = bug.map(Rule::broken);
-        let coverage = run::run().await;
+        let _bug = bug.map(|bug| (bug.plant)());
+        let coverage = run::run(is_wanted).await;
         let mut total = total.lock().unwrap();
         for (seen, count) in coverage {
             *total.entry(seen).or_default() += count;
@@ -51,7 +67,8 @@ fn simulate(seeds: Range<u64>, bug: Option<Rule>, total: &mut Coverage) -> Resul
 
 #[track_caller]
 fn pass(seeds: Range<u64>, total: &mut Coverage) -> Report {
-    simulate(seeds, None, total).unwrap_or_else(|error| panic!("{error}"))
+    simulate(seeds, seeded_bugs::chosen(), &|_| true, total)
+        .unwrap_or_else(|error| panic!("{error}"))
 }
 
 fn missing(coverage: &Coverage) -> Vec<&Seen> {
@@ -62,14 +79,20 @@ fn missing(coverage: &Coverage) -> Vec<&Seen> {
 /// Eight seeds, and then as many as it takes to meet every kind of fault and outcome.
 #[test]
 fn campaign() {
-    const SEEDS_MAX: u64 = 100;
+    const SEEDS_MAX: u64 = 300;
     let mut coverage = Coverage::default();
     let report = pass(0..8, &mut coverage);
     println!("{report}\ndigest: {:016x}", report.digest);
     let mut seeds = report.seeds;
     let are_chosen = ["MADSIM_TEST_SEED", "MADSIM_TEST_NUM"].map(env::var_os) != [None, None];
     while !are_chosen && seeds < SEEDS_MAX && !missing(&coverage).is_empty() {
-        seeds += pass(seeds..seeds + 1, &mut coverage).seeds;
+        let missing: Vec<Seen> = missing(&coverage).into_iter().copied().collect();
+        let may_help =
+            |resources: &resources::Resources| missing.iter().any(|seen| resources.allow(*seen));
+        match simulate(seeds..seeds + 1, None, &may_help, &mut coverage) {
+            Ok(_) | Err(Error::DiskUnused) => seeds += 1,
+            Err(error) => panic!("{error}"),
+        }
     }
     let missing = missing(&coverage);
     println!("in {seeds} seeds: {coverage:#?}\nnever met: {missing:?}");
@@ -115,34 +138,32 @@ fn a_client_outlasts_a_leader_that_is_slower_than_one_attempt() {
     });
 }
 
-/// Each seeded bug of the engine, with the regression seed that detects it.
-const SEEDED_BUGS: &[(Rule, u64)] = &[
-    (Rule::FailedSyncsAreFinal, 87),
-    (Rule::SegmentsAreWrittenBeforeTheyAreNamed, 42),
-    (Rule::CleaningWaitsForTheSnapshot, 25),
-    (Rule::OneVoteATerm, 45),
-    (Rule::FollowersAcknowledgeWhatIsDurable, 59),
-    (Rule::ReadsAskAQuorum, 30),
-    (Rule::InstallsBringTheirMembers, 10),
-];
-
+/// The campaign has found a client that went back and forth between two removed servers.
 #[test]
-fn seeded_bugs_are_detected() {
-    for &(bug, seed) in SEEDED_BUGS {
-        // A change to the server or the disk changes all runs. A later seed then detects the
-        // bug: note the one that is printed, to keep this test quick.
-        let Err(Error::Failed(failure)) =
-            simulate(seed..seed + 200, Some(bug), &mut Coverage::default())
-        else {
-            panic!("200 seeds do not detect a broken {bug:?}");
+fn a_client_gets_past_a_server_that_names_a_former_leader() {
+    Test::new().seeds(1).run(|| async {
+        let world = World::start(3);
+        let (former, learner) = (NodeId(3), NodeId(4));
+        let in_world = world.clone();
+        let calls = async move {
+            let (mut operator, world) = (in_world.patient_client(), in_world);
+            operator.add_learner(learner, address(learner)).await?;
+            operator.transfer_leadership(former).await?;
+            // A learner never campaigns, so it goes on naming the leader that it has last heard.
+            let mut client = world.patient_client();
+            client.read("a").await?;
+            while operator.status(learner).await?.leader != Some(former) {}
+            for id in [1, 2].map(NodeId) {
+                NetSim::current().clog_link(world.machine(id), world.machine(learner));
+            }
+            NetSim::current().clog_node(world.machine(former));
+            client.read("a").await
         };
-        println!("{bug:?}: seed {}: {}", failure.seed, failure.message);
-        if let Err(error) = simulate(
-            failure.seed..failure.seed + 1,
-            None,
-            &mut Coverage::default(),
-        ) {
-            panic!("the seed fails without {bug:?} too: {error}");
-        }
-    }
+        world
+            .add_client_machine()
+            .spawn(calls)
+            .await
+            .unwrap()
+            .unwrap();
+    });
 }

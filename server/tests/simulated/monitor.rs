@@ -3,10 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use afterimage_server::engine::{EntryId, Event};
 use afterimage_server::{Index, Membership, NodeId, Observer, Role, Term};
+
+use crate::availability::{self, Waits};
+use crate::health::Health;
 
 macro_rules! seen {
     ($($name:ident,)*) => {
@@ -51,6 +54,22 @@ seen! {
     FailedSync,
     IoError,
     FullDisk,
+    DiskHangsForGood,
+    DiskFullForGood,
+    OneWayLinkForGood,
+    DeadForGood,
+    ServedByAMajorityAlone,
+    RecoveredWithoutRepair,
+    StatusDone,
+    LiveVoterToBeRemoved,
+    DistantLearnerPromotedUnderLoad,
+    LargeCommand,
+    DiskWrittenOver,
+    Backlog,
+    SlowApply,
+    SlowQuery,
+    SlowSnapshot,
+    SlowRestore,
 }
 
 pub type Coverage = BTreeMap<Seen, u64>;
@@ -66,14 +85,25 @@ pub struct State {
     pub memberships: BTreeMap<Index, Membership>,
     /// Where each write has taken effect, by its unique value.
     pub writes: BTreeMap<String, Index>,
+    pub health: Health,
+    pub waits: Waits,
     committed: BTreeMap<Index, Term>,
     entries: BTreeMap<Index, EntryId>,
     states: BTreeMap<Index, String>,
 }
 
+impl State {
+    /// The newest committed membership.
+    pub fn members(&self) -> (Index, Membership) {
+        let (index, members) = self.memberships.last_key_value().expect("the founders");
+        (*index, members.clone())
+    }
+}
+
 impl Monitor {
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap()
+        // A failed check leaves it poisoned, and destructors still use it.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn count(&self, seen: Seen) {
@@ -94,12 +124,15 @@ impl Monitor {
 
     /// The observer for one start of a server.
     pub fn observer(self: &Arc<Self>, id: NodeId) -> Observer {
+        self.state().health.member(id).process = Default::default();
         let monitor = self.clone();
         let uncommitted = Mutex::default();
         Observer::new(move |event| monitor.observe(id, event, &mut uncommitted.lock().unwrap()))
     }
 
     fn observe(&self, id: NodeId, event: &Event, uncommitted: &mut Option<(Index, Membership)>) {
+        availability::check_event(&self.state(), id, event);
+        self.state().health.observe(id, event);
         match *event {
             Event::RoleChanged {
                 term,

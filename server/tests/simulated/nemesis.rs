@@ -1,5 +1,6 @@
 //! The faults of a run. Each seed uses some of the kinds, so that no kind hides the others' bugs.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use afterimage_madsim::{Crash, CrashPoint, DiskConfig, NodeDisk, stop_faults};
@@ -7,11 +8,16 @@ use afterimage_server::NodeId;
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
 use madsim::task::NodeId as Machine;
-use madsim::time::timeout;
+use madsim::time::{sleep, timeout};
 
+use crate::availability;
+use crate::dice::{draw, pick, sleep_ms};
+use crate::health::Ailment;
 use crate::monitor::Seen;
-use crate::world::{ELECTION_TIMEOUT, World, draw, pick, sleep_ms};
+use crate::run::narrate;
+use crate::world::{ELECTION_TIMEOUT, World};
 
+/// A fault that is repaired within a few election timeouts.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     Partition,
@@ -37,95 +43,351 @@ const FAULTS: [Fault; 9] = [
     Fault::Shutdown,
 ];
 
-/// Sets the latencies, and the faults that strike at random operations of the disks.
-pub fn configure(world: &World) {
-    let latency_max = Duration::from_millis(pick(&[1, 3, 12]));
-    let loss = pick(&[0.0, 0.0, 0.02]);
-    NetSim::current().update_config(|net| {
-        net.send_latency = Duration::from_micros(100)..latency_max;
-        // TCP sends it again, so a loss is a delay.
-        net.packet_loss_rate = loss;
-    });
-    let rate = |rate| pick(&[0.0, rate]);
-    let disk = DiskConfig::new()
-        .power_cuts(rate(0.002))
-        .process_crashes(rate(0.001))
-        .sync_errors(rate(0.005))
-        .io_errors(rate(0.001))
-        .full_disk(rate(0.003));
-    for id in world.ids() {
-        let sync_max = Duration::from_millis(pick(&[2, 8, 25]));
-        let disk = disk
-            .clone()
-            .sync_latency(Duration::from_micros(200)..=sync_max);
-        NodeDisk::of(world.machine(id)).configure(disk);
-    }
+/// A fault that is not repaired while availability is checked.
+#[derive(Debug, Clone)]
+enum Endless {
+    DiskHangs,
+    DiskFull,
+    /// The links, by sender and receiver.
+    OneWay(Vec<(NodeId, NodeId)>),
+    Dead,
 }
 
-/// Strikes for this long, then repairs everything.
-pub async fn run(world: &World, duration: Duration) {
-    let mut faults: Vec<Fault> = (0..4).map(|_| pick(&FAULTS)).collect();
-    faults.extend(pick(&[None, Some(Fault::Partition)]));
-    let strike_forever = async {
+/// Whom the passing faults strike.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Target {
+    /// Any server. They end before the run does, because they seldom leave a healthy majority.
+    All,
+    /// A minority, until the run ends.
+    Minority,
+    Nobody,
+}
+
+pub struct Nemesis<'a> {
+    world: &'a World,
+    /// Each disk without its random faults.
+    disks: Vec<(NodeId, DiskConfig)>,
+    endless: Mutex<Vec<(NodeId, Endless)>>,
+}
+
+impl<'a> Nemesis<'a> {
+    /// Sets the latencies.
+    pub fn new(world: &'a World) -> Self {
+        let latency_max = Duration::from_millis(pick(&[1, 3, 12]));
+        let loss = pick(&[0.0, 0.0, 0.02]);
+        NetSim::current().update_config(|net| {
+            net.send_latency = Duration::from_micros(100)..latency_max;
+            // TCP sends it again, so a loss is a delay.
+            net.packet_loss_rate = loss;
+        });
+        let disks = world.ids().into_iter().map(|id| {
+            let sync_max = Duration::from_millis(pick(&[2, 8, 25]));
+            (
+                id,
+                DiskConfig::new().sync_latency(Duration::from_micros(200)..=sync_max),
+            )
+        });
+        let nemesis = Nemesis {
+            world,
+            disks: disks.collect(),
+            endless: Mutex::default(),
+        };
+        nemesis.afflict_disks(&[]);
+        nemesis
+    }
+
+    /// Makes faults strike at random operations of these disks, and of no others.
+    fn afflict_disks(&self, victims: &[NodeId]) {
+        let [cuts, crashes, syncs, errors, full] =
+            [0.002, 0.001, 0.005, 0.001, 0.003].map(|rate| pick(&[0.0, rate]));
+        for (id, disk) in &self.disks {
+            let mut disk = disk.clone();
+            if victims.contains(id) {
+                disk = disk
+                    .power_cuts(cuts)
+                    .process_crashes(crashes)
+                    .sync_errors(syncs);
+                disk = disk.io_errors(errors).full_disk(full);
+            }
+            NodeDisk::of(self.world.machine(*id)).configure(disk);
+        }
+    }
+
+    /// Brings new faults for this long, and returns once the healthy servers have done their duty.
+    pub async fn run(&self, duration: Duration) {
+        let target = pick(&[Target::All, Target::All, Target::Minority, Target::Nobody]);
+        let passing = async {
+            match target {
+                Target::All => {
+                    let storm = self.strike_forever(self.world.ids());
+                    timeout(duration, storm).await.unwrap_err();
+                    self.afflict_disks(&[]);
+                    self.repair();
+                }
+                Target::Minority => {
+                    sleep_ms(300..800).await;
+                    let minority = (0..self.world.founders / 2).map(|_| self.victim());
+                    self.strike_forever(minority.collect()).await;
+                }
+                Target::Nobody => {}
+            }
+            std::future::pending().await
+        };
+        let endless = async {
+            let count = pick(&[
+                u64::from(target == Target::Nobody),
+                0,
+                1,
+                self.world.founders / 2,
+            ]);
+            for _ in 0..count {
+                let share = duration / count as u32;
+                let pause = Duration::from_millis(draw(0..share.as_millis() as u64));
+                sleep(pause).await;
+                self.strike_for_good();
+                sleep(share - pause).await;
+            }
+            sleep(if count == 0 { duration } else { Duration::ZERO } + 2 * ELECTION_TIMEOUT).await;
+            availability::settle(self.world).await;
+        };
+        tokio::select! {
+            biased;
+            () = passing => {}
+            () = endless => {}
+        }
+    }
+
+    /// Ends the passing faults.
+    pub fn stop(&self) {
+        stop_faults();
+        NetSim::current().update_config(|net| net.packet_loss_rate = 0.0);
+        self.repair();
+    }
+
+    /// Ends the others too, unless the cluster is to recover in spite of them. Returns whether any
+    /// are left. Call this once the members no longer change.
+    pub fn relent(&self) -> bool {
+        let state = self.world.monitor.state();
+        let has_majority = state.health.majority(&state.members(), &[]).is_some();
+        drop(state);
+        if !has_majority || draw(0..2) == 0 {
+            self.endless.lock().unwrap().clear();
+            self.stop();
+        }
+        !self.endless.lock().unwrap().is_empty()
+    }
+
+    /// Mostly the leader.
+    fn victim(&self) -> NodeId {
+        let leader = self
+            .world
+            .monitor
+            .state()
+            .leaders
+            .values()
+            .next_back()
+            .copied();
+        let any = pick(&self.world.ids());
+        pick(&[leader, leader, None]).unwrap_or(any)
+    }
+
+    fn strike_for_good(&self) {
+        let victim = self.victim();
+        let mut peers = self.world.ids();
+        peers.retain(|id| *id != victim);
+        let peers = pick(&[vec![pick(&peers)], peers]);
+        let is_inbound = pick(&[true, false]);
+        let link = |peer| {
+            if is_inbound {
+                (peer, victim)
+            } else {
+                (victim, peer)
+            }
+        };
+        let (fault, seen) = pick(&[
+            (Endless::DiskHangs, Seen::DiskHangsForGood),
+            (Endless::DiskFull, Seen::DiskFullForGood),
+            (
+                Endless::OneWay(peers.into_iter().map(link).collect()),
+                Seen::OneWayLinkForGood,
+            ),
+            (Endless::Dead, Seen::DeadForGood),
+        ]);
+        narrate(format_args!(
+            "nemesis: {fault:?} at node {victim}, for good"
+        ));
+        self.world.monitor.count(seen);
+        self.impose(victim, &fault);
+        self.endless.lock().unwrap().push((victim, fault));
+    }
+
+    fn impose(&self, victim: NodeId, fault: &Endless) {
+        let world = self.world;
+        let disk = NodeDisk::of(world.machine(victim));
+        let ailment = match fault {
+            Endless::DiskHangs => {
+                disk.hang();
+                Ailment::DiskHangs
+            }
+            Endless::DiskFull => {
+                disk.limit_space(Some(0));
+                Ailment::DiskFull
+            }
+            Endless::Dead => {
+                disk.kill(Crash::PowerCut);
+                Ailment::Down
+            }
+            Endless::OneWay(links) => {
+                for (from, to) in links {
+                    self.set_link(world.machine(*from), world.machine(*to), true);
+                }
+                return;
+            }
+        };
+        world.monitor.state().health.afflict(victim, ailment);
+    }
+
+    async fn strike_forever(&self, victims: Vec<NodeId>) {
+        self.afflict_disks(&victims);
+        let mut faults: Vec<Fault> = (0..4).map(|_| pick(&FAULTS)).collect();
+        faults.extend(pick(&[None, Some(Fault::Partition)]));
         sleep_ms(0..500).await;
         loop {
-            strike(world, pick(&faults)).await;
+            self.strike(pick(&faults), &victims).await;
             // Otherwise the next fault comes on top of this one.
             if draw(0..4) > 0 {
-                repair(world);
+                self.repair();
                 sleep_ms(20..400).await;
             }
         }
-    };
-    timeout(duration, strike_forever).await.unwrap_err();
-    stop_faults();
-    NetSim::current().update_config(|net| net.packet_loss_rate = 0.0);
-    repair(world);
-}
+    }
 
-async fn strike(world: &World, fault: Fault) {
-    let leader = world.monitor.state().leaders.values().next_back().copied();
-    let victim = pick(&[leader, leader, None]).unwrap_or_else(|| pick(&world.ids()));
-    let machine = world.machine(victim);
-    let disk = NodeDisk::of(machine);
-    crate::run::narrate(format_args!("nemesis: {fault:?} at node {victim}"));
-    match fault {
-        Fault::Partition => partition(world, victim, |a, b| vec![(a, b), (b, a)]),
-        Fault::OneWayPartition => {
-            let cuts: [Cut; 2] = [|a, b| vec![(a, b)], |a, b| vec![(b, a)]];
-            partition(world, victim, pick(&cuts));
-        }
-        Fault::Pause => {
-            Handle::current().pause(machine);
-            world.monitor.count(Seen::Pause);
-        }
-        Fault::PowerCut => disk.kill(Crash::PowerCut),
-        Fault::ProcessCrash => disk.kill(Crash::Process),
-        Fault::PowerCutOfAll => {
-            for id in world.ids() {
-                NodeDisk::of(world.machine(id)).kill(Crash::PowerCut);
+    async fn strike(&self, fault: Fault, victims: &[NodeId]) {
+        let world = self.world;
+        let victim = Some(self.victim()).filter(|id| victims.contains(id));
+        let victim = victim.unwrap_or(pick(victims));
+        let machine = world.machine(victim);
+        let disk = NodeDisk::of(machine);
+        narrate(format_args!("nemesis: {fault:?} at node {victim}"));
+        match fault {
+            Fault::Partition => self.partition(victim, victims, |a, b| vec![(a, b), (b, a)]),
+            Fault::OneWayPartition => {
+                let cuts: [Cut; 2] = [|a, b| vec![(a, b)], |a, b| vec![(b, a)]];
+                self.partition(victim, victims, pick(&cuts));
             }
-            world.monitor.count(Seen::PowerCutOfAll);
-            return sleep_ms(1..50).await;
-        }
-        Fault::CrashInWrite => {
-            disk.crash_at(CrashPoint::Mid, "write");
-            await_crash(world, &disk, Seen::CrashInWrite).await;
-        }
-        Fault::CrashBeforeRename => {
-            disk.crash_at(CrashPoint::Before, "rename");
-            await_crash(world, &disk, Seen::CrashBeforeRename).await;
-        }
-        Fault::Shutdown => {
-            let server = world.handles.lock().unwrap().get(&victim).cloned();
-            if let Some(server) = server {
-                // The server's own program checks the result. A paused one gives none.
-                drop(timeout(ELECTION_TIMEOUT, server.shutdown()).await);
+            Fault::Pause => {
+                Handle::current().pause(machine);
+                world
+                    .monitor
+                    .state()
+                    .health
+                    .afflict(victim, Ailment::Paused);
+                world.monitor.count(Seen::Pause);
             }
-            return;
+            Fault::PowerCut => disk.kill(Crash::PowerCut),
+            Fault::ProcessCrash => disk.kill(Crash::Process),
+            Fault::PowerCutOfAll => {
+                for id in victims {
+                    NodeDisk::of(world.machine(*id)).kill(Crash::PowerCut);
+                }
+                if victims == world.ids() {
+                    world.monitor.count(Seen::PowerCutOfAll);
+                }
+                return sleep_ms(1..50).await;
+            }
+            Fault::CrashInWrite => {
+                disk.crash_at(CrashPoint::Mid, "write");
+                await_crash(world, &disk, Seen::CrashInWrite).await;
+            }
+            Fault::CrashBeforeRename => {
+                disk.crash_at(CrashPoint::Before, "rename");
+                await_crash(world, &disk, Seen::CrashBeforeRename).await;
+            }
+            Fault::Shutdown => {
+                let server = world.handles.lock().unwrap().get(&victim).cloned();
+                if let Some(server) = server {
+                    world.monitor.state().health.trouble(victim);
+                    // The server's own program checks the result. A paused one gives none.
+                    drop(timeout(ELECTION_TIMEOUT, server.shutdown()).await);
+                }
+                return;
+            }
+        }
+        sleep_ms(10..600).await;
+    }
+
+    /// Separates the victim, and some other victims and clients, from the rest.
+    fn partition(&self, victim: NodeId, victims: &[NodeId], cut: Cut) {
+        let (near, far): (Vec<_>, Vec<_>) = self.machines().into_iter().partition(|machine| {
+            let id = self.server_on(*machine);
+            id == Some(victim) || (id.is_none_or(|id| victims.contains(&id)) && draw(0..5) == 0)
+        });
+        for &a in &near {
+            for (from, to) in far.iter().flat_map(|&b| cut(a, b)) {
+                self.set_link(from, to, true);
+            }
+        }
+        self.world.monitor.count(Seen::Partition);
+    }
+
+    fn set_link(&self, from: Machine, to: Machine, is_cut: bool) {
+        if is_cut {
+            NetSim::current().clog_link(from, to);
+        } else {
+            NetSim::current().unclog_link(from, to);
+        }
+        if let (Some(from), Some(to)) = (self.server_on(from), self.server_on(to)) {
+            self.world.monitor.state().health.set_link(from, to, is_cut);
         }
     }
-    sleep_ms(10..600).await;
+
+    /// Repairs all but the endless faults.
+    fn repair(&self) {
+        let (handle, machines) = (Handle::current(), self.machines());
+        let endless = self.endless.lock().unwrap().clone();
+        for &from in &machines {
+            for &to in &machines {
+                self.set_link(from, to, false);
+            }
+            handle.resume(from);
+            let Some(id) = self.server_on(from) else {
+                continue;
+            };
+            let cure = |ailment| self.world.monitor.state().health.cure(id, ailment);
+            cure(Ailment::Paused);
+            if endless.is_empty() {
+                cure(Ailment::DiskHangs);
+                cure(Ailment::DiskFull);
+            }
+            let is_dead = |(victim, fault): &(NodeId, Endless)| {
+                *victim == id && matches!(fault, Endless::Dead)
+            };
+            if handle.is_exit(from) && !endless.iter().any(is_dead) {
+                handle.restart(from);
+            }
+        }
+        for (victim, fault) in &endless {
+            self.impose(*victim, fault);
+        }
+    }
+
+    fn server_on(&self, machine: Machine) -> Option<NodeId> {
+        let servers = self.world.servers.lock().unwrap();
+        servers
+            .iter()
+            .find_map(|(id, at)| (*at == machine).then_some(*id))
+    }
+
+    fn machines(&self) -> Vec<Machine> {
+        let servers = self
+            .world
+            .ids()
+            .into_iter()
+            .map(|id| self.world.machine(id));
+        servers
+            .chain(self.world.clients.lock().unwrap().clone())
+            .collect()
+    }
 }
 
 async fn await_crash(world: &World, disk: &NodeDisk, seen: Seen) {
@@ -135,37 +397,3 @@ async fn await_crash(world: &World, disk: &NodeDisk, seen: Seen) {
 }
 
 type Cut = fn(Machine, Machine) -> Vec<(Machine, Machine)>;
-
-/// Separates the victim, and some other servers and clients, from the rest.
-fn partition(world: &World, victim: NodeId, cut: Cut) {
-    let victim = world.machine(victim);
-    let (near, far): (Vec<_>, Vec<_>) = machines(world)
-        .into_iter()
-        .partition(|machine| *machine == victim || draw(0..5) == 0);
-    for &a in &near {
-        for (from, to) in far.iter().flat_map(|&b| cut(a, b)) {
-            NetSim::current().clog_link(from, to);
-        }
-    }
-    world.monitor.count(Seen::Partition);
-}
-
-fn repair(world: &World) {
-    let (net, handle, machines) = (NetSim::current(), Handle::current(), machines(world));
-    for &from in &machines {
-        for &to in &machines {
-            net.unclog_link(from, to);
-        }
-        handle.resume(from);
-        if handle.is_exit(from) {
-            handle.restart(from);
-        }
-    }
-}
-
-fn machines(world: &World) -> Vec<Machine> {
-    let servers = world.ids().into_iter().map(|id| world.machine(id));
-    servers
-        .chain(world.clients.lock().unwrap().clone())
-        .collect()
-}

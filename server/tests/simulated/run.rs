@@ -7,17 +7,26 @@ use std::{env, fmt};
 use afterimage_madsim::NodeDisk;
 use afterimage_server::{Index, Membership, NodeId};
 use afterimage_sim::linear::{self, Call, Done, Judgement};
-use madsim::time::{TimeHandle, sleep, timeout};
+use madsim::task::{JoinHandle, spawn};
+use madsim::time::{sleep, timeout};
 
+use crate::availability::{self, Duty, fail};
 use crate::monitor::{Coverage, Seen};
+use crate::nemesis::Nemesis;
+use crate::resources::Resources;
 use crate::workload::{self, KEYS};
-use crate::world::{ELECTION_TIMEOUT, World, pick};
-use crate::{logs, nemesis};
+use crate::world::{ELECTION_TIMEOUT, World, now, pick};
+use crate::{dice, load, logs, operator, probes};
 
+pub type Wanted<'a> = &'a (dyn Fn(&Resources) -> bool + Sync);
+
+/// New faults and changes of the members come for this long.
 const FAULTS_LAST: Duration = Duration::from_secs(3);
 const RECOVERY_MAX: Duration = Duration::from_secs(6);
 
-pub async fn run() -> Coverage {
+/// Does nothing unless the resources that the seed draws are wanted.
+pub async fn run(is_wanted: Wanted<'_>) -> Coverage {
+    dice::seed();
     logs::capture(|line| {
         narrate(format_args!("{line}"));
         // All parties are correct, so only a slow one may be turned away.
@@ -25,50 +34,80 @@ pub async fn run() -> Coverage {
         assert!(!is_refusal, "{line}");
     });
     let (founders, size) = pick(&[(3, Seen::ThreeServers), (5, Seen::FiveServers)]);
-    let world = World::start(founders);
+    let resources = Resources::draw(founders);
+    if !is_wanted(&resources) {
+        return Coverage::default();
+    }
+    let world = World::start_with(founders, resources);
+    narrate(format_args!("{:?}", world.resources));
     world.monitor.count(size);
     let founders = Membership::of((1..=founders).map(NodeId));
     world.monitor.state().memberships.insert(Index(0), founders);
 
-    let mut tasks = Vec::new();
-    for number in 0..3 {
-        let client = workload::call_remotely(world.clone(), number);
-        tasks.push(world.add_client_machine().spawn(client));
-    }
-    if pick(&[true, true, false]) {
-        tasks.push(
-            world
-                .add_client_machine()
-                .spawn(workload::operate(world.clone())),
-        );
-    }
-    nemesis::configure(&world);
-    nemesis::run(&world, FAULTS_LAST).await;
+    let nemesis = Nemesis::new(&world);
+    let tasks = start_clients(&world);
+    let watch = spawn(availability::watch(world.clone()));
+    nemesis.run(FAULTS_LAST).await;
+    watch.abort();
     world.calm_down();
-    narrate(format_args!("the faults have stopped"));
+    nemesis.stop();
+    narrate(format_args!("the passing faults have stopped"));
 
     let recovery = async {
         for task in tasks {
             task.await.unwrap();
         }
-        world
-            .add_client_machine()
-            .spawn(recover(world.clone()))
-            .await
-            .unwrap();
+        let is_degraded = nemesis.relent();
+        let recover = recover(world.clone(), is_degraded);
+        world.add_client_machine().spawn(recover).await.unwrap();
     };
-    let recovered = timeout(RECOVERY_MAX, recovery).await;
+    let limit = RECOVERY_MAX + world.resources.catch_up_time();
+    let recovered = timeout(limit, recovery).await;
     check_history(&world).await;
-    assert!(
-        recovered.is_ok(),
-        "no recovery in {RECOVERY_MAX:?} without faults"
-    );
+    if recovered.is_err() {
+        fail(
+            &format!("no recovery in {limit:?}"),
+            &world.monitor.state().health,
+        );
+    }
     world.handles.lock().unwrap().clear();
     coverage(&world)
 }
 
+fn start_clients(world: &Arc<World>) -> Vec<JoinHandle<()>> {
+    let mut tasks = Vec::new();
+    for number in 0..3 {
+        let client = workload::call_remotely(world.clone(), number);
+        tasks.push(world.add_client_machine().spawn(client));
+    }
+    let machine = world.add_probe_machine();
+    if pick(&[true, true, false]) {
+        tasks.push(machine.spawn(operator::run(world.clone(), FAULTS_LAST)));
+    }
+    for duty in [Duty::Write, Duty::Read] {
+        tasks.push(machine.spawn(probes::call(world.clone(), duty)));
+    }
+    // Each request is a new connection, which would slow down every run.
+    if world.resources.slow.is_some() || pick(&[true, false, false, false]) {
+        for id in world.ids() {
+            tasks.push(machine.spawn(probes::ask_for_status(world.clone(), id)));
+        }
+    }
+    for number in 0..world.resources.writers {
+        tasks.push(machine.spawn(load::write(world.clone(), number)));
+    }
+    tasks.push(machine.spawn(load::slow_down(world.clone())));
+    tasks
+}
+
 fn coverage(world: &World) -> Coverage {
     let mut coverage = world.monitor.state().coverage.clone();
+    let is_load = |name: &&String| name.contains('.');
+    let commands = world.monitor.state().writes.keys().filter(is_load).count();
+    let is_exceeded = |bytes| (commands * world.resources.command_bytes[0]) as u64 > bytes;
+    if world.resources.disk_bytes.is_some_and(is_exceeded) {
+        coverage.insert(Seen::DiskWrittenOver, 1);
+    }
     for id in world.ids() {
         let stats = NodeDisk::of(world.machine(id)).stats();
         for (seen, count) in [
@@ -86,9 +125,10 @@ fn coverage(world: &World) -> Coverage {
     coverage
 }
 
-/// Writes, reads every key, and waits until every member has applied the write.
-async fn recover(world: Arc<World>) {
-    let mut client = world.client(world.founders + 1, 2 * RECOVERY_MAX);
+/// Writes, reads every key, and waits until every member has applied the write. If endless
+/// faults are left, those that they keep from the leader need not.
+async fn recover(world: Arc<World>, is_degraded: bool) {
+    let mut client = world.client_with(world.founders + 1, 10 * RECOVERY_MAX, 2 * ELECTION_TIMEOUT);
     let reads = KEYS.map(|key| ("get", key));
     for (verb, key) in [("append", KEYS[0])].into_iter().chain(reads) {
         let begun = world.history.begin("last client", verb, key);
@@ -97,19 +137,20 @@ async fn recover(world: Arc<World>) {
     }
     let goal = *world.monitor.state().writes.values().max().unwrap();
     'all: loop {
-        let (_, members) = world
-            .monitor
-            .state()
-            .memberships
-            .clone()
-            .pop_last()
-            .unwrap();
+        let (_, members) = world.monitor.state().members();
         for id in members.voters.into_iter().chain(members.learners) {
+            let is_duty = availability::group(&world.monitor.state(), Duty::CatchUp(id)).is_some();
+            if is_degraded && !is_duty {
+                continue;
+            }
             let status = client.status(id).await;
             if !status.is_ok_and(|status| status.applied_index >= goal) {
                 sleep(ELECTION_TIMEOUT / 4).await;
                 continue 'all;
             }
+        }
+        if is_degraded {
+            world.monitor.count(Seen::RecoveredWithoutRepair);
         }
         return;
     }
@@ -142,6 +183,6 @@ pub fn narrate(line: fmt::Arguments<'_>) {
         env::var_os("MADSIM_TEST_SEED").is_some() && env::var_os("MADSIM_TEST_NUM").is_none()
     });
     if *IS_REPLAY {
-        eprintln!("{:>12.6?} {line}", TimeHandle::current().elapsed());
+        eprintln!("{:>12.6?} {line}", now());
     }
 }

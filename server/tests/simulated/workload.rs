@@ -1,14 +1,14 @@
-//! The clients and the operator of a run, and the history of the clients' calls.
+//! The ordinary clients of a run, and the history of the calls.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use afterimage_server::{Client, Error, Membership, NodeId, Server};
+use afterimage_server::{Client, Error, NodeId, Server};
 use afterimage_sim::linear::{Call, Done, History, Model, Operation};
 
 use crate::monitor::Seen;
-use crate::world::{World, address, draw, pick, sleep_ms};
+use crate::world::{World, draw, pick, sleep_ms};
 
 pub const KEYS: [&str; 3] = ["a", "b", "c"];
 
@@ -151,56 +151,4 @@ pub async fn call_locally(world: &World, id: NodeId, server: &Server) -> Infalli
         sleep_ms(0..pause_ms_max).await;
     }
     std::future::pending().await
-}
-
-/// Changes the members and the leader, and checks that a change which succeeds was committed.
-pub async fn operate(world: Arc<World>) {
-    let mut client = world.client(world.founders + 1, Duration::from_millis(600));
-    while !world.is_calm() {
-        sleep_ms(0..300).await;
-        let newest = world.monitor.state().memberships.clone().pop_last();
-        let (since, members) = newest.expect("the founders");
-        let id = pick(&world.ids());
-        let (seen, result, is_reached): (_, _, fn(&Membership, &NodeId) -> bool) =
-            if let Some(&id) = members.learners.first().filter(|_| draw(0..4) > 0) {
-                let result = client.promote(id).await.map(|()| id);
-                (Seen::LearnerPromoted, result, |m, id| m.voters.contains(id))
-            } else if !is_member(&members, &id) {
-                let result = client.add_learner(id, address(id)).await.map(|()| id);
-                (Seen::LearnerAdded, result, is_member)
-            } else if members.voters.len() as u64 >= world.founders && draw(0..3) == 0 {
-                let result = client.remove(id).await.map(|()| id);
-                (Seen::MemberRemoved, result, |m, id| !is_member(m, id))
-            } else {
-                let term = world.monitor.state().leaders.keys().next_back().copied();
-                if client.transfer_leadership(id).await.is_ok() {
-                    let leaders = world.monitor.state().leaders.clone();
-                    // The newest leader before the call may not have been known to a quorum yet.
-                    assert!(
-                        leaders.values().any(|leader| *leader == id),
-                        "{id} has never led"
-                    );
-                    if leaders
-                        .iter()
-                        .any(|(t, leader)| Some(*t) > term && *leader == id)
-                    {
-                        world.monitor.count(Seen::LeadershipTransferred);
-                    }
-                }
-                continue;
-            };
-        if let Ok(id) = result {
-            let committed = world.monitor.state().memberships.clone();
-            let was_reached = committed.range(since..).any(|(_, m)| is_reached(m, &id));
-            assert!(
-                was_reached,
-                "{seen:?} for node {id} is reported, but not committed"
-            );
-            world.monitor.count(seen);
-        }
-    }
-}
-
-fn is_member(members: &Membership, id: &NodeId) -> bool {
-    members.voters.contains(id) || members.learners.contains(id)
 }

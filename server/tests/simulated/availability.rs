@@ -1,0 +1,336 @@
+//! Checks at every moment of a run that the healthy servers do their duty, whatever the others
+//! suffer. A server is *healthy* while it runs and no fault strikes it or its disk.
+//!
+//! | What must happen | Once these have been healthy and linked pairwise | For |
+//! |---|---|---|
+//! | A write or a read is answered | A majority of the voters | `GRACE` |
+//! | A member comes close to the commit index | A majority, with the member and the leader | `GRACE`, and the time to catch up |
+//! | A learner is promoted | The same | The same |
+//! | A removed voter learns of that, and stops campaigning | The same | The same |
+//! | `status` is answered | That server | `STATUS_TIME` |
+//! | A leader stays, unless an operator acts | All servers | `SETTLED` |
+//!
+//! The time for a call begins again while a server of the majority is catching up, but not for
+//! longer than that may take. And no change of members may count on voters that are long gone.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use afterimage_madsim::NodeDisk;
+use afterimage_server::engine::Event;
+use afterimage_server::{Index, Membership, NodeId};
+use madsim::runtime::Handle;
+use madsim::time::sleep;
+
+use crate::health::{Ailment, Group, Health, is_majority};
+use crate::monitor::{Seen, State};
+use crate::resources::{Resources, SLOW_CALL};
+use crate::world::{ELECTION_TIMEOUT, World, now};
+
+/// Enough to notice a fault, for several split votes, and for a client to try each server.
+const GRACE: Duration = ELECTION_TIMEOUT.saturating_mul(15);
+const STATUS_TIME: Duration = ELECTION_TIMEOUT.saturating_mul(4);
+/// After this long, nothing that an earlier fault or call has caused is still on its way.
+const SETTLED: Duration = ELECTION_TIMEOUT.saturating_mul(8);
+/// A member is *close* if it has applied what was committed this long ago.
+const CLOSE: Duration = ELECTION_TIMEOUT.saturating_mul(3);
+/// A leader must have noticed a server that has been silent for this long.
+const LONG_GONE: Duration = ELECTION_TIMEOUT.saturating_mul(4);
+const INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Duty {
+    Write,
+    Read,
+    Status(NodeId),
+    Promote(NodeId),
+    CatchUp(NodeId),
+    TellRemoved(NodeId),
+}
+
+/// A duty that someone waits for.
+#[derive(Debug, Clone)]
+pub struct Wait {
+    pub since: Duration,
+    /// The last error of the call.
+    pub error: Option<String>,
+}
+
+pub type Waits = BTreeMap<Duty, Wait>;
+
+/// Runs for ever, and panics when a duty is overdue.
+pub async fn watch(world: Arc<World>) {
+    let mut disk_errors = BTreeMap::new();
+    loop {
+        for id in world.ids() {
+            let (machine, resources) = (world.machine(id), &world.resources);
+            let stats = NodeDisk::of(machine).stats();
+            // A finite disk gets no such fault: it is the server that has filled it.
+            let full = resources.disk_bytes.map_or(stats.full_disk_errors, |_| 0);
+            let errors = stats.sync_errors + stats.io_errors + full;
+            let is_down = Handle::current().is_exit(machine);
+            let health = &mut world.monitor.state().health;
+            if disk_errors.insert(id, errors) != Some(errors) {
+                health.trouble(id);
+            }
+            if is_down {
+                health.afflict(id, Ailment::Down);
+            }
+            note_lag(health, id, resources);
+        }
+        note_removals(&mut world.monitor.state());
+        check(&world.monitor.state(), &world.resources);
+        sleep(INTERVAL).await;
+    }
+}
+
+fn note_lag(health: &mut Health, id: NodeId, resources: &Resources) {
+    let goal = health.commit_index_at(now().saturating_sub(CLOSE + resources.machine_time()));
+    let member = health.member(id);
+    if member.process.applied >= goal {
+        member.close_at = now();
+    } else {
+        member.behind_at = now();
+    }
+}
+
+fn note_removals(state: &mut State) {
+    let (_, members) = state.members();
+    for id in state.health.members.keys().copied().collect::<Vec<_>>() {
+        let is_member = members.voters.contains(&id) || members.learners.contains(&id);
+        if is_member || !voters_known_to(state, id).contains(&id) {
+            state.health.member(id).informed_at = now();
+        }
+    }
+}
+
+fn voters_known_to(state: &State, id: NodeId) -> &[NodeId] {
+    match &state.health.members[&id].process.membership {
+        (Index(0), _) => &state.memberships[&Index(0)].voters,
+        (_, known) => &known.voters,
+    }
+}
+
+/// Waits until every duty that is open now is done, or is no longer a duty.
+pub async fn settle(world: &World) {
+    let began = now();
+    loop {
+        sleep(INTERVAL).await;
+        let state = world.monitor.state();
+        let mut old = waits(&state).filter(|(_, wait)| wait.since <= began);
+        if !old.any(|(duty, _)| group(&state, duty).is_some()) {
+            return;
+        }
+    }
+}
+
+fn waits(state: &State) -> impl Iterator<Item = (Duty, Wait)> {
+    let (_, members) = state.members();
+    let members = members.voters.into_iter().chain(members.learners);
+    let catch_ups = members.filter_map(|id| {
+        let since = state.health.members.get(&id)?.close_at;
+        Some((Duty::CatchUp(id), Wait { since, error: None }))
+    });
+    let removals = state.health.members.iter().map(|(id, member)| {
+        let since = member.informed_at;
+        (Duty::TellRemoved(*id), Wait { since, error: None })
+    });
+    (state.waits.clone().into_iter())
+        .chain(catch_ups)
+        .chain(removals)
+}
+
+/// The servers that have this duty, if any.
+pub fn group(state: &State, duty: Duty) -> Option<Group> {
+    let health = &state.health;
+    match duty {
+        Duty::Write | Duty::Read => health.majority(&state.members(), &[]),
+        Duty::Status(id) => {
+            let opened_at = health.members.get(&id)?.process.opened_at?;
+            let since = match health.since(&[id])? {
+                // A fault may have stopped it, and it restarts only once a slow call has returned.
+                troubled_at if troubled_at > opened_at => troubled_at + SLOW_CALL,
+                _ => opened_at,
+            };
+            Some(Group {
+                ids: vec![id],
+                since,
+            })
+        }
+        Duty::TellRemoved(id) => {
+            // It asks only the voters that it knows, and listens to no leader of an older term.
+            let (leader, _) = health.leader()?;
+            let term = |id| health.members[&id].process.term;
+            let can_ask = voters_known_to(state, id).contains(&leader) && term(id) <= term(leader);
+            // One with an empty log asks nobody once the cluster is founded.
+            let asks = can_ask && health.members[&id].process.durable > Index(0);
+            group(state, Duty::CatchUp(id)).filter(|_| asks)
+        }
+        Duty::CatchUp(id) | Duty::Promote(id) => {
+            // Another leader begins a snapshot again.
+            let (leader, elected_at) = health.leader()?;
+            let mut group = health.majority(&state.members(), &[id, leader])?;
+            group.since = group.since.max(elected_at);
+            Some(group)
+        }
+    }
+}
+
+fn check(state: &State, resources: &Resources) {
+    let (grace, catch_up) = (
+        GRACE + 2 * resources.machine_time(),
+        resources.catch_up_time(),
+    );
+    for (duty, wait) in waits(state) {
+        let limit = match duty {
+            Duty::Status(_) => STATUS_TIME,
+            Duty::Write | Duty::Read => grace,
+            Duty::CatchUp(_) | Duty::Promote(_) | Duty::TellRemoved(_) => grace + catch_up,
+        };
+        if now() <= wait.since + limit {
+            continue;
+        }
+        let Some(group) = group(state, duty) else {
+            continue;
+        };
+        let mut start = group.since.max(wait.since);
+        if matches!(duty, Duty::Write | Duty::Read) {
+            let behind_at = group
+                .ids
+                .iter()
+                .map(|id| state.health.members[id].behind_at);
+            start = behind_at.fold(start, Duration::max).min(start + catch_up);
+        }
+        if now() > start + limit {
+            fail(&explain(state, duty, &wait, &group), &state.health);
+        }
+    }
+}
+
+fn explain(state: &State, duty: Duty, wait: &Wait, group: &Group) -> String {
+    let (health, (_, members)) = (&state.health, state.members());
+    let (what, obstacle) = match duty {
+        Duty::Write => (
+            "a write is not answered".to_owned(),
+            health.obstacle(&members.voters),
+        ),
+        Duty::Read => (
+            "a read is not answered".to_owned(),
+            health.obstacle(&members.voters),
+        ),
+        Duty::Status(id) => (
+            format!("node {id} does not report its status"),
+            format!("a thread of node {id}"),
+        ),
+        Duty::Promote(id) => (
+            format!("learner {id} is not promoted"),
+            "the leader to accept the change".to_owned(),
+        ),
+        Duty::TellRemoved(id) => (
+            format!("node {id} is not told of its removal"),
+            "the entry that has removed it".to_owned(),
+        ),
+        Duty::CatchUp(id) => {
+            let (next, commit) = (
+                health.members[&id].process.applied.next(),
+                health.commit_index(),
+            );
+            (
+                format!("node {id} does not catch up"),
+                format!("the entries {next} to {commit}"),
+            )
+        }
+    };
+    let error = (wait.error.as_ref()).map(|error| format!(" The last error: {error}."));
+    format!(
+        "unavailable: {what}, from {:.3?} until {:.3?}. {group}, and the voters are {:?}. It waits \
+         for {obstacle}.{}",
+        wait.since,
+        now(),
+        numbers(&members.voters),
+        error.unwrap_or_default(),
+    )
+}
+
+/// The table is printed by itself, because the runner puts a panic's message on one line.
+#[track_caller]
+pub fn fail(why: &str, health: &Health) -> ! {
+    eprintln!("the servers at {:.3?}:\n{health}", now());
+    panic!("{why}");
+}
+
+/// Checks a decision of a server, before `health` has seen it.
+pub fn check_event(state: &State, id: NodeId, event: &Event) {
+    let health = &state.health;
+    let Some(leads_since) = health.members.get(&id).and_then(|m| m.process.leads_since) else {
+        return;
+    };
+    match event {
+        Event::RoleChanged { why, .. } => {
+            let ids: Vec<_> = health.members.keys().copied().collect();
+            let quiet_since = leads_since.max(health.operated_at.unwrap_or_default());
+            if let Some(since) = health.since(&ids)
+                && since.max(quiet_since) + SETTLED <= now()
+            {
+                let (now, group) = (now(), Group { ids, since });
+                let why =
+                    format!("unavailable: leader {id} is deposed at {now:.3?} ({why:?}). {group}.");
+                fail(&why, health);
+            }
+        }
+        Event::MembershipChanged { index, membership } => {
+            check_change(health, id, *index, membership)
+        }
+        _ => {}
+    }
+}
+
+pub fn is_long_gone(health: &Health, id: NodeId) -> bool {
+    let down_at = (health.members.get(&id)).and_then(|m| m.ailments.get(&Ailment::Down));
+    down_at.is_some_and(|at| *at + LONG_GONE < now())
+}
+
+fn check_change(health: &Health, leader: NodeId, index: Index, membership: &Membership) {
+    let left: Vec<_> = (membership.voters.iter().copied())
+        .filter(|id| !is_long_gone(health, *id))
+        .collect();
+    // A leader that was paused may not know yet that it is alone.
+    let is_alert = health
+        .since(&[leader])
+        .is_some_and(|since| since + LONG_GONE < now());
+    if is_alert && !is_majority(membership, &left) {
+        let (now, voters, left) = (now(), numbers(&membership.voters), numbers(&left));
+        let why = format!(
+            "unavailable: leader {leader} accepts the voters {voters:?} as entry {index} at \
+             {now:.3?}, of which only {left:?} are left."
+        );
+        fail(&why, health);
+    }
+}
+
+/// Notes that a duty was done in spite of a fault that still lasts.
+pub fn count_if_degraded(world: &World) {
+    let state = world.monitor.state();
+    let (_, members) = state.members();
+    let is_degraded = state.health.since(&members.voters).is_none();
+    drop(state);
+    if is_degraded {
+        world.monitor.count(Seen::ServedByAMajorityAlone);
+    }
+}
+
+fn numbers(ids: &[NodeId]) -> Vec<u64> {
+    ids.iter().map(|id| id.0).collect()
+}
+
+impl fmt::Display for Group {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (ids, since) = (numbers(&self.ids), self.since);
+        write!(
+            f,
+            "The nodes {ids:?} have been healthy and linked since {since:.3?}"
+        )
+    }
+}

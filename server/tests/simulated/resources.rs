@@ -1,0 +1,122 @@
+//! What is finite or slow in a run. Unlike a fault, none of it excuses a member from serving.
+
+use std::time::Duration;
+
+use afterimage_server::{Config, NodeId};
+
+use crate::monitor::Seen;
+use crate::world::{ELECTION_TIMEOUT, draw, pick};
+
+/// How long one slow call of the state machine takes.
+pub const SLOW_CALL: Duration = ELECTION_TIMEOUT.saturating_mul(5);
+/// So many commands come at once in a backlog, and together take as long as one slow call.
+pub const CROWD: u32 = 50;
+const CHUNK_BYTES: usize = 512;
+
+/// Where the state machine takes longer than any election timeout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Slow {
+    Backlog,
+    Apply,
+    Query,
+    Snapshot,
+    Restore,
+}
+
+/// The default is what a scripted test wants: plenty of everything.
+#[derive(Debug, Clone, Default)]
+pub struct Resources {
+    pub slow: Option<Slow>,
+    /// The size of each disk. Only snapshots that follow the free space keep the log within it.
+    pub disk_bytes: Option<u64>,
+    /// A server behind a long link, and what that adds to a round trip.
+    pub distant: Option<(NodeId, Duration)>,
+    /// What the state machine adds to each snapshot, so that it takes many round trips.
+    pub ballast_bytes: usize,
+    /// Clients that write without a pause.
+    pub writers: u64,
+    /// The sizes of their commands.
+    pub command_bytes: &'static [usize],
+}
+
+impl Resources {
+    /// Each seed lacks only some things, so that no shortage hides the bugs of another.
+    pub fn draw(founders: u64) -> Self {
+        use Slow::*;
+        let one_in = |n| draw(0..n) == 0;
+        let spare = founders + 1;
+        let distant = one_in(4).then(|| {
+            let id = NodeId(pick(&[spare, spare, draw(1..spare)]));
+            (id, Duration::from_millis(draw(30..70)))
+        });
+        let disk_bytes = one_in(8).then(|| draw(256..384) << 10);
+        let is_loaded = disk_bytes.is_some() || (distant.is_some() && !one_in(3)) || one_in(10);
+        Resources {
+            slow: one_in(4).then(|| pick(&[Backlog, Apply, Query, Snapshot, Restore])),
+            disk_bytes,
+            distant,
+            ballast_bytes: CHUNK_BYTES * pick(&[0, if distant.is_some() { 40 } else { 0 }, 0, 20]),
+            writers: if is_loaded { 2 } else { 0 },
+            command_bytes: match disk_bytes {
+                Some(_) => &[2000],
+                None => pick(&[&[0][..], &[0], &[0, 0, 0, 0, 0, 0, 0, 0, 3000, 40_000]]),
+            },
+        }
+    }
+
+    /// Whether a run with these resources can meet that at all.
+    pub fn allow(&self, seen: Seen) -> bool {
+        match seen {
+            Seen::DistantLearnerPromotedUnderLoad => self.distant.is_some() && self.writers > 0,
+            Seen::LargeCommand => self.writers > 0 && self.command_bytes.len() > 1,
+            Seen::DiskWrittenOver => self.disk_bytes.is_some(),
+            Seen::Backlog => self.slow == Some(Slow::Backlog),
+            Seen::SlowApply => self.slow == Some(Slow::Apply),
+            Seen::SlowQuery => self.slow == Some(Slow::Query),
+            Seen::SlowSnapshot => self.slow == Some(Slow::Snapshot),
+            Seen::SlowRestore => self.slow == Some(Slow::Restore),
+            _ => true,
+        }
+    }
+
+    pub fn adjust(&self, config: &mut Config) {
+        if self.ballast_bytes > 0 {
+            config.store.chunk_bytes = CHUNK_BYTES;
+        }
+        // A member can catch up only if the settings leave it more bandwidth than the load takes:
+        // its disk must not spend all its time on new segments, nor its link on round trips.
+        if self.writers > 0 {
+            let largest = self.command_bytes.iter().max().copied().unwrap_or(0);
+            config.store.segment_bytes = config.store.segment_bytes.max(4 * largest as u64);
+            if self.distant.is_some() {
+                config.append_bytes_max = config.append_bytes_max.max(4 * largest).max(1000);
+            }
+        }
+        if self.slow == Some(Slow::Backlog) {
+            // A restart then replays the backlog.
+            config.snapshot_every = pick(&[config.snapshot_every, 1000]);
+        }
+        if self.disk_bytes.is_some() {
+            // The default counts of entries, and about the default proportions of the sizes.
+            config.snapshot_every = 100_000;
+            config.store.trailing_entries = 5000;
+            config.store.segment_bytes = 16 << 10;
+            config.store.reserve_bytes = 64 << 10;
+        }
+    }
+
+    /// How long the state machine may keep a call waiting.
+    pub fn machine_time(&self) -> Duration {
+        self.slow.map_or(Duration::ZERO, |_| SLOW_CALL)
+    }
+
+    /// Enough to receive a snapshot twice, at one chunk per round trip, and the log after it.
+    pub fn catch_up_time(&self) -> Duration {
+        let round_trip = Duration::from_millis(25) + self.distant.map_or(Duration::ZERO, |d| d.1);
+        let chunks = match self.ballast_bytes {
+            0 => 64,
+            bytes => 8 + (bytes / CHUNK_BYTES) as u32,
+        };
+        2 * (chunks * round_trip + self.machine_time())
+    }
+}

@@ -1,0 +1,102 @@
+//! The seeded bugs that this campaign must detect, each with a regression seed.
+
+use std::env;
+
+use afterimage_madsim::Error;
+use afterimage_server::engine::__private::LaterRule;
+use afterimage_server::engine::rule::{Broken, Rule};
+
+use crate::monitor::Coverage;
+use crate::resources::Resources;
+use crate::simulate;
+
+pub struct Bug {
+    name: &'static str,
+    pub plant: fn() -> Broken,
+    seed: u64,
+    /// A part of the failure's message.
+    symptom: &'static str,
+    /// The seeds that are worth trying.
+    is_wanted: fn(&Resources) -> bool,
+}
+
+macro_rules! bugs {
+    ($($rules:ident::$rule:ident, $seed:literal, $symptom:literal, $is_wanted:ident;)*) => {
+        const BUGS: &[Bug] = &[$(Bug {
+            name: stringify!($rule),
+            plant: || $rules::$rule.broken(),
+            seed: $seed,
+            symptom: $symptom,
+            is_wanted: $is_wanted,
+        },)*];
+    };
+}
+
+bugs! {
+    Rule::FailedSyncsAreFinal, 215, "", quick;
+    Rule::SegmentsAreWrittenBeforeTheyAreNamed, 51, "", quick;
+    Rule::CleaningWaitsForTheSnapshot, 199, "", quick;
+    Rule::OneVoteATerm, 132, "", quick;
+    Rule::FollowersAcknowledgeWhatIsDurable, 48, "", quick;
+    Rule::ReadsAskAQuorum, 301, "", quick;
+    Rule::InstallsBringTheirMembers, 9, "", quick;
+    LaterRule::MachinesRunOutsideTheNode, 6, "does not report its status", slow;
+    LaterRule::StalledLeadersHandOver, 8, "the disk of leader", quick;
+    LaterRule::LogsAreKeptForCatchingUp, 705, "unavailable", distant;
+    LaterRule::LearnersThatKeepUpArePromoted, 62, "is not promoted", distant;
+    LaterRule::ChangesKeepAWorkingMajority, 406, "accepts the voters", quick;
+    LaterRule::RemovedMembersAreTold, 17, "is not told of its removal", quick;
+    LaterRule::SnapshotsFollowFreeSpace, 60, "out of space", finite;
+    LaterRule::TrailsFollowFreeSpace, 151, "out of space", finite;
+}
+
+fn quick(resources: &Resources) -> bool {
+    resources.writers == 0 && resources.slow.is_none()
+}
+
+fn slow(resources: &Resources) -> bool {
+    resources.slow.is_some()
+}
+
+fn distant(resources: &Resources) -> bool {
+    resources.distant.is_some() && resources.writers > 0
+}
+
+fn finite(resources: &Resources) -> bool {
+    resources.disk_bytes.is_some()
+}
+
+/// The bug that the variable `AFTERIMAGE_BUG` names, to see a campaign or a seed fail.
+pub fn chosen() -> Option<&'static Bug> {
+    let name = env::var("AFTERIMAGE_BUG").ok()?;
+    let bug = BUGS.iter().find(|bug| bug.name == name);
+    Some(bug.unwrap_or_else(|| panic!("AFTERIMAGE_BUG: there is no seeded bug {name:?}")))
+}
+
+/// All of them, or the chosen one.
+#[test]
+fn seeded_bugs_are_detected() {
+    const SEEDS_MAX: u64 = 1000;
+    for bug in chosen().map_or(BUGS, std::slice::from_ref) {
+        let Bug { name, seed, .. } = *bug;
+        let run = |seed: u64, planted| {
+            simulate(
+                seed..seed + 1,
+                planted,
+                &bug.is_wanted,
+                &mut Coverage::default(),
+            )
+        };
+        // A change to the server or the disk changes all runs. A later seed may then detect the
+        // bug: note the one that is printed, to keep this test quick.
+        let failure = (seed..seed + SEEDS_MAX).find_map(|seed| match run(seed, Some(bug)) {
+            Err(Error::Failed(failure)) if failure.message.contains(bug.symptom) => Some(failure),
+            _ => None,
+        });
+        let failure = failure.unwrap_or_else(|| panic!("no seed detects a broken {name}"));
+        println!("{name}: seed {}: {}", failure.seed, failure.message);
+        if let Err(error) = run(failure.seed, None) {
+            panic!("the seed fails without a broken {name} too: {error}");
+        }
+    }
+}
