@@ -12,6 +12,8 @@ use afterimage_sim::report::RunReport;
 use afterimage_sim::run::{Detail, RunOptions, run_fresh};
 use afterimage_sim::walkthrough::{Note, Story, Tone};
 
+const SERVING: &str = "serving";
+
 /// Plans that fail with a planted bug: name, plan and bug. They come from `seeds/`. For a bug
 /// without a file there, the plan comes from the first seed that finds it: `seeds`, 0 if unknown.
 fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
@@ -46,7 +48,8 @@ fn planted_failures() -> Vec<(String, Plan, &'static MutantInfo)> {
 #[test]
 fn nearly_every_story_contains_the_cause() {
     let (mut missed, mut unmarked) = (Vec::new(), Vec::new());
-    let failures = planted_failures();
+    let mut failures = planted_failures();
+    failures.retain(|(.., bug)| bug.scenario != SERVING);
     let all = failures.len();
     assert!(all > 90, "only {all} failures");
     for (name, plan, mutant) in failures {
@@ -69,6 +72,21 @@ fn nearly_every_story_contains_the_cause() {
     println!("of {all}, without the cause: {missed:#?}; not marked as wrong: {unmarked:#?}");
     assert!(missed.len() * 20 <= all, "of {all}: {missed:#?}");
     assert!(unmarked.len() * 3 <= all, "of {all}: {unmarked:#?}");
+}
+
+/// These bugs are omissions, so no event is the cause. The story says what should have happened.
+#[test]
+fn a_story_of_unavailability_says_why_more_was_expected() {
+    let mut failures = planted_failures();
+    failures.retain(|(.., bug)| bug.scenario == SERVING);
+    assert!(failures.len() >= 12);
+    for (name, plan, mutant) in failures {
+        let story = story_in(&run_traced(&plan, mutant.name));
+        assert!(story.notes.len() <= 16, "{name}: {}", story.notes.len());
+        let reasons = [", although ", "leaves no running majority"];
+        let has_reason = reasons.iter().any(|part| story.finding.contains(part));
+        assert!(has_reason, "{name}: {}", story.finding);
+    }
 }
 
 /// With this bug, a recovery may accept several torn entries. The checker names only one of them.

@@ -19,7 +19,7 @@ use self::machine::TimedKv;
 use self::setup::Setup;
 use crate::check::available::DEADLINE_TIMEOUTS;
 use crate::member::{Answer, Error, Input, Member, Operate, Out, Start, Status};
-use crate::plan::{Cluster, Plan};
+use crate::plan::{Cluster, Heal, Plan};
 use crate::report::RunReport;
 use crate::run_options::RunOptions;
 use crate::trace::Contents;
@@ -38,7 +38,9 @@ pub(crate) fn run(plan: &Plan, options: &RunOptions) -> RunReport {
     let setup = Setup::of(plan, options.mutant);
     setup.make_current();
     let deadline_us = DEADLINE_TIMEOUTS * world::timeout_us(plan);
-    world::run_with_deadline::<Engine>(plan, options, setup.keeps_serving.then_some(deadline_us))
+    // `--unbounded` heals nobody, and checks safety alone.
+    let must_serve = setup.keeps_serving && plan.cluster.heal != Heal::Nobody;
+    world::run_with_deadline::<Engine>(plan, options, must_serve.then_some(deadline_us))
 }
 
 pub struct Engine {

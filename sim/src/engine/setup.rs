@@ -3,9 +3,7 @@
 
 use std::cell::Cell;
 
-use afterimage_engine::rule::Rule;
-
-use crate::mutants::{MutantInfo, Plant};
+use crate::mutants::MutantInfo;
 use crate::plan::generate::{SERVING, SWARM, has_slow_machine};
 use crate::plan::{NamedPlan, Plan};
 use crate::world::timeout_us;
@@ -43,15 +41,8 @@ impl Setup {
             keeps_serving: false,
             ..Setup::USUAL
         };
-        // The rules for serving are a second defence against these, and would hide them.
-        let is_hidden = matches!(
-            mutant.map(|mutant| mutant.plant),
-            Some(Plant::Rule(
-                Rule::OutdatedTransfersBeginAgain | Rule::AbandonedSnapshotsAreDropped
-            ))
-        );
         match (plan.scenario.as_str(), plan.seed % 8) {
-            _ if is_hidden => plain,
+            _ if mutant.is_some_and(MutantInfo::has_plain_nodes) => plain,
             (SERVING, _) if has_slow_machine(plan.seed) => Setup {
                 apply_us: timeout_us(plan) / 10,
                 ..lending(10_000)

@@ -292,7 +292,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "write commit",
         plant: Plant::Rule(Rule::HintsAreDurable),
         scenario: RAFT_3,
-        seeds: 40,
+        seeds: 2,
     },
     MutantInfo {
         name: "hole-after-failed-write",
@@ -535,7 +535,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: " snapshot",
         plant: Plant::Rule(Rule::FollowersSayWhereATransferGoesOn),
         scenario: RAFT_3,
-        seeds: 96,
+        seeds: 37,
     },
     MutantInfo {
         name: "hard-state-rewritten",
@@ -575,7 +575,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "vote n",
         plant: Plant::Rule(Rule::OneVoteATerm),
         scenario: RAFT_3,
-        seeds: 1,
+        seeds: 2,
     },
     MutantInfo {
         name: "hard-state-not-synced",
@@ -705,7 +705,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "commit",
         plant: Plant::Rule(Rule::LeadersCountWhatIsDurable),
         scenario: RAFT_3,
-        seeds: 2,
+        seeds: 1,
     },
     MutantInfo {
         name: "misses-newer-term",
@@ -715,7 +715,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "receive",
         plant: Plant::Rule(Rule::LeadersStepDownForNewerTerms),
         scenario: RAFT_3,
-        seeds: 75,
+        seeds: 200,
     },
     MutantInfo {
         name: "sends-purged-snapshot",
@@ -765,7 +765,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "truncate",
         plant: Plant::Rule(Rule::TruncatedChangesAreUndone),
         scenario: MEMBERSHIP_5,
-        seeds: 23,
+        seeds: 19,
     },
     MutantInfo {
         name: "learners-count",
@@ -785,7 +785,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "saved",
         plant: Plant::Rule(Rule::SnapshotsHaveTheMembersOfTheirEnd),
         scenario: MEMBERSHIP_5,
-        seeds: 1,
+        seeds: 8,
     },
     MutantInfo {
         name: "snapshot-of-first-members",
@@ -805,7 +805,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: "installed",
         plant: Plant::Rule(Rule::InstallsBringTheirMembers),
         scenario: MEMBERSHIP_5,
-        seeds: 1,
+        seeds: 3,
     },
     MutantInfo {
         name: "removed-leader-stays",

@@ -12,7 +12,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "applies-inside-the-node",
             "heartbeats and votes wait while the state machine works",
-            "role",
             29,
         ),
     ),
@@ -21,7 +20,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "stalled-leader-stays",
             "a leader whose disk is full or hangs goes on leading, and answers nobody",
-            "durable",
             1,
         ),
     ),
@@ -30,7 +28,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "stuck-leader-stays",
             "a leader whose entries reach no majority keeps the others from electing one",
-            "role leader",
             57,
         ),
     ),
@@ -39,7 +36,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "one-chunk-a-round-trip",
             "a snapshot is sent one chunk per round trip, however long the link is",
-            "durable",
             7,
         ),
     ),
@@ -48,7 +44,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "purged-during-transfer",
             "the log after a snapshot is purged while a follower receives that snapshot",
-            "installed",
             38,
         ),
     ),
@@ -57,7 +52,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "thin-link-flooded",
             "more entries are sent than a thin link can queue, and then sent again",
-            "durable",
             23,
         ),
     ),
@@ -66,7 +60,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "promotion-needs-no-lag",
             "a learner is promoted only at a moment when it has every committed entry",
-            "durable",
             35,
         ),
     ),
@@ -75,7 +68,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "live-voter-removed",
             "a live voter is removed although the majority then needs a dead one",
-            "role leader",
             13,
         ),
     ),
@@ -84,7 +76,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "removed-never-told",
             "a removed member never learns of its removal, and campaigns forever",
-            "durable",
             31,
         ),
     ),
@@ -93,7 +84,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "snapshots-ignore-space",
             "the log fills the disk, and no snapshot is saved to purge it",
-            "durable",
             2,
         ),
     ),
@@ -102,7 +92,6 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "trail-ignores-space",
             "the entries that a snapshot covers are kept although the disk is full",
-            "durable",
             2,
         ),
     ),
@@ -111,21 +100,14 @@ pub(super) const PLANTED: &[(LaterRule, MutantInfo)] = &[
         in_serving(
             "full-log-never-commits",
             "after a restart on full disks, the new leader's first entry gets no space",
-            "durable",
             56,
         ),
     ),
 ];
 
-const fn in_serving(
-    name: &'static str,
-    what: &'static str,
-    cause: &'static str,
-    seeds: u64,
-) -> MutantInfo {
+const fn in_serving(name: &'static str, what: &'static str, seeds: u64) -> MutantInfo {
     MutantInfo {
         source: "this engine",
-        cause,
         scenario: SERVING,
         seeds,
         ..MutantInfo::of_member(name, what)

@@ -121,7 +121,16 @@ pub fn find(name: &str) -> Option<&'static MutantInfo> {
     catalogue().find(|m| m.name == name)
 }
 
+/// No bug, but the nodes of one for which [`MutantInfo::has_plain_nodes`] holds.
+pub(crate) static PLAIN_NODES: MutantInfo = MutantInfo::of_member("", "");
+
 impl MutantInfo {
+    /// Whether the engine's nodes are those of `Node::open`. Released seed files expect these bugs
+    /// to fail in the runs of such nodes, and the later rules would hide some of them.
+    pub(crate) fn has_plain_nodes(&self) -> bool {
+        later::PLANTED.iter().all(|(_, bug)| bug.name != self.name)
+    }
+
     /// A bug that a member of your own protocol plants in itself. `what` says in one line what is
     /// wrong.
     pub const fn of_member(name: &'static str, what: &'static str) -> Self {

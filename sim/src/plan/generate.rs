@@ -105,7 +105,7 @@ fn draw_by_name(scenario: &str, seed: u64, unbounded: bool) -> Result<Plan, Unkn
     Ok(match scenario {
         STORE => store::draw(seed),
         SWARM => swarm::draw(seed, unbounded),
-        SERVING => serving::draw(seed),
+        SERVING => serving::draw(seed, unbounded),
         STORM => storm::draw(seed, unbounded),
         _ => {
             let found = CLUSTERS.into_iter().find(|(name, ..)| *name == scenario);

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::events::{TraceLine, Walkthrough};
-use crate::mutants::MutantInfo;
+use crate::mutants::{MutantInfo, PLAIN_NODES};
 use crate::plan::Plan;
 use crate::report::RunReport;
 use crate::run::{Detail, RunOptions, run_fresh};
@@ -47,7 +47,19 @@ impl PassingRun {
         let plan = &failed.resolved;
         if let Some(mutant) = mutant {
             let without = format!("the bug `{}`", mutant.name);
-            return PassingRun::run(run, without, failing, plan);
+            // Only the bug may differ between the two runs.
+            let is_plain = !failing.is_foreign && mutant.has_plain_nodes();
+            let nodes = is_plain.then_some(&PLAIN_NODES);
+            let run = |plan: &Plan, options| {
+                run(
+                    plan,
+                    RunOptions {
+                        mutant: nodes,
+                        ..options
+                    },
+                )
+            };
+            return PassingRun::run(&run, without, failing, plan);
         }
         if plan.steps.len() > STEPS_MAX {
             return None;

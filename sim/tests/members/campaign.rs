@@ -133,9 +133,17 @@ fn availability_is_checked_only_on_request() {
     let checked = campaign.available_within(DEADLINE).run::<Replica>();
     let failure = checked.failure.unwrap();
     assert_eq!(failure.verdict.to_string(), "fail(converges)");
-    assert_eq!(failure.plan.steps.len(), 1, "{failure}");
     let message = failure.to_string();
     assert!(message.contains("has had no answer for"), "{message}");
+
+    let plan = "plan 1\nscenario pair-3\ncluster duration_ms=8000\ns1 @500 kill n3 down=9000";
+    assert_eq!(verdict(Campaign::new().replay::<Replica>(plan)), None);
+    let checked = Campaign::new().available_within(DEADLINE);
+    let message = checked.replay::<Replica>(plan).failure.unwrap().to_string();
+    assert!(
+        message.contains("although n1 and n2, a majority"),
+        "{message}"
+    );
 }
 
 #[test]

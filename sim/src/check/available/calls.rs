@@ -152,7 +152,7 @@ fn obstacle(scene: &Scene, majority: &[NodeId]) -> String {
         return match sick {
             _ if scene.resources.is_engine => "It waits for a leader: no member leads.".to_owned(),
             Some(sick) => format!("Of the others, {sick}"),
-            None => "The others are healthy too, but may be cut off.".to_owned(),
+            None => "No member is down or has a faulty disk.".to_owned(),
         };
     };
     let node = scene.model.node(leader);

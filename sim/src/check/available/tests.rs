@@ -44,7 +44,8 @@ fn a_leader_with_a_bad_disk_is_named() {
         ("full leader bytes=0", "which has a full disk"),
         ("slow leader factor=1000000", "which has a slow disk"),
     ] {
-        let steps = format!("cluster duration_ms=8000\ns1 @1000 {fault} for=15000");
+        // So early that a full disk has no log to purge.
+        let steps = format!("cluster duration_ms=8000\ns1 @330 {fault} for=15000");
         let text = fails_only_with("stalled-leader-stays", &steps);
         for part in [
             "has had no answer for 3",
@@ -59,9 +60,9 @@ fn a_leader_with_a_bad_disk_is_named() {
 #[cfg(feature = "mutants")]
 #[test]
 fn a_leader_that_only_the_stalled_hear_gives_way() {
-    // n1 leads with n2, whose disk is full, and n3. n3, n4 and n5 could serve.
+    // n1 leads with n2, whose disk hangs, and n3. n3, n4 and n5 could serve.
     let steps = "cluster nodes=5 duration_ms=9000\ns1 @1000 transfer n1\n\
-                 s2 @2000 full n2 bytes=0 for=9000\n\
+                 s2 @2000 slow n2 factor=1000000 for=9000\n\
                  s3 @2000 lose n1 to=n4,n5 kind=* for=9000";
     let text = fails_only_with("stuck-leader-stays", steps);
     assert!(text.contains("n3, n4 and n5, a majority"), "{text}");
@@ -158,8 +159,9 @@ fn a_probe_that_waits_for_a_sync_is_not_sent_again() {
 
     let most_sends = || {
         let plan = "plan 1\nscenario raft-3\ncluster duration_ms=3000 snapshot_every=9999\n\
+                    net latency_us=5000..5000\nworkload clients=1 think_ms_max=100\n\
                     s1 @500 transfer n1\ns2 @1000 kill n3 down=1000\n\
-                    s3 @1500 slow n3 factor=40 for=2000";
+                    s3 @2020 slow n3 factor=200 for=2000";
         let options = RunOptions::default().traced(Detail::Story);
         let trace = crate::engine::run(&plan.parse().unwrap(), &options)
             .trace

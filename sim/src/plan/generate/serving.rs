@@ -9,7 +9,7 @@ use super::kind::Kind;
 use super::settings::{draw_cluster, draw_disk, draw_net, draw_workload, with_store_options};
 use super::{faults, ratio, small_disks};
 use crate::plan::words::HOUR_MS;
-use crate::plan::{Action, Ask, Cluster, Net, Plan, Target, Workload};
+use crate::plan::{Action, Ask, Cluster, Heal, Net, Plan, Target, Workload};
 use crate::rng::{Ratio, SimRng};
 use crate::world::timeout_us;
 
@@ -31,7 +31,8 @@ pub(crate) fn has_slow_machine(seed: u64) -> bool {
     seed % 10 == 9
 }
 
-pub(super) fn draw(seed: u64) -> Plan {
+/// `unbounded`: the cluster need not converge at the end.
+pub(super) fn draw(seed: u64, unbounded: bool) -> Plan {
     let stream = |concern: &str| SimRng::new(seed, &format!("serving/{concern}"));
     let mut rng = stream("hardship");
     let nodes = *rng.pick(&[3, 3, 4, 5]);
@@ -59,6 +60,9 @@ pub(super) fn draw(seed: u64) -> Plan {
     };
     let mut generator = FaultGenerator::new(rng, &plan.cluster, Focus::None);
     hardship(&mut plan, &mut generator);
+    if unbounded {
+        plan.cluster.heal = Heal::Nobody;
+    }
     plan.steps = faults::numbered(generator.planned, plan.cluster.duration_ms);
     plan
 }
