@@ -281,7 +281,7 @@ pub fn check_event(state: &State, id: NodeId, event: &Event) {
             }
         }
         Event::MembershipChanged { index, membership } => {
-            check_change(health, id, *index, membership)
+            check_change(health, id, *index, membership);
         }
         _ => {}
     }

@@ -107,7 +107,7 @@ impl Health {
                 process.leads_since = (*role == Role::Leader).then(now);
             }
             Event::Durable { index } => {
-                (process.durable, process.is_out_of_space) = (*index, false)
+                (process.durable, process.is_out_of_space) = (*index, false);
             }
             Event::SnapshotInstalled {
                 meta,

@@ -131,7 +131,7 @@ impl<'a> Nemesis<'a> {
                 }
                 Target::Nobody => {}
             }
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         let endless = async {
             let count = pick(&[

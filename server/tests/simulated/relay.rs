@@ -42,7 +42,7 @@ async fn forward(
             sender.send((arrival, buffer[..count].to_vec())).unwrap();
         }
         drop(sender);
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     let deliver = async {
         while let Some((arrival, bytes)) = on_the_way.recv().await {
