@@ -106,14 +106,30 @@ fn facts(file: &Path, compare: Compare) -> BTreeSet<String> {
 /// Runs the lines of `cases.txt` whose arguments are selected, on the files of each set.
 fn check_cases(is_selected: impl Fn(&str) -> bool) {
     let all = read(&golden("cases.txt"));
+    let mut events = EventFacts::default();
     for (position, set) in SETS.into_iter().enumerate() {
         let next = SETS.get(position + 1);
         let end = next.map(|next| all.find(&format!("\n[{next}]\n")).expect("its heading"));
-        check_set(set, &all[..end.unwrap_or(all.len())], &is_selected);
+        check_set(
+            set,
+            &all[..end.unwrap_or(all.len())],
+            &is_selected,
+            &mut events,
+        );
     }
+    let lost: Vec<_> = events.released.difference(&events.now).collect();
+    assert!(lost.is_empty(), "no longer in the events: {lost:#?}");
 }
 
-fn check_set(set: &str, cases: &str, is_selected: impl Fn(&str) -> bool) {
+/// A plan's run may change between versions, and with it the kinds of its events. So each released
+/// kind must keep its fields in any of the cases.
+#[derive(Default)]
+struct EventFacts {
+    released: BTreeSet<String>,
+    now: BTreeSet<String>,
+}
+
+fn check_set(set: &str, cases: &str, is_selected: impl Fn(&str) -> bool, events: &mut EventFacts) {
     let shell = Shell::new();
     let sources = [golden("inputs"), golden(set).join(".")];
     output_of(
@@ -145,6 +161,11 @@ fn check_set(set: &str, cases: &str, is_selected: impl Fn(&str) -> bool) {
         for name in line.split(' ').filter_map(|word| word.strip_prefix("out/")) {
             let released = facts(&golden(set).join("reports").join(name), compare);
             let now = facts(&shell.path("out").join(name), compare);
+            if name.starts_with("events") {
+                events.released.extend(released);
+                events.now.extend(now);
+                continue;
+            }
             lost.extend(
                 released
                     .difference(&now)
