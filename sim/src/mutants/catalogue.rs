@@ -535,7 +535,7 @@ pub(super) const PLANTED: &[MutantInfo] = &[
         cause: " snapshot",
         plant: Plant::Rule(Rule::FollowersSayWhereATransferGoesOn),
         scenario: RAFT_3,
-        seeds: 37,
+        seeds: 558,
     },
     MutantInfo {
         name: "hard-state-rewritten",
