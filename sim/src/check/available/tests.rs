@@ -4,7 +4,7 @@ use super::CHECKED;
 use crate::mutants;
 use crate::report::RunReport;
 use crate::run::{Detail, RunOptions, run_fresh};
-use crate::verdict::{Invariant, Verdict};
+use crate::verdict::Verdict;
 
 fn run(steps: &str, bug: Option<&str>) -> RunReport {
     let plan = format!("plan 1\nscenario raft-3\n{steps}").parse().unwrap();
@@ -30,7 +30,7 @@ fn fails_only_with(bug: &str, steps: &str) -> String {
     let report = run(steps, Some(bug));
     assert_eq!(
         report.verdict,
-        Verdict::Fail(Invariant::Converges),
+        Verdict::Fail(crate::verdict::Invariant::Converges),
         "{steps}"
     );
     let story = report.walkthrough.as_ref().unwrap().story(&report).unwrap();
