@@ -2,7 +2,8 @@
 //! few enough that heartbeats do not wait behind them on a thin one.
 //!
 //! The signal is delay, as in TCP Vegas: an answer that takes longer than the quickest one so far
-//! has waited in a queue.
+//! has waited in a queue. Unless the link or the disk has become slower: to tell the two apart, a
+//! window that no longer grows is drained for one round trip, as in BBR.
 
 use super::Config;
 
@@ -11,6 +12,8 @@ const PIECE_BYTES_MAX: usize = 4 << 20;
 /// The window starts at this part of the largest message, and shrinks to this part at most.
 const INITIAL_DIVISOR: usize = 4;
 const MIN_DIVISOR: usize = 64;
+/// After this many late answers in a row, the delay is measured again.
+const LATE_ROUNDS_MAX: u32 = 4;
 
 #[derive(Debug)]
 pub(super) struct Window {
@@ -18,9 +21,12 @@ pub(super) struct Window {
     bytes_min: usize,
     piece_bytes_max: usize,
     election_ticks: u64,
-    /// The quickest answer so far.
+    /// The quickest answer since the window was last drained.
     base_ticks: u64,
-    /// Counts the changes of `bytes`. Only what was sent since the last one can judge it.
+    late_rounds: u32,
+    /// While the window is drained: the size to which it returns.
+    drained_from: Option<usize>,
+    /// Counts the decisions on `bytes`. Only what was sent since the last one can judge it.
     generation: u64,
 }
 
@@ -34,17 +40,17 @@ pub(super) struct Stamp {
 }
 
 impl Window {
-    /// It grows only while it is used, so the settings bound it: a message may exceed
-    /// `append_bytes_max`, because it has at least one entry.
+    /// It has no maximum, because it grows only while it is used.
     pub(super) fn new(config: &Config, chunk_bytes: usize) -> Self {
-        let pipeline_bytes = config.append_bytes_max.saturating_mul(config.inflight_max);
         let message_bytes = config.append_bytes_max.max(chunk_bytes);
         Window {
             bytes: message_bytes.div_ceil(INITIAL_DIVISOR).max(1),
             bytes_min: message_bytes.div_ceil(MIN_DIVISOR).max(1),
-            piece_bytes_max: pipeline_bytes.min(PIECE_BYTES_MAX).max(chunk_bytes),
+            piece_bytes_max: PIECE_BYTES_MAX.max(chunk_bytes),
             election_ticks: config.election_ticks.into(),
             base_ticks: u64::MAX,
+            late_rounds: 0,
+            drained_from: None,
             generation: 0,
         }
     }
@@ -72,20 +78,30 @@ impl Window {
         if sent.generation != self.generation {
             return;
         }
-        let queued_ticks = took_ticks - self.base_ticks;
-        if self.bytes == self.bytes_min && queued_ticks > self.election_ticks / 4 {
-            // So little can't have filled a queue: the link or the disk has become slower.
+        if let Some(bytes) = self.drained_from.take() {
+            // So little has filled no queue.
             self.base_ticks = took_ticks;
+            return self.resize(bytes);
         }
-        if queued_ticks > self.election_ticks / 2 {
-            self.resize(self.bytes.min(sent.bytes) / 2);
-        } else if queued_ticks <= self.election_ticks / 4
+        let queued_ticks = took_ticks - self.base_ticks;
+        let is_prompt = queued_ticks <= self.election_ticks / 4
             // However long the link is, an answer must come before its message is given up.
-            && (queued_ticks == 0 || took_ticks < self.election_ticks)
-            && sent.bytes >= self.bytes / 2
-        {
-            self.resize(self.bytes.saturating_mul(2));
+            && (queued_ticks == 0 || took_ticks < self.election_ticks);
+        if is_prompt {
+            self.late_rounds = 0;
+            if sent.bytes >= self.bytes / 2 {
+                self.resize(self.bytes.saturating_mul(2));
+            }
+            return;
         }
+        let bytes = if queued_ticks > self.election_ticks / 2 {
+            self.bytes.min(sent.bytes) / 2
+        } else {
+            self.bytes
+        };
+        self.late_rounds = (self.late_rounds + 1) % LATE_ROUNDS_MAX;
+        self.drained_from = (self.late_rounds == 0).then_some(bytes);
+        self.resize(if self.late_rounds == 0 { 0 } else { bytes });
     }
 
     /// A piece got no answer in time, and is sent again.
@@ -138,40 +154,47 @@ mod tests {
     fn it_follows_a_link_that_becomes_thin_and_wide_again() {
         let mut window = window();
         settle(&mut window, 10, 1, 100 * MIB);
-        let took_ticks = settle(&mut window, 10, 1, MIB / 20);
-        assert!((5..=11).contains(&took_ticks), "{took_ticks}");
+        settle(&mut window, 10, 1, MIB / 20);
+        let longest = (0..5).map(|_| settle(&mut window, 1, 1, MIB / 20)).max();
+        assert!((5..=11).contains(&longest.unwrap()), "{longest:?}");
         settle(&mut window, 10, 1, 100 * MIB);
         assert!(window.bytes() >= 16 * MIB);
     }
 
     #[test]
-    fn it_recovers_when_the_latency_has_risen_for_good() {
+    fn it_recovers_from_any_rise_of_the_latency() {
+        for (latency_ticks, lost_pieces) in (1..40).flat_map(|ticks| [(ticks, 0), (ticks, 10)]) {
+            let mut window = window();
+            settle(&mut window, 1, 0, 100 * MIB);
+            for _ in 0..lost_pieces {
+                window.timed_out();
+            }
+            settle(&mut window, 15, latency_ticks, 100 * MIB);
+            assert!(window.bytes() >= 16 * MIB, "{latency_ticks} {lost_pieces}");
+        }
+    }
+
+    #[test]
+    fn a_thin_link_stays_busy_and_its_queue_short() {
         let mut window = window();
-        settle(&mut window, 10, 1, 100 * MIB);
-        settle(&mut window, 25, 15, 100 * MIB);
-        assert!(window.bytes() >= 16 * MIB);
+        settle(&mut window, 10, 2, MIB / 20);
+        let rounds: Vec<u64> = (0..500)
+            .map(|_| settle(&mut window, 1, 2, MIB / 20))
+            .collect();
+        assert!(rounds.iter().all(|took_ticks| *took_ticks <= 12));
+        let busy_ticks: u64 = rounds.iter().map(|took_ticks| took_ticks - 2).sum();
+        assert!(10 * busy_ticks >= 6 * rounds.iter().sum::<u64>());
     }
 
     #[test]
-    fn it_holds_entries_that_are_larger_than_a_message_may_be() {
+    fn small_messages_limit_neither_entries_nor_pieces() {
         let config = Config {
             append_bytes_max: 1,
             ..Config::default()
         };
         let mut window = Window::new(&config, 16);
         settle(&mut window, 20, 1, 100 * MIB);
-        assert!(window.bytes() >= MIB && window.piece_bytes() == 16);
-    }
-
-    #[test]
-    fn it_leaves_its_minimum_when_the_latency_has_risen_a_little() {
-        let mut window = window();
-        settle(&mut window, 1, 0, 100 * MIB);
-        for _ in 0..10 {
-            window.timed_out();
-        }
-        settle(&mut window, 15, 7, 100 * MIB);
-        assert!(window.bytes() >= 16 * MIB);
+        assert!(window.bytes() >= MIB && window.piece_bytes() >= MIB);
     }
 
     #[test]
