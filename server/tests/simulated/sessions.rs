@@ -135,6 +135,41 @@ fn campaign() {
     small::campaign(12, &required, run);
 }
 
+/// Without the renewal, the command would be sent in a session that has expired, and the loss of
+/// that answer would leave its outcome unknown for good.
+#[test]
+fn an_idle_client_renews_its_session_before_a_command() {
+    afterimage_madsim::Test::new().seeds(1).run(|| async {
+        let ledger = Ledger::default();
+        let servers = SERVERS.map(|id| {
+            let mut config = small::config(id, &SERVERS);
+            __private::limit_sessions(&mut config, 4, 4);
+            ledger.start(id, move || config.clone())
+        });
+        sleep(5 * ELECTION_TIMEOUT).await;
+        let machine = small::client_machine(1);
+        let here = machine.id();
+        let calls = async move {
+            let new_client = || small::client(&SERVERS, 20 * ELECTION_TIMEOUT, ELECTION_TIMEOUT);
+            let mut idle = new_client();
+            idle.propose("first").await.unwrap();
+            for n in 0..8 {
+                new_client().propose(n.to_string()).await.unwrap();
+            }
+            sleep(Duration::from_secs(11)).await;
+            let leader = servers[idle.leader().unwrap().0 as usize - 1].id();
+            NetSim::current().clog_link(leader, here);
+            let call = madsim::task::spawn(async move { idle.propose("second").await });
+            sleep(2 * ELECTION_TIMEOUT).await;
+            NetSim::current().unclog_link(leader, here);
+            call.await.unwrap()
+        };
+        machine.spawn(calls).await.unwrap().unwrap();
+        ledger.close();
+        assert_eq!(ledger.indexes("second").len(), 1);
+    });
+}
+
 #[test]
 fn the_seeded_bug_is_detected() {
     let bug = LaterRule::ForgottenSessionsAreRefused;
